@@ -143,3 +143,17 @@ fn the_profile_names_the_work_on_snapshots() {
         }
     });
 }
+
+#[test]
+fn an_unusable_temporary_directory_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
+    let output = Command::new(env!("CARGO_BIN_EXE_consul"))
+        .args(["debug", "-capture=state", &format!("-http-addr={}", agent.address)])
+        .env("TMPDIR", dir.path().join("absent"))
+        .current_dir(dir.path())
+        .output()
+        .unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(text.contains("/absent: ") && text.contains("set TMPDIR"), "{text}");
+}

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Seek};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use client::{Client, Consistency, QueryOptions};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
@@ -183,8 +183,11 @@ pub(super) async fn redacted_state(client: &Client) -> Result<File> {
     let mut download = with_timeout(client.snapshot_save(&options)).await?;
     let (sender, reader) = backup::pipe_to_thread();
     let redacted = tokio::task::spawn_blocking(move || -> Result<File> {
-        let mut file = tempfile::tempfile()?;
-        backup::redact(reader, &mut file)?;
+        let mut file = tempfile::tempfile().map_err(temporary_file_error)?;
+        match backup::redact(reader, &mut file) {
+            Err(backup::RedactError::Write(error)) => return Err(temporary_file_error(error)),
+            result => result?,
+        };
         file.rewind()?;
         Ok(file)
     });
@@ -195,4 +198,9 @@ pub(super) async fn redacted_state(client: &Client) -> Result<File> {
     }
     drop(sender);
     redacted.await?
+}
+
+fn temporary_file_error(error: io::Error) -> anyhow::Error {
+    let dir = std::env::temp_dir();
+    anyhow!("cannot write a temporary file in {}: {error}; set TMPDIR", dir.display())
 }
