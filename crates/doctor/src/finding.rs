@@ -26,7 +26,7 @@ pub struct Finding {
     pub check: String,
     /// What was found.
     pub message: String,
-    /// What to do; empty if nothing, or if the message says it.
+    /// What to do; only an [`Info`](Severity::Info) may leave it empty.
     pub remedy: String,
 }
 

@@ -183,7 +183,7 @@ impl Reporter {
             return Err("it runs a release before 0.2.0".to_owned());
         }
         if self.consensus.is_none() && self.tls.raft_needs_server_certificate() {
-            return Err("with verify_server_hostname, run `consul doctor` on a server".to_owned());
+            return Err("with verify_server_hostname, it reports only to servers".to_owned());
         }
         let request = message::request(&self.node, level);
         let response = pool.send_raft_message(target.rpc.address, &target.rpc.node, request);

@@ -18,10 +18,12 @@ const HOUR: u64 = 60 * 60;
 const DAY: u64 = 24 * HOUR;
 
 const RENEW: &str = "Replace the file, and run `consul reload`";
+const CHECK_VOLUME: &str = "Check the path, its volume and the kernel log";
 
 pub(super) fn check(node: &str, host: &Host, is_server: bool) -> Vec<Finding> {
-    let unchecked =
-        |check: &str, reason: &str| vec![Unchecked.finding(check, format!("{node}: {reason}"))];
+    let unchecked = |check: &str, reason: &str| {
+        vec![Unchecked.finding(check, format!("{node}: {reason}")).remedy(CHECK_VOLUME)]
+    };
     let disk = host.disk.iter().flat_map(|it| match it {
         Ok(disk) => vec![space(node, disk), latency(node, disk, is_server)],
         Err(reason) => unchecked("disk", reason),
@@ -50,7 +52,9 @@ fn latency(node: &str, disk: &Disk, is_server: bool) -> Finding {
     let sync = match &disk.sync_us {
         Ok(micros) => Duration::from_micros(*micros),
         Err(reason) => {
-            return Unchecked.finding("disk", format!("sync latency of {node}: {reason}"));
+            return Unchecked
+                .finding("disk", format!("sync latency of {node}: {reason}"))
+                .remedy("Check that the agent's user can write there, or measure it with `fio`");
         }
     };
     if is_server && sync >= SYNC_SLOW {
@@ -96,7 +100,11 @@ pub(super) fn data_dir(node: Option<&str>, observed: &Observed<DataDir>) -> Vec<
         return vec![Info.finding("data-dir", "an agent is using it, so its log was not read")];
     }
     if let Some(reason) = &dir.refusal {
-        return vec![Critical.finding("data-dir", format!("a server would not start: {reason}"))];
+        return vec![
+            Critical
+                .finding("data-dir", format!("a server would not start: {reason}"))
+                .remedy("Copy the directory before you repair or replace it"),
+        ];
     }
     let repair = |text: &String| {
         Warning

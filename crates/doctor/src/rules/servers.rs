@@ -43,10 +43,11 @@ pub(super) fn availability(facts: &Agent) -> Vec<Finding> {
                     "Start it, or check its RPC port and certificate; if it is gone for good, run `consul force-leave`",
                 ),
             ),
-            (_, Err(reason)) => findings.push(Unchecked.finding(
-                "server",
-                format!("vote, log, disk, clock and certificates of {name}: {reason}"),
-            )),
+            (_, Err(reason)) => {
+                let message = format!("vote, log, disk, clock and certificates of {name}: {reason}");
+                let remedy = format!("Run `consul doctor` on {name}, with release 0.2.0 or later");
+                findings.push(Unchecked.finding("server", message).remedy(remedy));
+            }
             (_, Ok(_)) => {}
         }
     }

@@ -101,7 +101,7 @@ fn assert_first(start: &Agent, cases: &[Case]) {
         change(&mut facts);
         let findings = diagnose_agent(&facts);
         assert!(findings[0].to_string().contains(expected), "{expected}: {findings:#?}");
-        assert!(findings.iter().all(|it| it.severity > Severity::Warning || !it.remedy.is_empty()));
+        assert!(findings.iter().all(|it| it.severity == Severity::Info || !it.remedy.is_empty()));
     }
 }
 
@@ -150,6 +150,19 @@ fn faults_beside_a_leader() {
             ),
         ],
     );
+}
+
+#[test]
+fn missing_facts_and_a_refused_start_have_a_remedy() {
+    let disk = Disk { free_bytes: u64::MAX, sync_us: Err("read-only".into()) };
+    let mut facts = Agent { load: Err("no /proc".into()), ..healthy() };
+    report(&mut facts, 0).host.disk = Some(Ok(disk));
+    let host = Host { disk: Some(Err("timed out".into())), tls: Some(Err("timed out".into())) };
+    let dir = Ok(DataDir { refusal: Some("damaged".into()), ..DataDir::default() });
+    let mut findings = [diagnose_agent(&facts), diagnose_files(None, &host, Some(&dir))].concat();
+    findings.retain(|it| it.severity != Severity::Info);
+    assert_eq!(findings.len(), 5, "{findings:#?}");
+    assert!(findings.iter().all(|it| !it.remedy.is_empty()), "{findings:#?}");
 }
 
 #[test]

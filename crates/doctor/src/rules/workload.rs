@@ -50,7 +50,11 @@ pub(super) fn load(observed: &Observed<Load>) -> Vec<Finding> {
     let load = match observed {
         Ok(load) => load,
         Err(reason) => {
-            return vec![Unchecked.finding("limit", format!("limits and load: {reason}"))];
+            return vec![
+                Unchecked
+                    .finding("limit", format!("limits and load: {reason}"))
+                    .remedy("Compare the agent's open files in `lsof` with its limits"),
+            ];
         }
     };
     let limits = load.limits.iter().filter_map(limit);
