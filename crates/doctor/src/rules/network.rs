@@ -24,6 +24,8 @@ pub(super) fn ports(facts: &Agent) -> Vec<Finding> {
 
 /// Returns a finding for each port with failed probes. Each probe comes with the name of its sender.
 pub(super) fn closed_ports(facts: &Agent, probes: Vec<(&str, &Probe)>) -> Vec<Finding> {
+    let reached = probes.iter().filter(|(_, it)| it.error.is_none()).map(|(_, it)| it.to.clone());
+    let running: BTreeSet<_> = reached.chain(facts.reports().map(|it| it.node.clone())).collect();
     let mut senders: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     for (from, Probe { to, port, address, error }) in probes {
         let Some(error) = error else { continue };
@@ -44,7 +46,14 @@ pub(super) fn closed_ports(facts: &Agent, probes: Vec<(&str, &Probe)>) -> Vec<Fi
         let from = list(from);
         let message =
             format!("{from} cannot reach the {port} port of {to} at {address}{direction}: {error}");
-        Warning.finding("port", message).remedy(remedy)
+        let finding = Warning.finding("port", message);
+        if running.contains(to) {
+            finding.remedy(remedy)
+        } else {
+            finding.remedy(format!(
+                "Check first that {to} runs, as none of its ports responds. {remedy}"
+            ))
+        }
     });
     findings.collect()
 }

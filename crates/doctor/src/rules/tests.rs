@@ -217,6 +217,23 @@ fn a_later_term_is_ahead_of_a_longer_log() {
 }
 
 #[test]
+fn an_agent_without_an_open_port_may_be_stopped() {
+    for (udp, remedy) in [(Some("lost"), "Check first that c runs"), (None, "Open the port")] {
+        let probes =
+            [(Port::Gossip, Some("refused")), (Port::GossipUdp, udp)].map(|(port, error)| Probe {
+                to: "c".into(),
+                port,
+                address: "a".into(),
+                error: error.map(str::to_owned),
+            });
+        let mut facts = healthy();
+        report(&mut facts, 0).clients = Some(Clients { alive: 1, probes: probes.to_vec() });
+        let findings = network::ports(&facts);
+        assert!(findings[0].remedy.starts_with(remedy), "{findings:#?}");
+    }
+}
+
+#[test]
 fn a_sample_of_client_agents_is_named_as_one() {
     let mut facts = healthy();
     let own = report(&mut facts, 0);
