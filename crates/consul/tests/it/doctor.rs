@@ -88,6 +88,18 @@ fn two_clusters_and_a_port_that_is_closed_one_way() {
 }
 
 #[test]
+fn two_servers_on_copies_of_one_directory() {
+    let dirs = [(); 2].map(|()| tempdir().unwrap());
+    let [original, copy] = dirs.each_ref().map(|it| it.path().join("data/raft"));
+    let a = Agent::start_as(dirs[0].path(), "a", &[]);
+    fs::create_dir_all(&copy).unwrap();
+    fs::copy(original.join("identity"), copy.join("identity")).unwrap();
+    let b = Agent::start_without_leader(dirs[1].path(), "b", &[]);
+    join(&b, &a);
+    wait_for(&[&at(&a)], 2, "CRITICAL  data-dir: a, b run on copies of one data directory");
+}
+
+#[test]
 #[cfg(target_os = "linux")]
 fn a_client_agent_near_its_limit_with_a_foreign_service() {
     let dirs = [(); 2].map(|()| tempdir().unwrap());

@@ -143,10 +143,12 @@ impl Reporter {
         });
         let mut targets: Vec<Target> = Vec::new();
         for new in members.chain(voters) {
+            // Two running servers have one id if a data directory was copied.
+            let is_alive = new.member.as_ref().is_some_and(|it| it.status == Status::Alive);
             let is_same = |it: &Target| {
                 it.rpc.address == new.rpc.address
                     || it.rpc.node == new.rpc.node
-                    || (it.id == new.id && it.id != 0)
+                    || (it.id == new.id && it.id != 0 && !is_alive)
             };
             if targets.len() < SERVERS_MAX && !targets.iter().any(is_same) {
                 targets.push(new);

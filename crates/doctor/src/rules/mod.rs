@@ -20,6 +20,7 @@ const NAMES_MAX: usize = 10;
 pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
     let mut findings = vec![leader::explain(facts)];
     findings.extend(servers::clusters(facts));
+    findings.extend(servers::copies(facts));
     findings.extend(servers::availability(facts));
     findings.extend(servers::logs(facts));
     findings.extend(network::ports(facts));

@@ -1,6 +1,6 @@
-//! Rules about the servers: separate clusters, availability, votes and logs.
+//! Rules about the servers: separate clusters, copied directories, availability, votes and logs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{leader, list};
 use crate::Finding;
@@ -31,6 +31,20 @@ pub(super) fn clusters(facts: &Agent) -> Option<Finding> {
             "Save a snapshot of each and keep one; restart the other servers with empty data directories and without -bootstrap",
         )
     })
+}
+
+/// Finds responding servers with the same Raft id.
+pub(super) fn copies(facts: &Agent) -> Vec<Finding> {
+    let mut by_id: BTreeMap<u64, BTreeSet<&str>> = BTreeMap::new();
+    for server in facts.servers.iter().filter(|it| it.peer.id != 0 && it.membership.is_ok()) {
+        by_id.entry(server.peer.id).or_default().insert(&server.peer.name);
+    }
+    let findings = by_id.into_values().filter(|names| names.len() > 1).map(|names| {
+        Critical
+            .finding("data-dir", format!("{} run on copies of one data directory", list(names)))
+            .remedy("Keep the original server, and restart the others with empty data directories")
+    });
+    findings.collect()
 }
 
 pub(super) fn availability(facts: &Agent) -> Vec<Finding> {
