@@ -32,6 +32,7 @@ mod pid_file;
 mod pools;
 mod reload;
 mod runtime_metrics;
+pub(crate) mod start_files;
 mod stats;
 mod tasks;
 mod thread_cpu;

@@ -50,7 +50,7 @@ pub use core::{
 pub use leader::acl_replication::ReplicationToken;
 pub use leader::kv_replication::KvReplication;
 pub use no_peers::NoPeers;
-pub use recovery::{GossipContext, RecoveryError, recover, recover_with_gossip};
+pub use recovery::{GossipContext, RecoveryError, read_peers_file, recover, recover_with_gossip};
 pub use transport::PoolTransport;
 
 /// Entry points for the fuzz targets.

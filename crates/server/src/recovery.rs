@@ -87,6 +87,21 @@ pub async fn recover_with_gossip(
     recover_members(path, log, disk, Some(context)).await
 }
 
+/// Returns the addresses in the file without applying them, or `None` without a file.
+///
+/// # Errors
+/// If the file cannot be read, or is no list of addresses.
+pub fn read_peers_file(path: &Path) -> Result<Option<Vec<SocketAddr>>, RecoveryError> {
+    let text = match read(path) {
+        Ok(text) => text,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(source) => return Err(RecoveryError::File { path: path.to_owned(), source }),
+    };
+    parse(&text)
+        .map(Some)
+        .map_err(|reason| RecoveryError::Content { path: path.to_owned(), reason })
+}
+
 async fn recover_members(
     path: &Path,
     log: &consensus::Config,
@@ -95,12 +110,7 @@ async fn recover_members(
 ) -> Result<Option<Vec<String>>, RecoveryError> {
     let file = |source| RecoveryError::File { path: path.to_owned(), source };
     let content = |reason| RecoveryError::Content { path: path.to_owned(), reason };
-    let text = match read(path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(file(error)),
-    };
-    let addresses = parse(&text).map_err(content)?;
+    let Some(addresses) = read_peers_file(path)? else { return Ok(None) };
     let stored = Consensus::inspect(log, Arc::clone(&disk)).await?;
     let me = log.peer(stored.id);
     let own = stored.members.iter().find(|peer| peer.id == me.id);

@@ -164,6 +164,26 @@ fn data_directories_are_judged_and_left_unchanged() {
 }
 
 #[test]
+fn damaged_files_beside_the_log_count_if_a_start_reads_them() {
+    for (file, setting_that_ignores_it) in [
+        ("node-id", "-hcl=node_id = \"adf4238a-882b-9ddc-4a9d-5b6758e4159e\""),
+        ("serf/local.keyring", "-hcl=disable_keyring_file = true"),
+        ("serf/remote.keyring", "-hcl=server = false"),
+        ("raft/peers.json", "-hcl=server = false"),
+    ] {
+        let dir = tempdir().unwrap();
+        let (path, flag) = (dir.path().join(file), format!("-data-dir={}", dir.path().display()));
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, "damaged").unwrap();
+        let bind = "-hcl=bind_addr = \"127.0.0.1\"";
+        wait_for(&[&flag], 2, file);
+        wait_for(&[&flag, bind, "-hcl=server = true"], 2, file);
+        wait_for(&[&flag, bind, setting_that_ignores_it], 0, "the settings are valid");
+        assert_eq!(contents(dir.path()), BTreeMap::from([(path, b"damaged".to_vec())]));
+    }
+}
+
+#[test]
 fn certificates_that_peers_would_reject() {
     let (ours, theirs, dir) = (Authority::new(), Authority::new(), tempdir().unwrap());
     let names = &["server.dc1.consul"];

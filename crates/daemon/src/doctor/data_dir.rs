@@ -1,8 +1,8 @@
-//! Checks the data directory of a stopped server by starting Raft on a copy in memory, without a network.
+//! Checks a data directory, and the log of a stopped server by starting Raft on a copy in memory, without a network.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,26 +16,40 @@ use tracing::level_filters::LevelFilter;
 use super::logged::capture;
 use super::servers::to_peer;
 use super::timeout::{on_thread, within};
+use crate::config::Settings;
 use crate::run::original_data;
+use crate::run::start_files::StartFile;
 
 const COPY_BYTES_MAX: u64 = 1 << 30;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-pub(super) async fn collect(dir: PathBuf) -> Observed<DataDir> {
-    let name = dir.display().to_string();
-    within(TIMEOUT, on_thread(move || examine(&dir)))
-        .await
-        .map_err(|error| format!("{name}: {error}"))
+/// Returns `None` for a sound directory of a client agent, which has no log.
+pub(super) async fn collect(dir: &Path, settings: Option<&Settings>) -> Option<Observed<DataDir>> {
+    let is_server = settings.is_none_or(|it| it.server.enabled);
+    let (path, files) = (dir.to_owned(), StartFile::used_by(settings));
+    let state = within(TIMEOUT, on_thread(move || examine(&path, is_server, &files))).await;
+    state.map_err(|error| format!("{}: {error}", dir.display())).transpose()
 }
 
-/// Returns why a client agent's directory, which has no log, cannot be read.
-pub(super) async fn read_error(dir: PathBuf) -> Option<String> {
-    let name = dir.display().to_string();
-    let listed = within(TIMEOUT, on_thread(move || fs::read_dir(dir).map(drop))).await;
-    listed.err().map(|error| format!("{name}: {error}"))
+fn examine(dir: &Path, is_server: bool, files: &[StartFile]) -> io::Result<Option<DataDir>> {
+    // A missing or unreadable directory must not pass as an empty one.
+    fs::read_dir(dir).map(drop)?;
+    let log = is_server.then(|| examine_log(dir)).transpose()?;
+    if log.as_ref().is_none_or(|it| it.refusal.is_none()) {
+        for file in files {
+            if let Some(reason) = file.refusal(dir)? {
+                return Ok(Some(refused(reason)));
+            }
+        }
+    }
+    Ok(log)
 }
 
-fn examine(dir: &Path) -> io::Result<DataDir> {
+fn refused(reason: String) -> DataDir {
+    DataDir { refusal: Some(reason), ..DataDir::default() }
+}
+
+fn examine_log(dir: &Path) -> io::Result<DataDir> {
     // The lock is released at once, so that an agent can start meanwhile.
     if matches!(File::open(dir)?.try_lock_shared(), Err(TryLockError::WouldBlock)) {
         return Ok(DataDir { is_in_use: true, ..DataDir::default() });
@@ -45,7 +59,6 @@ fn examine(dir: &Path) -> io::Result<DataDir> {
         return Ok(DataDir::default());
     }
     let entries = fs::read_dir(&raft)?;
-    let refused = |reason| DataDir { refusal: Some(reason), ..DataDir::default() };
     let ignored = match original_data::check(dir) {
         Ok(warning) => warning,
         Err(error) => return Ok(refused(format!("{error:#}"))),

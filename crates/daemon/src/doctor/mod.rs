@@ -34,11 +34,8 @@ const DIAGNOSES_MAX: usize = 2;
 /// Examines an agent's files without changing them. Without `settings`, the directory counts as a server's.
 pub async fn examine_files(data_dir: Option<&Path>, settings: Option<&Settings>) -> Vec<Finding> {
     let host = host::collect(data_dir, settings.map(|it| it.tls.clone())).await;
-    let state = match data_dir.map(Path::to_owned) {
-        Some(dir) if settings.is_none_or(|it| it.server.enabled) => {
-            Some(data_dir::collect(dir).await)
-        }
-        Some(dir) => data_dir::read_error(dir).await.map(Err),
+    let state = match data_dir {
+        Some(dir) => data_dir::collect(dir, settings).await,
         None => None,
     };
     doctor::diagnose_files(settings.map(|it| it.node.name.as_str()), &host, state.as_ref())

@@ -50,7 +50,7 @@ pub(super) enum Role {
 }
 
 /// The file in which an operator lists the remaining servers after a permanent loss of quorum.
-const PEERS_FILE: &str = "raft/peers.json";
+pub(super) const PEERS_FILE: &str = "raft/peers.json";
 
 /// The directory of the Raft log and checkpoints, within the data directory.
 const LOG_DIR: &str = "raft";

@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::Context as _;
 
 /// The file name, as in the original.
-const FILE: &str = "node-id";
+pub(super) const FILE: &str = "node-id";
 
 /// The maximum number of bytes read: enough for an ID and a line break.
 const LENGTH_MAX: u64 = 128;
@@ -47,7 +47,7 @@ fn write(path: &Path, id: &str) -> io::Result<()> {
     path.parent().map_or(Ok(()), |directory| fs::File::open(directory)?.sync_all())
 }
 
-fn read(path: &Path) -> anyhow::Result<Option<String>> {
+pub(super) fn read(path: &Path) -> anyhow::Result<Option<String>> {
     let stored = match fs::File::open(path) {
         Ok(file) => wire::text::read(file.take(LENGTH_MAX)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

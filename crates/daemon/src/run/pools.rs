@@ -14,9 +14,9 @@ use super::say;
 use crate::config::Settings;
 
 /// The gossip files in the data directory, named as in the original.
-const LAN_KEYRING_FILE: &str = "serf/local.keyring";
+pub(super) const LAN_KEYRING_FILE: &str = "serf/local.keyring";
 const LAN_MEMBERS_FILE: &str = "serf/local.snapshot";
-const WAN_KEYRING_FILE: &str = "serf/remote.keyring";
+pub(super) const WAN_KEYRING_FILE: &str = "serf/remote.keyring";
 const WAN_MEMBERS_FILE: &str = "serf/remote.snapshot";
 
 /// The label of the LAN pool, which keeps its members apart from those of the WAN pool.

@@ -102,7 +102,7 @@ pub(super) fn data_dir(node: Option<&str>, observed: &Observed<DataDir>) -> Vec<
     if let Some(reason) = &dir.refusal {
         return vec![
             Critical
-                .finding("data-dir", format!("a server would not start: {reason}"))
+                .finding("data-dir", format!("the agent would not start: {reason}"))
                 .remedy("Copy the directory before you repair or replace it"),
         ];
     }
