@@ -94,6 +94,9 @@ fn examine(parsed: &Parsed, console: &mut Console<'_>) -> Result<Vec<Finding>, S
         http::block_on(async { Ok(Box::pin(examine_files(data_dir, settings)).await) })?;
     findings.push(match &loaded {
         None => Unchecked.finding("config", "settings and certificates").remedy("Add -config-dir"),
+        Some(Ok(settings)) if !settings.server.enabled => Info
+            .finding("config", "the settings are valid for a client agent, so no log was read")
+            .remedy("If the agent gets -server as a flag, add -hcl=server=true"),
         Some(Ok(_)) => Info.finding("config", "the settings are valid"),
         Some(Err(error)) => Critical
             .finding("config", error.to_string())

@@ -147,6 +147,8 @@ fn data_directories_are_judged_and_left_unchanged() {
         assert!(before == state(), "the directory changed: {text}");
     };
     check(&[&flag], 0, "its members are one at 127.0.0.1:");
+    check(&[&format!("{flag}/raft")], 3, "the data directory is its parent");
+    check(&[&flag, "-hcl=bind_addr = \"127.0.0.1\""], 0, "add -hcl=server=true");
     let other = "-hcl=server = true\nnode_name = \"two\"\nbind_addr = \"127.0.0.1\"";
     check(&[&flag, other], 1, "it belongs to server one, but this node is two");
     fs::write(raft.join("manifest"), "damaged").unwrap();

@@ -56,6 +56,9 @@ fn examine_log(dir: &Path) -> io::Result<DataDir> {
     }
     let raft = dir.join("raft");
     if !raft.try_exists()? {
+        if dir.join("identity").is_file() {
+            return Err(io::Error::other("this is raft/; the data directory is its parent"));
+        }
         return Ok(DataDir::default());
     }
     let entries = fs::read_dir(&raft)?;
