@@ -92,8 +92,13 @@ fn examine(parsed: &Parsed, console: &mut Console<'_>) -> Result<Vec<Finding>, S
     let data_dir = settings.and_then(|it| it.node.data_dir.as_deref()).or(data_dir.map(Path::new));
     let mut findings =
         http::block_on(async { Ok(Box::pin(examine_files(data_dir, settings)).await) })?;
+    let has_tls_error =
+        findings.iter().any(|it| it.severity == Critical && it.check == "certificate");
     findings.push(match &loaded {
         None => Unchecked.finding("config", "settings and certificates").remedy("Add -config-dir"),
+        Some(Ok(_)) if has_tls_error => {
+            Info.finding("config", "apart from TLS, the settings are valid")
+        }
         Some(Ok(settings)) if !settings.server.enabled => Info
             .finding("config", "the settings are valid for a client agent, so no log was read")
             .remedy("If the agent gets -server as a flag, add -hcl=server=true"),

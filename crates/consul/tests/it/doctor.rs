@@ -208,3 +208,12 @@ fn certificates_that_peers_would_reject() {
         wait_for(&[&format!("-config-file={}", file.display())], status, text);
     }
 }
+
+#[test]
+fn incomplete_tls_settings_are_not_called_valid() {
+    let dir = tempdir().unwrap();
+    let flag = format!("-data-dir={}", dir.path().display());
+    let settings = "-hcl=bind_addr = \"127.0.0.1\"\nverify_outgoing = true";
+    let output = wait_for(&[&flag, settings], 2, "correct the TLS settings");
+    assert!(output.contains("config: apart from TLS, "), "{output}");
+}
