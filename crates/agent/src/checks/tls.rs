@@ -8,8 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -106,11 +105,10 @@ pub(super) fn docker_config(directory: &Path) -> Result<Arc<ClientConfig>, Strin
         read(&path).map_err(|error| format!("{}: {error}", path.display()))
     };
     let certificates = |name: &str| {
-        let bytes = file(name)?;
-        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
-        found.map_err(|error| format!("{}: {error}", directory.join(name).display()))
+        wire::pem::certificates(&file(name)?)
+            .map_err(|error| format!("{}: {error}", directory.join(name).display()))
     };
-    let key = PrivateKeyDer::from_pem_slice(&file("key.pem")?)
+    let key = wire::pem::private_key(&file("key.pem")?)
         .map_err(|error| format!("{}: {error}", directory.join("key.pem").display()))?;
     let path = directory.join("ca.pem");
     let mut authorities = x509::Authorities::new(format!("the authorities of {}", path.display()));

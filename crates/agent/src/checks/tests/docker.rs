@@ -327,6 +327,17 @@ async fn engines_with_certificates() {
     let result = run_check(&kind, &config(ours.path())).await;
     assert_eq!(result.status, Status::Passing, "{result:?}");
 
+    // The same files as PowerShell writes them.
+    for name in ["ca.pem", "cert.pem", "key.pem"] {
+        let path = ours.path().join(name);
+        let text = format!("\u{feff}{}", std::fs::read_to_string(&path).unwrap());
+        let wide: Vec<u8> =
+            text.replace('\n', "\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(path, wide).unwrap();
+    }
+    let result = run_check(&kind, &config(ours.path())).await;
+    assert_eq!(result.status, Status::Passing, "{result:?}");
+
     // With certificates of another authority, the handshake fails on both sides.
     let others = tempfile::tempdir().unwrap();
     let _ = certified(others.path());
