@@ -44,6 +44,8 @@ pub(super) type Values = BTreeMap<&'static str, Value>;
 pub(super) struct Document {
     pub(super) values: Values,
     pub(super) destinations: Vec<Block>,
+    /// Warnings about input that has no effect.
+    pub(super) warnings: Vec<String>,
 }
 
 /// An element of `backup_destinations`.
@@ -74,7 +76,7 @@ pub(super) fn read_files(parsed: &Parsed) -> Result<Document, String> {
             _ => continue,
         };
         has_sources = true;
-        for file in files(&source)? {
+        for file in files(&source, &mut all.warnings)? {
             if let Some(document) = read_file(&file)? {
                 has_section = true;
                 all.add(document);
@@ -82,7 +84,8 @@ pub(super) fn read_files(parsed: &Parsed) -> Result<Document, String> {
         }
     }
     if has_sources && !has_section {
-        return Err(format!("no configuration file contains an object {ROOT:?}"));
+        all.warnings.insert(0, format!("no configuration file contains an object {ROOT:?}"));
+        return Err(all.warnings.join("; "));
     }
     if all.destinations.len() > DESTINATIONS_MAX {
         return Err(format!("{DESTINATIONS}: more than {DESTINATIONS_MAX} destinations"));
@@ -231,12 +234,11 @@ fn json_type(json: &Json) -> &'static str {
 }
 
 /// Returns the files of a source, in the order to merge them.
-fn files(source: &Source<'_>) -> Result<Vec<PathBuf>, String> {
+fn files(source: &Source<'_>, warnings: &mut Vec<String>) -> Result<Vec<PathBuf>, String> {
     match source {
-        Source::File(path) if !is_json_file(path.as_os_str()) => Err(format!(
-            "the name of the configuration file '{}' must end in {SUFFIX}",
-            path.display()
-        )),
+        Source::File(path) if !is_json_file(&path.as_os_str().to_ascii_lowercase()) => Err(
+            format!("the name of the configuration file '{}' must end in {SUFFIX}", path.display()),
+        ),
         Source::File(path) => Ok(vec![path.to_path_buf()]),
         Source::Directory(path) => {
             let failed =
@@ -247,6 +249,11 @@ fn files(source: &Source<'_>) -> Result<Vec<PathBuf>, String> {
                 // Subdirectories aren't read.
                 if is_json_file(file.as_os_str()) && !file.is_dir() {
                     found.push(file);
+                } else if looks_like_configuration(&file) && warnings.len() < DIRECTORY_FILES_MAX {
+                    warnings.push(format!(
+                        "skipped '{}': its name does not end in {SUFFIX}",
+                        file.display()
+                    ));
                 }
                 if found.len() > DIRECTORY_FILES_MAX {
                     return Err(format!(
@@ -263,6 +270,12 @@ fn files(source: &Source<'_>) -> Result<Vec<PathBuf>, String> {
 
 fn is_json_file(name: &OsStr) -> bool {
     name.as_encoded_bytes().ends_with(SUFFIX.as_bytes())
+}
+
+/// Returns whether this is a file with the extension of JSON or HCL, in any case.
+fn looks_like_configuration(path: &Path) -> bool {
+    let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
+    (extension == "json" || extension == "hcl") && !path.is_dir()
 }
 
 /// Reads the snapshot agent's settings from a file; `None` if it has none.
@@ -659,5 +672,21 @@ mod tests {
         ] {
             assert_eq!(from_flags(&parsed(&[flag])).err().as_deref(), Some(message));
         }
+    }
+
+    #[test]
+    fn a_skipped_file_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name).display().to_string();
+        let (directory, upper) = (path(""), path("A.JSON"));
+        fs::write(&upper, r#"{"snapshot_agent": {"token": "a"}}"#).unwrap();
+        assert_eq!(shown(&read_files(&parsed(&["-config-file", &upper])).unwrap()), "token=a\n");
+
+        let read = || read_files(&parsed(&["-config-dir", &directory]));
+        let warning = format!("skipped '{upper}': its name does not end in .json");
+        assert!(read().err().unwrap().ends_with(&warning));
+        fs::write(path("b.json"), r#"{"snapshot_agent": {}}"#).unwrap();
+        fs::write(path("environment"), "").unwrap();
+        assert_eq!(read().unwrap().warnings, [warning]);
     }
 }

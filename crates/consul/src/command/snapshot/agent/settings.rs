@@ -99,7 +99,7 @@ impl RawSettings {
     /// Validates and merges all settings.
     pub(super) fn resolve(&self, console: &mut Console<'_>) -> Result<Settings, String> {
         let layers = Layers { layers: vec![&self.flags, &self.files.values], env: &console.env };
-        let mut warnings = Vec::new();
+        let mut warnings = self.files.warnings.clone();
         layers.reject_login()?;
         if layers.is_set("license_path") || console.env_var("CONSUL_LICENSE").is_some() {
             warnings.push("ignoring the license: none is needed".to_owned());
