@@ -5,7 +5,7 @@
 //!
 //! Start with [`msgpack`], the dialect in which the original writes its state; [`archive`] is the file format around it.
 //! [`compact`] and [`frame`] are for data that only this program reads: the log and the checkpoint.
-//! [`text`] decodes text files of users.
+//! [`text`] decodes text files of users, and [`json`] describes their mistakes.
 //! A new encoding is a new module here, with a table of examples as its test and, if other programs can meet it, a page in `docs/`.
 //!
 //! ```
@@ -34,6 +34,8 @@ pub mod compact;
 pub mod frame;
 
 pub mod hcl;
+
+pub mod json;
 
 pub mod pem;
 

@@ -54,7 +54,10 @@ impl Parsed {
             return Ok(Self { root: tree.to_json(), text, hcl: Some(tree) });
         }
         let first = serde_json::Deserializer::from_str(&text).into_iter::<Value>().next();
-        Ok(Self { root: first.ok_or(DecodeError::Empty)?.map_err(syntax_error)?, text, hcl: None })
+        let root = first
+            .ok_or(DecodeError::Empty)?
+            .map_err(|error| DecodeError::Syntax(wire::json::describe_error(&text, &error)))?;
+        Ok(Self { root, text, hcl: None })
     }
 
     pub(super) fn is_hcl(&self) -> bool {

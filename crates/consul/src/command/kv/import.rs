@@ -30,7 +30,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Vec<KvPut>, String> {
     let list = list.and_then(|list| json.end().map(|()| list));
     list.map_err(|error| {
         let hint = if error.is_eof() { "; the data is truncated" } else { "" };
-        format!("{DECODE_ERROR}: {error}{hint}")
+        format!("{DECODE_ERROR}: {}{hint}", wire::json::describe_error(&text, &error))
     })?
 }
 

@@ -286,7 +286,8 @@ fn read_file(path: &Path) -> Result<Option<Document>, String> {
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Option<Document>, String> {
     let text = wire::text::decode(bytes).map_err(|error| error.to_string())?;
-    let json: Json = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+    let json: Json =
+        serde_json::from_str(&text).map_err(|error| wire::json::describe_error(&text, &error))?;
     let Json::Object(mut root) = json else {
         return Err(format!("expected an object, found {}", json_type(&json)));
     };
@@ -473,6 +474,7 @@ mod tests {
     fn errors_name_the_key() {
         let cases = [
             ("", "EOF while parsing a value at line 1 column 0"),
+            ("# a", "expected value at line 1 column 1: JSON has no comments"),
             ("[]", "expected an object, found an array"),
             (r#"{"snapshot_agent": {}} x"#, "trailing characters at line 1 column 24"),
             (r#"{"snapshot_agent": []}"#, "snapshot_agent: expected an object, found an array"),
