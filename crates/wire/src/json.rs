@@ -1,5 +1,10 @@
 //! Describes mistakes in JSON files that people write.
 
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+
 use crate::text::describe_start;
 
 /// Describes an error of parsing `text`, with advice if it is at a comment or a wrong kind of quote or space.
@@ -26,6 +31,76 @@ fn rest_of_line<'a>(text: &'a str, error: &serde_json::Error) -> Option<&'a str>
     (error.is_syntax() && !before.ends_with('\\')).then_some(rest)
 }
 
+/// Describes the first part of `text` that parsing drops: the value of a key that is repeated, or text after the end.
+///
+/// `text` must begin with a valid JSON value.
+pub fn ignored_part(text: &str) -> Option<String> {
+    let error = serde_json::from_str::<UniqueKeys>(text).err()?;
+    Some(if error.is_data() {
+        error.to_string()
+    } else {
+        format!("the text after the first JSON value, from line {}", error.line())
+    })
+}
+
+/// Any JSON value in which no object repeats a key. It is its own visitor.
+struct UniqueKeys;
+
+impl<'de> Deserialize<'de> for UniqueKeys {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(Self)
+    }
+}
+
+impl<'de> Visitor<'de> for UniqueKeys {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self, A::Error> {
+        let mut seen = BTreeSet::new();
+        while let Some(key) = map.next_key::<String>()? {
+            if let Some(key) = seen.replace(key) {
+                let message = format!("the earlier value of {key:?}, which is repeated");
+                return Err(de::Error::custom(message));
+            }
+            map.next_value::<Self>()?;
+        }
+        Ok(self)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self, A::Error> {
+        while items.next_element::<Self>()?.is_some() {}
+        Ok(self)
+    }
+
+    fn visit_unit<E: de::Error>(self) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_bool<E: de::Error>(self, _: bool) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_i64<E: de::Error>(self, _: i64) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_u64<E: de::Error>(self, _: u64) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_f64<E: de::Error>(self, _: f64) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_str<E: de::Error>(self, _: &str) -> Result<Self, E> {
+        Ok(self)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -46,5 +121,14 @@ mod tests {
             let error = serde_json::from_str::<serde_json::Value>(text).unwrap_err();
             assert_eq!(describe_error(text, &error), format!("{error}{advice}"), "{text}");
         }
+    }
+
+    #[test]
+    fn repeated_keys_and_text_after_the_end_are_found() {
+        assert_eq!(ignored_part(r#"{"a": [{"a": null}, {"a": true}, -1, 1, 0.5, "a"]} "#), None);
+        let found = ignored_part("[{\"a\": 1,\n\"a\": 2}]").unwrap();
+        assert!(found.contains("of \"a\", which is repeated at line 2"), "{found}");
+        let found = ignored_part("{}\n\n{}").unwrap();
+        assert_eq!(found, "the text after the first JSON value, from line 3");
     }
 }

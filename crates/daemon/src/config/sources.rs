@@ -26,7 +26,7 @@ pub(super) struct Loaded {
     pub(super) warnings: Vec<String>,
     /// Unknown keys and incomplete checks of definitions in HCL.
     refused_keys: Vec<Problem>,
-    /// Warnings about unknown keys in JSON, which releases before 0.2.0 accepted.
+    /// Warnings about unknown keys and other ignored parts of JSON, which releases before 0.2.0 accepted.
     ignored_keys: Vec<String>,
 }
 
@@ -35,6 +35,9 @@ impl Loaded {
     pub(super) fn add(&mut self, path: &Path, parsed: Parsed, document: Document) {
         let unknown = definitions::unknown_keys(&document);
         let is_hcl = parsed.is_hcl();
+        if let Some(part) = parsed.ignored_part() {
+            self.ignored_keys.push(format!("{}: ignoring {part}", path.display()));
+        }
         self.files.add(path, parsed);
         if is_hcl {
             self.refused_keys.extend(unknown);

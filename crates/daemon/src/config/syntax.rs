@@ -64,6 +64,11 @@ impl Parsed {
         self.hcl.is_some()
     }
 
+    /// Describes the first part of a JSON file that has no effect.
+    pub(super) fn ignored_part(&self) -> Option<String> {
+        if self.is_hcl() { None } else { wire::json::ignored_part(&self.text) }
+    }
+
     /// Returns the line, counted from 1, of the value at the end of `steps`.
     pub(super) fn line(&self, steps: &[Step]) -> Option<usize> {
         match &self.hcl {
@@ -87,6 +92,18 @@ mod tests {
             std::fs::write(&path, ["# a comment", "a = <<END", "x", "END"].join(end)).unwrap();
             let parsed = crate::config::sources::parse(&path, None).unwrap();
             assert_eq!(parsed.root, serde_json::json!({"a": "x\n"}), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_dropped_service_causes_a_warning() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for between in [",", "} {"] {
+            let text = [r#"{"service": {"name": "a"}"#, r#""service": {"name": "b"}}"#];
+            std::fs::write(&file, text.join(between)).unwrap();
+            let mut warnings = Vec::new();
+            let read = crate::config::read_services(&[file.path().to_owned()], &mut warnings);
+            assert_eq!((read.unwrap().1.len(), warnings.len()), (1, 1), "{warnings:?}");
         }
     }
 }

@@ -79,7 +79,7 @@ pub(super) fn read_files(parsed: &Parsed) -> Result<Document, String> {
         for file in files(&source, &mut all.warnings)? {
             if let Some(document) = read_file(&file)? {
                 has_section = true;
-                all.add(document);
+                all.add(&file, document);
             }
         }
     }
@@ -184,11 +184,12 @@ impl Value {
 
 impl Document {
     /// Merges a later file: it overrides values, but extends lists and maps.
-    fn add(&mut self, later: Self) {
+    fn add(&mut self, path: &Path, later: Self) {
         for (key, value) in later.values {
             merge_value(&mut self.values, key, value);
         }
         self.destinations.extend(later.destinations);
+        self.warnings.extend(later.warnings.iter().map(|it| format!("{}: {it}", path.display())));
     }
 }
 
@@ -299,6 +300,9 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Option<Document>, String> {
         }
     };
     let mut document = Document::default();
+    document
+        .warnings
+        .extend(wire::json::ignored_part(&text).map(|part| format!("ignoring {part}")));
     for (name, json) in section {
         if name.eq_ignore_ascii_case(DESTINATIONS) {
             destinations(json, &mut document.destinations)?;

@@ -169,6 +169,13 @@ fn passes_all_cloud_settings_to_the_store() {
 }
 
 #[test]
+fn a_repeated_key_causes_a_warning() {
+    let file = r#"{"snapshot": {"retain": 0}, "snapshot": {"stale": true}}"#;
+    let warnings = resolve(&[], file, &[]).unwrap().warnings;
+    assert!(warnings[0].contains("agent.json: ignoring the earlier value of \"snapshot\""));
+}
+
+#[test]
 fn destinations_have_their_own_retention() {
     let file = r#"{"snapshot": {"retain": 5, "retain_daily": 6}, "backup_destinations": {
             "local_storage": [{"path": "/a"}, {"path": "/b", "retain": 0, "retain_monthly": 2}],
