@@ -32,6 +32,9 @@ pub enum TextError {
     /// UTF-32, which is not supported.
     #[error("the text is in UTF-32; save the file as UTF-8")]
     Utf32,
+    /// Compressed data, which is usually a snapshot in the wrong place.
+    #[error("expected text, found a snapshot or another gzip file")]
+    Gzip,
 }
 
 /// Decodes the text of a file, without its byte-order mark.
@@ -62,7 +65,7 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
 /// Converts UTF-16 to UTF-8, and removes a byte-order mark. Other bytes stay unchanged.
 ///
 /// # Errors
-/// If the file is invalid UTF-16, or UTF-32.
+/// If the file is invalid UTF-16, UTF-32, or compressed.
 pub fn decode_ascii(bytes: &[u8]) -> Result<Cow<'_, [u8]>, TextError> {
     match Encoding::of(bytes)? {
         Encoding::Utf8 { start } => Ok(Cow::Borrowed(&bytes[start..])),
@@ -111,6 +114,7 @@ impl Encoding {
         Ok(match bytes {
             // The little-endian byte-order mark of UTF-32 begins with that of UTF-16.
             [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(TextError::Utf32),
+            [0x1f, 0x8b, ..] => return Err(TextError::Gzip),
             [0xef, 0xbb, 0xbf, ..] => Self::Utf8 { start: 3 },
             [0xff, 0xfe, ..] => Self::Utf16 { start: 2, unit: u16::from_le_bytes },
             [0xfe, 0xff, ..] => Self::Utf16 { start: 2, unit: u16::from_be_bytes },
@@ -170,7 +174,8 @@ mod tests {
 
     #[test]
     fn other_encodings_are_rejected_with_the_position() {
-        let refused: [(&[u8], &str); 7] = [
+        let refused: [(&[u8], &str); 8] = [
+            (b"\x1f\x8b\x08", "expected text, found a snapshot or another gzip file"),
             (
                 b"{\n\"name\": \"Z\xfcrich\"}",
                 "not UTF-8 text: byte 0xfc at offset 12, line 2, may be of another encoding such as Windows-1252; save the file as UTF-8",
