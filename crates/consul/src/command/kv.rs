@@ -400,6 +400,9 @@ pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let puts = read_data(data, IMPORT_SIZE_MAX, console).and_then(|json| import::decode(&json));
     let puts = match puts {
         Ok(puts) => puts,
+        Err(reason) if std::path::Path::new(data).is_file() => {
+            return http::fail(console, format_args!("{reason}; to read the file, pass @{data}"));
+        }
         Err(reason) => return http::fail(console, reason),
     };
     for (first, last) in import::conflicting_duplicates(&puts) {

@@ -75,4 +75,12 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn a_file_to_import_needs_its_at_sign() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_str().unwrap();
+        let printed = consul(&["kv", "import", path], b"", &[]);
+        assert!(printed.stdout.ends_with(&format!("; to read the file, pass @{path}\n")));
+    }
 }
