@@ -486,13 +486,13 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
         .find_map(|command| Some((*command, strip_name(words, command.syntax().name)?)));
     let groups = GROUPS.iter().filter_map(|group| Some((group, strip_name(words, group.name)?)));
     let group = groups.min_by_key(|(_, rest)| rest.len());
-    let wants_help =
-        flags_before.iter().any(|flag| matches!(flag.as_str(), "-h" | "-help" | "--help"));
+    let is_help = |flag: &str| matches!(flag, "-h" | "-help" | "--help");
+    let wants_help = flags_before.iter().any(|flag| is_help(flag));
     match (chosen, group) {
         // Scripts use `consul --help WORD` to find out whether WORD is a command.
         (Some((command, _)), _) if wants_help => console.eprintln(command.syntax().help()),
         (Some((command, _)), _) if !flags_before.is_empty() => {
-            let (flags, syntax) = (flags_before.join(" "), command.syntax());
+            let (flags, syntax) = (typos::without_values(flags_before), command.syntax());
             console.eprintln(format_args!(
                 "Invalid flags before the subcommand: put {flags} after '{}'",
                 syntax.name
@@ -505,16 +505,19 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
             if let Some(word) = rest.first().filter(|word| !word.starts_with('-')) {
                 let names = subcommands(group.name).into_iter().map(|(name, _)| name);
                 console.eprintln(typos::unknown_command(&format!("{} ", group.name), word, names));
+            } else if let Some(flag) = rest.first().filter(|flag| !is_help(flag)) {
+                console.eprintln(typos::flag_without_command(flag));
             }
         }
         (None, None) => {
             console.eprintln(usage());
-            if let Some(word) = words.first() {
+            // The word after a flag may be its value, and a secret.
+            if let Some(flag) = flags_before.first().filter(|_| !wants_help) {
+                console.eprintln(typos::flag_without_command(flag));
+            } else if let Some(word) = words.first() {
                 let names = Command::ALL.iter().map(|command| command.syntax().name);
                 let names = names.chain(GROUPS.iter().map(|group| group.name));
                 console.eprintln(typos::unknown_command("", word, names));
-            } else if let Some(flag) = flags_before.first().filter(|_| !wants_help) {
-                console.eprintln(typos::flag_without_command(flag));
             }
         }
     }

@@ -23,6 +23,11 @@ pub(super) fn flag_without_command(argument: &str) -> String {
     }
 }
 
+/// Lists flags without their values, which may be secrets.
+pub(super) fn without_values(flags: &[String]) -> String {
+    flags.iter().filter_map(|flag| flag.split('=').next()).collect::<Vec<_>>().join(" ")
+}
+
 /// Describes the first argument that looks like one of the command's flags.
 pub(super) fn flag_among_arguments(command: Command, parsed: &Parsed) -> Option<String> {
     // These pass their arguments to another program, or parse them again.
@@ -61,6 +66,9 @@ mod tests {
             ("operator raft list-peer", "did you mean 'consul operator raft list-peers'?"),
             ("--verison", "unknown flag -verison, did you mean --version?"),
             ("-token=secret", "a command must come before the flag -token"),
+            ("-token secret members", "a command must come before the flag -token"),
+            ("kv -token=secret get a", "a command must come before the flag -token"),
+            ("-token=secret members", "put -token after 'members'"),
             ("members -addr=x", "did you mean -http-addr?"),
             ("agent -data", "did you mean -data-dir?"),
             ("kv get a -recurse", "put flags before the arguments"),
