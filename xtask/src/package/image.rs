@@ -10,7 +10,10 @@ use serde_json::{Value, json};
 use super::{Contents, NAME, tool, write};
 use crate::cargo::{output, root, run};
 
-/// The directory of each layer, with the owner of its files. HashiCorp's image runs as 100:1000 too.
+/// The directory of each layer, with the owner of its files.
+///
+/// HashiCorp's image runs as 100:1000 too. Its Dockerfile (`0.X/Dockerfile` of hashicorp/docker-consul) lets Alpine choose
+/// the numbers; `server.securityContext` in `charts/consul/values.yaml` of hashicorp/consul-k8s states them.
 const LAYERS: [(&str, (u32, u32)); 3] =
     [("base", (0, 0)), ("volumes", (100, 1000)), ("program", (0, 0))];
 
