@@ -113,7 +113,7 @@ const COMMANDS: &[Command] = &[
     Command {
         name: "fuzz",
         operands: "[TARGET…] [--seconds N]",
-        about: "run fuzz targets for N seconds each (default 60); requires a nightly toolchain and cargo-fuzz",
+        about: "run fuzz targets for N seconds each (default 60); requires cargo-fuzz",
         run: rounds::fuzz,
     },
     Command {

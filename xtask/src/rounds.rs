@@ -97,43 +97,36 @@ pub(crate) fn fuzz(mut arguments: Arguments) -> Result<()> {
     if !has("fuzz") {
         bail!("cargo-fuzz is missing; install it with: cargo install cargo-fuzz --locked");
     }
-    if !nightly(&["rustc", "--version"]).output().is_ok_and(|output| output.status.success()) {
-        bail!(
-            "the nightly toolchain is missing; install it with: rustup toolchain install nightly --profile minimal"
-        );
+    let has_nightly =
+        nightly(&["rustc", "--version"]).output().is_ok_and(|output| output.status.success());
+    if !has_nightly {
+        println!("fuzzing without AddressSanitizer, which needs the nightly toolchain");
     }
     let mut steps = Steps::default();
     for target in known {
         if !named.is_empty() && !named.iter().any(|name| name == target) {
             continue;
         }
-        steps.run(&format!("{target} for {seconds} s"), || fuzz_one(target, seconds));
+        steps.run(&format!("{target} for {seconds} s"), || fuzz_one(target, seconds, has_nightly));
     }
     steps.finish()
 }
 
-fn fuzz_one(target: &str, seconds: u64) -> Result<()> {
+fn fuzz_one(target: &str, seconds: u64, has_nightly: bool) -> Result<()> {
     // New inputs are kept in the build directory; the corpus in the repository has only the seeds.
     let found = root().join("fuzz/target/corpus").join(target);
     std::fs::create_dir_all(&found).with_context(|| format!("creating {}", found.display()))?;
     let seconds = format!("-max_total_time={seconds}");
     let found = found.to_string_lossy().into_owned();
     let seeds = format!("fuzz/corpus/{target}");
-    let output = nightly(&[
-        "cargo",
-        "fuzz",
-        "run",
-        target,
-        &found,
-        &seeds,
-        "--",
-        &seconds,
-        "-rss_limit_mb=2048",
-        // A slow input is a bug too: decoders must take time proportional to the size of their input.
-        "-timeout=10",
-    ])
-    .output()
-    .context("starting rustup")?;
+    let mut command = if has_nightly {
+        nightly(&["cargo", "fuzz", "run"])
+    } else {
+        cargo(&["fuzz", "run", "--sanitizer", "none"])
+    };
+    command.args([target, &found, &seeds, "--", &seconds, "-rss_limit_mb=2048"]);
+    // A slow input is a bug too: decoders must take time proportional to the size of their input.
+    let output = command.arg("-timeout=10").output().context("starting cargo-fuzz")?;
     let log = String::from_utf8_lossy(&output.stderr);
     if !output.status.success() {
         bail!("{log}\n{target}: {}", output.status);
