@@ -123,10 +123,11 @@ impl MultipartUploader {
         while !bytes.is_empty() {
             let size = self.next_size()?;
             let room = size - self.buffer.len();
+            // Allocated whole, and after the previous part was sent: the allocator keeps freed buffers for a while.
+            self.buffer.reserve(room);
             self.buffer.extend_from_slice(&bytes.split_to(room.min(bytes.len())));
             if self.buffer.len() == size {
-                let next = BytesMut::with_capacity(size);
-                let part = std::mem::replace(&mut self.buffer, next);
+                let part = std::mem::take(&mut self.buffer);
                 self.send(part.freeze()).await?;
             }
         }
