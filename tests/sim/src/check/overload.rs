@@ -11,8 +11,8 @@ use crate::history::overload::{
 /// A renewal needs no disk.
 const RENEWAL_MAX: Duration = Duration::from_millis(20);
 
-/// A lock write may wait for 1 MiB of bulk writes on the leader's disk and on a follower's, and for checkpoints.
-const LOCK_WRITE_MAX: Duration = Duration::from_millis(750);
+/// A lock write may wait for 256 KiB of bulk writes on the leader's disk and on a follower's, and for checkpoints.
+const LOCK_WRITE_MAX: Duration = Duration::from_millis(400);
 
 /// The seconds of budget that the sources and the lane may have saved up.
 const BURST_SECONDS: u64 = 2;
