@@ -121,7 +121,9 @@ pub(super) fn expect_refusals(cluster: &Cluster<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Upgrades the last old server, uses the features, and downgrades that server again. It must stop and lose nothing.
+/// Upgrades the last old server, uses the features, and downgrades that server again.
+///
+/// It must lose nothing, and stop if the old program lacks one of the features.
 pub(super) fn use_and_downgrade(cluster: &mut Cluster<'_>, last: usize) -> Result<()> {
     cluster.agents[last].is_legacy = false;
     cluster.replace(last, true)?;
@@ -140,11 +142,16 @@ pub(super) fn use_and_downgrade(cluster: &mut Cluster<'_>, last: usize) -> Resul
     }
     expect_stored(cluster)?;
 
-    let agent = &mut cluster.agents[last];
-    println!("restarting {} with the old program, which must stop", agent.name);
-    agent.stop()?;
-    agent.start(cluster.old, false)?;
-    wait_until("the downgraded server stops", || agent.has_failed())?;
+    if new_cases(cluster.old_release).next().is_some() {
+        let agent = &mut cluster.agents[last];
+        println!("restarting {} with the old program, which must stop", agent.name);
+        agent.stop()?;
+        agent.start(cluster.old, false)?;
+        wait_until("the downgraded server stops", || agent.has_failed())?;
+    } else {
+        cluster.replace(last, false)?;
+        expect_stored(cluster)?;
+    }
     succeed(cluster.agents[client].http(), "PUT", "/v1/kv/after-downgrade", b"1")?;
     cluster.replace(last, true)?;
     wait_until("the server catches up", || {
