@@ -57,20 +57,24 @@ pub enum Value {
 
 /// Parses `text`. As in the original, input that starts with a brace is JSON.
 pub fn read(text: &[u8]) -> Result<Vec<Item>, Malformed> {
-    let text = without_byte_order_mark(text);
-    let mut reader = Reader { text, at: 0 };
-    if text.trim_ascii_start().starts_with(b"{") {
-        reader.skip_spaces();
-        reader.at += 1;
-        let items = reader.json_object(1)?;
-        reader.skip_spaces();
-        if reader.peek().is_some() {
-            return Err(reader.malformed("unexpected data after the object"));
-        }
-        Ok(items)
-    } else {
-        reader.items(0, None)
+    Reader::new(text, b"\n").document()
+}
+
+/// Finds the first comment that ends in a CR without LF, if such comments hide a part of valid HCL.
+///
+/// As in the original, only LF ends a comment, but many editors show the text after a CR as a line of its own.
+pub fn hidden_by_comment(text: &[u8]) -> Option<Malformed> {
+    if !text.windows(2).any(|two| two[0] == b'\r' && two[1] != b'\n') {
+        return None;
     }
+    let mut as_shown = Reader::new(text, b"\r\n");
+    let differs = as_shown.document().ok()? != read(text).ok()?;
+    let offset = as_shown.first_lone_cr.filter(|_| differs)?;
+    Some(malformed(
+        text,
+        offset,
+        "a comment hides the text after a CR; convert the line ends to LF",
+    ))
 }
 
 fn without_byte_order_mark(text: &[u8]) -> &[u8] {
@@ -92,9 +96,30 @@ pub fn malformed(text: &[u8], offset: Offset, what: impl Into<String>) -> Malfor
 struct Reader<'a> {
     text: &'a [u8],
     at: usize,
+    /// The bytes that end a `#` or `//` comment.
+    comment_ends: &'static [u8],
+    /// The first CR without LF that has ended a comment.
+    first_lone_cr: Option<Offset>,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    fn new(text: &'a [u8], comment_ends: &'static [u8]) -> Self {
+        Self { text: without_byte_order_mark(text), at: 0, comment_ends, first_lone_cr: None }
+    }
+
+    fn document(&mut self) -> Result<Vec<Item>, Malformed> {
+        self.skip_spaces();
+        if !self.take(b'{') {
+            return self.items(0, None);
+        }
+        let items = self.json_object(1)?;
+        self.skip_spaces();
+        if self.peek().is_some() {
+            return Err(self.malformed("unexpected data after the object"));
+        }
+        Ok(items)
+    }
+
     fn peek(&self) -> Option<u8> {
         self.text.get(self.at).copied()
     }
@@ -139,8 +164,11 @@ impl Reader<'_> {
             self.skip_spaces();
             let rest = self.rest();
             if rest.starts_with(b"#") || rest.starts_with(b"//") {
-                let line = rest.iter().position(|byte| *byte == b'\n');
+                let line = rest.iter().position(|byte| self.comment_ends.contains(byte));
                 self.at += line.unwrap_or(rest.len());
+                if self.peek() == Some(b'\r') && !self.rest().starts_with(b"\r\n") {
+                    self.first_lone_cr.get_or_insert(Offset(self.at));
+                }
             } else if rest.starts_with(b"/*") {
                 let end = rest.windows(2).skip(2).position(|two| two == b"*/");
                 let Some(end) = end else {
@@ -518,4 +546,27 @@ fn unindent(content: Vec<u8>, indent: &[u8]) -> Vec<u8> {
 /// Whether `byte` can start an identifier. All non-ASCII bytes can.
 fn is_letter(byte: u8) -> bool {
     byte.is_ascii_alphabetic() || byte == b'_' || byte >= 0x80
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_comments_that_hide_items_are_reported() {
+        for (text, line) in [
+            ("# c\ra = 1\r\n", Some(1)),
+            ("\u{feff}# c\r\na = 1 // c\rb = 2\n", Some(2)),
+            ("a = [\n1, # c\r2,\n]", Some(2)),
+            ("# c\r\na = 1\r\n", None),
+            ("# c\r\r\na = 1\rb = 2\n", None),
+            ("# c\r# d\na = 1", None),
+            ("# some\rmore words\na = 1", None),
+            ("a = \"#\rb = 2\"\n", None),
+            ("a = <<E\n# c\rb = 2\nE\n", None),
+        ] {
+            assert!(read(text.as_bytes()).is_ok(), "{text:?}");
+            assert_eq!(hidden_by_comment(text.as_bytes()).map(|it| it.line), line, "{text:?}");
+        }
+    }
 }

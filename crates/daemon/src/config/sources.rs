@@ -26,7 +26,7 @@ pub(super) struct Loaded {
     pub(super) warnings: Vec<String>,
     /// Unknown keys and incomplete checks of definitions in HCL.
     refused_keys: Vec<Problem>,
-    /// Warnings about unknown keys and other ignored parts of JSON, which releases before 0.2.0 accepted.
+    /// Warnings about unknown keys and other ignored parts of files, which releases before 0.2.0 accepted.
     ignored_keys: Vec<String>,
 }
 

@@ -64,9 +64,15 @@ impl Parsed {
         self.hcl.is_some()
     }
 
-    /// Describes the first part of a JSON file that has no effect.
+    /// Describes the first part of the file that has no effect.
     pub(super) fn ignored_part(&self) -> Option<String> {
-        if self.is_hcl() { None } else { wire::json::ignored_part(&self.text) }
+        if !self.is_hcl() {
+            return wire::json::ignored_part(&self.text);
+        }
+        let line = wire::hcl::hidden_by_comment(self.text.as_bytes())?.line;
+        Some(format!(
+            "the text after a CR in the comment in line {line}; convert the line ends to LF"
+        ))
     }
 
     /// Returns the line, counted from 1, of the value at the end of `steps`.
@@ -84,6 +90,8 @@ fn syntax_error(error: impl ToString) -> DecodeError {
 
 #[cfg(test)]
 mod tests {
+    use super::{Format, Parsed};
+
     #[test]
     fn line_ends_and_the_case_of_the_extension_do_not_matter() {
         let dir = tempfile::tempdir().unwrap();
@@ -93,6 +101,14 @@ mod tests {
             let parsed = crate::config::sources::parse(&path, None).unwrap();
             assert_eq!(parsed.root, serde_json::json!({"a": "x\n"}), "{name}");
         }
+    }
+
+    #[test]
+    fn a_setting_that_a_comment_hides_is_reported() {
+        let ignored =
+            |text: &str| Parsed::new(text.as_bytes(), Format::Hcl).unwrap().ignored_part();
+        assert_eq!(ignored("ui = true\r# TLS\rverify_incoming = true\r"), None);
+        assert!(ignored("ui = true\n# TLS\rverify_incoming = true\r").unwrap().contains("line 2"));
     }
 
     #[test]

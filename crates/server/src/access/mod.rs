@@ -136,7 +136,8 @@ pub(crate) fn check_rules(text: &[u8]) -> Result<(), Error> {
 /// Rules that an existing token has are accepted, so that it can be renamed or cloned. A warning
 /// about them has already been logged.
 pub(crate) fn check_new_rules(text: &Text, view: &View) -> Result<(), Error> {
-    match rules::without_effect(text) {
+    let hidden = || wire::hcl::hidden_by_comment(text).map(|it| it.to_string());
+    match rules::without_effect(text).or_else(hidden) {
         Some(reason) if !view.tokens().any(|row| row.rules == *text) => {
             Err(Error::Invalid(format!("ACL rule compilation failed: {reason}")))
         }
@@ -146,6 +147,7 @@ pub(crate) fn check_new_rules(text: &Text, view: &View) -> Result<(), Error> {
 
 pub(crate) fn fuzz(text: &[u8]) {
     rules::fuzz(text);
+    assert!(wire::hcl::hidden_by_comment(text).is_none() || text.contains(&b'\r'));
     if let Ok(parsed) = parse_policy(text) {
         let policy = Policy::merge(parsed.rules.clone(), Access::Write);
         let older = policy.as_prefixes();

@@ -188,12 +188,14 @@ fn check_role(role: &AclRole) -> Result<(), Error> {
 async fn prepare_policy(core: &Core, policy: &mut AclPolicy) -> Result<(), Error> {
     let stored = core.state.view().acl_definitions().policy(policy.id).cloned();
     // Renaming a policy must not change what it allows.
-    if stored.is_none_or(|it| it.rules != policy.rules)
-        && let Some(rules) = access::with_line_feeds(&policy.rules)
-    {
+    let has_new_rules = stored.is_none_or(|it| it.rules != policy.rules);
+    if has_new_rules && let Some(rules) = access::with_line_feeds(&policy.rules) {
         policy.rules = rules;
     }
     check_policy(policy).await?;
+    if has_new_rules {
+        check_comments(policy.rules.clone()).await?;
+    }
     // A redundant value would keep the servers from being downgraded.
     if policy.is_enforced() && !is_unenforced(core, policy.id) {
         policy.enforce = None;
@@ -224,4 +226,10 @@ async fn check_policy(policy: &AclPolicy) -> Result<(), Error> {
         Some(cause) => Err(Error::Invalid(format!("Failed to parse ACL rules: {cause}"))),
         None => Ok(()),
     }
+}
+
+/// Rejects rules that a comment hides. Converting mixed line ends instead could enable a rule that the author never saw.
+async fn check_comments(rules: Text) -> Result<(), Error> {
+    let hidden = access::parsing(rules.len(), move || wire::hcl::hidden_by_comment(&rules)).await;
+    hidden.map_or(Ok(()), |it| Err(Error::Invalid(format!("Failed to parse ACL rules: {it}"))))
 }

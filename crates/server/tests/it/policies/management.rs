@@ -219,3 +219,14 @@ async fn a_comment_hides_no_rule_whatever_the_line_ends() {
     let plain = "acl = \"read\"\r";
     assert_eq!(root.policy(policy("plain", plain)).await.rules, plain);
 }
+
+#[tokio::test(start_paused = true)]
+async fn mixed_line_ends_that_hide_a_rule_are_refused() {
+    let (_server, root) = start(settings()).await;
+    let rules = "operator = \"read\"\n# c\rkey \"a\" { policy = \"deny\" }\n";
+    let expected = "At 2:4: a comment hides the text after a CR";
+    root.is_refused(AclOp::PolicyCreate(policy("p", rules)), expected).await;
+    let legacy = AclToken { rules: rules.into(), ..AclToken::default() };
+    let error = root.write(Command::AclSet(Box::new(legacy))).await.unwrap_err().to_string();
+    assert!(error.contains(expected), "{error}");
+}
