@@ -1,5 +1,7 @@
 //! Trusted certificates.
 
+use std::{env, fs};
+
 use ring::digest::{SHA256, digest};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::server::ParsedCertificate;
@@ -30,7 +32,10 @@ impl Authorities {
     /// # Errors
     /// If there are none.
     pub fn from_system() -> Result<Self, String> {
-        let found = rustls_native_certs::load_native_certs();
+        let mut found = rustls_native_certs::load_native_certs();
+        found.certs.extend(read_cert_file().unwrap_or_default());
+        found.certs.sort_unstable_by(|a, b| a[..].cmp(b));
+        found.certs.dedup();
         for error in &found.errors {
             tracing::warn!("reading the system's certificate authorities: {error}");
         }
@@ -117,6 +122,16 @@ impl Authorities {
             Err(refused.explain(reason))
         }
     }
+}
+
+/// Reads `SSL_CERT_FILE` again, because the library silently skips certificates in UTF-16 or after a byte-order mark.
+///
+/// The library reports a file that is unreadable or damaged.
+fn read_cert_file() -> Option<Vec<CertificateDer<'static>>> {
+    let path = env::var_os("SSL_CERT_FILE")?;
+    // A pipe can be read only once.
+    fs::metadata(&path).ok().filter(|it| it.is_file() && it.len() <= wire::pem::FILE_BYTES_MAX)?;
+    wire::pem::certificates(&fs::read(path).ok()?).ok()
 }
 
 fn fingerprint(certificate: &[u8]) -> [u8; 32] {

@@ -435,7 +435,8 @@ async fn system_roots_are_used_and_proxies_ignored() {
     let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let itself = params.self_signed(&plain_key).unwrap();
-    std::fs::write(&authorities, authority.pem() + &itself.pem()).unwrap();
+    // The byte-order mark must not hide the first certificate.
+    std::fs::write(&authorities, format!("\u{feff}{}{}", authority.pem(), itself.pem())).unwrap();
     let trusted_itself = TestServer::encrypted(acceptor(itself.into(), &plain_key), page).await;
     let encrypted = TestServer::encrypted(acceptor(signed.into(), &key), page).await;
     let plain = TestServer::new(page).await;
