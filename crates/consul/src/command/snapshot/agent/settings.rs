@@ -17,7 +17,7 @@ use daemon::logging::Facility;
 use model::GoDuration;
 
 use self::layers::Layers;
-use self::storage::{location_of, required_key};
+use self::storage::{check_duplicates, required_key};
 use super::document::{self, Document, Values};
 use super::keys::{self, DESTINATIONS, StorageKind};
 use crate::command::http;
@@ -186,12 +186,7 @@ impl RawSettings {
                 "{key} can't be combined with {DESTINATIONS}: move it into {DESTINATIONS}"
             ));
         }
-        for (position, storage) in all.iter().enumerate() {
-            let location = location_of(&storage.destination);
-            if all[..position].iter().any(|other| location_of(&other.destination) == location) {
-                return Err(format!("duplicate destination: {location}"));
-            }
-        }
+        check_duplicates(&all, warnings)?;
         Ok(all)
     }
 }

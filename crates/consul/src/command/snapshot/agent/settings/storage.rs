@@ -1,6 +1,6 @@
 //! The settings of a destination: its store and its retention.
 
-use std::path::PathBuf;
+use std::path::{self, PathBuf};
 
 use backup::Retention;
 use backup::stores::{Azure, AzureCloud, Gcs, S3, StoreSettings};
@@ -103,8 +103,35 @@ pub(super) fn required_key(kind: StorageKind) -> &'static str {
     }
 }
 
-/// Returns the location of a destination, to detect duplicates: two in the same location would delete each other's
-/// snapshots.
+/// Rejects two destinations in one location, which would delete each other's snapshots.
+///
+/// Two spellings of one directory only cause a warning, because earlier releases start with them.
+pub(super) fn check_duplicates(all: &[Storage], warnings: &mut Vec<String>) -> Result<(), String> {
+    for (position, storage) in all.iter().enumerate() {
+        let location = location_of(&storage.destination);
+        for earlier in &all[..position] {
+            let other = location_of(&earlier.destination);
+            if other == location {
+                return Err(format!("duplicate destination: {location}"));
+            }
+            if directory_of(storage).is_some_and(|it| Some(it) == directory_of(earlier)) {
+                warnings.push(format!(
+                    "destinations {other} and {location} are one directory and delete each other's snapshots; \
+                     remove one of them"
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the absolute path of a local destination. Links are not followed, because a hanging mount would block the start.
+fn directory_of(storage: &Storage) -> Option<PathBuf> {
+    let StoreSettings::Local(dir) = &storage.destination else { return None };
+    path::absolute(dir).ok()
+}
+
+/// Returns the path or URL of a destination.
 pub(super) fn location_of(destination: &StoreSettings) -> String {
     match destination {
         StoreSettings::Local(dir) => dir.display().to_string(),

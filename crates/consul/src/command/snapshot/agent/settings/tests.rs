@@ -2,6 +2,7 @@ use backup::stores::{Azure, AzureCloud, Gcs, S3};
 use client::{Address, Tls};
 
 use super::super::SYNTAX;
+use super::storage::location_of;
 use super::*;
 
 /// Resolves the settings from flags, an object `snapshot_agent` and environment variables.
@@ -320,4 +321,18 @@ fn lists_changed_keys() {
     assert_eq!(before.differences(&before), [""; 0]);
     let after = raw(&["-token=b", "-stale"]);
     assert_eq!(after.differences(&before), ["token", "snapshot.retain", "snapshot.stale"]);
+}
+
+#[test]
+fn two_spellings_of_one_directory_cause_a_warning() {
+    let absolute = std::env::current_dir().unwrap().join("s");
+    for (other, count) in [("s/", 1), ("./s", 1), (absolute.to_str().unwrap(), 1), ("s/t", 0)] {
+        let file = serde_json::json!({"backup_destinations": {"local_storage": [{"path": "s"}, {"path": other}]}});
+        let warnings = resolve(&[], &file.to_string(), &[]).unwrap().warnings;
+        assert_eq!(
+            warnings.iter().filter(|it| it.contains("one directory")).count(),
+            count,
+            "{other}"
+        );
+    }
 }
