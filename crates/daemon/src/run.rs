@@ -15,6 +15,7 @@ use crate::traces::Exporter;
 mod banner;
 mod components;
 mod data_dir;
+pub(crate) mod datacenter_file;
 mod describe;
 mod event_loop;
 mod http_threads;
@@ -150,6 +151,9 @@ async fn run(
     banner::print(&settings, &components.node, &tls);
     process.log.release();
     banner::log_warnings(&settings, &components.node);
+    if let Some(dir) = settings.node.data_dir.as_deref().filter(|_| settings.server.enabled) {
+        datacenter_file::record(dir, &settings.node.datacenter);
+    }
 
     let servers = listeners.serve(&settings, &components);
     let mut reload = Reload {

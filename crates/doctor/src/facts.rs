@@ -160,6 +160,18 @@ pub struct Host {
     pub disk: Option<Observed<Disk>>,
     /// The TLS files, if the configuration is known.
     pub tls: Option<Observed<Tls>>,
+    /// Set if a server's data directory belongs to another datacenter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub datacenter_mismatch: Option<DatacenterMismatch>,
+}
+
+/// Two different names of a server's datacenter.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatacenterMismatch {
+    /// The name in its data directory.
+    pub recorded: String,
+    /// The name in its settings.
+    pub configured: String,
 }
 
 /// Measurements of a disk.

@@ -166,6 +166,24 @@ fn data_directories_are_judged_and_left_unchanged() {
 }
 
 #[test]
+fn a_data_directory_of_another_datacenter() {
+    let dirs = [(); 2].map(|()| tempdir().unwrap());
+    let data = dirs[0].path().join("data");
+    Agent::start_as(dirs[0].path(), "a", &["-datacenter=east"]).kill();
+    let flag = format!("-data-dir={}", data.display());
+    let settings = "-hcl=server = true\nnode_name = \"a\"\nbind_addr = \"127.0.0.1\"";
+    let finding = "a is in datacenter dc1, but its data directory belongs to east";
+    wait_for(&[&flag, settings, "-hcl=datacenter = \"east\""], 0, "the log ends");
+    wait_for(&[&flag, settings], 1, finding);
+
+    let server = Agent::start_as(dirs[0].path(), "a", &[]);
+    let client = Agent::start_client(dirs[1].path(), "c", &server, &[]);
+    wait_for(&[&at(&client)], 1, finding);
+    fs::remove_file(data.join("raft/datacenter")).unwrap();
+    wait_for(&[&at(&client)], 0, "a is the leader");
+}
+
+#[test]
 fn damaged_files_beside_the_log_count_if_a_start_reads_them() {
     for (file, setting_that_ignores_it) in [
         ("node-id", "-hcl=node_id = \"adf4238a-882b-9ddc-4a9d-5b6758e4159e\""),

@@ -1,4 +1,4 @@
-//! Measures the disk and reads the certificates.
+//! Measures the disk, and reads the certificates and the recorded datacenter.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -14,6 +14,7 @@ use tracing::level_filters::LevelFilter;
 
 use super::logged::capture;
 use super::timeout::{TIMEOUT, bounded, on_thread};
+use crate::run::datacenter_file;
 
 const SYNCS: usize = 5;
 
@@ -23,12 +24,22 @@ const SYNCS_DURATION: Duration = Duration::from_millis(200);
 /// The most certificates in a report. Those that expire first are kept.
 const CERTIFICATES_MAX: usize = 16;
 
-pub(super) async fn collect(data_dir: Option<&Path>, tls: Option<tls::Config>) -> Host {
+/// Collects the facts about one machine. `datacenter` is given for a server.
+pub(super) async fn collect(
+    data_dir: Option<&Path>,
+    datacenter: Option<&str>,
+    tls: Option<tls::Config>,
+) -> Host {
     let disk = OptionFuture::from(data_dir.map(Path::to_owned).map(measure_disk));
     let tls =
         OptionFuture::from(tls.map(|it| Box::pin(bounded(on_thread(move || Ok(read_tls(&it)))))));
-    let (disk, tls) = tokio::join!(disk, tls);
-    Host { disk, tls }
+    let mismatch = OptionFuture::from(data_dir.zip(datacenter).map(|(dir, name)| {
+        let (dir, name) = (dir.to_owned(), name.to_owned());
+        Box::pin(bounded(on_thread(move || Ok(datacenter_file::mismatch(&dir, name)))))
+    }));
+    let (disk, tls, mismatch) = tokio::join!(disk, tls, mismatch);
+    // `disk` already reports a volume that doesn't respond.
+    Host { disk, tls, datacenter_mismatch: mismatch.and_then(Result::ok).flatten() }
 }
 
 async fn measure_disk(dir: PathBuf) -> Observed<Disk> {

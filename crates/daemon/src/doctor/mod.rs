@@ -33,7 +33,8 @@ const DIAGNOSES_MAX: usize = 2;
 
 /// Examines an agent's files without changing them. Without `settings`, the directory counts as a server's.
 pub async fn examine_files(data_dir: Option<&Path>, settings: Option<&Settings>) -> Vec<Finding> {
-    let host = host::collect(data_dir, settings.map(|it| it.tls.clone())).await;
+    let datacenter = settings.filter(|it| it.server.enabled).map(|it| it.node.datacenter.as_str());
+    let host = host::collect(data_dir, datacenter, settings.map(|it| it.tls.clone())).await;
     let state = match data_dir {
         Some(dir) => data_dir::collect(dir, settings).await,
         None => None,

@@ -207,11 +207,12 @@ impl Reporter {
             .wan
             .as_ref()
             .map(|wan| probes::remote_servers(&pool, wan, &self.datacenter).boxed());
+        let datacenter = self.consensus.is_some().then_some(self.datacenter.as_str());
         let (servers, clients, remote, host) = tokio::join!(
             join_all(servers),
             OptionFuture::from(clients),
             OptionFuture::from(remote),
-            host::collect(self.data_dir.as_deref(), Some(tls))
+            host::collect(self.data_dir.as_deref(), datacenter, Some(tls))
         );
         let (pings, probes) =
             servers.into_iter().flatten().partition(|it| it.port == Port::GossipUdp);

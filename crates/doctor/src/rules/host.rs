@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::list;
 use crate::Finding;
 use crate::Severity::{Critical, Info, Unchecked, Warning};
-use crate::facts::{DataDir, Disk, Host, Observed, Tls};
+use crate::facts::{DataDir, DatacenterMismatch, Disk, Host, Observed, Tls};
 
 /// The space of four log segments.
 const FREE_CRITICAL_MIB: u64 = 64;
@@ -32,7 +32,18 @@ pub(super) fn check(node: &str, host: &Host, is_server: bool) -> Vec<Finding> {
         Ok(tls) => certificates(node, tls),
         Err(reason) => unchecked("certificate", reason),
     });
-    disk.chain(tls).collect()
+    let mismatch = host.datacenter_mismatch.iter().map(|it| datacenter_mismatch(node, it));
+    disk.chain(tls).chain(mismatch).collect()
+}
+
+fn datacenter_mismatch(node: &str, names: &DatacenterMismatch) -> Finding {
+    let DatacenterMismatch { recorded, configured } = names;
+    let message = format!(
+        "{node} is in datacenter {configured}, but its data directory belongs to {recorded}"
+    );
+    Warning.finding("data-dir", message).remedy(
+        "Correct `datacenter` or `data_dir`, or remove raft/datacenter if you have renamed the datacenter",
+    )
 }
 
 fn space(node: &str, disk: &Disk) -> Finding {

@@ -158,7 +158,11 @@ fn missing_facts_and_a_refused_start_have_a_remedy() {
     let disk = Disk { free_bytes: u64::MAX, sync_us: Err("read-only".into()) };
     let mut facts = Agent { load: Err("no /proc".into()), ..healthy() };
     report(&mut facts, 0).host.disk = Some(Ok(disk));
-    let host = Host { disk: Some(Err("timed out".into())), tls: Some(Err("timed out".into())) };
+    let host = Host {
+        disk: Some(Err("timed out".into())),
+        tls: Some(Err("timed out".into())),
+        ..Host::default()
+    };
     let dir = Ok(DataDir { refusal: Some("damaged".into()), ..DataDir::default() });
     let mut findings = [diagnose_agent(&facts), diagnose_files(None, &host, Some(&dir))].concat();
     findings.retain(|it| it.severity != Severity::Info);
