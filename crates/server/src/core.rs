@@ -259,6 +259,13 @@ impl Core {
         self.leadership.borrow().leader.is_some() && self.last_contact() < self.leader_known_for
     }
 
+    /// Returns Raft's status, without a leader that has [fallen silent](Self::knows_leader).
+    pub(crate) fn log_status(&self) -> consensus::Status {
+        let mut status = self.consensus.status();
+        status.leader.take_if(|_| self.last_contact() >= self.leader_known_for);
+        status
+    }
+
     /// Returns the current leader, if it is known and is another server.
     pub(crate) fn leader(&self) -> Option<Arc<Leader>> {
         self.leader.lock().unwrap_or_else(PoisonError::into_inner).clone()
@@ -482,7 +489,7 @@ impl Server {
     /// Returns the server's current status.
     pub fn status(&self) -> ServerStatus {
         ServerStatus {
-            log: self.core.consensus.status(),
+            log: self.core.log_status(),
             index: self.core.state.view().index(),
             is_leader: self.core.leads(),
             longest_inline_read: self.core.reads.longest_inline(),

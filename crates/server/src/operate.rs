@@ -148,7 +148,7 @@ async fn operate_local(
 
 /// Returns this server's view of the Raft configuration.
 fn configuration(core: &Core) -> RaftConfiguration {
-    let status = core.consensus.status();
+    let status = core.log_status();
     let index = configuration_index(&status);
     let leader = status.leader.as_ref().map(|peer| peer.id);
     let known = match &core.gossip {
@@ -284,7 +284,7 @@ async fn peers(core: &Core) -> Result<Peers, Error> {
     let (voters, learners) =
         (core.consensus.members().await).map_err(|error| Error::Unavailable(error.to_string()))?;
     let located = |peer| core.addresses.resolve(peer).address;
-    let leader = core.consensus.status().leader;
+    let leader = core.log_status().leader;
     // Clients wait for a leader and then expect it to serve.
     let leader = leader.filter(|peer| peer.id != core.consensus.id() || core.leads());
     Ok(Peers {

@@ -1,5 +1,6 @@
 //! Process-wide metrics under the original's names: memory, tasks, RPC requests and leadership.
 
+use std::convert::Infallible;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -21,6 +22,9 @@ use crate::doctor::Reporter;
 
 /// The sampling period: once per aggregation interval of the registry.
 const INTERVAL: Duration = Duration::from_secs(10);
+
+/// How often a server checks whether its leader has fallen silent.
+const SILENCE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Samples the runtime, gossip and Raft gauges periodically. Never returns.
 pub(super) async fn sample(gossip: Gossip, server: Option<Arc<Server>>) {
@@ -85,9 +89,31 @@ pub(super) async fn watch_leadership(server: Arc<Server>) {
             .increment(1);
         }
         before = now;
-        if leadership.changed().await.is_err() {
+        let changed = tokio::select! {
+            biased;
+            changed = leadership.changed() => changed,
+            never = warn_of_silence(&server, &before) => match never {},
+        };
+        if changed.is_err() {
             return;
         }
+    }
+}
+
+/// Warns whenever the leader falls silent. Without a quorum no election begins, so the leadership doesn't change.
+async fn warn_of_silence(server: &Server, leadership: &Leadership) -> Infallible {
+    let Some(leader) = &leadership.leader else { return std::future::pending().await };
+    let mut was_silent = false;
+    loop {
+        tokio::time::sleep(SILENCE_INTERVAL).await;
+        let is_silent = server.status().log.leader.is_none();
+        if is_silent && !was_silent {
+            tracing::warn!(
+                "no leader: server '{}' is silent, and no other is elected; run `consul doctor`",
+                leader.name
+            );
+        }
+        was_silent = is_silent;
     }
 }
 

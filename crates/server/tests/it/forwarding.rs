@@ -7,8 +7,8 @@ use model::{
     Session, Text,
 };
 use rpc::{
-    CallError, Consistency, Hop, ReadOptions, Request, Response, RpcClient, SaveOptions,
-    ServerAddress, ServerError, WriteOptions,
+    CallError, Consistency, Hop, OperateOptions, ReadOptions, Request, Response, RpcClient,
+    SaveOptions, ServerAddress, ServerError, WriteOptions,
 };
 use tokio::time::{Instant, sleep};
 
@@ -69,6 +69,10 @@ async fn a_partitioned_server_reports_no_leader() {
     let meta = found.unwrap().meta;
     assert!(meta.last_contact >= Duration::from_secs(19), "{meta:?}");
     assert!(!meta.known_leader);
+
+    let peers = env.cluster(follower).operate(Operation::Peers, OperateOptions::default()).await;
+    let Ok(OperationResponse::Peers(peers)) = peers else { panic!("{peers:?}") };
+    assert_eq!((peers.leader.as_str(), peers.servers.len()), ("", 3));
 }
 
 #[tokio::test(start_paused = true)]
