@@ -85,7 +85,21 @@ fn server_error_type(error: &ServerError) -> &'static str {
         Error::Invalid(_) => "invalid",
         Error::Restored => "restored",
         Error::OutcomeUnknown => "outcome_unknown",
+        Error::Unavailable(_) if error.retry_after().is_some() => "rate_limited",
         Error::Unavailable(_) => "unavailable",
         Error::Internal(_) | Error::Remote(_) => "internal",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_is_no_outage() {
+        let types =
+            [Error::over_budget(model::Lane::Keys, 5, 1), Error::Unavailable("down".into())]
+                .map(|error| server_error_type(&ServerError::Failed(error)));
+        assert_eq!(types, ["rate_limited", "unavailable"]);
     }
 }
