@@ -496,29 +496,36 @@ pub(super) fn read_data(
 }
 
 /// Removes the leading slash that users write because keys look like paths.
-fn strip_slash(key: &str) -> &str {
+pub(super) fn strip_slash(key: &str) -> &str {
     key.strip_prefix('/').unwrap_or(key)
 }
 
-/// Returns the key or prefix on the command line without its leading slash, unless stored keys start with one.
+/// Returns the key or prefix on the command line, as it is stored.
+async fn resolve_key(client: &Client, parsed: &Parsed, is_prefix: bool) -> Result<String, String> {
+    let typed = parsed.arguments.first().map_or("", String::as_str);
+    let stored = stored_name(client, typed, is_prefix, &http::query_options(parsed)).await;
+    stored.map(str::to_owned).map_err(|error| format!("Error querying Consul agent: {error}"))
+}
+
+/// Returns a key or prefix without its leading slash, unless stored keys start with one.
 ///
 /// Servers resolve this by themselves, but earlier releases treat the slash as a part of the key. So it is sent only if
 /// such keys exist.
-async fn resolve_key(client: &Client, parsed: &Parsed, is_prefix: bool) -> Result<String, String> {
-    let typed = parsed.arguments.first().map_or("", String::as_str);
+pub(super) async fn stored_name<'a>(
+    client: &Client,
+    typed: &'a str,
+    is_prefix: bool,
+    options: &client::QueryOptions,
+) -> Result<&'a str, client::Error> {
     let key = strip_slash(typed);
     if key.is_empty() || key == typed {
-        return Ok(key.to_owned());
+        return Ok(key);
     }
-    let stored = client
-        .kv_keys(typed, "/", &http::query_options(parsed))
-        .await
-        .map_err(|error| format!("Error querying Consul agent: {error}"))?;
+    let stored = client.kv_keys(typed, "/", options).await?.value;
     let is_stored = stored
-        .value
         .iter()
         .any(|stored| if is_prefix { stored.starts_with(typed) } else { stored == typed });
-    Ok(if is_stored { typed } else { key }.to_owned())
+    Ok(if is_stored { typed } else { key })
 }
 
 /// Returns whether a key can be written through its URL. Servers clean paths; the body of a transaction is left as it is.

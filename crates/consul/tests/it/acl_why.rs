@@ -135,3 +135,91 @@ fn the_default_policy_is_that_of_the_servers() {
         assert_eq!(why("acl read")["Allowed"], false);
     }
 }
+
+#[test]
+fn proposals_for_a_tree_reach_the_keys_below() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = start(dir.path(), free_ports());
+    let mut proposals = 0;
+    for token in create_tokens(&agent) {
+        for (action, below) in [
+            ("key list app/ro/", "key list app/ro/x"),
+            ("key write-prefix app/ro/", "key write app/ro/x"),
+            ("key write-prefix app/p", "key write app/pw"),
+            ("key write-prefix app", "key write app/pw"),
+        ] {
+            let why = explain(&agent, &format!("why {}", selector(&token)), action);
+            assert_eq!(why["Allowed"], server_allows(&agent, &token, action), "{action}: {why}");
+            let Some(rules) = why["ProposedPolicy"].as_str() else { continue };
+            proposals += 1;
+            acl(&agent, &format!("policy create -name=p{proposals} -rules=-"), rules).unwrap();
+            let link =
+                format!("token update {} -append-policy-name=p{proposals}", selector(&token));
+            acl_json(&agent, &link);
+            let verdicts = [action, below].map(|it| server_allows(&agent, &token, it));
+            assert_eq!(verdicts, [why["Conflicts"] == json!([]); 2], "{action}: {why}");
+        }
+    }
+    assert!(proposals > 10, "{proposals}");
+}
+
+#[test]
+fn a_denied_deletion_of_a_tree_names_the_rule_below() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = start(dir.path(), free_ports());
+    let team = create_tokens(&agent).into_iter().find(|it| it["Description"] == "team").unwrap();
+    let path = format!("/v1/kv/app/?recurse&token={}", team["SecretID"].as_str().unwrap());
+    assert_eq!(agent.request("DELETE", &path, b"").status, 403);
+    let why = acl(&agent, &format!("why {} kv write-prefix app/", selector(&team)), "").unwrap();
+    let expected = r#"Denied: write on key prefix "app/" in dc1
+Reason: key "app/pw" { policy = "deny" } in policy "guard" of role "team"
+Only in other datacenters: key_prefix "" { policy = "write" } in policy "far"
+Remove first, since deny wins: key "app/pw" { policy = "deny" } in policy "guard" of role "team"
+To allow it, link a policy with these rules:
+  key "app/pw" { policy = "write" }
+  key_prefix "app/ro/" { policy = "write" }"#;
+    assert_eq!(why.trim(), expected);
+}
+
+#[test]
+fn a_leading_slash_counts_only_if_the_key_has_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = start(dir.path(), free_ports());
+    let team = create_tokens(&agent).into_iter().find(|it| it["Description"] == "team").unwrap();
+    let why = || acl(&agent, &format!("why {} kv write /app/x", selector(&team)), "").unwrap();
+    assert!(why().starts_with(r#"Allowed: write on key "app/x""#), "{}", why());
+    let set = br#"[{"KV": {"Verb": "set", "Key": "/app/x"}}]"#;
+    agent.request_ok("PUT", &format!("/v1/txn?token={ROOT}"), set);
+    assert!(why().starts_with(r#"Denied: write on key "/app/x""#), "{}", why());
+}
+
+#[test]
+fn a_local_token_works_in_its_own_datacenter_only() {
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let settings = |tokens: &str| {
+        format!(
+            "-hcl=primary_datacenter = \"dc1\"\nacl {{ enabled = true, tokens {{ {tokens} }} }}"
+        )
+    };
+    let root = settings(&format!("initial_management = {ROOT:?}"));
+    let dc1 = Agent::start_as(dirs[0].path(), "a", &[&root]);
+    let own = dc1.request("GET", "/v1/agent/self", b"").json();
+    let join = format!("-join-wan=127.0.0.1:{}", own["Config"]["Ports"]["SerfWan"]);
+    let replica = settings(&format!("replication = {ROOT:?}"));
+    let dc2 = Agent::start_as(dirs[1].path(), "b", &["-datacenter=dc2", &join, &replica]);
+    let dc3 = Agent::start_as(dirs[2].path(), "c", &["-datacenter=dc3", &join, &settings("")]);
+    dc2.wait_for_response("/v1/acl/replication", "has a replica", |it| {
+        it.json()["ReplicatedIndex"] != 0
+    });
+    let create = "token create -local -policy-name=global-management";
+    for (home, token) in [&dc1, &dc2].map(|it| acl_json(it, create)).iter().enumerate() {
+        for (at, agent) in [&dc1, &dc2, &dc3].into_iter().enumerate() {
+            let why = acl(agent, &format!("why {} acl read", selector(token)), "");
+            assert_eq!(why.is_ok_and(|it| it.starts_with("Allowed")), at == home, "{home} in {at}");
+            let listed = explain(agent, "who-can", "acl read");
+            let is_listed =
+                listed.as_array().unwrap().iter().any(|it| selector(it) == selector(token));
+            assert_eq!(is_listed, at == home, "{home} in {at}");
+        }
+    }
+}

@@ -1,17 +1,20 @@
 //! `consul acl why` and `who-can`. They evaluate rules here, so they need no secret of the tokens in question.
 
+mod action;
 mod sources;
 mod verdict;
 
 use anyhow::{Context as _, Result, ensure};
-use client::{AclKind, Client, QueryOptions};
+use client::{AclKind, AclObject, Client, QueryOptions};
 use model::{ANONYMOUS, ANONYMOUS_ACCESSOR, Access, Resource, Text, Uuid};
 use serde::Serialize;
 use serde_json::Value;
 
+use self::action::Action;
 use self::sources::{Collector, has_legacy_rules, text};
-use self::verdict::{Action, Defaults, Verdict};
-use super::lookup::Lookup;
+use self::verdict::{Defaults, Verdict};
+use super::lookup::{Lookup, id_of};
+use crate::command::kv;
 use crate::command::output::to_json;
 use crate::command::table::Table;
 use crate::console::Console;
@@ -37,10 +40,14 @@ impl Explanation {
 
 /// Returns the output of `acl why`.
 pub(super) async fn why(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<String> {
-    let action = Action::parse(&parsed.arguments)?;
+    let action = action(lookup, parsed).await?;
     let token = Value::from(lookup.selected(AclKind::Token, parsed).await?);
-    let (datacenter, defaults) = settings(lookup).await?;
-    let rules = Collector::new(lookup, &action, &datacenter).collect(&token).await?;
+    let Scope { datacenter, is_acl_datacenter, defaults } = scope(lookup).await?;
+    let mut rules = Collector::new(lookup, &action, &datacenter).collect(&token).await?;
+    // Other datacenters pass the read of a token that they lack on to the ACL datacenter.
+    if token["Local"] == true && !is_acl_datacenter && !has_local_token(lookup, &token).await? {
+        rules.rejection = Some("the token is local to another datacenter".to_owned());
+    }
     let verdict = Verdict::new(&action, rules, defaults);
     if parsed.text("format") == "json" {
         return Ok(to_json(&Explanation::new(&token, verdict)));
@@ -65,9 +72,13 @@ pub(super) async fn why(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<String> 
 
 /// Returns the output of `acl who-can`. It fails if a token can't be evaluated, since a short list would mislead an audit.
 pub(super) async fn who_can(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<String> {
-    let action = Action::parse(&parsed.arguments)?;
-    let tokens = lookup.client.acl_list(AclKind::Token, &lookup.options).await?.value;
-    let (datacenter, defaults) = settings(lookup).await?;
+    let action = action(lookup, parsed).await?;
+    let mut tokens = lookup.client.acl_list(AclKind::Token, &lookup.options).await?.value;
+    let Scope { datacenter, is_acl_datacenter, defaults } = scope(lookup).await?;
+    let is_local = |token: &AclObject| token.get("Local") == Some(&Value::Bool(true));
+    if !is_acl_datacenter && tokens.iter().any(is_local) && !has_replica(lookup).await? {
+        tokens.retain(|token| !is_local(token));
+    }
     let mut collector = Collector::new(lookup, &action, &datacenter);
     let mut allowed = Vec::new();
     for token in tokens.into_iter().map(Value::from) {
@@ -96,7 +107,8 @@ pub(super) async fn who_can(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<Stri
 
 /// Warns if the agent shows every policy as enforced. Such an agent doesn't know the field in a filter either.
 pub(super) async fn warn_of_older_agent(client: &Client, console: &mut Console<'_>) {
-    let listed = client.document("/v1/acl/policies", &[("filter", "Enforce==false")]).await;
+    let parameters = [("filter", "Enforce==false"), ("stale", "")];
+    let listed = client.document("/v1/acl/policies", &parameters).await;
     if matches!(listed, Err(client::Error::Unexpected { code: 400, .. })) {
         console.eprintln(
             "Warning: this agent is older than release 0.3.0 and shows all policies as enforced, so tokens may \
@@ -105,8 +117,41 @@ pub(super) async fn warn_of_older_agent(client: &Client, console: &mut Console<'
     }
 }
 
-/// Returns the datacenter in question and the cluster's defaults.
-async fn settings(lookup: &Lookup<'_>) -> Result<(String, Defaults)> {
+/// Parses the arguments. The name of a key means what it means to `consul kv`.
+async fn action(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<Action> {
+    let mut action = Action::parse(&parsed.arguments)?;
+    if action.resource == Resource::Key {
+        let typed = action.name.to_string();
+        let is_prefix = action.rule().is_prefix;
+        let stored = kv::stored_name(lookup.client, &typed, is_prefix, &lookup.options).await;
+        // The caller need not be able to read keys.
+        action.name = stored.unwrap_or(kv::strip_slash(&typed)).into();
+    }
+    Ok(action)
+}
+
+/// Returns whether a datacenter other than the ACL datacenter has its own list of tokens.
+async fn has_replica(lookup: &Lookup<'_>) -> Result<bool> {
+    let status = lookup.client.acl_replication(&lookup.options.datacenter).await;
+    Ok(status.context("reading the status of ACL replication")?.replicated_index > 0)
+}
+
+async fn has_local_token(lookup: &Lookup<'_>, token: &Value) -> Result<bool> {
+    if !has_replica(lookup).await? {
+        return Ok(false);
+    }
+    let listed = lookup.client.acl_list(AclKind::Token, &lookup.options).await?.value;
+    Ok(listed.iter().any(|it| id_of(AclKind::Token, it) == token["AccessorID"]))
+}
+
+/// The datacenter in question, and the settings that decide there.
+struct Scope {
+    datacenter: String,
+    is_acl_datacenter: bool,
+    defaults: Defaults,
+}
+
+async fn scope(lookup: &Lookup<'_>) -> Result<Scope> {
     let body = lookup.client.document("/v1/agent/self", &[]).await;
     let own: Value = serde_json::from_slice(&body.context("reading the agent's ACL settings")?)?;
     let config = &own["Config"];
@@ -118,9 +163,14 @@ async fn settings(lookup: &Lookup<'_>) -> Result<(String, Defaults)> {
         allows_by_default(lookup, here).await?.context(unknown)?
     };
     let access = if allows { Access::Write } else { Access::Deny };
-    let datacenter = Some(lookup.options.datacenter.as_str()).filter(|name| !name.is_empty());
-    let defaults = Defaults { access, version_8: config["ACLEnforceVersion8"] == true };
-    Ok((datacenter.unwrap_or(here).to_owned(), defaults))
+    let named = Some(lookup.options.datacenter.as_str()).filter(|name| !name.is_empty());
+    let datacenter = named.unwrap_or(here);
+    Ok(Scope {
+        datacenter: datacenter.to_owned(),
+        // A client agent need not name the ACL datacenter.
+        is_acl_datacenter: ["", datacenter].contains(&text(&config["ACLDatacenter"])),
+        defaults: Defaults { access, version_8: config["ACLEnforceVersion8"] == true },
+    })
 }
 
 /// Asks about an action for which the anonymous token has no rule, if there is one.
@@ -128,7 +178,8 @@ async fn settings(lookup: &Lookup<'_>) -> Result<(String, Defaults)> {
 /// Only the default policy of the ACL datacenter's servers counts; other agents may be configured with another.
 async fn allows_by_default(lookup: &Lookup<'_>, here: &str) -> Result<Option<bool>> {
     for resource in [Resource::Keyring, Resource::Event, Resource::Operator, Resource::Key] {
-        let action = Action { resource, access: Access::Write, name: Text::default() };
+        let action =
+            Action { resource, access: Access::Write, name: Text::default(), is_prefix: false };
         let mut collector = Collector::new(lookup, &action, here);
         let anonymous = collector.read(AclKind::Token, &ANONYMOUS_ACCESSOR.to_string()).await?;
         if collector.collect(&anonymous).await?.matching.is_empty() {

@@ -10,7 +10,8 @@ use serde_json::Value;
 use store::rules::{RuleSources, legacy, policy};
 use store::{Store, View};
 
-use super::verdict::{Action, SourcedRule, TokenRules};
+use super::action::Action;
+use super::verdict::{SourcedRule, TokenRules};
 use crate::command::acl::lookup::Lookup;
 
 /// Collects the rules for one action. Each role and policy is fetched once.

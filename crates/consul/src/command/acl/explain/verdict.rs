@@ -1,63 +1,12 @@
 //! Decides an action as the servers do, and finds the rules that are responsible.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
-use anyhow::{Context as _, Result, bail, ensure};
-use model::{Access, AclAction, DryRun, Resource, Rule, Text, go_quoted};
+use model::{Access, AclAction, DryRun, Resource, Rule, Text};
 use serde::{Serialize, Serializer};
 
-/// An access to one resource.
-pub(super) struct Action {
-    pub(super) resource: Resource,
-    pub(super) access: Access,
-    pub(super) name: Text,
-}
-
-impl Action {
-    /// Parses `RESOURCE ACCESS [NAME]`.
-    pub(super) fn parse(arguments: &[String]) -> Result<Self> {
-        let [kind, access, name @ ..] = arguments else {
-            bail!("expected RESOURCE ACCESS [NAME], such as: kv write app/x");
-        };
-        let resource = Resource::parse(if kind == "kv" { "key" } else { kind })
-            .filter(|it| !matches!(it, Resource::Mesh | Resource::Peering))
-            .context("RESOURCE must be kv, service, node, session, agent, event, query, keyring, operator or acl")?;
-        let access = match access.as_str() {
-            "read" => Access::Read,
-            "write" => Access::Write,
-            "list" if resource == Resource::Key => Access::List,
-            _ => bail!("ACCESS must be read or write, or list for kv"),
-        };
-        let expected = if resource.is_named() { "needs a" } else { "takes no" };
-        ensure!(name.len() == usize::from(resource.is_named()), "{kind} {expected} NAME");
-        Ok(Self { resource, access, name: name.concat().into() })
-    }
-
-    pub(super) fn matches(&self, rule: &Rule) -> bool {
-        rule.resource == self.resource
-            && if rule.is_prefix {
-                self.name.starts_with(&rule.name)
-            } else {
-                self.name == rule.name
-            }
-    }
-
-    /// Returns the narrowest rule that allows it.
-    fn rule(&self) -> Rule {
-        let exact = Rule::exact(self.resource, self.name.clone(), self.access);
-        Rule { is_prefix: !self.resource.is_named(), ..exact }
-    }
-}
-
-impl fmt::Display for Action {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} on {}", self.access.as_str(), self.resource.as_str())?;
-        if self.resource.is_named() {
-            write!(f, " {}", go_quoted(&self.name))?;
-        }
-        Ok(())
-    }
-}
+use super::action::Action;
 
 /// A rule, and the policy or identity that has it.
 #[derive(Clone, Serialize)]
@@ -118,70 +67,107 @@ pub(super) struct Verdict {
 
 impl Verdict {
     pub(super) fn new(action: &Action, token: TokenRules, defaults: Defaults) -> Self {
-        let TokenRules { mut matching, elsewhere, legacy, rejection } = token;
+        let TokenRules { matching, elsewhere, legacy, rejection } = token;
         if let Some(reason) = rejection {
             return Self { reason, ..Self::default() };
         }
-        let (granted, would_deny) = evaluate(action, &matching, defaults.access);
+        let would_deny = would_deny(action, &matching, defaults.access);
+        let (mut covering, below): (Vec<_>, Vec<_>) =
+            matching.into_iter().partition(|it| action.is_covered_by(&it.rule));
+        let granted =
+            merge(&covering, defaults.access).policy().access(action.resource, &action.name);
+        let limits = limits(below, action.access);
         let is_exempt = action.resource.requires_version_8() && !defaults.version_8;
-        let allowed = is_exempt || granted >= action.access;
+        let is_granted = granted >= action.access;
+        let allowed = is_exempt || (is_granted && limits.is_empty());
         // An unenforced rule decides nothing where it would take access away.
-        matching.retain(|it| it.is_enforced || it.rule.access >= granted.max(Access::Read));
+        covering.retain(|it| it.is_enforced || it.rule.access >= granted.max(Access::Read));
         let mut verdict = Self { allowed, other_datacenters: elsewhere, ..Self::default() };
         if !allowed {
-            verdict.propose(&action.rule(), &matching, &legacy);
+            let broadest = (!is_granted).then(|| action.rule());
+            // A rule for the exact name would take precedence over a proposed prefix.
+            let exact = covering.iter().filter(|it| !it.rule.is_prefix);
+            let narrower = exact.chain(&limits).map(|it| with_access(&it.rule, action.access));
+            let missing = broadest.into_iter().chain(narrower).collect();
+            verdict.propose(&missing, covering.iter().chain(&limits), &legacy);
         } else if !is_exempt {
             verdict.would_deny = would_deny;
         }
-        matching
+        covering
             .sort_by_key(|it| (!it.rule.is_prefix, it.rule.name.len(), it.rule.access == granted));
         verdict.reason = if is_exempt {
-            format!(
-                "{} rules are not enforced without acl_enforce_version_8",
-                action.resource.as_str()
-            )
-        } else if let Some(deciding) = matching.pop() {
-            deciding.to_string()
-        } else if action.resource == Resource::Acl {
-            "no rule matches, and the default policy never grants acl".to_owned()
+            let resource = action.resource.as_str();
+            format!("{resource} rules are not enforced without acl_enforce_version_8")
+        } else if let Some(limit) = limits.first().filter(|_| is_granted) {
+            limit.to_string()
         } else {
-            format!(
-                "no rule matches, and the default policy is {}",
-                if allowed { "allow" } else { "deny" }
-            )
+            covering.pop().map_or_else(|| default_reason(action, is_granted), |it| it.to_string())
         };
-        Self {
-            overridden: matching.into_iter().filter(|it| it.rule.access != granted).collect(),
-            ..verdict
-        }
+        covering.retain(|it| it.rule.access != granted);
+        Self { overridden: covering, ..verdict }
     }
 
-    fn propose(&mut self, missing: &Rule, matching: &[SourcedRule], legacy: &[Rule]) {
-        let denial = Rule { access: Access::Deny, ..missing.clone() };
-        let mut lines = vec![missing.to_string()];
+    fn propose<'a>(
+        &mut self,
+        missing: &BTreeSet<Rule>,
+        present: impl Iterator<Item = &'a SourcedRule>,
+        legacy: &[Rule],
+    ) {
+        let denials = BTreeSet::from_iter(missing.iter().map(|it| with_access(it, Access::Deny)));
+        let mut lines = Vec::from_iter(missing.iter().map(Rule::to_string));
         if legacy.is_empty() {
-            self.conflicts = matching.iter().filter(|it| it.rule == denial).cloned().collect();
+            self.conflicts = present.filter(|it| denials.contains(&it.rule)).cloned().collect();
         } else {
             lines.push("# The token's legacy rules, which end when it gets a policy:".to_owned());
-            lines.extend(legacy.iter().filter(|rule| **rule != denial).map(Rule::to_string));
+            lines.extend(legacy.iter().filter(|it| !denials.contains(it)).map(Rule::to_string));
         }
         self.proposed_policy = Some(lines.join("\n") + "\n");
     }
 }
 
-/// Returns the access that the rules grant, and the unenforced rules that would deny the action if that suffices.
-fn evaluate(action: &Action, rules: &[SourcedRule], default: Access) -> (Access, Vec<SourcedRule>) {
-    let enforced =
-        Vec::from_iter(rules.iter().filter(|it| it.is_enforced).map(|it| it.rule.clone()));
-    let unenforced = (rules.iter().filter(|it| !it.is_enforced))
-        .map(|it| (it.rule.clone(), Text::from(it.source.as_str())));
-    let dry_run = DryRun::new(&enforced, &Vec::from_iter(unenforced), default);
-    let (resource, name, access) = (action.resource, action.name.as_bytes(), action.access);
-    let found = dry_run.would_deny(AclAction { resource, name, is_prefix: false, access });
+fn default_reason(action: &Action, is_granted: bool) -> String {
+    let default = match action.resource {
+        Resource::Acl => "never grants acl",
+        _ if is_granted => "is allow",
+        _ => "is deny",
+    };
+    format!("no rule matches, and the default policy {default}")
+}
+
+fn with_access(rule: &Rule, access: Access) -> Rule {
+    Rule { access, ..rule.clone() }
+}
+
+/// Returns the enforced rules that keep the names below a prefix from this access.
+fn limits(mut below: Vec<SourcedRule>, access: Access) -> Vec<SourcedRule> {
+    below.sort_by(|a, b| a.rule.cmp(&b.rule));
+    let by_name =
+        below.chunk_by(|a, b| (&a.rule.name, a.rule.is_prefix) == (&b.rule.name, b.rule.is_prefix));
+    let limited = by_name.filter(|rules| {
+        let Rule { resource, name, .. } = &rules[0].rule;
+        merge(rules, access).policy().access(*resource, name) < access
+    });
+    limited.flatten().filter(|it| it.is_enforced && it.rule.access < access).cloned().collect()
+}
+
+/// Returns the unenforced rules that would deny the action if the others allow it.
+fn would_deny(action: &Action, rules: &[SourcedRule], default: Access) -> Vec<SourcedRule> {
+    let Action { resource, access, is_prefix, ref name } = *action;
+    let merged = merge(rules, default);
+    let found = merged.would_deny(AclAction { resource, name, is_prefix, access });
     let found = found.into_iter().map(|it| SourcedRule {
         rule: it.rule.clone(),
         source: it.policy.to_string(),
         is_enforced: false,
     });
-    (dry_run.policy().access(resource, name), found.collect())
+    found.collect()
+}
+
+/// Merges rules with the code of the servers.
+fn merge(rules: &[SourcedRule], default: Access) -> DryRun {
+    let enforced =
+        Vec::from_iter(rules.iter().filter(|it| it.is_enforced).map(|it| it.rule.clone()));
+    let unenforced = (rules.iter().filter(|it| !it.is_enforced))
+        .map(|it| (it.rule.clone(), Text::from(it.source.as_str())));
+    DryRun::new(&enforced, &Vec::from_iter(unenforced), default)
 }
