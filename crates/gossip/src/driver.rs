@@ -563,6 +563,7 @@ impl Driver {
                     }
                     shared.roster().coordinates.insert(id, coordinate);
                 }
+                Output::NameConflict(conflict) => shared.roster().name_conflicts.record(conflict),
                 Output::Left => {
                     for leaver in self.leave_replies.drain(..) {
                         let _ = leaver.send(());

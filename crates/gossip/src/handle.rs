@@ -18,10 +18,14 @@ use crate::identity::Id;
 use crate::item::{self, Record};
 use crate::member::{JoinFilter, Member, Status};
 use crate::member_table::{MemberSnapshot, MemberTable};
+use crate::name_conflict::{NameConflict, NameConflicts};
 use crate::network::Network;
 
 /// Maximum number of queued requests to the member's task. Further callers wait.
 const REQUESTS_QUEUED_MAX: usize = 64;
+
+/// The number of failures that are kept of the last join.
+const JOIN_FAILURES_MAX: usize = 16;
 
 /// How long to wait for a leave message to spread.
 pub(crate) const BROADCAST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -177,13 +181,27 @@ impl Gossip {
             replay_events,
             reply: answer,
         };
-        self.request(asked).await.unwrap_or_else(|| JoinReport {
+        let report = self.request(asked).await.unwrap_or_else(|| JoinReport {
             reached: 0,
             failures: addresses
                 .iter()
                 .map(|address| (*address, EventError::Closed.to_string()))
                 .collect(),
-        })
+        });
+        let failures = report.failures.iter().take(JOIN_FAILURES_MAX).cloned().collect();
+        let kept = JoinReport { reached: report.reached, failures };
+        self.shared.state.roster().last_join = Some((Instant::now(), kept));
+        report
+    }
+
+    /// Returns when the last [`join`](Self::join) ended, and its result with the first few failures.
+    pub fn last_join(&self) -> Option<(Instant, JoinReport)> {
+        self.shared.state.roster().last_join.clone()
+    }
+
+    /// Returns the last few names that two members have claimed.
+    pub fn name_conflicts(&self) -> Vec<NameConflict> {
+        self.shared.state.roster().name_conflicts.to_vec()
     }
 
     /// Leaves the pool gracefully. Waits until the leave has spread, at most five seconds for each of its two
@@ -330,6 +348,8 @@ pub(crate) struct Roster {
     pub(crate) members: MemberTable,
     pub(crate) coordinates: BTreeMap<Id, Coordinate>,
     pub(crate) stats: Stats,
+    pub(crate) name_conflicts: NameConflicts,
+    last_join: Option<(Instant, JoinReport)>,
     pub(crate) join_filter: Option<JoinFilter>,
     pub(crate) tags_wanted: Option<BTreeMap<String, String>>,
 }

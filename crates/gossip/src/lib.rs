@@ -30,6 +30,7 @@ mod item;
 mod member;
 mod member_table;
 mod metrics;
+mod name_conflict;
 mod network;
 mod packet;
 mod pool;
@@ -52,6 +53,7 @@ pub use handle::{Gossip, JoinReport, KeyOperation, KeyReport, Stats};
 pub use keyring::Keyring;
 pub use member::{JoinFilter, Member, MemberRef, Status, Versions};
 pub use member_table::MemberSnapshot;
+pub use name_conflict::NameConflict;
 pub use network::{
     DATAGRAM_SIZE_MAX, EXCHANGE_SIZE_MAX, Incoming, Network, NetworkFuture, RequestFilter,
 };

@@ -47,6 +47,7 @@ use crate::handle::{PublishedMember, Stats};
 use crate::identity::{Id, Identity};
 use crate::item::Record;
 use crate::member::JoinFilter;
+use crate::name_conflict::NameConflict;
 use crate::network::RequestFilter;
 use crate::packet::Envelope;
 
@@ -112,6 +113,8 @@ pub(crate) enum Output {
     RemoveMember(Id),
     /// Update a member's published coordinate.
     PublishCoordinate(Id, Coordinate),
+    /// Record that two members claim one name.
+    NameConflict(NameConflict),
     /// The graceful leave has spread or timed out.
     Left,
 }
