@@ -24,6 +24,7 @@ mod files;
 mod lookup;
 #[cfg(test)]
 mod mock_servers;
+mod rejections;
 mod results;
 mod state;
 mod sync;
@@ -31,6 +32,7 @@ mod task;
 
 pub(crate) use files::fuzz as fuzz_files;
 pub use lookup::{ServiceHealth, content_hash};
+pub use rejections::Rejection;
 pub use task::LocalStateTask;
 
 use state::State;

@@ -98,6 +98,8 @@ pub(super) struct State {
     pub(super) queue: Queue,
     /// Items to remove from the catalog. Each one is queued or being sent.
     pub(super) removals: BTreeMap<Item, Removal>,
+    /// Why the servers rejected the last update of an item.
+    pub(super) rejections: BTreeMap<Item, model::Error>,
     /// When TTL checks expire.
     ttl_deadlines: BTreeSet<(Instant, Text)>,
     /// When deferred outputs are sent to the catalog.
@@ -246,6 +248,7 @@ impl State {
             checks_of: BTreeSet::new(),
             queue: Queue::default(),
             removals: BTreeMap::new(),
+            rejections: BTreeMap::new(),
             ttl_deadlines: BTreeSet::new(),
             output_deadlines: BTreeSet::new(),
             reap_deadlines: BTreeSet::new(),

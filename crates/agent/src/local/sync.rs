@@ -227,6 +227,7 @@ impl State {
     /// Replaces the queue with the differences of a comparison.
     pub(super) fn apply_differences(&mut self, differences: Differences) {
         self.was_compared = true;
+        self.rejections.retain(|item, _| differences.items.contains(item));
         for (key, tags) in differences.catalog_tags {
             if let Some(local_service) = self.services.get_mut(&key) {
                 local_service.adopt_tags(tags);
@@ -408,6 +409,21 @@ impl State {
     pub(super) fn token_of_check(&self, key: &Text) -> Text {
         let Some(local_check) = self.checks.get(key) else { return Text::default() };
         self.effective_token(&local_check.token, local_check.origin)
+    }
+
+    /// Remembers which items the servers have rejected, and why.
+    pub(super) fn record_results(&mut self, push: &Push, outcome: Outcome, error: Option<&Error>) {
+        let error = match outcome {
+            Outcome::Failed => return,
+            Outcome::Done => None,
+            Outcome::Rejected => error,
+        };
+        for (_, item) in &push.covers {
+            // The node gets an attempt of its own after the rejection of a service or check.
+            if *item != Item::Node || error.is_none() || push.covers.len() == 1 {
+                self.record_result(item, error);
+            }
+        }
     }
 
     /// Updates the queue after the outcome of a command.

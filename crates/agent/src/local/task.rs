@@ -525,6 +525,7 @@ impl RunningTask {
         members: usize,
     ) {
         let outcome = push.outcome(&answer);
+        self.state_mut().record_results(&push, outcome, answer.as_ref().err());
         let subject = describe(&push.command);
         let retry_after = answer.as_ref().err().and_then(Error::retry_after);
         match answer {
