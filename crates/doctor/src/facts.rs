@@ -2,7 +2,7 @@
 //!
 //! Servers send a [`Report`] to other agents, so its field names must stay, and new fields need defaults.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -86,6 +86,41 @@ pub struct Report {
     /// A server's probes of other datacenters.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remote_servers: Vec<RemoteServer>,
+    /// What keeps it, or others, out of its gossip pools.
+    #[serde(default, skip_serializing_if = "Pools::is_empty")]
+    pub pools: Pools,
+}
+
+/// An agent's problems with gossip.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Pools {
+    /// The members of the LAN pool that it has failed to join, and that are still missing.
+    pub lan_joins: Vec<FailedJoin>,
+    /// The same for `retry_join_wan`.
+    pub wan_joins: Vec<FailedJoin>,
+    /// The names that two running agents use.
+    pub name_conflicts: Vec<NameConflict>,
+    /// The address of its gossip socket, if that differs from the advertised one.
+    pub unadvertised_bind: Option<String>,
+}
+
+/// A failed attempt to join a member.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedJoin {
+    /// The address or host name, and the error.
+    pub reason: String,
+    /// The age of the attempt, in seconds.
+    pub age: u64,
+}
+
+/// Two running agents with one node name.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct NameConflict {
+    /// The name.
+    pub name: String,
+    /// Their gossip addresses, in order.
+    pub addresses: [String; 2],
 }
 
 /// The probes of a sample of client agents.
@@ -205,7 +240,7 @@ pub struct Certificate {
     pub remaining: u64,
 }
 
-/// Service instances in the catalog that no agent maintains.
+/// Where the catalog differs from what the agents have.
 #[derive(Debug, Clone, Default)]
 pub struct Catalog {
     /// Nodes whose agent has failed, with the ids of their services.
@@ -214,6 +249,10 @@ pub struct Catalog {
     pub failed_omitted: usize,
     /// Services on the examining agent's node that the agent does not have.
     pub disowned: Vec<String>,
+    /// The examining agent's node, services and checks that the servers have rejected, by error.
+    pub rejected: BTreeMap<String, Vec<String>>,
+    /// The nodes that are not members of the LAN pool.
+    pub without_agent: Vec<String>,
 }
 
 /// The load on an agent.
@@ -298,9 +337,45 @@ pub struct DataDir {
     pub last_entry: (u64, u64),
 }
 
+/// What a stopped agent would find outside of its data directory at a start.
+#[derive(Debug, Clone, Default)]
+pub struct Startup {
+    /// The sockets that cannot be bound.
+    pub sockets: Vec<Obstacle>,
+    /// The files and directories that cannot be written.
+    pub paths: Vec<Obstacle>,
+    /// The stored keyring, if it lacks the key in `encrypt`.
+    pub other_keyring: Option<String>,
+}
+
+/// A socket or path that is not available.
+#[derive(Debug, Clone)]
+pub struct Obstacle {
+    /// What it is for: a protocol or a setting.
+    pub purpose: &'static str,
+    /// The address or path.
+    pub location: String,
+    /// The kind of error.
+    pub kind: std::io::ErrorKind,
+    /// The text of the error.
+    pub error: String,
+}
+
+impl Pools {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
 impl Agent {
     pub(crate) fn reports(&self) -> impl Iterator<Item = &Report> {
         self.client.iter().chain(self.servers.iter().filter_map(|it| it.report.as_ref().ok()))
+    }
+
+    /// Returns whether the server's process answers pings although no agent reaches its RPC port.
+    pub(crate) fn refuses_rpc(&self, server: &Server) -> bool {
+        !self.is_up(server)
+            && self.reports().any(|it| it.reaches(&server.peer.name, Port::GossipUdp))
     }
 
     /// Returns whether any agent has reached the server's RPC port.

@@ -4,6 +4,7 @@ mod load;
 #[cfg(target_os = "linux")]
 mod machine;
 mod network;
+mod startup;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,11 +16,19 @@ use std::time::{Duration, Instant};
 use tempfile::tempdir;
 use testkit::{Authority, Validity};
 
-use crate::process::{Agent, TIMEOUT};
+use crate::process::{Agent, TIMEOUT, free_ports};
 
 fn doctor(flags: &[&str]) -> (i32, String) {
+    let has_settings = flags.iter().any(|it| it.starts_with("-hcl") || it.starts_with("-config"));
+    let ports = has_settings.then(ports);
     let mut program = Command::new(env!("CARGO_BIN_EXE_consul"));
-    let output = program.env_clear().args(["doctor", "-sample=0s"]).args(flags).output().unwrap();
+    let output = program
+        .env_clear()
+        .args(["doctor", "-sample=0s"])
+        .args(ports)
+        .args(flags)
+        .output()
+        .unwrap();
     (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap())
 }
 
@@ -39,14 +48,23 @@ fn wait_for(flags: &[&str], status: i32, text: &str) -> String {
     }
 }
 
+/// Returns a flag with ports that the doctor can bind.
+fn ports() -> String {
+    let [http, dns, server, lan] = free_ports();
+    format!("-hcl=ports {{ http = {http}, dns = {dns}, server = {server}, serf_lan = {lan} }}")
+}
+
 fn at(agent: &Agent) -> String {
     format!("-http-addr={}", agent.address)
 }
 
+fn gossip_address(agent: &Agent) -> String {
+    let own = agent.request("GET", "/v1/agent/self", b"").json();
+    format!("127.0.0.1:{}", own["Config"]["Ports"]["SerfLan"])
+}
+
 fn join(agent: &Agent, other: &Agent) {
-    let own = other.request("GET", "/v1/agent/self", b"").json();
-    let port = &own["Config"]["Ports"]["SerfLan"];
-    agent.request_ok("PUT", &format!("/v1/agent/join/127.0.0.1:{port}"), b"");
+    agent.request_ok("PUT", &format!("/v1/agent/join/{}", gossip_address(other)), b"");
 }
 
 #[test]
@@ -66,6 +84,12 @@ fn missing_servers_and_a_stopped_leader() {
     let output = wait_for(&[&at(&follower)], 2, &reason);
     assert!(output.starts_with("CRITICAL  leader: no leader"), "{output}");
     assert!(output.contains(" voted for ") && output.contains("UNCHECKED services"), "{output}");
+
+    follower.wait_for_body("/v1/status/leader", r#""""#);
+    follower.wait_for_body("/v1/agent/self", r#""leader_addr":"""#);
+    let peers = follower.request("GET", "/v1/operator/raft/configuration?stale", b"").json();
+    assert!(peers["Servers"].as_array().unwrap().iter().all(|it| it["Leader"] == false), "{peers}");
+    follower.wait_for_log(&format!("no leader: server '{name}' is silent"));
 }
 
 #[test]

@@ -1,13 +1,18 @@
-//! Finds service instances that no agent maintains, as far as the caller's token may read them.
+//! Finds what the catalog has without an agent, and what it lacks of this one, as far as the caller's token may read them.
 
-use agent::Agent;
+use std::collections::BTreeMap;
+
+use agent::{AclResolver, Agent};
 use doctor::facts::Catalog;
-use model::{CatalogNode, Error, HealthState, SERF_HEALTH, Text};
+use model::{CatalogNode, CatalogNodes, Error, HealthState, SERF_HEALTH, Text};
 use rpc::{Cluster, ReadOptions};
 use scheduler::{Priority, offload};
 
 /// The most failed nodes whose services are read.
 const NODES_MAX: usize = 20;
+
+/// The most different errors of rejected registrations.
+const ERRORS_MAX: usize = 10;
 
 pub(super) async fn collect(
     cluster: &Cluster,
@@ -17,19 +22,44 @@ pub(super) async fn collect(
     let options = ReadOptions { token, ..ReadOptions::default() };
     let mut disowned = services(cluster, agent.node().as_bytes().into(), &options).await?;
     let critical = cluster.read(HealthState { state: "critical".into() }, options.clone()).await?;
-    let local = agent.local().clone();
+    let all = cluster.read(CatalogNodes, options.clone()).await?;
+    let rejected = rejected(cluster, agent, &options.token).await?;
+    let agent = agent.clone();
     let compare = move || {
-        let own = local.services();
+        let own = agent.local().services();
         disowned.retain(|id| !own.contains_key(id.as_bytes()));
         let failed = critical.response.iter().filter(|it| it.check_id == SERF_HEALTH);
-        (disowned, failed.map(|it| it.node.clone()).collect::<Vec<_>>())
+        let names = all.response.iter().map(|it| it.name.to_string());
+        let without_agent = names.filter(|it| agent.membership().member(it).is_none()).collect();
+        (disowned, failed.map(|it| it.node.clone()).collect::<Vec<_>>(), without_agent)
     };
-    let (disowned, nodes) = offload(Priority::Low, compare).await;
+    let (disowned, nodes, without_agent) = offload(Priority::Low, compare).await;
     let mut failed = Vec::new();
     for node in nodes.iter().take(NODES_MAX) {
         failed.push((node.to_string(), services(cluster, node.clone(), &options).await?));
     }
-    Ok(Catalog { failed_omitted: nodes.len() - failed.len(), failed, disowned })
+    Ok(Catalog {
+        failed_omitted: nodes.len() - failed.len(),
+        failed,
+        disowned,
+        rejected,
+        without_agent,
+    })
+}
+
+async fn rejected(
+    cluster: &Cluster,
+    agent: &Agent,
+    token: &Text,
+) -> Result<BTreeMap<String, Vec<String>>, Error> {
+    // The agent's own resolver may permit everything although the servers protect services.
+    let resolver = AclResolver::enforced(Default::default(), cluster.clone());
+    let local = agent.local().authorized_as(resolver.resolve(token).await?);
+    let mut by_error: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for it in offload(Priority::Low, move || local.rejections()).await {
+        by_error.entry(it.error.kind().to_string()).or_default().push(it.subject);
+    }
+    Ok(by_error.into_iter().take(ERRORS_MAX).collect())
 }
 
 /// Returns the ids of a node's services, except the one that the leader registers for servers.

@@ -49,9 +49,13 @@ fn refused(reason: String) -> DataDir {
     DataDir { refusal: Some(reason), ..DataDir::default() }
 }
 
+/// Returns whether an agent has locked the directory. The lock is released at once, so that an agent can start meanwhile.
+pub(super) fn is_in_use(dir: &Path) -> io::Result<bool> {
+    Ok(matches!(File::open(dir)?.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
 fn examine_log(dir: &Path) -> io::Result<DataDir> {
-    // The lock is released at once, so that an agent can start meanwhile.
-    if matches!(File::open(dir)?.try_lock_shared(), Err(TryLockError::WouldBlock)) {
+    if is_in_use(dir)? {
         return Ok(DataDir { is_in_use: true, ..DataDir::default() });
     }
     let raft = dir.join("raft");

@@ -7,8 +7,10 @@ mod lanes;
 mod load;
 mod logged;
 mod message;
+mod pools;
 mod probes;
 mod servers;
+mod startup;
 mod timeout;
 mod traffic;
 
@@ -31,7 +33,7 @@ use crate::config::Settings;
 /// The most diagnoses that an agent runs at once. Further requests wait.
 const DIAGNOSES_MAX: usize = 2;
 
-/// Examines an agent's files without changing them. Without `settings`, the directory counts as a server's.
+/// Examines an agent's files without changing them, and tries its ports. Without `settings`, the directory counts as a server's.
 pub async fn examine_files(data_dir: Option<&Path>, settings: Option<&Settings>) -> Vec<Finding> {
     let datacenter = settings.filter(|it| it.server.enabled).map(|it| it.node.datacenter.as_str());
     let host = host::collect(data_dir, datacenter, settings.map(|it| it.tls.clone())).await;
@@ -39,7 +41,13 @@ pub async fn examine_files(data_dir: Option<&Path>, settings: Option<&Settings>)
         Some(dir) => data_dir::collect(dir, settings).await,
         None => None,
     };
-    doctor::diagnose_files(settings.map(|it| it.node.name.as_str()), &host, state.as_ref())
+    let mut findings =
+        doctor::diagnose_files(settings.map(|it| it.node.name.as_str()), &host, state.as_ref());
+    if let Some(settings) = settings {
+        findings.extend(doctor::diagnose_startup(&startup::collect(settings).await));
+        findings.sort_by_key(|it| it.severity);
+    }
+    findings
 }
 
 /// Examines a running agent and its servers.

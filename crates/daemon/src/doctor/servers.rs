@@ -15,6 +15,7 @@ use rpc::tls::{self, Tls};
 use rpc::{Pool, PoolConfig, ServerAddress};
 use tokio::sync::Semaphore;
 
+use super::pools::{self, PoolSettings};
 use super::timeout::{TIMEOUT, within};
 use super::{host, message, probes};
 use crate::config::Settings;
@@ -33,6 +34,7 @@ pub(crate) struct Reporter {
     election_timeout: Duration,
     gossip: Gossip,
     wan: Option<Gossip>,
+    pool_settings: PoolSettings,
     consensus: Option<Consensus>,
     tls: Tls,
     /// The TLS settings as of the last reload.
@@ -74,6 +76,7 @@ impl Reporter {
             election_timeout,
             gossip: gossip.clone(),
             wan,
+            pool_settings: PoolSettings::new(settings),
             consensus,
             tls: tls.clone(),
             tls_config: Mutex::new(settings.tls.clone()),
@@ -208,10 +211,11 @@ impl Reporter {
             .as_ref()
             .map(|wan| probes::remote_servers(&pool, wan, &self.datacenter).boxed());
         let datacenter = self.consensus.is_some().then_some(self.datacenter.as_str());
-        let (servers, clients, remote, host) = tokio::join!(
+        let (servers, clients, remote, pools, host) = tokio::join!(
             join_all(servers),
             OptionFuture::from(clients),
             OptionFuture::from(remote),
+            pools::collect(&self.pool_settings, &self.gossip, self.wan.as_ref()).boxed(),
             host::collect(self.data_dir.as_deref(), datacenter, Some(tls))
         );
         let (pings, probes) =
@@ -225,6 +229,7 @@ impl Reporter {
             pings,
             clients: clients.flatten(),
             remote_servers: remote.unwrap_or_default(),
+            pools,
         }
     }
 }

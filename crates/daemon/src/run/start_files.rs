@@ -26,6 +26,16 @@ impl StartFile {
         files
     }
 
+    /// Returns the path within the data directory.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::NodeId => node_id::FILE,
+            Self::LanKeyring => pools::LAN_KEYRING_FILE,
+            Self::WanKeyring => pools::WAN_KEYRING_FILE,
+            Self::Peers => node::PEERS_FILE,
+        }
+    }
+
     fn is_used(self, settings: &Settings) -> bool {
         let (is_server, has_keyring) =
             (settings.server.enabled, !settings.gossip.disable_keyring_file);
@@ -42,12 +52,7 @@ impl StartFile {
     /// # Errors
     /// If the file exists and cannot be opened. That is no refusal, because the agent may be another user.
     pub(crate) fn refusal(self, data_dir: &Path) -> io::Result<Option<String>> {
-        let name = match self {
-            Self::NodeId => node_id::FILE,
-            Self::LanKeyring => pools::LAN_KEYRING_FILE,
-            Self::WanKeyring => pools::WAN_KEYRING_FILE,
-            Self::Peers => node::PEERS_FILE,
-        };
+        let name = self.name();
         let path = data_dir.join(name);
         if let Err(error) = File::open(&path)
             && error.kind() != io::ErrorKind::NotFound

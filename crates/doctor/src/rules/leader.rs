@@ -8,6 +8,10 @@ use crate::facts::{Agent, Peer, Port, Server};
 /// The age from which an unfinished write counts as hanging.
 pub(super) const STALL_MS: u64 = 2_000;
 
+/// The remedy for a server whose process runs, but whose RPC port is closed or speaks another TLS.
+pub(super) const CHECK_RPC: &str =
+    "Compare the TLS settings and authorities of both sides, and open the RPC port";
+
 pub(super) fn explain(facts: &Agent) -> Finding {
     if let Some(leader) = name(facts) {
         return Info.finding("leader", format!("{leader} is the leader"));
@@ -21,6 +25,10 @@ pub(super) fn explain(facts: &Agent) -> Finding {
         );
     }
     if facts.servers.iter().all(|it| it.membership.is_err()) {
+        if facts.servers.iter().any(|it| facts.refuses_rpc(it)) {
+            return no_leader("servers run, but none accepts requests from this agent")
+                .remedy(CHECK_RPC);
+        }
         return no_leader("no server responds to this agent")
             .remedy("Start the servers, or run `consul doctor` on one of them");
     }
@@ -28,6 +36,11 @@ pub(super) fn explain(facts: &Agent) -> Finding {
         [] => bootstrap(facts),
         voters => election(facts, voters),
     }
+}
+
+/// Returns whether there is no sign of a leader.
+pub(super) fn is_missing(facts: &Agent) -> bool {
+    name(facts).is_none() && facts.catalog.is_err()
 }
 
 /// Returns the name of the leader. Followers remember a dead leader, so only recent contact counts.
@@ -77,10 +90,13 @@ fn bootstrap(facts: &Agent) -> Finding {
     let (found, names) = (expecting.len(), list(expecting.iter().map(|(name, _)| name)));
     if found < expected {
         let missing = expected - found;
+        let mut remedy =
+            format!("Start {missing} more with -bootstrap-expect={expected}, and join them");
+        if facts.reports().any(|it| !it.pools.lan_joins.is_empty()) {
+            remedy += "; if they are running, fix the joins listed below";
+        }
         return no_leader(format!("{found} of {expected} expected servers found ({names})"))
-            .remedy(format!(
-                "Start {missing} more with -bootstrap-expect={expected}, and join them"
-            ));
+            .remedy(remedy);
     }
     no_leader("all expected servers are present, but have not formed a cluster yet").remedy(
         "Fix any ports listed below; if this lasts 30 s, see `no cluster yet` in the servers' logs",
@@ -96,6 +112,8 @@ pub(super) fn able_voter<'a>(facts: &'a Agent, voter: &Peer) -> Result<&'a Serve
         let mut identified = up().filter(|it| it.peer.id != 0);
         return Err(if identified.any(|it| it.peer.name == voter.name) {
             format!("{name} came back with another data directory")
+        } else if known.is_some_and(|it| facts.refuses_rpc(it)) {
+            format!("{name} runs, but accepts no requests")
         } else {
             format!("{name} does not respond")
         });
@@ -116,7 +134,13 @@ fn election(facts: &Agent, voters: &[Peer]) -> Finding {
         format!("{} of {} voters can vote, and the quorum is {quorum}", able.len(), voters.len());
     if able.len() < quorum {
         let reasons = list(states.iter().filter_map(|it| it.as_ref().err()));
-        return no_leader(format!("{count}: {reasons}")).remedy(format!(
+        let finding = no_leader(format!("{count}: {reasons}"));
+        if facts.servers.iter().any(|it| facts.refuses_rpc(it)) {
+            return finding.remedy(format!(
+                "{CHECK_RPC}; run `consul doctor` on the running servers, which may have a leader"
+            ));
+        }
+        return finding.remedy(format!(
             "Bring back {} of these with the original data, or repair the network; only if they are lost for good, \
              recover with raft/peers.json",
             quorum - able.len()

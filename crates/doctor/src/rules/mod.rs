@@ -5,11 +5,14 @@ mod host;
 mod lanes;
 mod leader;
 mod network;
+mod pools;
 mod servers;
+mod startup;
 #[cfg(test)]
 mod tests;
 mod workload;
 
+pub use self::startup::diagnose_startup;
 use crate::Finding;
 use crate::facts::{Agent, DataDir, Host, Observed};
 
@@ -21,6 +24,8 @@ pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
     let mut findings = vec![leader::explain(facts)];
     findings.extend(servers::clusters(facts));
     findings.extend(servers::copies(facts));
+    findings.extend(pools::name_conflicts(facts));
+    findings.extend(pools::joins(facts));
     findings.extend(servers::availability(facts));
     findings.extend(servers::logs(facts));
     findings.extend(network::ports(facts));

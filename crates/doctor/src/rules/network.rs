@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::list;
 use crate::Finding;
 use crate::Severity::{Info, Warning};
-use crate::facts::{Agent, Port, Probe, Server};
+use crate::facts::{Agent, Port, Probe, Report, Server};
 
 /// The smallest clock offset that is reported.
 const OFFSET_MIN_MS: u64 = 2_000;
@@ -19,7 +19,23 @@ pub(super) fn ports(facts: &Agent) -> Vec<Finding> {
         let servers = report.probes.iter().chain(&report.pings).filter(|it| up.contains(&it.to));
         probes.extend(servers.chain(report.client_probes()).map(|it| (report.node.as_str(), it)));
     }
-    closed_ports(facts, probes).into_iter().chain(client_coverage(facts)).collect()
+    let advertised = facts.reports().filter_map(|it| wrong_advertised_address(it, &probes));
+    let mut findings: Vec<_> = advertised.collect();
+    findings.extend(closed_ports(facts, probes).into_iter().chain(client_coverage(facts)));
+    findings
+}
+
+/// Finds an agent that no other reaches at its advertised address, while it listens on another.
+fn wrong_advertised_address(report: &Report, probes: &[(&str, &Probe)]) -> Option<Finding> {
+    let (node, bind) = (&report.node, report.pools.unadvertised_bind.as_ref()?);
+    let mut own =
+        probes.iter().map(|(_, it)| it).filter(|it| it.to == *node && it.port == Port::Gossip);
+    let advertised = &own.clone().next()?.address;
+    own.all(|it| it.error.is_some()).then(|| {
+        Warning
+            .finding("port", format!("{node} advertises {advertised}, but listens on {bind}"))
+            .remedy("Correct advertise_addr, or forward that address to the agent")
+    })
 }
 
 /// Returns a finding for each port with failed probes. Each probe comes with the name of its sender.

@@ -52,6 +52,10 @@ pub(super) fn availability(facts: &Agent) -> Vec<Finding> {
     for server in &facts.servers {
         let (name, address) = (&server.peer.name, &server.peer.address);
         match (&server.membership, &server.report) {
+            (Err(reason), _) if facts.refuses_rpc(server) => {
+                let message = format!("{name} at {address} runs, but accepts no requests: {reason}");
+                findings.push(Warning.finding("server", message).remedy(leader::CHECK_RPC));
+            }
             (Err(reason), _) if !facts.is_up(server) => findings.push(
                 Warning.finding("server", format!("{name} at {address} does not respond: {reason}")).remedy(
                     "Start it, or check its RPC port and certificate; if it is gone for good, run `consul force-leave`",
@@ -65,19 +69,32 @@ pub(super) fn availability(facts: &Agent) -> Vec<Finding> {
             (_, Ok(_)) => {}
         }
     }
-    let voters = leader::voters(facts);
+    findings.extend(quorum(facts));
+    findings
+}
+
+/// Reports the voters that a leader cannot count on.
+fn quorum(facts: &Agent) -> Option<Finding> {
+    let (leader, voters) = (leader::name(facts)?, leader::voters(facts));
     let unable: Vec<_> =
         voters.iter().filter_map(|it| leader::able_voter(facts, it).err()).collect();
-    if leader::name(facts).is_some() && !unable.is_empty() {
-        let spare = (voters.len() - unable.len()).saturating_sub(voters.len() / 2 + 1);
-        let message = format!("{spare} more of {} voters may fail: {}", voters.len(), list(unable));
-        findings.push(
-            Warning
-                .finding("quorum", message)
-                .remedy("Repair or replace these before you stop another server"),
-        );
+    if unable.is_empty() {
+        return None;
     }
-    findings
+    let (total, able, reasons) = (voters.len(), voters.len() - unable.len(), list(unable));
+    Some(match able.checked_sub(total / 2 + 1) {
+        Some(spare) => Warning
+            .finding("quorum", format!("{spare} more of {total} voters may fail: {reasons}"))
+            .remedy("Repair or replace these before you stop another server"),
+        None => Critical
+            .finding(
+                "quorum",
+                format!(
+                    "{leader} still leads, but only {able} of {total} voters can vote: {reasons}"
+                ),
+            )
+            .remedy("Bring these back with their original data, or repair the network"),
+    })
 }
 
 /// Reports hanging writes and, while there is no leader, each server's vote and log.

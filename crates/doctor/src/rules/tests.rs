@@ -64,6 +64,22 @@ fn stop(facts: &mut Agent, server: usize) {
     facts.servers[server].report = Err("refused".into());
 }
 
+/// Closes the RPC port of a server that still answers pings.
+fn refuse_rpc(facts: &mut Agent, server: usize) {
+    stop(facts, server);
+    let ping =
+        Probe { to: format!("s{server}"), port: Port::GossipUdp, address: "a".into(), error: None };
+    facts
+        .servers
+        .iter_mut()
+        .flat_map(|it| &mut it.report)
+        .for_each(|it| it.pings.push(ping.clone()));
+}
+
+fn failed_join() -> Vec<FailedJoin> {
+    vec![FailedJoin { reason: "a: refused".into(), age: 3 }]
+}
+
 fn without_leader() -> Agent {
     let mut facts = Agent { catalog: Err("no leader".into()), ..healthy() };
     stop(&mut facts, 0);
@@ -120,6 +136,8 @@ fn harmless_facts_raise_no_alarm() {
             (|it| files(it, 79), CALM),
             (|it| lane(it, 100, 79, 0), CALM),
             (|it| lane(it, 0, 999, 5), CALM),
+            (|it| report(it, 1).pools.lan_joins = failed_join(), CALM),
+            (|it| report(it, 1).pools.unadvertised_bind = Some("b".into()), CALM),
         ],
     );
 }
@@ -131,6 +149,18 @@ fn faults_beside_a_leader() {
         &[
             (|it| stop(it, 2), "WARNING   server: s2 at a2 does not respond"),
             (|it| drop(it.servers.pop()), "0 more of 3 voters may fail: s2 does not respond"),
+            (
+                |it| (1..3).for_each(|n| stop(it, n)),
+                "CRITICAL  quorum: s0 still leads, but only 1 of 3",
+            ),
+            (
+                |it| refuse_rpc(it, 2),
+                "s2 at a2 runs, but accepts no requests: refused. Compare the TLS",
+            ),
+            (
+                |it| report(it, 1).pools.wan_joins = failed_join(),
+                "s1 failed to join the WAN pool 3 s ago",
+            ),
             (|it| close_port(it, 2), "s0, s1 cannot reach the RPC port of s2 at a2, but the other"),
             (|it| it.servers[1].report = Err("older".into()), "UNCHECKED server"),
             (|it| report(it, 1).collected_ms = (5_000, 5_000), "s1 is at least 5 s ahead"),
@@ -177,6 +207,7 @@ fn reasons_for_a_missing_leader() {
         &[
             (|_| (), "2 of 3 voters can vote, and the quorum is 2, so an election"),
             (|it| stop(it, 1), "s0 does not respond, s1 does not respond. Bring back 1 "),
+            (|it| refuse_rpc(it, 1), "s1 runs, but accepts no requests. Compare the TLS"),
             (|it| raft(it, 1).stalled_ms = 3_000, "the disk of s1 hangs"),
             (|it| raft(it, 1).tail_lost = true, "s1 has lost the tail"),
             (|it| it.servers[1].peer.id = 9, "s1 came back with another data directory"),

@@ -43,6 +43,19 @@ pub(super) fn catalog(observed: &Observed<Catalog>) -> Vec<Finding> {
             "Register with the agent, or anti-entropy removes them; if they stay, check the agent's token",
         ));
     }
+    for (error, subjects) in &catalog.rejected {
+        let message = format!("the servers reject this agent's {}: {error}", list(subjects));
+        findings.push(Warning.finding("services", message).remedy(
+            "Correct the definition or its token; acl.tokens.agent registers the node, and acl.tokens.default services without a token",
+        ));
+    }
+    if !catalog.without_agent.is_empty() {
+        let message = format!("no agent maintains the nodes {}", list(&catalog.without_agent));
+        findings.push(
+            Info.finding("services", message)
+                .remedy("Deregister those that are not external services"),
+        );
+    }
     findings
 }
 

@@ -1,10 +1,10 @@
-//! Faults of client agents and of other datacenters.
+//! Faults of joins, of client agents and of other datacenters.
 
 use std::net::{TcpListener, UdpSocket};
 
 use tempfile::tempdir;
 
-use super::{at, wait_for};
+use super::{at, gossip_address, wait_for};
 use crate::process::Agent;
 
 #[test]
@@ -23,7 +23,49 @@ fn a_client_agent_whose_gossip_port_is_closed() {
 
     drop(tcp);
     let text = format!("s cannot reach the gossip port of c at {address}, but the other direction");
-    wait_for(&[&at(&client)], 1, &text);
+    let output = wait_for(&[&at(&client)], 1, &text);
+    assert!(output.contains(&format!("c advertises {address}, but listens on 127.")), "{output}");
+}
+
+#[test]
+fn a_server_that_cannot_join_says_why() {
+    let dirs = [(); 2].map(|()| tempdir().unwrap());
+    let (expect, key) = ("-bootstrap-expect=2", "-encrypt=AAAAAAAAAAAAAAAAAAAAAA==");
+    let a = Agent::start_without_leader(dirs[0].path(), "a", &[expect, key]);
+    let join = format!("-retry-join={}", gossip_address(&a));
+    let other_key = "-encrypt=BBBBBBBBBBBBBBBBBBBBBA==";
+    let b = Agent::start_without_leader(dirs[1].path(), "b", &[expect, other_key, &join]);
+    let output = wait_for(&[&at(&b)], 2, "encrypted with another key");
+    assert!(output.contains("if they are running, fix the joins listed below"), "{output}");
+}
+
+#[test]
+fn two_agents_with_one_name() {
+    let dirs = [(); 3].map(|()| tempdir().unwrap());
+    let server = Agent::start_as(dirs[0].path(), "s", &[]);
+    let first = Agent::start_client(dirs[1].path(), "c", &server, &[]);
+    let second = Agent::start_client(dirs[2].path(), "c", &server, &[]);
+    let output = wait_for(&[&at(&server)], 2, "are both named c");
+    assert!([&first, &second].iter().all(|it| output.contains(&gossip_address(it))), "{output}");
+    second.kill();
+    wait_for(&[&at(&server)], 0, "s is the leader");
+}
+
+#[test]
+fn registrations_that_the_servers_reject_and_nodes_without_an_agent() {
+    let dirs = [(); 2].map(|()| tempdir().unwrap());
+    let acl = r#"-hcl=acl { enabled = true, default_policy = "deny"
+        tokens { initial_management = "root", default = "root" } }"#;
+    let server = Agent::start_as(dirs[0].path(), "s", &[acl]);
+    let service = r#"-hcl=service { name = "web", token = "anonymous" }"#;
+    let client = Agent::start_client(dirs[1].path(), "c", &server, &[acl, service]);
+    let text = r#"this agent's service web: Permission denied: requires write on "#;
+    wait_for(&[&at(&client)], 1, text);
+
+    let external = br#"{"Node": "printer", "Address": "127.0.0.1"}"#;
+    server.request_ok("PUT", "/v1/catalog/register", external);
+    client.request_ok("PUT", "/v1/agent/service/register", br#"{"Name": "web"}"#);
+    wait_for(&[&at(&client)], 0, "no agent maintains the nodes printer. ");
 }
 
 #[test]

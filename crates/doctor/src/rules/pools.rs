@@ -1,0 +1,43 @@
+//! Rules about gossip: failed joins, and agents with one name.
+
+use std::collections::BTreeSet;
+
+use super::leader;
+use crate::Finding;
+use crate::Severity::{Critical, Warning};
+use crate::facts::{Agent, FailedJoin};
+
+pub(super) fn name_conflicts(facts: &Agent) -> impl Iterator<Item = Finding> {
+    let conflicts: BTreeSet<_> = facts.reports().flat_map(|it| &it.pools.name_conflicts).collect();
+    conflicts.into_iter().map(|it| {
+        let [one, other] = &it.addresses;
+        Critical
+            .finding("name", format!("the agents at {one} and {other} are both named {}", it.name))
+            .remedy(
+                "Give one of them another node_name; until then they remove each other's services",
+            )
+    })
+}
+
+/// Reports failed joins where they may be the cause of a fault. Lists of addresses often name machines that are gone.
+pub(super) fn joins(facts: &Agent) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for report in facts.reports() {
+        if leader::is_missing(facts) {
+            let failed = report.pools.lan_joins.iter();
+            findings.extend(failed.map(|it| failed_join(&report.node, "LAN", it)));
+        }
+        if report.remote_servers.is_empty() {
+            let failed = report.pools.wan_joins.iter();
+            findings.extend(failed.map(|it| failed_join(&report.node, "WAN", it)));
+        }
+    }
+    findings
+}
+
+fn failed_join(node: &str, pool: &str, FailedJoin { reason, age }: &FailedJoin) -> Finding {
+    let message = format!("{node} failed to join the {pool} pool {age} s ago through {reason}");
+    Warning.finding("join", message).remedy(
+        "Check the address, and compare datacenter and encrypt of both; a keyring in serf/ overrides encrypt",
+    )
+}
