@@ -64,6 +64,8 @@ pub struct Settings {
     pub raft_multiplier: u32,
     /// Additional headers of every HTTP response. Default: none.
     pub http_api_response_headers: Vec<(String, String)>,
+    /// The keys that files and flags set when they were last read, as a JSON object without secrets. Default: none.
+    pub configuration: String,
 }
 
 /// The port numbers; 0 disables a listener.
@@ -115,6 +117,7 @@ impl Default for Settings {
             disable_coordinates: false,
             raft_multiplier: 5,
             http_api_response_headers: Vec::new(),
+            configuration: "{}".to_owned(),
         }
     }
 }

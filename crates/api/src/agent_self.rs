@@ -1,4 +1,4 @@
-//! `/v1/agent/self`, `version` and `host`: what the agent reports about itself.
+//! `/v1/agent/self`, `configuration`, `version` and `host`: what the agent reports about itself.
 
 use ::agent::{Agent, BootstrapMode, Identity, Role};
 use model::{Access, Resource};
@@ -15,6 +15,12 @@ pub(crate) fn agent_self(call: Call<'_>) -> Result<ResponseFuture, Response> {
         AgentSelf { agent: call.api.agent.clone(), is_legacy: call.api.config.legacy_responses };
     let pretty = call.pretty();
     Ok(call.with_agent_access(Access::Read, async move { Ok(json(&own, pretty)) }))
+}
+
+/// Returns the keys that the agent's files and flags set, without their secrets.
+pub(crate) fn configuration(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let (keys, pretty) = (Encoded(call.api.agent.settings().configuration.clone()), call.pretty());
+    Ok(call.with_agent_access(Access::Read, async move { Ok(json(&keys, pretty)) }))
 }
 
 /// Returns the version of the agent. As in Consul, it needs no permission.

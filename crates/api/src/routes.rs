@@ -142,6 +142,7 @@ const ROUTES: &[Route] = &[
     route(Any, Exact("/v1/status/peers"), Read, status::peers),
     route(Any, Exact("/v1/agent/self"), Read, agent_self::agent_self),
     route(Get, Exact("/v1/agent/version"), Read, agent_self::version),
+    route(Get, Exact("/v1/agent/configuration"), Read, agent_self::configuration),
     route(Get, Exact("/v1/agent/host"), Read, agent_self::host),
     route(Get, Exact("/v1/agent/doctor"), Read, agent_doctor::doctor),
     route(Get, Exact("/v1/agent/profile"), Read, agent_profile::profile),

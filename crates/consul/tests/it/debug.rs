@@ -94,6 +94,8 @@ fn the_archive_has_every_part_and_no_secret() {
     }
     for (name, kept) in [
         ("agent.json", "\"rack\": \"<hidden>\""),
+        ("configuration.json", "\"acl_default_policy\": \"allow\""),
+        ("configuration.json", "\"encrypt\": \"<hidden>\""),
         ("services.json", "auth=<hidden>"),
         ("checks.json", "service:web"),
         ("doctor.json", "Remedy"),

@@ -17,6 +17,7 @@ pub mod keys;
 mod later_tests;
 mod location;
 mod merge;
+mod redact;
 pub mod reload;
 mod review;
 pub mod settings;
@@ -97,6 +98,7 @@ pub fn load(arguments: Arguments, host: &Host) -> Result<Settings, ConfigError> 
     let mut settings = settings::validate(&document, arguments.dev, host)
         .map_err(|problem| ConfigError::Invalid(files.explain(&problem, &arguments.flags)))?;
     settings.diagnostics.undefined_services = undefined_services(&document, &settings, &files);
+    settings.diagnostics.redacted = redact::to_json(&document);
     let earlier = arguments.warnings.into_iter().chain(warnings);
     settings.diagnostics.warnings.splice(0..0, earlier);
     Ok(settings)

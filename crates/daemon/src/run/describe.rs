@@ -62,6 +62,7 @@ pub(super) fn agent_settings(settings: &Settings) -> agent::Settings {
         disable_coordinates: settings.gossip.disable_coordinates,
         raft_multiplier: settings.server.raft_multiplier,
         http_api_response_headers: settings.api.response_headers.clone().into_iter().collect(),
+        configuration: settings.diagnostics.redacted.clone(),
     }
 }
 

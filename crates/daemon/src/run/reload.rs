@@ -74,8 +74,8 @@ impl Reload<'_> {
         for change in &changes.live {
             self.apply_live(*change, &new, tokens);
         }
-        self.agent.set_settings(describe::agent_settings(&self.current));
         self.warn(&new);
+        self.agent.set_settings(describe::agent_settings(&self.current));
         if !changes.restart.is_empty() {
             tracing::warn!(
                 "restart the agent to apply the changed settings: {}",

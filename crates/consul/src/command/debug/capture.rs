@@ -25,11 +25,15 @@ const SAMPLE_MAX: Duration = Duration::from_secs(5);
 
 const LOG_BYTES_MAX: usize = 32 << 20;
 
+/// The document that agents before release 0.3.2 lack.
+const CONFIGURATION: &str = "configuration.json";
+
 type Parameters = &'static [(&'static str, &'static str)];
 
 /// Part, file, path and parameters of the JSON documents.
-const DOCUMENTS: [(&str, &str, &str, Parameters); 8] = [
+const DOCUMENTS: [(&str, &str, &str, Parameters); 9] = [
     ("agent", "agent.json", "/v1/agent/self", &[]),
+    ("agent", CONFIGURATION, "/v1/agent/configuration", &[]),
     ("agent", "services.json", "/v1/agent/services", &[]),
     ("agent", "checks.json", "/v1/agent/checks", &[]),
     ("doctor", "doctor.json", "/v1/agent/doctor", &[("sample", "1s")]),
@@ -92,6 +96,10 @@ async fn with_timeout<T>(request: impl Future<Output = Result<T, client::Error>>
     Ok(response.with_context(|| format!("no response within {REQUEST_TIMEOUT:?}"))??)
 }
 
+fn is_unknown_endpoint(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(client::Error::Unexpected { code: 404, .. }))
+}
+
 async fn documents(client: &Client, plan: &Plan<'_>, archive: &mut Archive) -> io::Result<()> {
     let planned = DOCUMENTS.into_iter().filter(|(part, ..)| plan.has(part));
     let requests = planned.map(|(_, name, path, parameters)| async move {
@@ -103,6 +111,7 @@ async fn documents(client: &Client, plan: &Plan<'_>, archive: &mut Archive) -> i
                 scrub::json(&mut value);
                 archive.add_text(name, &to_json(&value))?;
             }
+            Err(error) if name == CONFIGURATION && is_unknown_endpoint(&error) => {}
             Err(error) => archive.fail(name, error),
         }
     }
@@ -147,11 +156,9 @@ async fn sample_stacks(client: &Client, plan: &Plan<'_>, stacks: &mut Stacks) ->
         let sample = format!("{}us", (until - Instant::now()).as_micros());
         match with_timeout(client.document("/v1/agent/profile", &[("sample", &sample)])).await {
             Ok(body) => stacks.add(&String::from_utf8_lossy(&body)),
-            Err(error) => match error.downcast_ref() {
-                // Agents before release 0.3.0 have only the metrics.
-                Some(client::Error::Unexpected { code: 404, .. }) => break,
-                _ => return Err(error),
-            },
+            // Agents before release 0.3.0 have only the metrics.
+            Err(error) if is_unknown_endpoint(&error) => break,
+            Err(error) => return Err(error),
         }
         sleep_until(until).await;
     }

@@ -87,6 +87,8 @@ pub struct Diagnostics {
     pub no_effect: Vec<String>,
     /// Keys that are set but belong to other releases or discontinued services.
     pub ignored: Vec<String>,
+    /// The keys that files and flags set, as a JSON object without secrets.
+    pub redacted: String,
 }
 
 /// Decodes the merged document, applies defaults and validates the result.
@@ -122,6 +124,7 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
         warnings,
         no_effect: values.keys_with(&[Effect::Unimplemented]),
         ignored: values.keys_with(&[Effect::Ignored, Effect::Refused]),
+        redacted: "{}".to_owned(),
     };
     Ok(Settings {
         node,
