@@ -35,13 +35,13 @@ fn redact(key: &Key, value: &Value) -> Value {
     }
 }
 
-/// Hides all strings, and keeps the structure.
+/// Hides all strings and numbers, and keeps the structure.
 fn hide(value: &Value) -> Value {
     match value {
-        Value::String(text) if !text.is_empty() => HIDDEN.into(),
+        Value::String(_) | Value::Number(_) => HIDDEN.into(),
         Value::Array(items) => items.iter().map(hide).collect(),
         Value::Object(fields) => fields.iter().map(|(name, it)| (name.clone(), hide(it))).collect(),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => value.clone(),
+        Value::Null | Value::Bool(_) => value.clone(),
     }
 }
 
@@ -50,8 +50,9 @@ fn without_provider_arguments(value: &Value) -> Value {
     match value {
         Value::Array(items) => items.iter().map(without_provider_arguments).collect(),
         Value::String(text) if text.contains('=') => {
-            let provider = text.split(' ').next().filter(|it| it.starts_with("provider="));
-            provider.map_or(HIDDEN.into(), |it| format!("{it} {HIDDEN}").into())
+            let rest = text.trim_start().strip_prefix("provider=");
+            let name = rest.and_then(|it| it.split(|c: char| !c.is_ascii_alphanumeric()).next());
+            name.map_or(HIDDEN.into(), |it| format!("provider={it} {HIDDEN}").into())
         }
         _ => value.clone(),
     }
@@ -69,7 +70,7 @@ mod tests {
         let written = json!({
             "encrypt": "s3cret", "verify_incoming": true, "cert_file": "/a.pem",
             "acl": {"tokens": {"agent": "s3cret", "dns": "s3cret"}, "enable_token_persistence": true},
-            "retry_join": ["10.0.0.1", "provider=aws secret_access_key=s3cret", "key=s3cret provider=aws"],
+            "retry_join": ["10.0.0.1", "provider=aws\nsecret_access_key=s3cret", "key=s3cret provider=aws"],
             "retry_join_ec2": {"region": "r", "access_key_id": "s3cret", "secret_access_key": "s3cret"},
             "telemetry": {
                 "otlp_endpoint": "http://s3cret@c", "otlp_headers": {"A": "s3cret"},
@@ -87,7 +88,7 @@ mod tests {
             ("acl.enable_token_persistence", json!(true)),
             ("acl_agent_token", json!(HIDDEN)),
             ("retry_join", json!(["10.0.0.1", "provider=aws <hidden>", HIDDEN])),
-            ("services", json!([{"name": HIDDEN, "port": 80, "token": HIDDEN}])),
+            ("services", json!([{"name": HIDDEN, "port": HIDDEN, "token": HIDDEN}])),
         ] {
             assert_eq!(shown[key], expected, "{key}");
         }
