@@ -223,3 +223,15 @@ fn a_local_token_works_in_its_own_datacenter_only() {
         }
     }
 }
+
+#[test]
+fn a_proposal_for_a_list_takes_no_access_away() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = start(dir.path(), free_ports());
+    acl(&agent, "bootstrap -", ROOT).unwrap();
+    let rules = r#"key_prefix "" { policy = "write" } key "app/" { policy = "read" }"#;
+    acl(&agent, "policy create -name=p -rules=-", rules).unwrap();
+    let token = acl_json(&agent, "token create -policy-name=p");
+    let why = explain(&agent, &format!("why {}", selector(&token)), "kv list app/");
+    assert_eq!(why["ProposedPolicy"], "key \"app/\" { policy = \"list\" }\n");
+}

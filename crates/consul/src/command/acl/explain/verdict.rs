@@ -84,11 +84,7 @@ impl Verdict {
         covering.retain(|it| it.is_enforced || it.rule.access >= granted.max(Access::Read));
         let mut verdict = Self { allowed, other_datacenters: elsewhere, ..Self::default() };
         if !allowed {
-            let broadest = (!is_granted).then(|| action.rule());
-            // A rule for the exact name would take precedence over a proposed prefix.
-            let exact = covering.iter().filter(|it| !it.rule.is_prefix);
-            let narrower = exact.chain(&limits).map(|it| with_access(&it.rule, action.access));
-            let missing = broadest.into_iter().chain(narrower).collect();
+            let missing = missing_rules(action, &covering, &limits, defaults.access);
             verdict.propose(&missing, covering.iter().chain(&limits), &legacy);
         } else if !is_exempt {
             verdict.would_deny = would_deny;
@@ -123,6 +119,21 @@ impl Verdict {
         }
         self.proposed_policy = Some(lines.join("\n") + "\n");
     }
+}
+
+/// Returns the rules that would allow a denied action. None of them takes access away.
+fn missing_rules(
+    action: &Action,
+    covering: &[SourcedRule],
+    limits: &[SourcedRule],
+    default: Access,
+) -> BTreeSet<Rule> {
+    let (prefixes, exact): (Vec<_>, Vec<_>) =
+        covering.iter().cloned().partition(|it| it.rule.is_prefix);
+    let inherited = merge(&prefixes, default).policy().access(action.resource, &action.name);
+    let broadest = (inherited < action.access).then(|| action.rule());
+    let narrower = exact.iter().chain(limits).map(|it| with_access(&it.rule, action.access));
+    broadest.into_iter().chain(narrower).collect()
 }
 
 fn default_reason(action: &Action, is_granted: bool) -> String {
