@@ -23,8 +23,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not heard from a leader for over 10 s"
           description: Run consul doctor on this server.
+      - alert: ConsulLeaderUnreachable
+        expr: rate(consul_rpc_forward_failed[3m]) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} hears from the leader, but cannot forward requests to it"
+          description: Run consul doctor on this server, and open the leader's RPC port.
+      - alert: ConsulNoServers
+        expr: consul_client_known_servers == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} knows no server"
+          description: Run consul doctor on this agent.
       - alert: ConsulLeaderFlapping
-        expr: sum by (job) (changes(consul_raft_isLeader[15m])) > 6
+        expr: sum by (job) (increase(consul_raft_state_leader[15m])) > 3.5
         labels: {severity: warning}
         annotations:
           summary: "The leader of {{ $labels.job }} changed more than three times in 15 minutes"

@@ -10,7 +10,13 @@ tests:
       - {series: 'consul_raft_lastContact{job="consul-healthy"}', values: 50x30}
       - {series: 'consul_raft_lastContact{job="consul-faulty"}', values: 60000x30}
       - {series: 'consul_raft_isLeader{job="consul-healthy"}', values: 0x20 1x9}
-      - {series: 'consul_raft_isLeader{job="consul-faulty"}', values: 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1}
+      - {series: 'consul_raft_isLeader{job="consul-faulty"}', values: 1x30}
+      - {series: 'consul_raft_state_leader{job="consul-healthy"}', values: 0x20 1 2 3x7}
+      - {series: 'consul_raft_state_leader{job="consul-faulty"}', values: 0x20 4x9}
+      - {series: 'consul_rpc_forward_failed{job="consul-healthy"}', values: 0x27 9x2}
+      - {series: 'consul_rpc_forward_failed{job="consul-faulty"}', values: 0+5x30}
+      - {series: 'consul_client_known_servers{job="consul-healthy"}', values: 3x30}
+      - {series: 'consul_client_known_servers{job="consul-faulty"}', values: 0x30}
       - {series: 'consul_raft_leader_dispatchLog_sum{job="consul-healthy"}', values: 0+10x30}
       - {series: 'consul_raft_leader_dispatchLog_sum{job="consul-faulty"}', values: 0+2000x30}
       - {series: 'consul_raft_leader_dispatchLog_count{job="consul-healthy"}', values: 0+10x30}
@@ -44,6 +50,8 @@ tests:
           - {labels: '{alertname="ConsulAgentDown",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulNoLeader",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulLeaderSilent",job="consul-faulty"}', value: 1}
+          - {labels: '{alertname="ConsulLeaderUnreachable",job="consul-faulty"}', value: 1}
+          - {labels: '{alertname="ConsulNoServers",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulLeaderFlapping",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulSlowDisk",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulSlowCommits",job="consul-faulty"}', value: 1}

@@ -29,6 +29,7 @@ mod node_id;
 mod notify;
 mod open_files;
 pub(crate) mod original_data;
+mod outage;
 mod pid_file;
 mod pools;
 mod reload;

@@ -136,6 +136,8 @@ pub(crate) struct Core {
     pub(crate) leader_known_for: Duration,
     /// The current leader, if it is another server.
     leader: std::sync::Mutex<Option<Arc<Leader>>>,
+    /// When a failure to reach the leader was last logged.
+    pub(crate) forward_warning: std::sync::Mutex<Option<Instant>>,
     /// Notified when the leader or its readiness changes. Wakes waiters in FIFO order; a `watch`
     /// wakes them in random order, which would make simulations nondeterministic.
     pub(crate) leader_changed: Notify,
@@ -441,6 +443,7 @@ impl Server {
             ready: AtomicU64::new(0),
             leader_known_for: peer_config.election_timeout_max,
             leader: std::sync::Mutex::new(None),
+            forward_warning: std::sync::Mutex::new(None),
             leader_changed: Notify::new(),
             replaced: replacements,
             uploads: Semaphore::new(UPLOADS_MAX),

@@ -16,6 +16,8 @@ type Timing = LazyLock<Histogram>;
 pub(crate) static QUERIES: Count = LazyLock::new(|| counter!("consul.rpc.query"));
 /// Requests sent to servers of other datacenters.
 pub(crate) static CROSS_DATACENTER: Count = LazyLock::new(|| counter!("consul.rpc.cross-dc"));
+/// Attempts to forward a request that did not reach a live leader.
+pub(crate) static FORWARDS_FAILED: Count = LazyLock::new(|| counter!("consul.rpc.forward_failed"));
 /// Time to confirm leadership for a read.
 pub(crate) static CONSISTENT: Timing = LazyLock::new(|| histogram!("consul.rpc.consistentRead"));
 /// Time to resolve a token.

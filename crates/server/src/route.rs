@@ -6,7 +6,7 @@
 
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use consensus::{Leadership, NodeId};
@@ -15,11 +15,14 @@ use rpc::{CallError, Hop, Request, Response, ServerAddress, ServerError};
 use tokio::time::Instant;
 
 use crate::core::Core;
-use crate::directory;
+use crate::{directory, metrics};
 
 /// Initial and maximum backoff before the same server is retried.
 const DELAY_MIN: Duration = Duration::from_millis(25);
 const DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// The time between two warnings about an unreachable leader.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A remote leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -204,7 +207,7 @@ pub(crate) async fn forward_read(
     let call = call_leader(core, leader, request).map_err(ServerError::Failed)?;
     tokio::select! {
         biased;
-        result = call => outcome(leader, result),
+        result = call => outcome(core, leader, result),
         () = core.deposed(leader) => Ok(ForwardOutcome::Unknown),
     }
 }
@@ -223,7 +226,7 @@ pub(crate) async fn forward_write(
     };
     tokio::select! {
         biased;
-        result = call => outcome(leader, result),
+        result = call => outcome(core, leader, result),
         () = too_late => Ok(ForwardOutcome::Unknown),
     }
 }
@@ -242,10 +245,28 @@ pub(crate) fn call_leader<'a>(
     Ok(rpc::call_with_level(&*core.rpc, server, level, Hop::Forwarded, request, build))
 }
 
+/// Reports a leader whose heartbeats arrive, but which requests don't reach. Callers only get `No cluster leader`.
+fn report_unreachable(core: &Core, leader: &Leader, reason: &str) {
+    metrics::FORWARDS_FAILED.increment(1);
+    let now = Instant::now();
+    let mut warned = core.forward_warning.lock().unwrap_or_else(PoisonError::into_inner);
+    if warned.is_none_or(|at| now >= at + WARNING_INTERVAL) {
+        *warned = Some(now);
+        let ServerAddress { node, address, .. } = &leader.server;
+        tracing::warn!("cannot forward requests to the leader '{node}' at {address}: {reason}");
+    }
+}
+
 fn outcome(
+    core: &Core,
     leader: &Leader,
     result: Result<Response, CallError>,
 ) -> Result<ForwardOutcome, ServerError> {
+    if let Err(CallError::NotSent(reason) | CallError::OutcomeUnknown(reason)) = &result
+        && core.knows_leader()
+    {
+        report_unreachable(core, leader, reason);
+    }
     match result {
         Ok(response) => Ok(ForwardOutcome::Response(response)),
         Err(CallError::Server(ServerError::Failed(error))) => {

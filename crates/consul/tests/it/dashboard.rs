@@ -13,7 +13,7 @@ const MANUAL: &str = include_str!("../../../../docs/telemetry.md");
 const PACKAGING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging");
 
 /// Title, metric and Grafana unit of the panels, three to a row.
-const PANELS: [(&str, &str, &str); 28] = [
+const PANELS: [(&str, &str, &str); 30] = [
     ("Leader", "raft.isLeader", "none"),
     ("Last contact with the leader", "raft.lastContact", "ms"),
     ("Elections won", "raft.state.leader", "none"),
@@ -42,9 +42,11 @@ const PANELS: [(&str, &str, &str); 28] = [
     ("Checkpoint time", "raft.snapshot.takeSnapshot", "ms"),
     ("Requests to other datacenters", "consul.rpc.cross-dc", "ops"),
     ("Key replication lag", "consul.kv_replication.lag", "s"),
+    ("Failed forwards to the leader", "consul.rpc.forward_failed", "ops"),
+    ("Servers known to client agents", "consul.client.known_servers", "none"),
 ];
 
-/// Counters of rare events, which are shown as totals. A counter appears with the value 1, so its rate misses the first event.
+/// Counters of rare events, which are shown as totals. Most counters appear with the value 1, so a rate misses the first event.
 const RARE_EVENTS: [&str; 2] = ["raft.state.leader", "serf.member.failed"];
 
 /// Returns the name, kind, labels and meaning of each metric.

@@ -89,7 +89,8 @@ fn missing_servers_and_a_stopped_leader() {
     follower.wait_for_body("/v1/agent/self", r#""leader_addr":"""#);
     let peers = follower.request("GET", "/v1/operator/raft/configuration?stale", b"").json();
     assert!(peers["Servers"].as_array().unwrap().iter().all(|it| it["Leader"] == false), "{peers}");
-    follower.wait_for_log(&format!("no leader: server '{name}' is silent"));
+    follower.wait_for_log("s; `consul doctor` says why");
+    follower.wait_for_body("/v1/agent/metrics?format=prometheus", "\nconsul_raft_hasLeader 0");
 }
 
 #[test]

@@ -56,3 +56,24 @@ fn notifies_the_service_manager() {
         agent.wait_for_exit();
     }
 }
+
+#[test]
+fn an_outage_and_its_end_are_reported() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let place = dirs[0].path().join("notify");
+    let socket = UnixDatagram::bind(&place).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let client =
+        Agent::start_lone_client(dirs[0].path(), &[("NOTIFY_SOCKET", place.to_str().unwrap())]);
+    assert!(next(&socket).starts_with("READY=1"));
+    assert_eq!(next(&socket), "STATUS=Serving client in dc1; no known server");
+    let metrics = "/v1/agent/metrics?format=prometheus";
+    client.wait_for_body(metrics, "\nconsul_client_known_servers 0");
+
+    let server = Agent::start(dirs[1].path());
+    let port = &server.request("GET", "/v1/agent/self", b"").json()["Config"]["Ports"]["SerfLan"];
+    client.request_ok("PUT", &format!("/v1/agent/join/127.0.0.1:{port}"), b"");
+    assert_eq!(next(&socket), "STATUS=Serving client in dc1");
+    client.wait_for_body(metrics, "\nconsul_client_known_servers 1");
+    client.wait_for_log("s with no known server");
+}

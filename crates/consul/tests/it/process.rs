@@ -22,9 +22,16 @@ const SERVER: &[&str] = &["-server", "-bootstrap"];
 
 /// Flags of a server that cannot elect itself.
 const JOINING_SERVER: &[&str] = &["-server"];
+const LONE_CLIENT: &[&str] = &["-server=false"];
 
 fn program() -> Command {
     Command::new(env!("CARGO_BIN_EXE_consul"))
+}
+
+fn program_with_env(variables: &[(&str, &str)]) -> Command {
+    let mut program = program();
+    program.envs(variables.iter().copied());
+    program
 }
 
 /// Returns the program with a limit on the size of files, in blocks of 512 bytes.
@@ -110,12 +117,13 @@ impl Agent {
 
     /// Starts a server with additional environment variables.
     pub(crate) fn start_with_env(dir: &Path, variables: &[(&str, &str)]) -> Self {
-        let program = || {
-            let mut program = program();
-            program.envs(variables.iter().copied());
-            program
-        };
-        Self::start_program(program, dir, "one", SERVER, &[])
+        Self::start_program(|| program_with_env(variables), dir, "one", SERVER, &[])
+    }
+
+    /// Starts a client agent that joins no server, with additional environment variables.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn start_lone_client(dir: &Path, variables: &[(&str, &str)]) -> Self {
+        Self::start_program(|| program_with_env(variables), dir, "client", LONE_CLIENT, &[])
     }
 
     /// Starts a server through a command that executes its last arguments.
@@ -143,7 +151,7 @@ impl Agent {
     ) -> Self {
         for _ in 0..STARTS_MAX {
             let mut agent = Self::spawn(program(), dir, node, role, flags);
-            if agent.wait_until_ready(role != JOINING_SERVER) {
+            if agent.wait_until_ready(role != JOINING_SERVER && role != LONE_CLIENT) {
                 return agent;
             }
         }

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 
 use super::components::Components;
 use super::listeners::Servers;
+use super::outage::Outage;
 use super::reload::Reload;
 use super::{EXIT_LEFT, EXIT_STOPPED, Process, join, join_wan, say, tasks};
 use crate::config::Settings;
@@ -35,6 +36,14 @@ enum Exit {
     /// `retry_join` or `retry_join_wan` ran out of attempts, and has logged that.
     JoinFailed,
     HttpEnded(std::io::Result<()>),
+}
+
+/// Returns the line that `systemctl status` shows.
+fn status(settings: &Settings, outage: Option<Outage>, reload_error: Option<&str>) -> String {
+    let mut line = format!("Serving {} in {}", settings.node.name, settings.node.datacenter);
+    line.extend(outage.map(|it| format!("; {it}")));
+    line.extend(reload_error.map(|it| format!("; the last reload failed: {it}")));
+    line
 }
 
 impl Running<'_> {
@@ -65,8 +74,8 @@ impl Running<'_> {
         let Components { node, local_tasks, requests, agent, tokens, .. } = &mut self.components;
         let mut retry_join = pin!(join::retry_join(settings, &node.gossip));
         let mut retry_join_wan = pin!(join_wan::retry_join(settings, node.wan.as_ref()));
-        let serving_as = format!("Serving {} in {}", settings.node.name, settings.node.datacenter);
-        notifier.ready(&serving_as);
+        let (mut outage, mut reload_error) = (node.outage.clone(), None);
+        notifier.ready(&status(settings, *outage.borrow(), None));
         loop {
             let reply = tokio::select! {
                 biased;
@@ -85,6 +94,10 @@ impl Running<'_> {
                         continue;
                     }
                 },
+                Ok(()) = outage.changed() => {
+                    notifier.status(&status(settings, *outage.borrow(), reload_error.as_deref()));
+                    continue;
+                }
                 reason = node.failed() => return Exit::Failed(reason),
                 () = local_tasks.ended() => return Exit::Failed("the local state task ended unexpectedly".to_owned()),
                 () = tasks::ended(&mut self.servers.dns) => return Exit::Failed("the DNS server ended unexpectedly".to_owned()),
@@ -102,12 +115,8 @@ impl Running<'_> {
                 reason = node.failed() => return Exit::Failed(reason),
                 result = &mut self.servers.http => return Exit::HttpEnded(result),
             };
-            match &reloaded {
-                Ok(()) => notifier.ready(&serving_as),
-                Err(error) => {
-                    notifier.ready(&format!("{serving_as}; the last reload failed: {error}"))
-                }
-            }
+            reload_error = reloaded.clone().err();
+            notifier.ready(&status(settings, *outage.borrow(), reload_error.as_deref()));
             if let Some(reply) = reply {
                 // The client may have disconnected; a failure has been printed anyway.
                 let _ = reply.send(reloaded);

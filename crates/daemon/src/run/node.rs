@@ -17,6 +17,7 @@ use server::{Dependencies, GossipContext, PoolTransport, Server, SystemClock};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use super::outage::{self, Outage};
 use super::pools::BoundPool;
 use super::runtime_metrics::{self, CountingHandler};
 use super::tasks::{spawn_until, until};
@@ -33,6 +34,8 @@ pub(super) struct Node {
     pub(super) wan: Option<Gossip>,
     pub(super) cluster: Cluster,
     pub(super) role: Role,
+    /// The current outage, if it has lasted some seconds.
+    pub(super) outage: watch::Receiver<Option<Outage>>,
     pub(super) reporter: Arc<Reporter>,
     /// The directory of the Raft log; `None` in development mode and on clients.
     log_dir: Option<PathBuf>,
@@ -42,6 +45,7 @@ pub(super) struct Node {
 }
 
 /// The node's role in the cluster.
+#[derive(Clone)]
 pub(super) enum Role {
     /// A server, which replicates the state.
     Server(Arc<Server>),
@@ -130,16 +134,15 @@ impl Node {
             );
             tasks.push(spawn_until(&stopped, updates));
         }
-        let server = match &role {
-            Role::Server(server) => Some(Arc::clone(server)),
-            Role::Client(_) => None,
-        };
-        tasks.push(spawn_until(&stopped, runtime_metrics::sample(gossip.clone(), server)));
+        tasks.push(spawn_until(&stopped, runtime_metrics::sample(gossip.clone())));
+        let (published, outage) = watch::channel(None);
+        tasks.push(spawn_until(&stopped, outage::watch(role.clone(), published)));
         Ok(Self {
             gossip,
             wan,
             cluster,
             role,
+            outage,
             reporter,
             log_dir: (settings.node.data_dir.as_ref())
                 .filter(|_| settings.server.enabled)

@@ -57,6 +57,11 @@ impl Notifier {
         self.send(&format!("READY=1\n{}", status_line(status)));
     }
 
+    /// Replaces the status line.
+    pub(super) fn status(&self, status: &str) {
+        self.send(&status_line(status));
+    }
+
     /// Reports that a reload has begun. [`Self::ready`] reports its end.
     pub(super) fn reloading(&self) {
         // systemd uses the timestamp to match the notification to its reload request.

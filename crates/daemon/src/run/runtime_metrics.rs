@@ -1,6 +1,5 @@
 //! Process-wide metrics under the original's names: memory, tasks, RPC requests and leadership.
 
-use std::convert::Infallible;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -21,13 +20,10 @@ use super::thread_cpu::ThreadCpu;
 use crate::doctor::Reporter;
 
 /// The sampling period: once per aggregation interval of the registry.
-const INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const INTERVAL: Duration = Duration::from_secs(10);
 
-/// How often a server checks whether its leader has fallen silent.
-const SILENCE_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Samples the runtime, gossip and Raft gauges periodically. Never returns.
-pub(super) async fn sample(gossip: Gossip, server: Option<Arc<Server>>) {
+/// Samples the runtime and gossip gauges periodically. Never returns.
+pub(super) async fn sample(gossip: Gossip) {
     let tasks = Handle::current().metrics();
     let mut cpu = ThreadCpu::default();
     loop {
@@ -43,15 +39,6 @@ pub(super) async fn sample(gossip: Gossip, server: Option<Arc<Server>>) {
         metrics::histogram!("serf.queue.Event").record(to_f64(stats.event_queue));
         metrics::histogram!("serf.queue.Intent").record(to_f64(stats.intent_queue));
         metrics::histogram!("serf.queue.Query").record(to_f64(stats.query_queue));
-        if let Some(server) = &server {
-            let status = server.status();
-            let log = status.log;
-            metrics::gauge!("raft.isLeader").set(f64::from(status.is_leader));
-            metrics::gauge!("raft.hasLeader").set(f64::from(log.leader.is_some()));
-            if let Some(ago) = log.last_contact {
-                metrics::gauge!("raft.lastContact").set(ago.as_secs_f64() * 1000.0);
-            }
-        }
         cpu.sample().await;
         tokio::time::sleep(INTERVAL).await;
     }
@@ -59,7 +46,7 @@ pub(super) async fn sample(gossip: Gossip, server: Option<Arc<Server>>) {
 
 /// Converts a count to a metric value.
 #[expect(clippy::cast_precision_loss, reason = "counts stay below 2^53")]
-fn to_f64(count: usize) -> f64 {
+pub(super) fn to_f64(count: usize) -> f64 {
     count as f64
 }
 
@@ -75,6 +62,8 @@ fn memory(field: &str) -> Option<usize> {
 pub(super) async fn watch_leadership(server: Arc<Server>) {
     let mut leadership = server.consensus().leadership();
     let mut before = Leadership::default();
+    // A rate misses the first value of a counter.
+    metrics::counter!("raft.state.leader").increment(0);
     loop {
         let now = leadership.borrow_and_update().clone();
         if let Some(line) = describe_change(&before, &now) {
@@ -89,31 +78,9 @@ pub(super) async fn watch_leadership(server: Arc<Server>) {
             .increment(1);
         }
         before = now;
-        let changed = tokio::select! {
-            biased;
-            changed = leadership.changed() => changed,
-            never = warn_of_silence(&server, &before) => match never {},
-        };
-        if changed.is_err() {
+        if leadership.changed().await.is_err() {
             return;
         }
-    }
-}
-
-/// Warns whenever the leader falls silent. Without a quorum no election begins, so the leadership doesn't change.
-async fn warn_of_silence(server: &Server, leadership: &Leadership) -> Infallible {
-    let Some(leader) = &leadership.leader else { return std::future::pending().await };
-    let mut was_silent = false;
-    loop {
-        tokio::time::sleep(SILENCE_INTERVAL).await;
-        let is_silent = server.status().log.leader.is_none();
-        if is_silent && !was_silent {
-            tracing::warn!(
-                "no leader: server '{}' is silent, and no other is elected; run `consul doctor`",
-                leader.name
-            );
-        }
-        was_silent = is_silent;
     }
 }
 

@@ -76,6 +76,18 @@ async fn a_partitioned_server_reports_no_leader() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leader_that_requests_cannot_reach_is_named_once_a_minute() {
+    let env = TestServers::start(3).await;
+    let (leader, follower) = (env.leader().await, env.follower().await);
+    let log = testkit::Log::begin("server::route");
+    env.rpc_network.cut(address(follower), address(leader));
+    for _ in 0..3 {
+        assert_eq!(env.write(follower, set("k", "v")).await.unwrap_err(), Error::NoLeader);
+    }
+    assert_eq!(log.count("cannot forward requests to the leader"), 1, "{:?}", log.lines());
+}
+
+#[tokio::test(start_paused = true)]
 async fn forwarded_errors_have_the_rpc_prefix() {
     let env = TestServers::start(3).await;
     let (leader, follower) = (env.leader().await, env.follower().await);

@@ -1,0 +1,110 @@
+//! Notices when a server has no leader, or a client agent no server, and reports it in gauges, the log and a channel.
+//!
+//! This polls, because the loss of a quorum is no event: with pre-vote, the remaining servers begin no election.
+
+use std::fmt;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::node::Role;
+use super::runtime_metrics::{self, to_f64};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Shorter gaps are ordinary elections and joins.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// Why this agent cannot serve requests that need the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outage {
+    NoLeader,
+    NoServers,
+}
+
+impl fmt::Display for Outage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NoLeader => "no leader",
+            Self::NoServers => "no known server",
+        })
+    }
+}
+
+/// This agent's contact with the servers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Contact {
+    Server { is_leader: bool, has_leader: bool },
+    Client { known_servers: usize },
+}
+
+impl Contact {
+    fn of(role: &Role) -> Self {
+        match role {
+            Role::Server(server) => {
+                let status = server.status();
+                Self::Server {
+                    is_leader: status.is_leader,
+                    has_leader: status.log.leader.is_some(),
+                }
+            }
+            Role::Client(remote) => Self::Client { known_servers: remote.servers().all().len() },
+        }
+    }
+
+    fn outage(self) -> Option<Outage> {
+        match self {
+            Self::Server { has_leader, .. } => (!has_leader).then_some(Outage::NoLeader),
+            Self::Client { known_servers } => (known_servers == 0).then_some(Outage::NoServers),
+        }
+    }
+}
+
+/// Publishes each outage that outlasts [`GRACE`], and its end. Never returns.
+pub(super) async fn watch(role: Role, published: watch::Sender<Option<Outage>>) {
+    let (mut exported, mut last_served) = (None, Instant::now());
+    loop {
+        let (contact, now) = (Contact::of(&role), Instant::now());
+        // Each value is also sent to statsd, so unchanged ones keep the pace of the other gauges.
+        if exported.is_none_or(|(it, at)| it != contact || now >= at + runtime_metrics::INTERVAL) {
+            export(contact, &role);
+            exported = Some((contact, now));
+        }
+        let (before, gap) = (*published.borrow(), now - last_served);
+        let outage = contact.outage().filter(|_| gap >= GRACE);
+        if outage != before {
+            log_change(before, outage, gap.as_secs());
+            published.send_replace(outage);
+        }
+        if contact.outage().is_none() {
+            last_served = now;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn export(contact: Contact, role: &Role) {
+    match contact {
+        Contact::Server { is_leader, has_leader } => {
+            metrics::gauge!("raft.isLeader").set(f64::from(is_leader));
+            metrics::gauge!("raft.hasLeader").set(f64::from(has_leader));
+        }
+        Contact::Client { known_servers } => {
+            metrics::gauge!("consul.client.known_servers").set(to_f64(known_servers));
+        }
+    }
+    if let Role::Server(server) = role
+        && let Some(ago) = server.consensus().last_contact()
+    {
+        metrics::gauge!("raft.lastContact").set(ago.as_secs_f64() * 1000.0);
+    }
+}
+
+fn log_change(before: Option<Outage>, now: Option<Outage>, seconds: u64) {
+    match (before, now) {
+        (_, Some(outage)) => tracing::warn!("{outage} for {seconds} s; `consul doctor` says why"),
+        (Some(outage), None) => tracing::info!("recovered after {seconds} s with {outage}"),
+        (None, None) => {}
+    }
+}
