@@ -112,6 +112,8 @@ pub struct FailedJoin {
     pub reason: String,
     /// The age of the attempt, in seconds.
     pub age: u64,
+    /// Whether the attempt has reached another member.
+    pub is_partial: bool,
 }
 
 /// Two running agents with one node name.

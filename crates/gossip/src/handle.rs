@@ -199,7 +199,7 @@ impl Gossip {
         self.shared.state.roster().last_join.clone()
     }
 
-    /// Returns the last few names that two members have claimed.
+    /// Returns the last few names that two other members have claimed.
     pub fn name_conflicts(&self) -> Vec<NameConflict> {
         self.shared.state.roster().name_conflicts.to_vec()
     }

@@ -13,8 +13,10 @@ const NAMES_MAX: usize = 8;
 pub struct NameConflict {
     /// The name.
     pub name: String,
-    /// The gossip addresses, in no particular order.
-    pub addresses: [SocketAddr; 2],
+    /// The address under which this member knew the name.
+    pub holder: SocketAddr,
+    /// The other address.
+    pub claimant: SocketAddr,
     /// When this member last noticed it.
     pub noticed: Instant,
 }
@@ -44,11 +46,12 @@ mod tests {
     #[test]
     fn the_latest_names_are_kept_once() {
         let mut conflicts = NameConflicts::default();
-        let addresses = [SocketAddr::from(([127, 0, 0, 1], 1)); 2];
+        let [holder, claimant] = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         for name in "abcdefghbi".chars() {
             conflicts.record(NameConflict {
                 name: name.into(),
-                addresses,
+                holder,
+                claimant,
                 noticed: Instant::now(),
             });
         }

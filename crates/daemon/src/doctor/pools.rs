@@ -60,19 +60,22 @@ pub(super) async fn collect(settings: &PoolSettings, lan: &Gossip, wan: Option<&
 /// Returns the failures of the last join, and the host names that don't resolve.
 async fn failed_joins(pool: &Gossip, targets: &[JoinAddress]) -> Vec<FailedJoin> {
     let mut failed = Vec::new();
-    if let Some((ended, report)) = pool.last_join().filter(|(_, it)| !it.failures.is_empty()) {
+    let last = pool.last_join();
+    let is_partial = last.as_ref().is_some_and(|(_, it)| it.reached > 0);
+    if let Some((ended, report)) = last.filter(|(_, it)| !it.failures.is_empty()) {
         // Such a member may have joined this one since.
         let alive = alive_members(pool).await;
         let missing = report.failures.iter().filter(|(address, _)| !alive.contains_key(address));
         failed.extend(missing.map(|(address, error)| FailedJoin {
             reason: format!("{address}: {error}"),
             age: ended.elapsed().as_secs(),
+            is_partial,
         }));
     }
     let names = targets.iter().filter(|it| matches!(it.host, join::JoinHost::Name(_)));
     let lookups: Vec<_> = names.take(NAMES_MAX).map(|it| lookup_error(it).boxed()).collect();
     let errors = join_all(lookups).await.into_iter().flatten();
-    failed.extend(errors.map(|reason| FailedJoin { reason, age: 0 }));
+    failed.extend(errors.map(|reason| FailedJoin { reason, age: 0, is_partial }));
     failed
 }
 
@@ -92,20 +95,21 @@ async fn name_conflicts(pool: &Gossip) -> Vec<NameConflict> {
         return Vec::new();
     }
     let alive = alive_members(pool).await;
-    // An agent may have been renamed, or another one may have its address.
-    conflicts.retain(|it| {
-        it.addresses.iter().all(|address| alive.get(address).is_none_or(|name| *name == it.name))
-    });
-    let confirmed: Vec<_> = conflicts.into_iter().map(|it| confirm(it).boxed()).collect();
+    // The claimant may have been renamed, or another agent may have its address.
+    conflicts.retain(|it| alive.get(&it.claimant).is_none_or(|name| *name == it.name));
+    let confirmed: Vec<_> = conflicts.into_iter().map(|it| confirm(pool, it).boxed()).collect();
     join_all(confirmed).await.into_iter().flatten().collect()
 }
 
-async fn confirm(conflict: gossip::NameConflict) -> Option<NameConflict> {
-    let gossip::NameConflict { name, mut addresses, .. } = conflict;
-    addresses.sort();
-    let connections = join_all(addresses.map(|it| bounded(TcpStream::connect(it)))).await;
-    let addresses = addresses.map(|it| it.to_string());
-    connections.iter().all(Result::is_ok).then_some(NameConflict { name, addresses })
+async fn confirm(pool: &Gossip, conflict: gossip::NameConflict) -> Option<NameConflict> {
+    let gossip::NameConflict { name, holder, claimant, .. } = conflict;
+    let holder_runs = async {
+        pool.member(&name).is_some_and(|it| it.address == holder) && pool.ping(&name, TIMEOUT).await
+    };
+    let (holder_runs, connection) =
+        tokio::join!(holder_runs, bounded(TcpStream::connect(claimant)));
+    let addresses = [holder.min(claimant), holder.max(claimant)].map(|it| it.to_string());
+    (holder_runs && connection.is_ok()).then_some(NameConflict { name, addresses })
 }
 
 /// Returns the names of the alive members by address.

@@ -60,10 +60,13 @@ fn sockets(settings: &Settings) -> Vec<Obstacle> {
 fn paths(settings: &Settings) -> Vec<Obstacle> {
     // The check of the data directory reports one that is missing or unreadable.
     let dir = settings.node.data_dir.as_deref().filter(|it| it.read_dir().is_ok());
+    // The agent creates its data directory before it writes this file.
+    let pid_file = settings.process.pid_file.as_deref();
+    let pid_file = pid_file.filter(|it| it.parent() != settings.node.data_dir.as_deref());
     let wanted = [
         ("data_dir", dir),
         ("log_file", settings.process.log_file.as_ref().map(|it| it.path.as_path())),
-        ("pid_file", settings.process.pid_file.as_deref()),
+        ("pid_file", pid_file),
     ];
     let obstacles = wanted.into_iter().filter_map(|(setting, path)| {
         let error = check_writable(path?).err()?;

@@ -29,7 +29,7 @@ pub(super) fn ports(facts: &Agent) -> Vec<Finding> {
 fn wrong_advertised_address(report: &Report, probes: &[(&str, &Probe)]) -> Option<Finding> {
     let (node, bind) = (&report.node, report.pools.unadvertised_bind.as_ref()?);
     let mut own =
-        probes.iter().map(|(_, it)| it).filter(|it| it.to == *node && it.port == Port::Gossip);
+        probes.iter().map(|(_, it)| it).filter(|it| it.to == *node && it.port != Port::Rpc);
     let advertised = &own.clone().next()?.address;
     own.all(|it| it.error.is_some()).then(|| {
         Warning

@@ -22,9 +22,10 @@ pub(super) fn name_conflicts(facts: &Agent) -> impl Iterator<Item = Finding> {
 /// Reports failed joins where they may be the cause of a fault. Lists of addresses often name machines that are gone.
 pub(super) fn joins(facts: &Agent) -> Vec<Finding> {
     let mut findings = Vec::new();
+    let has_formed = !leader::voters(facts).is_empty();
     for report in facts.reports() {
         if leader::is_missing(facts) {
-            let failed = report.pools.lan_joins.iter();
+            let failed = report.pools.lan_joins.iter().filter(|it| !(it.is_partial && has_formed));
             findings.extend(failed.map(|it| failed_join(&report.node, "LAN", it)));
         }
         if report.remote_servers.is_empty() {
@@ -35,9 +36,9 @@ pub(super) fn joins(facts: &Agent) -> Vec<Finding> {
     findings
 }
 
-fn failed_join(node: &str, pool: &str, FailedJoin { reason, age }: &FailedJoin) -> Finding {
+fn failed_join(node: &str, pool: &str, FailedJoin { reason, age, .. }: &FailedJoin) -> Finding {
     let message = format!("{node} failed to join the {pool} pool {age} s ago through {reason}");
     Warning.finding("join", message).remedy(
-        "Check the address, and compare datacenter and encrypt of both; a keyring in serf/ overrides encrypt",
+        "Check the address, and compare node_name, datacenter and encrypt of both; a keyring in serf/ overrides encrypt",
     )
 }

@@ -77,7 +77,7 @@ fn refuse_rpc(facts: &mut Agent, server: usize) {
 }
 
 fn failed_join() -> Vec<FailedJoin> {
-    vec![FailedJoin { reason: "a: refused".into(), age: 3 }]
+    vec![FailedJoin { reason: "a: refused".into(), age: 3, is_partial: true }]
 }
 
 fn without_leader() -> Agent {
@@ -235,6 +235,18 @@ fn reasons_for_a_missing_bootstrap() {
             (|it| it.servers.iter_mut().for_each(|it| it.expect = None), "or has bootstrap_expect"),
             (|it| stop(it, 2), "no response from s2"),
         ],
+    );
+}
+
+#[test]
+fn a_retired_address_matters_only_before_the_bootstrap() {
+    let mut facts = without_leader();
+    report(&mut facts, 1).pools.lan_joins = failed_join();
+    assert_eq!(pools::joins(&facts), []);
+    facts.servers.iter_mut().for_each(|it| it.membership = Ok(Membership::default()));
+    assert_eq!(
+        pools::joins(&facts)[0].message,
+        "s1 failed to join the LAN pool 3 s ago through a: refused"
     );
 }
 

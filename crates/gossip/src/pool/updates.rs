@@ -553,7 +553,6 @@ impl Pool {
 
     /// Handles the conflict with another member that uses this member's name.
     fn handle_own_name_conflict(&mut self, now: Instant, alive: &Alive) {
-        self.publish_name_conflict(now, alive, self.local.identity.address);
         if !self.local.has_name_conflict {
             if self.name_conflict_log.record(now).is_some() {
                 tracing::error!(
@@ -583,7 +582,12 @@ impl Pool {
         };
         let holder = Item::Alive(entry.alive());
         let ours = entry.identity.address;
-        self.publish_name_conflict(now, newcomer, ours);
+        self.outputs.push(Output::NameConflict(crate::NameConflict {
+            name: newcomer.record.name.clone(),
+            holder: ours,
+            claimant: newcomer.identity.address,
+            noticed: now,
+        }));
         if self.first_refusal(id) {
             tracing::warn!(
                 name = newcomer.record.name,
@@ -595,14 +599,6 @@ impl Pool {
         if self.unknown_replies.allows(now) {
             self.send_sections(newcomer.identity.address, &holder.encode());
         }
-    }
-
-    fn publish_name_conflict(&mut self, now: Instant, claim: &Alive, holder: std::net::SocketAddr) {
-        self.outputs.push(Output::NameConflict(crate::NameConflict {
-            name: claim.record.name.clone(),
-            addresses: [holder, claim.identity.address],
-            noticed: now,
-        }));
     }
 
     fn is_admitted(&mut self, alive: &Alive) -> bool {

@@ -65,17 +65,12 @@ fn a_disk_that_is_slow_and_then_hangs() {
     wait_for(&[&at(&agent)], 1, "or more. Give the data directory a faster or less busy disk");
     drop(slow);
 
-    std::thread::scope(|scope| {
-        let _hanging = SyncDelay::start(&agent, "600s");
-        // Writes succeed until strace has attached.
-        let limit = std::time::Duration::from_secs(2);
-        let (mut client, writes) = (agent.client(), 0..100_000);
-        scope.spawn(move || {
-            writes.take_while(|_| client.request("PUT", "/v1/kv/a", b"", limit).is_ok()).count()
-        });
-        let output = wait_for(&[&at(&agent)], 2, "a write to the log of one has hung for ");
-        assert!(output.contains("the disk of one hangs"), "{output}");
-    });
+    let _hanging = SyncDelay::start(&agent, "600s");
+    // Writes succeed until strace has attached.
+    let (mut client, limit) = (agent.client(), std::time::Duration::from_secs(2));
+    assert!((0..100_000).any(|_| client.request("PUT", "/v1/kv/a", b"", limit).is_err()));
+    let output = wait_for(&[&at(&agent)], 2, "a write to the log of one has hung for ");
+    assert!(output.contains("the disk of one hangs"), "{output}");
 }
 
 #[test]

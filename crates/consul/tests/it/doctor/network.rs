@@ -4,7 +4,7 @@ use std::net::{TcpListener, UdpSocket};
 
 use tempfile::tempdir;
 
-use super::{at, gossip_address, wait_for};
+use super::{at, doctor, gossip_address, wait_for};
 use crate::process::Agent;
 
 #[test]
@@ -41,7 +41,7 @@ fn a_server_that_cannot_join_says_why() {
 
 #[test]
 fn two_agents_with_one_name() {
-    let dirs = [(); 3].map(|()| tempdir().unwrap());
+    let dirs = [(); 4].map(|()| tempdir().unwrap());
     let server = Agent::start_as(dirs[0].path(), "s", &[]);
     let first = Agent::start_client(dirs[1].path(), "c", &server, &[]);
     let second = Agent::start_client(dirs[2].path(), "c", &server, &[]);
@@ -49,6 +49,27 @@ fn two_agents_with_one_name() {
     assert!([&first, &second].iter().all(|it| output.contains(&gossip_address(it))), "{output}");
     second.kill();
     wait_for(&[&at(&server)], 0, "s is the leader");
+
+    // Without a third agent, the join itself fails.
+    let twin = Agent::start_without_leader(dirs[3].path(), "s", &[]);
+    twin.request("PUT", &format!("/v1/agent/join/{}", gossip_address(&server)), b"");
+    wait_for(&[&at(&twin)], 2, "member name 's' is taken");
+}
+
+#[test]
+fn a_restart_at_a_new_address_is_no_conflict() {
+    let dirs = [(); 2].map(|()| tempdir().unwrap());
+    let server = Agent::start_as(dirs[0].path(), "s", &[]);
+    let before = Agent::start_client(dirs[1].path(), "c", &server, &[]);
+    let address = gossip_address(&before);
+    before.kill();
+    // Another program takes the address.
+    let _listener = TcpListener::bind(address);
+    let after = Agent::start_client(dirs[1].path(), "c", &server, &[]);
+    for agent in [&server, &after] {
+        let (_, output) = doctor(&[&at(agent)]);
+        assert!(output.contains("s is the leader") && !output.contains("both named"), "{output}");
+    }
 }
 
 #[test]
