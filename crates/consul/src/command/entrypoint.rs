@@ -107,7 +107,8 @@ fn check_data_dir(flags: &[String]) -> Result<()> {
     // The agent reports invalid flags, and creates a missing directory.
     let Ok(parsed) = agent::SYNTAX.parse(flags) else { return Ok(()) };
     let directory = parsed.text("data-dir");
-    match rustix::fs::access(directory, Access::WRITE_OK | Access::EXEC_OK) {
+    // With the slash, a plain file is reported as such.
+    match rustix::fs::access(format!("{directory}/"), Access::WRITE_OK | Access::EXEC_OK) {
         Err(error) if error != Errno::NOENT && !parsed.switch("dev") => {
             Err(not_writable(directory, &error.into()))
         }
@@ -137,9 +138,11 @@ async fn supervise(mut command: Command) -> Result<u8> {
     }
     // For containers that share their PID namespace, in which this isn't the first process.
     platform::become_subreaper()?;
-    let child = command
-        .spawn()
-        .with_context(|| format!("cannot run {}", command.get_program().display()))?;
+    let child = command.spawn().map_err(|error| {
+        let is_missing = error.kind() == io::ErrorKind::NotFound;
+        let hint = if is_missing { "; `--help` lists the commands of consul" } else { "" };
+        anyhow!("cannot run {}: {error}{hint}", command.get_program().display())
+    })?;
     let child = Pid::from_child(&child);
     loop {
         let received = signals.next().await.context("waiting for signals")?;
@@ -200,11 +203,13 @@ mod tests {
 
     #[test]
     fn an_unwritable_data_directory_is_named_with_the_remedy() {
-        // Even root has no search permission on a plain file.
+        let denied = not_writable("/data", &io::ErrorKind::PermissionDenied.into()).to_string();
+        assert!(denied.contains("/data") && denied.contains("chown -R "), "{denied}");
+
         let file = tempfile::NamedTempFile::new().unwrap();
         let path = file.path().to_str().unwrap();
         let error = prepared("agent", &[("CONSUL_DATA_DIR", path)]).unwrap_err().to_string();
-        assert!(error.contains(path) && error.contains("chown -R "), "{error}");
+        assert!(error.contains(&format!("{path}: Not a directory")), "{error}");
         assert!(prepared("agent -data-dir=missing", &[("CONSUL_DATA_DIR", path)]).is_ok());
     }
 }
