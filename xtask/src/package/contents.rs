@@ -69,7 +69,10 @@ impl Contents {
         for page in &self.pages {
             write(&directory.join(format!("share/man/man1/{}.1", page.name)), &page.roff)?;
         }
-        run(tool("gzip", directory).args(["-9", "--no-name", "--recursive", "share/man"]))?;
+        let changelog = Path::new("share/doc").join(NAME).join("changelog");
+        write(&directory.join(&changelog), read("CHANGELOG.md")?)?;
+        let compress = ["-9", "--no-name", "--recursive", "share/man"];
+        run(tool("gzip", directory).args(compress).arg(changelog))?;
         for path in MONITORING {
             write(
                 &directory.join("share").join(NAME).join(path),

@@ -1,0 +1,66 @@
+#!/bin/bash
+# Installs each package of `cargo xtask package` into a fresh Debian root with a running systemd, and runs the image.
+# The roots and containers have no network but loopback.
+# Usage: run.sh PACKAGE_DIRECTORY OLDER_DEBIAN_PACKAGE
+here=$(dirname "$(realpath "$0")")
+source "$here/prelude.sh"
+
+[ $# = 2 ] || fail "usage: $0 PACKAGE_DIRECTORY OLDER_DEBIAN_PACKAGE"
+[ "$(id -u)" = 0 ] || fail "containers with systemd need root"
+for tool in mmdebstrap:mmdebstrap systemd-nspawn:systemd-container podman:podman runc:runc; do
+  command -v "${tool%:*}" >/dev/null || fail "${tool%:*} not found; run: apt install ${tool#*:}"
+done
+
+work=$(mktemp -d)
+nspawn=
+trap 'shut_down; rm -rf --one-file-system "$work"' EXIT
+
+# Copies the only package whose name ends in $2 from the directory $1.
+collect() {
+  local found=("$1"/consul-rs*"$2")
+  [[ ${#found[@]} = 1 && -f ${found[0]} ]] || fail "$1 must contain exactly one file consul-rs*$2"
+  cp "${found[0]}" "$work/test/new$2"
+}
+
+# Runs a command in the booted root.
+inside() {
+  local init
+  init=$(pgrep -P "$nspawn" -x systemd) || return
+  nsenter --target "$init" --all env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin "$@"
+}
+
+shut_down() {
+  [ -n "$nspawn" ] || return 0
+  kill "$nspawn"
+  wait "$nspawn" || true
+  nspawn=
+}
+
+# Runs a script of this directory in a copy of the fresh root.
+run_in_fresh_root() {
+  cp -a "$work/fresh" "$work/root"
+  systemd-nspawn --quiet --register=no --keep-unit --private-network --console=passive --boot \
+    --directory "$work/root" --bind-ro "$work/test:/test" &>"$work/console.log" &
+  nspawn=$!
+  (eventually inside systemctl is-active multi-user.target) || fail "$(cat "$work/console.log")"
+  inside bash "/test/$1" || { inside journalctl --no-pager --lines 30 --unit 'consul*'; exit 1; }
+  shut_down
+  rm -rf --one-file-system "$work/root"
+}
+
+mkdir "$work/test"
+cp "$here"/*.sh "$work/test"
+cp "$2" "$work/test/old.deb"
+for suffix in .deb .rpm .tar.gz .oci.tar; do
+  collect "$1" "$suffix"
+done
+
+step "making a Debian root"
+mmdebstrap --quiet --variant=apt --include=systemd-sysv,dbus,procps,man-db,rpm,apt-utils,zsh,fish \
+  "$(source /etc/os-release && echo "$VERSION_CODENAME")" "$work/fresh"
+
+for script in deb.sh rpm.sh tar.sh; do
+  run_in_fresh_root "$script"
+done
+bash "$here/image.sh" "$work/test/new.oci.tar"
+step "all packages work"
