@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Shared by the installation scripts of the Debian package and the RPM.
 
 systemd_runs() {

@@ -1,5 +1,7 @@
 //! The commands `check`, `fix` and `tidy`.
 
+use std::process::Command;
+
 use anyhow::{Result, bail};
 
 use crate::arguments::Arguments;
@@ -15,6 +17,7 @@ pub(crate) fn check(arguments: Arguments) -> Result<()> {
     steps.run("format", || format(&["--check"]));
     steps.run("tidy", tidy_rules);
     steps.run("licenses", licenses::check);
+    steps.run("shell scripts", shell_scripts);
     steps.run("lints", || {
         run(&mut cargo(&[
             "clippy",
@@ -82,6 +85,17 @@ fn tidy_rules() -> Result<()> {
     }
 }
 
+/// Lints the shell scripts, some of which run as root on users' machines.
+fn shell_scripts() -> Result<()> {
+    if Command::new("shellcheck").arg("--version").output().is_err() {
+        println!("skipped: shellcheck is not installed");
+        return Ok(());
+    }
+    let tree = tidy::Tree::read(&root())?;
+    let mut command = Command::new("shellcheck");
+    run(command.arg("--severity=warning").args(tree.shell_scripts()).current_dir(root()))
+}
+
 /// Formats the workspace, and the fuzz targets, which are a workspace of their own.
 fn format(flags: &[&str]) -> Result<()> {
     for words in [["fmt", "--all"].as_slice(), &["fmt", "--manifest-path", "fuzz/Cargo.toml"]] {
@@ -101,6 +115,6 @@ fn tests() -> Result<()> {
 }
 
 /// Keeps insta and proptest from writing files beside the sources.
-pub(crate) fn never_write(command: &mut std::process::Command) -> &mut std::process::Command {
+pub(crate) fn never_write(command: &mut Command) -> &mut Command {
     command.env("INSTA_UPDATE", "no").env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "true")
 }

@@ -70,6 +70,15 @@ struct File {
 }
 
 impl Tree {
+    /// Returns the paths of the files that end in `.sh` or name a shell in their first line.
+    pub(crate) fn shell_scripts(&self) -> impl Iterator<Item = &str> {
+        let is_shebang = |line: &str| line.starts_with("#!") && line.ends_with("sh");
+        let scripts = self.files.iter().filter(move |it| {
+            it.path.ends_with(".sh") || it.text.lines().next().is_some_and(is_shebang)
+        });
+        scripts.map(|it| it.path.as_str())
+    }
+
     /// Reads all files that `.gitignore` doesn't exclude.
     pub(crate) fn read(root: &Path) -> Result<Self> {
         let ignore =
@@ -151,6 +160,7 @@ fn is_read(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path);
     !data
         && (path.starts_with(".ci/")
+            || path.starts_with("packaging/")
             || [".rs", ".md", ".toml", ".sh", ".py", ".txt", ".json", ".yml", ".hcl"]
                 .iter()
                 .any(|ending| name.ends_with(ending)))

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # The functions that transcripts use. They ask the agent of the host.
 
 # Each request adds its duration in seconds to this file. Earlier background jobs keep their own.
@@ -22,7 +23,7 @@ http() {
 get() {
   answer=$(http GET "$1")
   case ${2:+filter}$answer in
-    filter[[{]*) printf '%s' "$answer" | jq -cr "$2" ;;
+    filter\[* | filter\{*) printf '%s' "$answer" | jq -cr "$2" ;;
     *) printf '%s\n' "$answer" ;;
   esac
 }
