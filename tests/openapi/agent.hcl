@@ -6,12 +6,11 @@ default_query_time = "10ms"
 max_query_time = "10ms"
 service { name = "web", tags = ["a"], check { ttl = "1h" } }
 
-# Random requests must not stop the agent, or make it run a program or connect to anything.
-# `run.sh` leaves these endpoints out, but a redirect could still lead to them.
+# Random requests must not stop the agent, or make it run a program.
 disable_remote_exec = true
+# On a wildcard address, the agent refuses script checks. Other checks reach only the namespace's loopback.
+client_addr = "0.0.0.0"
+# `run.sh` leaves these endpoints out, but a redirect could still lead to them.
 http_config {
-  block_endpoints = [
-    "/v1/agent/leave", "/v1/agent/join", "/v1/agent/force-leave",
-    "/v1/agent/check/register", "/v1/agent/service/register",
-  ]
+  block_endpoints = ["/v1/agent/leave", "/v1/agent/join", "/v1/agent/force-leave"]
 }

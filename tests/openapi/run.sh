@@ -24,6 +24,7 @@ PYTHONPATH=. python3 "$here/use_client.py"
 # `agent.hcl` explains most exclusions; the response of `monitor` never ends.
 export PYTHONPATH="$here" PYTHONDONTWRITEBYTECODE=1 SCHEMATHESIS_HOOKS=server_errors
 schemathesis --config-file "$here/schemathesis.toml" run openapi.json --url $url -H 'X-Consul-Token: root' \
-    --exclude-path-regex '^/v1/agent/(leave|join|force-leave|monitor|(check|service)/register)' \
+    --exclude-path-regex '^/v1/agent/(leave|join|force-leave|monitor)' \
     --checks documented_rejection,status_code_conformance,content_type_conformance,response_headers_conformance,response_schema_conformance \
-    --phases fuzzing --mode positive --max-examples "${EXAMPLES:-10}" --seed 1 --no-shrink --suppress-health-check all
+    --phases examples,coverage,fuzzing,stateful --mode all --continue-on-failure \
+    --max-examples "${EXAMPLES:-10}" --seed 1 --no-shrink --suppress-health-check all
