@@ -11,13 +11,13 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
-use tokio::time::{Interval, MissedTickBehavior, interval};
+use tokio::time::{Interval, MissedTickBehavior, interval, sleep};
 
 /// The timeout for sending one notification.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often, and by how much, the agent extends its startup timeout.
-const EXTENSION_INTERVAL: Duration = Duration::from_secs(10);
+/// How often, and by how much, the agent extends its startup timeout. After a quicker start, its first message is `READY=1`.
+const EXTENSION_INTERVAL: Duration = Duration::from_secs(3);
 const EXTENSION: Duration = Duration::from_secs(60);
 
 /// Sends notifications to the service manager. Does nothing if there is none.
@@ -82,9 +82,8 @@ impl Notifier {
     /// long Raft log to replay.
     pub(super) async fn starting<T>(&self, work: impl Future<Output = T>) -> T {
         let extend = async {
-            let mut interval = interval(EXTENSION_INTERVAL);
             loop {
-                interval.tick().await;
+                sleep(EXTENSION_INTERVAL).await;
                 self.send(&format!("EXTEND_TIMEOUT_USEC={}", EXTENSION.as_micros()));
             }
         };
@@ -161,6 +160,20 @@ mod tests {
             (None, Some("7"), None),
         ] {
             assert_eq!(watchdog_period(limit, process, 7), period, "{limit:?} {process:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_slow_start_extends_its_timeout() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("notify");
+        let manager = UnixDatagram::bind(&path).unwrap();
+        manager.set_nonblocking(true).unwrap();
+        let notifier = Notifier { manager: open(path.to_str().unwrap()).ok(), watchdog: None };
+        for (seconds, extensions) in [(2, 0), (7, 2)] {
+            notifier.starting(sleep(Duration::from_secs(seconds))).await;
+            let messages = std::iter::from_fn(|| manager.recv(&mut [0; 64]).ok());
+            assert_eq!(messages.count(), extensions);
         }
     }
 
