@@ -4,7 +4,7 @@
 pub const COMPATIBLE_VERSION: &str = "1.8.0";
 
 /// The release of this implementation. The crates are not published and have no version of their own.
-pub const BUILD: &str = "0.3.2";
+pub const BUILD: &str = "0.4.0";
 
 /// The minimum supported Rust version.
 pub const COMPILER: &str = env!("CARGO_PKG_RUST_VERSION");

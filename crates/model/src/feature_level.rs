@@ -20,6 +20,8 @@ pub enum FeatureLevel {
     Three,
     /// Write limits and traces; `docs/upgrades.md` lists the features.
     Four,
+    /// Comparison of the servers' states; `docs/upgrades.md` lists the features.
+    Five,
 }
 
 /// The start of the error for servers that are too old.
@@ -30,10 +32,10 @@ const NAMED_REFUSAL: &str = "need all servers on this release";
 
 impl FeatureLevel {
     /// All levels, in order.
-    const ALL: [Self; 4] = [Self::One, Self::Two, Self::Three, Self::Four];
+    const ALL: [Self; 5] = [Self::One, Self::Two, Self::Three, Self::Four, Self::Five];
 
     /// The level of this program.
-    pub const NEWEST: Self = Self::Four;
+    pub const NEWEST: Self = Self::Five;
 
     /// The gossip tag in which a server announces its level.
     pub const TAG: &str = "_level";
@@ -45,6 +47,7 @@ impl FeatureLevel {
             Self::Two => "0.1.0",
             Self::Three => "0.2.0",
             Self::Four => "0.3.0",
+            Self::Five => "0.4.0",
         }
     }
 
@@ -55,6 +58,7 @@ impl FeatureLevel {
             Self::Two => 2,
             Self::Three => 3,
             Self::Four => 4,
+            Self::Five => 5,
         }
     }
 
