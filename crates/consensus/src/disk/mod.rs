@@ -51,6 +51,11 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     /// Returns the path of the directory for messages.
     fn location(&self) -> String;
 
+    /// Returns the space that files can still take, if it is known. A quota may allow less.
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
+
     /// Returns whether the files are lost when the process ends, so that nothing needs to be kept for a restart.
     fn is_volatile(&self) -> bool {
         false

@@ -160,6 +160,12 @@ impl Disk for RealDisk {
         self.path.display().to_string()
     }
 
+    fn free_bytes(&self) -> Option<u64> {
+        // Some network file systems report no size at all.
+        let space = rustix::fs::fstatvfs(&self.directory).ok().filter(|it| it.f_blocks > 0)?;
+        Some(space.f_bavail.saturating_mul(space.f_frsize))
+    }
+
     fn workers(&self) -> Workers {
         Workers::Threads
     }

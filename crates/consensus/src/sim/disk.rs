@@ -42,6 +42,8 @@ struct Medium {
     sync_delay_max: Duration,
     /// The bytes per second, and the time at which all writes so far have reached the medium.
     bandwidth: Option<(u32, Instant)>,
+    /// The bytes that all files together may take.
+    capacity: Option<u64>,
 }
 
 /// How a run of a server ends.
@@ -66,7 +68,8 @@ pub enum DiskFault {
     SyncFails,
     /// Syncs hang until the fault is removed or the server crashes.
     SyncStalls,
-    /// The disk is full.
+    /// Every write fails for lack of space, also within a file, as on a file system that copies on write.
+    /// [`Storage::set_capacity`] fills other disks.
     Full,
 }
 
@@ -112,6 +115,7 @@ impl Storage {
             crash_point: None,
             sync_delay_max: Duration::from_millis(3),
             bandwidth: None,
+            capacity: None,
         };
         Self { medium: Arc::new(Mutex::new(medium)) }
     }
@@ -176,6 +180,19 @@ impl Storage {
     /// Sets or removes a limit in bytes per second. A sync then also waits for all earlier writes, to any file.
     pub fn set_bandwidth(&self, bytes: Option<u32>) {
         self.medium().bandwidth = bytes.map(|bytes| (bytes.max(1), Instant::now()));
+    }
+
+    /// Sets or removes the bytes that all files together may take. A file can't grow beyond that; it can be overwritten.
+    ///
+    /// Unlike a fault, the limit outlasts a crash. A capacity of [`used_bytes`](Self::used_bytes) is a disk that another
+    /// program has filled once, and one of 0 is a disk on which that program also takes all space that is freed.
+    pub fn set_capacity(&self, bytes: Option<u64>) {
+        self.medium().capacity = bytes;
+    }
+
+    /// Returns the size of all files that have a name or are open.
+    pub fn used_bytes(&self) -> u64 {
+        self.medium().used_bytes()
     }
 
     /// Flips the bits of `mask` in one byte of a file. Returns false if the byte doesn't exist.
@@ -320,6 +337,26 @@ impl Storage {
 }
 
 impl Medium {
+    fn used_bytes(&self) -> u64 {
+        let takes_space = |(file, content): &(&u64, &Content)| {
+            Arc::strong_count(&content.handles) > 1 || self.directory.values().any(|it| it == *file)
+        };
+        self.files.iter().filter(takes_space).map(|(_, it)| it.current.len() as u64).sum()
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.capacity.map(|capacity| capacity.saturating_sub(self.used_bytes()))
+    }
+
+    /// Fails if there is no space for a file to reach this length.
+    fn check_growth(&self, file: u64, len: usize) -> io::Result<()> {
+        let growth = len.saturating_sub(self.files.get(&file).map_or(0, |it| it.current.len()));
+        if growth > 0 && self.free_bytes().is_some_and(|free| free < growth as u64) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(())
+    }
+
     /// Counts a change, and crashes the server if a scheduled crash is due.
     fn count_change(&mut self) -> io::Result<()> {
         match &mut self.crash_point {
@@ -516,6 +553,10 @@ impl Disk for SimDisk {
         self.storage.medium().name.clone()
     }
 
+    fn free_bytes(&self) -> Option<u64> {
+        self.storage.medium().free_bytes()
+    }
+
     fn workers(&self) -> Workers {
         Workers::Tasks
     }
@@ -580,6 +621,7 @@ impl File for SimFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let offset = checked_offset(offset, bytes.len())?;
         let mut medium = self.disk.writable()?;
+        medium.check_growth(self.file, offset + bytes.len())?;
         if let Some((rate, idle_at)) = &mut medium.bandwidth {
             *idle_at =
                 Instant::now().max(*idle_at) + Duration::from_secs(bytes.len() as u64) / *rate;
@@ -596,7 +638,7 @@ impl File for SimFile {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let len = checked_offset(len, 0)?;
-        drop(self.disk.writable()?);
+        self.disk.writable()?.check_growth(self.file, len)?;
         self.with(|content| {
             Pending::SetLen(len).apply(&mut content.current);
             content.pending.push(Pending::SetLen(len));

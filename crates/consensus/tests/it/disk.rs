@@ -93,3 +93,23 @@ async fn a_simulated_disk() {
     assert!(disk.list().is_err(), "a crashed server writes no more");
     storage.attach().list().unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_simulated_disk_fills_up() {
+    let storage = Storage::new("disk", 1, Trace::begin());
+    storage.set_capacity(Some(100));
+    let disk = storage.attach();
+    let (first, second) = (disk.create("a").unwrap(), disk.create("b").unwrap());
+    first.reserve(90).unwrap();
+    assert_eq!((storage.used_bytes(), disk.free_bytes()), (90, Some(10)));
+    assert_eq!(second.write_at(0, &[1; 11]).unwrap_err().kind(), ErrorKind::StorageFull);
+    assert_eq!(second.set_len(11).unwrap_err().kind(), ErrorKind::StorageFull);
+    first.write_at(0, &[1; 90]).unwrap();
+
+    disk.remove("a").unwrap();
+    assert_eq!(disk.free_bytes(), Some(10), "the file is still open");
+    drop(first);
+    second.write_at(0, &[1; 100]).unwrap();
+    storage.kill();
+    assert_eq!(storage.attach().free_bytes(), Some(0));
+}
