@@ -1,20 +1,50 @@
 //! The servers that a client agent sends its requests to, as known from gossip.
 
-use gossip::{Event, Gossip, Member, Status};
+use std::sync::Arc;
+
+use gossip::{Claim, Event, Gossip, Member, Status};
 use model::FeatureLevel;
-use rpc::{RemoteBackend, ServerAddress};
+use rpc::{CallError, Hop, RemoteBackend, Request, RpcClient, ServerAddress};
 
 use crate::member_events::NEW_LEADER;
+
+/// The tag with a server's Raft id, which it publishes together with its level at the end of its start.
+const RAFT_ID: &str = "_raft";
+
+/// A member's claim to be a server.
+const SERVER: Claim = Claim { name: "role", value: "consul", identity: &["dc", "port", RAFT_ID] };
+
+/// Makes a member of this pool count as a server only after it has responded to a call. `client` must verify the
+/// certificates of servers. The returned future makes the calls, until gossip stops.
+pub fn require_certificates(
+    gossip: &Gossip,
+    client: Arc<dyn RpcClient>,
+) -> impl Future<Output = ()> + Send + use<> {
+    gossip.require_proof(SERVER, move |member: &Member| {
+        let server = member.tags.get("dc").and_then(|datacenter| server(member, datacenter));
+        let ping = server.map(|server| client.call(&server, Hop::First, Request::Ping));
+        async move {
+            let invalid = || CallError::NotSent("its tags name no RPC port".to_owned());
+            ping.ok_or_else(invalid)?.await.map(drop)
+        }
+    })
+}
 
 /// Keeps the list of servers up to date until gossip stops.
 pub async fn track(gossip: Gossip, datacenter: String, servers: RemoteBackend) {
     let mut events = gossip.subscribe();
     loop {
-        let members = gossip.members_tagged("role", "consul");
-        let known = members.iter().filter_map(|member| server(member, &datacenter));
-        let known = known.collect();
-        let levels = members.iter().filter_map(|member| level(member, &datacenter));
-        let levels = levels.collect();
+        let alive = |members: &[Member]| -> Vec<ServerAddress> {
+            members.iter().filter_map(|member| server(member, &datacenter)).collect()
+        };
+        let members = gossip.members_proven(SERVER.name, SERVER.value);
+        let mut known = alive(&members);
+        if known.is_empty() {
+            // Each call verifies the certificate too, and tells its caller what is wrong with it.
+            known = alive(&gossip.members_tagged(SERVER.name, SERVER.value));
+        }
+        let current = members.iter().filter(|member| !is_former_name(member, &members));
+        let levels = current.filter_map(|member| level(member, &datacenter)).collect();
         {
             let mut servers = servers.servers();
             servers.set(known);
@@ -51,13 +81,21 @@ fn may_end_outage(event: &Event, datacenter: &str) -> bool {
 }
 
 /// Returns name and feature level of a server in this datacenter. A failed server counts, because
-/// it returns with the version that it had.
+/// it returns with the version that it had. One that is still starting has reported no level.
 fn level(member: &Member, datacenter: &str) -> Option<(String, FeatureLevel)> {
     let tag = |name: &str| member.tags.get(name).map(String::as_str);
     let counts = tag("role") == Some("consul")
         && tag("dc") == Some(datacenter)
-        && member.status != Status::Left;
+        && member.status != Status::Left
+        && tag(RAFT_ID).or(tag(FeatureLevel::TAG)).is_some();
     counts.then(|| (member.name.clone(), FeatureLevel::from_tag(tag(FeatureLevel::TAG))))
+}
+
+/// Whether this server is alive under another name.
+fn is_former_name(member: &Member, servers: &[Member]) -> bool {
+    let id = member.tags.get(RAFT_ID).filter(|_| member.status != Status::Alive);
+    let mut alive = servers.iter().filter(|other| other.status == Status::Alive);
+    id.is_some() && alive.any(|other| other.tags.get(RAFT_ID) == id)
 }
 
 /// Returns the address of a member that is an alive server in this datacenter.
@@ -115,12 +153,26 @@ mod tests {
             let mut member = test_member("consul", dc, "8300", status);
             let tag = tag.map(|tag| (FeatureLevel::TAG.to_owned(), tag.to_owned()));
             member.tags.extend(tag);
+            member.tags.insert(RAFT_ID.to_owned(), "00000000000000ff".to_owned());
             level(&member, "dc1").map(|(_, level)| level)
         };
         assert_eq!(level("dc1", Some("2"), Status::Alive), Some(FeatureLevel::Two));
         assert_eq!(level("dc1", None, Status::Failed), Some(FeatureLevel::One));
         assert_eq!(level("dc1", None, Status::Left), None);
         assert_eq!(level("dc2", None, Status::Alive), None);
+    }
+
+    #[test]
+    fn starting_servers_and_former_names_have_no_level() {
+        let starting = test_member("consul", "dc1", "8300", Status::Alive);
+        assert_eq!(level(&starting, "dc1"), None);
+        let servers = [(Status::Failed, "1"), (Status::Alive, "1"), (Status::Failed, "2")];
+        let servers = servers.map(|(status, id)| {
+            let mut member = test_member("consul", "dc1", "8300", status);
+            member.tags.insert(RAFT_ID.to_owned(), id.to_owned());
+            member
+        });
+        assert_eq!(servers.each_ref().map(|it| is_former_name(it, &servers)), [true, false, false]);
     }
 
     #[test]

@@ -40,6 +40,7 @@ mod metrics;
 mod raft;
 mod recovery;
 mod request_handler;
+mod side_file;
 mod suspension;
 mod tasks;
 
@@ -60,4 +61,5 @@ pub use machine::{
 pub use peer::{NodeId, Peer};
 pub use progress::Progress;
 pub use recovery::DirectoryInfo;
+pub use side_file::SideFile;
 pub use transport::{NoTransport, Transport, TransportError, TransportFuture};

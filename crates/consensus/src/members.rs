@@ -134,6 +134,35 @@ impl Consensus {
         self.remove(old).await
     }
 
+    /// Returns whether the membership is a joint configuration: a change of the voters is under way, or was interrupted.
+    pub fn is_changing_voters(&self) -> bool {
+        let metrics = self.raft().metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.membership_config.membership().get_joint_config().len() > 1
+    }
+
+    /// Completes an interrupted change of the voters, if there is one. Until then, each write needs a majority of both the
+    /// old and the new voters (Raft paper, section 6).
+    pub async fn finish_change(&self) -> Result<(), MembershipError> {
+        self.change(|membership| match membership.get_joint_config().len() {
+            0 | 1 => Step::Done,
+            // Naming no voters keeps the target of the newest change, even if another one overtakes this call.
+            _ => Step::Change(ChangeMembers::AddVoterIds(BTreeSet::new())),
+        })
+        .await
+    }
+
+    /// Returns the age of the newest request of this leader to which a member has responded; `None` if there is none.
+    pub fn silence_of(&self, id: NodeId) -> Option<Duration> {
+        if id == self.id() {
+            return Some(Duration::ZERO);
+        }
+        let metrics = self.raft().metrics();
+        let acked =
+            metrics.borrow_watched().heartbeat.as_ref().and_then(|acked| *acked.get(&id)?);
+        acked.map(|acked| acked.elapsed())
+    }
+
     /// Transfers leadership to this voter, and returns when this server no longer leads.
     ///
     /// Refused if the voter is unresponsive or far behind, since no writes are possible during the transfer. If it doesn't

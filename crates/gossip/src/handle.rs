@@ -20,6 +20,7 @@ use crate::member::{JoinFilter, Member, Status};
 use crate::member_table::{MemberSnapshot, MemberTable};
 use crate::name_conflict::{NameConflict, NameConflicts};
 use crate::network::Network;
+use crate::verification::Proofs;
 
 /// Maximum number of queued requests to the member's task. Further callers wait.
 const REQUESTS_QUEUED_MAX: usize = 64;
@@ -312,6 +313,10 @@ impl Gossip {
         }
     }
 
+    pub(crate) fn state(&self) -> &SharedState {
+        &self.shared.state
+    }
+
     async fn request<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> DriverRequest,
@@ -351,6 +356,7 @@ pub(crate) struct Roster {
     pub(crate) name_conflicts: NameConflicts,
     last_join: Option<(Instant, JoinReport)>,
     pub(crate) join_filter: Option<JoinFilter>,
+    pub(crate) proofs: Option<Proofs>,
     pub(crate) tags_wanted: Option<BTreeMap<String, String>>,
 }
 

@@ -35,6 +35,7 @@ mod network;
 mod packet;
 mod pool;
 mod sockets;
+mod verification;
 
 mod atomic_write;
 pub mod coordinate;
@@ -59,3 +60,4 @@ pub use network::{
 };
 pub use packet::{decode_content, decode_packet, decode_stream};
 pub use sockets::Sockets;
+pub use verification::Claim;

@@ -25,6 +25,9 @@ pub struct Config {
     pub kv_replication: Vec<crate::KvReplication>,
     /// The rules of autopilot while this server leads, until an operator writes others.
     pub autopilot: AutopilotConfig,
+    /// Whether a new server takes the vote of a dead one, until an operator writes rules of autopilot. True unless
+    /// `cleanup_dead_servers` is explicitly false.
+    pub replace_dead_servers: bool,
     /// The shortest TTL that a session may have; default 10 s.
     pub session_ttl_min: Duration,
     /// How long a request is held while there is no leader; default 7 s.

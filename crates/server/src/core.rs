@@ -28,6 +28,7 @@ use crate::leader::SessionTimers;
 use crate::leader::acl_replication::ReplicationToken;
 use crate::leader::autopilot::HealthChanges;
 use crate::leader::kv_replication::ProgressTable;
+use crate::levels::{self, Levels};
 use crate::machine::Machine;
 use crate::node_locks::NodeLocks;
 use crate::read_executor::ReadExecutor;
@@ -123,6 +124,7 @@ pub(crate) struct Core {
     pub(crate) wan: Option<Gossip>,
     /// The current addresses of the other servers.
     pub(crate) addresses: Addresses,
+    pub(crate) levels: Levels,
     pub(crate) datacenters: Datacenters,
     pub(crate) consensus: Consensus,
     pub(crate) state: StoreReader,
@@ -358,6 +360,7 @@ async fn run_background(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
         biased;
         _ = stop.wait_for(|stop| *stop) => {}
         () = tracking_addresses => {}
+        () = Box::pin(levels::run(&core)) => {}
         () = scheduler::profile::label("leader", leader::run(&core)) => {}
         () = scheduler::profile::label("coordinates", coordinates::run(&core)) => {}
         () = timeline::run(&core) => {}
@@ -407,6 +410,7 @@ impl Server {
         );
         let machine = Box::new(machine);
         let peer_config = log.clone();
+        let levels_file = consensus::SideFile::new(Arc::clone(&disk), levels::FILE);
         let addresses = Addresses::default();
         let transport = Arc::new(ResolvingTransport { transport, addresses: addresses.clone() });
         let consensus = Consensus::start(log, disk, machine, transport).await?;
@@ -436,6 +440,7 @@ impl Server {
             gossip,
             wan,
             addresses,
+            levels: Levels::load(levels_file),
             datacenters: Datacenters::new(),
             state,
             clock,

@@ -1,6 +1,7 @@
 //! Discovers servers from gossip tags.
 //!
-//! Tags are untrusted input: a member with invalid tags is not treated as a server.
+//! Tags are untrusted input: a member with invalid tags is not treated as a server. With
+//! `verify_server_hostname`, neither is one that has not shown a server's certificate.
 //!
 //! | tag | meaning |
 //! | --- | --- |
@@ -12,18 +13,19 @@
 //! | `_raft` | the Raft id: 16 hexadecimal digits, generated with the data directory |
 //! | `_level` | the newest supported [`FeatureLevel`]; the first level if absent |
 //!
-//! Tags that start with `_` are internal and hidden from users. `wan/` defines further ones.
+//! Tags that start with `_` are internal and hidden from users. `wan/` and `levels.rs` define further ones.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use consensus::{NodeId, Peer};
-use gossip::{Gossip, Member, Status};
-use model::{Error, FeatureLevel};
+use gossip::{Gossip, Member, Status, TagsError};
+use model::FeatureLevel;
 use rpc::ServerAddress;
 
 use crate::core::Core;
+pub(crate) use crate::levels::require as require_level;
 use crate::{BootstrapMode, Config};
 
 const ROLE: &str = "role";
@@ -31,7 +33,7 @@ pub(crate) const DATACENTER: &str = "dc";
 const PORT: &str = "port";
 const BOOTSTRAP: &str = "bootstrap";
 const EXPECT: &str = "expect";
-pub(crate) const RAFT: &str = "_raft";
+const RAFT: &str = "_raft";
 
 /// The `role` of a server.
 const SERVER: &str = "consul";
@@ -56,7 +58,7 @@ pub(crate) struct ServerInfo<S = String> {
 }
 
 impl<'a, S: From<&'a str>> ServerInfo<S> {
-    fn parse(member: &'a Member) -> Option<Self> {
+    pub(crate) fn parse(member: &'a Member) -> Option<Self> {
         let tag = |name: &str| member.tags.get(name).map(String::as_str);
         if tag(ROLE) != Some(SERVER) {
             return None;
@@ -114,59 +116,41 @@ impl ServerInfo {
 }
 
 /// Parses exactly the format that [`tags`] writes; `from_str_radix` alone would accept a sign.
-fn parse_id(digits: &str) -> Option<NodeId> {
+pub(crate) fn parse_id(digits: &str) -> Option<NodeId> {
     let is_hex = digits.len() == 16 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
     is_hex.then(|| NodeId::from_str_radix(digits, 16).ok())?
 }
 
-/// The members of a pool that claim to be servers. The list stays the same allocation until one changes.
+/// The servers among the members of a pool. The list stays the same allocation until one changes.
 pub(crate) fn server_members(gossip: &Gossip) -> Arc<Vec<Member>> {
-    gossip.members_tagged(ROLE, SERVER)
+    gossip.members_proven(ROLE, SERVER)
 }
 
 /// The servers of this datacenter, by name, whatever their state.
 pub(crate) fn servers(gossip: &Gossip, datacenter: &str) -> Vec<ServerInfo> {
-    let members = gossip.members_tagged(ROLE, SERVER);
+    of_datacenter(&server_members(gossip), datacenter)
+}
+
+/// Like [`servers`], with the members that have not shown a certificate.
+pub(crate) fn claimed_servers(gossip: &Gossip, datacenter: &str) -> Vec<ServerInfo> {
+    of_datacenter(&gossip.members_tagged(ROLE, SERVER), datacenter)
+}
+
+fn of_datacenter(members: &[Member], datacenter: &str) -> Vec<ServerInfo> {
     let servers = members.iter().filter_map(ServerInfo::from_member);
     servers.filter(|server| server.datacenter == datacenter).collect()
 }
 
-/// Fails unless every server of the datacenter supports `level`.
-///
-/// Raft members count even if gossip does not know them yet. Failed servers count because they may
-/// return with the same version. Servers that have left count only while they are in the Raft
-/// configuration.
-///
-/// Every registration calls this, so it reads only the servers and copies none of their tags.
-pub(crate) fn require_level(core: &Core, level: FeatureLevel) -> Result<(), Error> {
-    if level == FeatureLevel::One {
-        return Ok(());
-    }
-    let members = core.gossip.as_ref().map(|gossip| gossip.members_tagged(ROLE, SERVER));
-    let members = members.as_deref().into_iter().flatten();
-    let known = members.filter_map(|member| {
-        let tag = member.tags.get(FeatureLevel::TAG).map(String::as_str);
-        let server = ServerInfo::<&str>::parse(member)?;
-        (server.datacenter == core.config.datacenter).then(|| (server, FeatureLevel::from_tag(tag)))
-    });
-    let known: Vec<(ServerInfo<&str>, FeatureLevel)> = known.collect();
-    let status = core.consensus.status();
-    let others = status.voters.iter().chain(&status.learners);
-    let others = others.filter(|peer| peer.id != core.consensus.id());
-    let peers = others.map(|peer| {
-        let known = known.iter().find(|(server, _)| server.id == Some(peer.id));
-        (peer.name.as_str(), known.map(|(_, level)| *level))
-    });
-    let members = known.iter().filter(|(server, _)| server.status != Status::Left);
-    let members = members.map(|(server, level)| (server.name, Some(*level)));
-    level.require(members.chain(peers))
+/// Returns the level in a server's tags; `None` while it is starting.
+pub(crate) fn reported_level(member: &Member) -> Option<FeatureLevel> {
+    let level = member.tags.get(FeatureLevel::TAG).map(String::as_str);
+    (level.is_some() || member.tags.contains_key(RAFT)).then(|| FeatureLevel::from_tag(level))
 }
 
 /// Returns the level of the server with this name, if gossip knows it.
 pub(crate) fn level_of(core: &Core, name: &str) -> Option<FeatureLevel> {
-    let servers = core.gossip.as_ref()?.members_tagged(ROLE, SERVER);
-    let server = servers.iter().find(|server| server.name == name)?;
-    Some(FeatureLevel::from_tag(server.tags.get(FeatureLevel::TAG).map(String::as_str)))
+    let servers = server_members(core.gossip.as_ref()?);
+    reported_level(servers.iter().find(|server| server.name == name)?)
 }
 
 /// Returns the Consul version in a member's `build` tag; empty without one.
@@ -201,6 +185,27 @@ pub(crate) fn tags(
         BootstrapMode::Expect(count) => drop(set(EXPECT, count.to_string())),
     }
     tags
+}
+
+/// Sets or removes tags of this server. Nothing is gossiped unless they change.
+pub(crate) fn update_tags<const N: usize>(
+    core: &Core,
+    pool: &Gossip,
+    changes: [(&str, Option<String>); N],
+) -> Result<(), TagsError> {
+    let before = pool.local().tags;
+    let mut tags = before.clone();
+    // The pool applies tags asynchronously, so those from the start may still be missing.
+    if !tags.contains_key(RAFT) {
+        tags = self::tags(tags, &core.config, core.start, core.consensus.id());
+    }
+    for (name, value) in changes {
+        match value {
+            Some(value) => tags.insert(name.to_owned(), value),
+            None => tags.remove(name),
+        };
+    }
+    if tags == before { Ok(()) } else { pool.set_tags(tags) }
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ mod keyring;
 mod lanes;
 mod leader;
 mod leave;
+mod levels;
 mod machine;
 mod metrics;
 mod no_peers;

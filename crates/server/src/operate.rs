@@ -156,9 +156,6 @@ fn configuration(core: &Core) -> RaftConfiguration {
         None => Vec::new(),
     };
     let name = |peer: &Peer| {
-        if core.gossip.is_none() && !peer.name.is_empty() {
-            return peer.name.clone();
-        }
         // Another member may have taken over the address.
         let is_member = |id: NodeId| {
             let mut members = status.voters.iter().chain(&status.learners);
@@ -172,7 +169,8 @@ fn configuration(core: &Core) -> RaftConfiguration {
         let by_id = by_id.max_by_key(|server| server.is_alive());
         match by_id.or_else(|| known.iter().find(here)) {
             Some(server) => server.name.clone(),
-            None => "(unknown)".to_owned(),
+            None if peer.name.is_empty() => "(unknown)".to_owned(),
+            None => peer.name.clone(),
         }
     };
     let server = |peer: Peer, voter: bool| RaftServer {

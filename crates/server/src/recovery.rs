@@ -156,7 +156,8 @@ async fn locate_servers(
         tracing::warn!("cannot set the gossip tags of this server: {error}");
     }
     let look = || {
-        let servers = directory::servers(gossip, &config.datacenter);
+        // A server shows its certificate only after its recovery. The operator vouches for these addresses.
+        let servers = directory::claimed_servers(gossip, &config.datacenter);
         let alive = servers.iter().filter(|server| server.is_alive());
         let located = alive.filter_map(|server| Some((server.address, server.peer()?)));
         let mut located: BTreeMap<SocketAddr, Peer> = located.collect();

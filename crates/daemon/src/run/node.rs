@@ -101,6 +101,12 @@ impl Node {
         let log_events =
             |pool: &Gossip| spawn_until(&stopped, agent::member_events::log(pool.clone()));
         let mut tasks: Vec<_> = wan.iter().chain([&gossip]).map(log_events).collect();
+        if tls.raft_needs_server_certificate() {
+            for members in wan.iter().chain([&gossip]) {
+                let verify = agent::servers::require_certificates(members, Arc::new(pool.clone()));
+                tasks.push(spawn_until(&stopped, verify));
+            }
+        }
         let election_timeout = ELECTION_MIN * settings.server.raft_multiplier;
         let reporter =
             |raft| Reporter::new(settings, tls, &gossip, wan.clone(), raft, election_timeout);
@@ -240,6 +246,7 @@ fn server_config(settings: &Settings, scratch_dir: PathBuf) -> server::Config {
         scratch_dir,
         kv_replication: settings.server.kv_replication.clone(),
         autopilot: settings.server.autopilot,
+        replace_dead_servers: settings.server.replace_dead_servers,
         compress_threads: thread::available_parallelism().map_or(1, usize::from).min(2),
         snapshot_execution: server::SnapshotExecution::OnAThread,
         step_rows_max: server::Config::STEP_ROWS_MAX,

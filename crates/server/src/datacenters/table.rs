@@ -31,7 +31,8 @@ pub(super) struct Datacenter {
 /// A server of another datacenter.
 pub(super) struct RemoteServer {
     pub(super) path: Arc<Path>,
-    level: FeatureLevel,
+    /// `None` while it is starting.
+    level: Option<FeatureLevel>,
     /// Whether gossip has declared it failed.
     pub(super) is_failed: bool,
 }
@@ -65,10 +66,9 @@ impl Table {
             });
             let mut paths = previous.into_iter().flat_map(Datacenter::paths);
             let path = paths.find(|path| path.server == address).cloned();
-            let level = member.tags.get(FeatureLevel::TAG).map(String::as_str);
             datacenter.servers.push(RemoteServer {
                 path: path.unwrap_or_else(|| Path::new(address, Arc::clone(&datacenter.demand))),
-                level: FeatureLevel::from_tag(level),
+                level: directory::reported_level(member),
                 is_failed: member.status == Status::Failed,
             });
         }
@@ -83,7 +83,7 @@ impl Datacenter {
 
     /// Returns the level of the server at the end of this path.
     pub(super) fn level_of(&self, path: &Arc<Path>) -> Option<FeatureLevel> {
-        self.servers.iter().find(|it| Arc::ptr_eq(&it.path, path)).map(|it| it.level)
+        self.servers.iter().find(|it| Arc::ptr_eq(&it.path, path))?.level
     }
 
     /// Whether one of its servers is alive in gossip or responds to probes.
@@ -95,6 +95,7 @@ impl Datacenter {
     /// Fails unless all of its servers in the WAN pool support `level`. The receiving server checks
     /// the others before it forwards a request.
     pub(super) fn require_level(&self, level: FeatureLevel) -> Result<(), Error> {
-        level.require(self.servers.iter().map(|it| (it.path.server.node.as_str(), Some(it.level))))
+        let started = self.servers.iter().filter(|it| it.level.is_some());
+        level.require(started.map(|it| (it.path.server.node.as_str(), it.level)))
     }
 }

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use consensus::{NodeId, Peer};
-use gossip::{Member, Status};
+use gossip::{Gossip, Member, Status};
 use model::{AutopilotConfig, ClusterHealth, RaftServer, ServerHealth};
 use tokio::time::Instant;
 
@@ -16,6 +16,10 @@ use crate::directory::{self, ServerInfo};
 
 /// The interval between evaluations, as in Consul.
 const INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long a Raft member that gossip doesn't know is silent before it counts as dead. Gossip forgets failed members when
+/// all agents restart, and would take about as long to declare a failure.
+pub(super) const UNKNOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The last change of each Raft member's health.
 #[derive(Debug, Default)]
@@ -41,19 +45,80 @@ pub(crate) fn config(core: &Core) -> AutopilotConfig {
     core.state.view().autopilot().unwrap_or(core.config.autopilot)
 }
 
+/// Whether a new server takes the vote of a dead one. A stored `false` is explicit.
+pub(super) fn replaces_dead_servers(core: &Core) -> bool {
+    let stored = core.state.view().autopilot();
+    stored.map_or(core.config.replace_dead_servers, |rules| rules.cleanup_dead_servers)
+}
+
 /// Evaluates the servers periodically while this server is the leader.
 pub(super) async fn run(core: &Core) {
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let health = evaluate(core);
-        if let (Some(name), Some(gossip)) = (dead_server(&health, &config(core)), &core.gossip) {
-            tracing::info!("autopilot: forcing failed server '{name}' to leave");
-            gossip.force_leave(name).await;
-            if let Some(wan) = &core.wan {
-                wan.force_leave(&format!("{name}.{}", core.config.datacenter)).await;
-            }
+        let (health, rules) = (evaluate(core), config(core));
+        if rules.cleanup_dead_servers
+            && let Some(gossip) = &core.gossip
+        {
+            clean_up(core, gossip, &health, &rules).await;
         }
     }
+}
+
+/// Removes one dead Raft member, and forces the failed servers outside of the Raft configuration to leave.
+async fn clean_up(core: &Core, gossip: &Gossip, health: &ClusterHealth, rules: &AutopilotConfig) {
+    let status = core.consensus.status();
+    let peers = || status.voters.iter().chain(&status.learners);
+    let may_shrink = may_shrink(health, rules);
+    let mut removable = peers().filter(|peer| may_shrink || !status.voters.contains(peer));
+    if let Some(peer) = removable.find(|peer| is_dead(core, peer)) {
+        tracing::info!("autopilot: removing failed server '{}'", peer.name);
+        if let Err(error) = core.consensus.remove(peer.id).await {
+            tracing::warn!("autopilot: cannot remove failed server '{}': {error}", peer.name);
+        }
+    }
+    let status = core.consensus.status();
+    for server in directory::servers(gossip, &core.config.datacenter) {
+        let mut peers = status.voters.iter().chain(&status.learners);
+        if server.status == Status::Failed
+            && !peers.any(|peer| Some(peer.id) == server.id || peer.name == server.name)
+        {
+            tracing::info!("autopilot: forcing failed server '{}' to leave", server.name);
+            force_leave(core, gossip, &server.name).await;
+        }
+    }
+}
+
+/// Forces a server of this datacenter to leave both pools.
+pub(super) async fn force_leave(core: &Core, gossip: &Gossip, name: &str) {
+    gossip.force_leave(name).await;
+    if let Some(wan) = &core.wan {
+        wan.force_leave(&format!("{name}.{}", core.config.datacenter)).await;
+    }
+}
+
+/// Whether both gossip and Raft have lost a member.
+pub(super) fn is_dead(core: &Core, peer: &Peer) -> bool {
+    let Some(gossip) = &core.gossip else { return false };
+    if is_responsive(core.consensus.progress(peer.id).overdue, &config(core)) {
+        return false;
+    }
+    // A server that is starting has neither its id in gossip nor shown its certificate.
+    let is_starting = |it: &ServerInfo| {
+        it.id.is_none() && it.name == peer.name && it.address.to_string() == peer.address
+    };
+    let starting = directory::claimed_servers(gossip, &core.config.datacenter);
+    let starting = starting.into_iter().filter(is_starting);
+    let known = directory::servers(gossip, &core.config.datacenter);
+    let known = known.into_iter().filter(|it| it.id == Some(peer.id));
+    let statuses: Vec<Status> = known.chain(starting).map(|it| it.status).collect();
+    if !statuses.is_empty() {
+        return statuses.contains(&Status::Failed) && !statuses.contains(&Status::Alive);
+    }
+    let observed_for = || {
+        let change = core.health_changes.lock().get(&peer.id).copied();
+        change.filter(|it| it.term == core.term()).map(|it| it.at.elapsed())
+    };
+    core.consensus.silence_of(peer.id).or_else(observed_for) >= Some(UNKNOWN_TIMEOUT)
 }
 
 /// Returns the current health of the servers, and records its changes. Only the leader knows it.
@@ -123,21 +188,12 @@ pub(super) fn is_stable(core: &Core, id: NodeId, duration: Duration) -> bool {
     core.health_changes.lock().get(&id).is_some_and(|it| it.healthy && it.at.elapsed() >= duration)
 }
 
-/// Returns the name of a server to remove. Both gossip and Raft must have lost it.
-fn dead_server<'a>(health: &'a ClusterHealth, rules: &AutopilotConfig) -> Option<&'a str> {
-    if !rules.cleanup_dead_servers {
-        return None;
-    }
+/// Whether the cleanup may remove a voter.
+fn may_shrink(health: &ClusterHealth, rules: &AutopilotConfig) -> bool {
     let has = |server: &ServerHealth, status: Status| server.serf_status == status.to_string();
     let staying = health.voters().filter(|it| !has(it, Status::Leaving) && !has(it, Status::Left));
     let has_quorum = health.voters().filter(|it| it.healthy).count() * 2 > health.voters().count();
-    let may_shrink = has_quorum && staying.count() as u64 > rules.min_quorum;
-    let dead = health.servers.iter().find(|it| {
-        has(it, Status::Failed)
-            && !is_responsive(it.last_contact, rules)
-            && (may_shrink || !it.server.voter)
-    });
-    dead.map(|it| it.server.node.as_str())
+    has_quorum && staying.count() as u64 > rules.min_quorum
 }
 
 #[cfg(test)]
@@ -146,32 +202,24 @@ mod tests {
 
     #[test]
     fn removes_only_what_the_quorum_can_spare() {
-        // `unheard` has failed in gossip but responds to Raft; `learner` has failed.
-        let server = |name: &str| ServerHealth {
-            server: RaftServer {
-                node: name.to_owned(),
-                voter: name != "learner",
-                ..RaftServer::default()
-            },
-            serf_status: if matches!(name, "alive" | "left") { name } else { "failed" }.to_owned(),
-            last_contact: matches!(name, "alive" | "unheard").then_some(Duration::ZERO),
-            healthy: name == "alive",
+        let server = |status: &str| ServerHealth {
+            server: RaftServer { voter: status != "learner", ..RaftServer::default() },
+            serf_status: status.to_owned(),
+            healthy: status == "alive",
             ..ServerHealth::default()
         };
         for (servers, min_quorum, expected) in [
-            ("alive alive failed", 0, Some("failed")),
-            ("alive alive failed", 3, None),
-            ("alive alive unheard", 0, None),
-            ("alive alive failed failed", 0, None),
-            ("alive alive alive left failed", 3, Some("failed")),
-            ("alive alive alive left failed", 4, None),
-            ("alive learner", 3, Some("learner")),
+            ("alive alive failed", 0, true),
+            ("alive alive none", 2, true),
+            ("alive alive failed", 3, false),
+            ("alive alive failed learner", 3, false),
+            ("alive alive failed failed", 0, false),
+            ("alive alive alive left failed", 3, true),
+            ("alive alive alive left failed", 4, false),
         ] {
             let health = ClusterHealth { servers: servers.split(' ').map(server).collect() };
-            let default = AutopilotConfig::default();
-            let rules = AutopilotConfig { cleanup_dead_servers: true, min_quorum, ..default };
-            assert_eq!(dead_server(&health, &rules), expected, "{servers}");
-            assert_eq!(dead_server(&health, &default), None, "{servers}");
+            let rules = AutopilotConfig { min_quorum, ..AutopilotConfig::default() };
+            assert_eq!(may_shrink(&health, &rules), expected, "{servers}");
         }
     }
 }

@@ -6,6 +6,7 @@ pub(crate) mod autopilot;
 pub(crate) mod kv_replication;
 mod lock_delays;
 mod peers;
+mod promotion;
 mod reconcile;
 mod sessions;
 mod token_expiry;
@@ -162,7 +163,7 @@ async fn reconcile_catalog(core: &Core) {
     let mut sweep = Sweep::default();
     loop {
         let pause = match reconcile_all(core, &mut sweep).await {
-            Ok(()) => INTERVAL,
+            Ok(pause) => pause,
             Err((what, error)) => {
                 tracing::warn!("cannot {what}: {error}; trying again in {RETRY:?}");
                 RETRY
@@ -222,7 +223,7 @@ async fn next(events: &mut Option<Events>) -> Event {
     std::future::pending().await
 }
 
-async fn reconcile_all(core: &Core, sweep: &mut Sweep) -> Result<(), (&'static str, Error)> {
+async fn reconcile_all(core: &Core, sweep: &mut Sweep) -> Result<Duration, (&'static str, Error)> {
     let failed = |what| move |error| (what, error);
     acl::run(core).await.map_err(failed("create the built-in ACL tokens"))?;
     let started = Instant::now();

@@ -3,22 +3,27 @@
 //! An alive server joins as a learner, catches up, and becomes a voter. A server that lost its disk
 //! returns under its old name or address with a new id, and replaces the old id in a single change.
 //! A server that left or was reaped is removed. A failed server stays, because it may return with
-//! its log.
+//! its log, until a new server takes its vote (`promotion.rs`).
 //!
 //! The plan depends only on the current state, so it can be recomputed after any failure.
 //! `consensus` executes it and refuses changes that would leave no responsive quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use consensus::{MembershipError, NodeId, Peer};
 use gossip::{Event, Events, Gossip, Status};
 use model::{Operation, OperationResponse, Peers};
-use rpc::{Hop, OperateOptions, Request, Response};
+use rpc::{CallError, Hop, OperateOptions, Request, Response};
 
-use super::{INTERVAL, RETRY, autopilot};
+use super::promotion::{self, PromotionError};
+use super::{INTERVAL, RETRY, autopilot, reconcile};
 use crate::BootstrapMode;
 use crate::core::Core;
 use crate::directory::{self, ServerInfo};
+
+/// The pause after a change, which may make another one due, and while a promotion waits.
+const SOON: Duration = Duration::from_secs(1);
 
 /// Reconciles the Raft configuration while this server is the leader.
 pub(super) async fn run(core: &Core, gossip: &Gossip) {
@@ -30,12 +35,12 @@ pub(super) async fn run(core: &Core, gossip: &Gossip) {
         let server_changes = tokio::select! {
             biased;
             server_changes = server_changes(core, &mut events) => server_changes,
-            is_settled = reconciler.reconcile(core, gossip) => {
-                let pause = if is_settled { INTERVAL } else { RETRY };
+            pause = reconciler.reconcile(core, gossip) => {
                 tokio::select! {
                     biased;
                     server_changes = server_changes(core, &mut events) => server_changes,
                     () = tokio::time::sleep(pause) => continue,
+                    () = unfinished_change(core) => continue,
                 }
             }
         };
@@ -43,6 +48,16 @@ pub(super) async fn run(core: &Core, gossip: &Gossip) {
             Some(reaped) => reconciler.reaped.extend(reaped),
             // Gossip has ended; so will this server.
             None => std::future::pending().await,
+        }
+    }
+}
+
+/// Waits for a joint configuration. An operator's request that is cancelled halfway leaves one behind.
+async fn unfinished_change(core: &Core) {
+    loop {
+        tokio::time::sleep(SOON).await;
+        if core.consensus.is_changing_voters() {
+            return;
         }
     }
 }
@@ -91,10 +106,10 @@ struct PeerReconciler {
 }
 
 impl PeerReconciler {
-    /// Runs one pass. Returns `false` if a step failed that a retry may fix.
+    /// Runs one pass. Returns the pause until the next one.
     ///
     /// Cancel-safe.
-    async fn reconcile(&mut self, core: &Core, gossip: &Gossip) -> bool {
+    async fn reconcile(&mut self, core: &Core, gossip: &Gossip) -> Duration {
         let me = Peer {
             id: core.consensus.id(),
             address: core.config.raft_address(),
@@ -102,32 +117,75 @@ impl PeerReconciler {
         };
         let servers = directory::servers(gossip, &core.config.datacenter);
         let status = core.consensus.status();
-        let members = Members { me: &me, voters: &status.voters, learners: &status.learners };
+        let members = Members {
+            me: &me,
+            voters: &status.voters,
+            learners: &status.learners,
+            replaces_dead: autopilot::replaces_dead_servers(core),
+        };
         // Clear the mark of a server that is back. Otherwise it could be removed at its next start,
         // when gossip sees it before its id.
         let is_known = |id: &NodeId| servers.iter().any(|server| server.id == Some(*id));
         let is_member = |id: &NodeId| members.all().any(|peer| peer.id == *id);
         self.reaped.retain(|id| is_member(id) && !is_known(id));
-        let mut steps = plan(&members, &servers, &self.reaped);
+        let mut steps = if core.consensus.is_changing_voters() {
+            vec![Step::Finish]
+        } else {
+            plan(&members, &servers, &self.reaped)
+        };
         // Steps that wait for a server to catch up come last.
         steps.sort_by_key(|step| match step {
-            Step::Remove(_) | Step::UpdateAddress(_) | Step::Refuse(..) => 0,
+            Step::Finish | Step::Remove(_) | Step::UpdateAddress(_) | Step::Refuse(..) => 0,
             Step::Promote(_) | Step::Replace(..) | Step::Add(_) => 1,
         });
-        let mut is_settled = true;
+        let mut pause = INTERVAL;
         let mut warnings = BTreeSet::new();
         for step in steps {
-            if let Err(error) = execute(core, &members, &step).await {
+            let result = execute(core, gossip, &members, &step).await;
+            pause = pause.min(result.as_ref().map_or_else(StepError::pause, |()| SOON));
+            if let Err(error) = result {
                 let warning = format!("{step}: {error}");
                 if !self.warnings.contains(&warning) {
                     tracing::warn!("{warning}");
                 }
                 warnings.insert(warning);
-                is_settled &= matches!(step, Step::Refuse(..));
             }
         }
         self.warnings = warnings;
-        is_settled
+        pause
+    }
+}
+
+/// Why a step was not completed.
+#[derive(Debug, thiserror::Error)]
+enum StepError {
+    #[error(transparent)]
+    Membership(#[from] MembershipError),
+    #[error(transparent)]
+    Promotion(#[from] PromotionError),
+    #[error("cannot deregister its former name: {0}")]
+    FormerName(model::Error),
+    #[error("cannot query its Raft peers: {0}")]
+    Call(#[from] CallError),
+    #[error("unexpected response type")]
+    UnexpectedResponse,
+    #[error(
+        "it belongs to another cluster, whose servers are {}; to join this one it needs an empty data directory, and must not use -bootstrap",
+        .0.join(", ")
+    )]
+    OtherCluster(Vec<String>),
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl StepError {
+    /// Returns the pause until the step is worth another attempt.
+    fn pause(&self) -> Duration {
+        match self {
+            Self::Membership(_) | Self::Promotion(_) | Self::FormerName(_) => SOON,
+            Self::Call(_) | Self::UnexpectedResponse | Self::OtherCluster(_) => RETRY,
+            Self::Refused(_) => INTERVAL,
+        }
     }
 }
 
@@ -137,6 +195,8 @@ struct Members<'a> {
     me: &'a Peer,
     voters: &'a [Peer],
     learners: &'a [Peer],
+    /// Whether a new server may take the vote of a dead one.
+    replaces_dead: bool,
 }
 
 impl Members<'_> {
@@ -148,6 +208,8 @@ impl Members<'_> {
 /// One step of a reconciliation plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Step {
+    /// Complete an interrupted change of the voters.
+    Finish,
     /// Record this member's current address and name.
     UpdateAddress(Peer),
     /// Add this server as a voter.
@@ -165,6 +227,7 @@ enum Step {
 impl std::fmt::Display for Step {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
+            Self::Finish => f.write_str("cannot complete the last change of the voters"),
             Self::UpdateAddress(peer) => {
                 write!(f, "cannot update the address of server '{}' to {}", peer.name, peer.address)
             }
@@ -219,16 +282,20 @@ fn plan(members: &Members<'_>, servers: &[ServerInfo], reaped: &BTreeSet<NodeId>
             steps.push(Step::Remove(peer.clone()));
             continue;
         }
-        let is_member = |id: NodeId| members.all().any(|peer| peer.id == id);
         let votes = |id: NodeId| members.voters.iter().any(|peer| peer.id == id);
         // If gossip does not know this id, look for servers with the same name or address.
+        let is_vacant =
+            known.is_none_or(|server| members.replaces_dead && server.status == Status::Failed);
         let mut candidates = servers.iter().filter(|server| {
-            known.is_none()
+            is_vacant
                 && server.is_alive()
                 && (server.name == peer.name || server.address.to_string() == peer.address)
         });
+        // A successor that is a learner already is left from an interrupted replacement.
         let successor = candidates.clone().find(|server| {
-            server.id.is_some_and(|id| id != me.id && !is_member(id) && !replacements.contains(&id))
+            server.id.is_some_and(|id| {
+                !votes(id) && !replacements.contains(&id) && !duplicates.contains(&id)
+            })
         });
         match successor {
             // The successor already votes: the disk was lost twice, or a change was interrupted.
@@ -328,33 +395,44 @@ fn also_bootstraps<'a>(server: &ServerInfo, servers: &'a [ServerInfo]) -> Option
     Some(&other.name)
 }
 
-async fn execute(core: &Core, members: &Members<'_>, step: &Step) -> Result<(), String> {
+async fn execute(
+    core: &Core,
+    gossip: &Gossip,
+    members: &Members<'_>,
+    step: &Step,
+) -> Result<(), StepError> {
     let consensus = &core.consensus;
-    let describe = |error: MembershipError| error.to_string();
     match step {
+        Step::Finish => consensus.finish_change().await?,
         Step::UpdateAddress(peer) => {
             tracing::info!("server '{}' is now at {}", peer.name, peer.address);
-            consensus.update_peer(peer.clone()).await.map_err(describe)
+            // First, because only the configuration remembers the former name.
+            if let Some(former) = members.all().find(|it| it.id == peer.id && it.name != peer.name)
+            {
+                let forgotten = reconcile::forget_former_name(core, gossip, former, &peer.name);
+                forgotten.await.map_err(StepError::FormerName)?;
+            }
+            consensus.update_peer(peer.clone()).await?;
         }
         Step::Add(server) => {
             check_same_cluster(core, members, server).await?;
             tracing::info!("adding server '{}' at {}", server.name, server.address);
-            match server.peer() {
-                Some(peer) => add_voter(core, peer).await,
-                None => Ok(()),
+            if let Some(peer) = server.peer() {
+                promotion::promote(core, gossip, peer).await?;
             }
         }
-        Step::Promote(peer) => add_voter(core, peer.clone()).await,
+        Step::Promote(peer) => promotion::promote(core, gossip, peer.clone()).await?,
         Step::Replace(old, server) => {
-            check_same_cluster(core, members, server).await?;
-            tracing::info!(
-                "server '{}' at {} rejoined without its log; replacing its old Raft id",
-                server.name,
-                server.address
-            );
-            match server.peer() {
-                Some(peer) => consensus.replace(*old, peer).await.map_err(describe),
-                None => Ok(()),
+            if members.learners.iter().all(|learner| Some(learner.id) != server.id) {
+                check_same_cluster(core, members, server).await?;
+                tracing::info!(
+                    "server '{}' at {} rejoined without its log; replacing its old Raft id",
+                    server.name,
+                    server.address
+                );
+            }
+            if let Some(peer) = server.peer() {
+                consensus.replace(*old, peer).await?;
             }
         }
         Step::Remove(peer) => {
@@ -365,22 +443,11 @@ async fn execute(core: &Core, members: &Members<'_>, step: &Step) -> Result<(), 
                 peer.address,
                 voters.count()
             );
-            consensus.remove(peer.id).await.map_err(describe)
+            consensus.remove(peer.id).await?;
         }
-        Step::Refuse(_, reason) => Err(reason.clone()),
+        Step::Refuse(_, reason) => return Err(StepError::Refused(reason.clone())),
     }
-}
-
-/// Makes a server a voter. It stays a learner until it has been healthy for the stabilization time.
-async fn add_voter(core: &Core, peer: Peer) -> Result<(), String> {
-    let time = autopilot::config(core).server_stabilization_time;
-    if !time.is_zero() {
-        core.consensus.add_learner(peer.clone()).await.map_err(|error| error.to_string())?;
-        if !autopilot::is_stable(core, peer.id, time) {
-            return Err(format!("it votes once it has been healthy for {time:?}"));
-        }
-    }
-    core.consensus.add_voter(peer).await.map_err(|error| error.to_string())
+    Ok(())
 }
 
 /// Fails if `server` belongs to another cluster, whose log would conflict with ours.
@@ -388,21 +455,16 @@ async fn check_same_cluster(
     core: &Core,
     members: &Members<'_>,
     server: &ServerInfo,
-) -> Result<(), String> {
+) -> Result<(), StepError> {
     let request = Request::Operate(Operation::Peers, OperateOptions::default());
-    let response = core.rpc.call(&server.address(), Hop::First, request).await;
-    let peers = match response {
-        Ok(Response::Operate(OperationResponse::Peers(peers))) => peers,
-        Ok(_) => return Err("unexpected response type".to_owned()),
-        Err(error) => return Err(format!("cannot query its Raft peers: {error}")),
+    let response = core.rpc.call(&server.address(), Hop::First, request).await?;
+    let Response::Operate(OperationResponse::Peers(peers)) = response else {
+        return Err(StepError::UnexpectedResponse);
     };
     if is_same_cluster(members, &peers) {
         Ok(())
     } else {
-        Err(format!(
-            "it belongs to another cluster, whose servers are {}; to join this one it needs an empty data directory, and must not use -bootstrap",
-            peers.servers.join(", ")
-        ))
+        Err(StepError::OtherCluster(peers.servers))
     }
 }
 
@@ -447,7 +509,7 @@ mod tests {
         servers: &[ServerInfo],
         reaped: &[u64],
     ) -> Vec<Step> {
-        let members = Members { me: &peer("a", 1, 1), voters, learners };
+        let members = Members { me: &peer("a", 1, 1), voters, learners, replaces_dead: true };
         plan(&members, servers, &reaped.iter().copied().collect())
     }
 
@@ -511,7 +573,13 @@ mod tests {
         // A change that a previous leader left unfinished.
         let servers = [&others[..], &[alive("b", 9, 2)]].concat();
         let learners = [peer("b", 9, 2)];
-        assert_eq!(planned(&voters, &learners, &servers, &[]), [Step::Promote(peer("b", 9, 2))]);
+        assert_eq!(
+            planned(&voters, &learners, &servers, &[]),
+            [Step::Replace(2, alive("b", 9, 2))]
+        );
+        // Another name at the address of a server that has failed.
+        let servers = [&others[..], &[known("b", 2, 2, Status::Failed), alive("d", 9, 2)]].concat();
+        assert_eq!(planned(&voters, &[], &servers, &[]), [Step::Replace(2, alive("d", 9, 2))]);
     }
 
     #[test]
@@ -575,7 +643,8 @@ mod tests {
     #[test]
     fn clusters_are_told_apart_by_ids() {
         let (voters, learners) = ([peer("a", 1, 1), peer("b", 2, 2)], [peer("c", 3, 3)]);
-        let members = Members { me: &voters[0], voters: &voters, learners: &learners };
+        let members =
+            Members { me: &voters[0], voters: &voters, learners: &learners, replaces_dead: true };
         let with = |ids: &[u64]| {
             let peers = Peers {
                 leader: String::new(),

@@ -4,28 +4,32 @@
 //! | member | catalog |
 //! | --- | --- |
 //! | alive | registered at its address, with `serfHealth` passing |
-//! | failed | `serfHealth` is critical; its services stay |
+//! | failed | `serfHealth` is critical; its address and services stay |
 //! | leaving | unchanged |
 //! | left or reaped | deregistered |
+//! | unknown, but a dead Raft member | as if it had failed |
 //! | unknown, but has a `serfHealth` | deregistered |
 //!
 //! Nodes without a `serfHealth` are external and are never touched. Member events are handled at
 //! once, and a full sweep every minute repairs anything missed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
 
+use consensus::Peer;
 use gossip::{Gossip, Member, Status};
 use model::{
     CONSUL, CRITICAL, CatalogNode, Check, Command, DeregisterTarget, Deregistration, Error,
-    HealthNode, HealthState, Node, PASSING, Permissions, Registration, SERF_HEALTH, Service, Text,
-    TextMap,
+    HealthNode, HealthState, Node, NodeServices, PASSING, Permissions, Registration, SERF_HEALTH,
+    Service, Text, TextMap,
 };
 use scheduler::{Priority, offload};
 use store::{Read, ReadContext, RowBudget, View, WatchSet};
 use tokio::time::Instant;
 
-use super::INTERVAL;
+use super::{INTERVAL, autopilot};
 use crate::Config;
 use crate::core::Core;
 use crate::directory::{self, ServerInfo};
@@ -35,6 +39,9 @@ use crate::write::propose;
 /// Members that a sweep reconciles in one step of the event loop. Each costs a read of its node's
 /// services and checks.
 const MEMBERS_PER_STEP: usize = 32;
+
+/// How long a member may take to confirm an address that contradicts the catalog.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A gossip member as the catalog should show it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,6 +107,19 @@ impl CatalogMember {
         })
     }
 
+    /// Returns the desired state of a dead Raft member that gossip doesn't know.
+    fn failed_peer(peer: &Peer) -> Option<Self> {
+        let address: SocketAddr = peer.address.parse().ok()?;
+        Some(Self {
+            name: peer.name.clone(),
+            address: address.ip(),
+            server_port: Some(address.port()),
+            version: String::new(),
+            tagged_addresses: None,
+            state: State::Failed,
+        })
+    }
+
     /// Returns the desired state of a reaped member.
     pub(super) fn reaped(member: &Member, config: &Config) -> Option<Self> {
         let subject = Self::of(member, config)?;
@@ -112,6 +132,17 @@ pub(super) async fn reconcile_member(core: &Core, subject: &CatalogMember) -> Re
     let started = Instant::now();
     let mut planned = plan(subject, &core.state.view());
     let mut node_lock = None;
+    if planned.is_some()
+        && subject.state == State::Alive
+        && let Some(gossip) = &core.gossip
+    {
+        if !may_mark_alive(core, gossip, subject).await {
+            return Ok(());
+        }
+        if subject.server_port.is_none() && gossip.requires_proof() {
+            deregister_server_service(core, &subject.name).await?;
+        }
+    }
     if let Some(Command::Register(registration)) = &planned {
         node_lock = Some(core.node_locks.of(&registration.node.name).write().await);
         planned = plan(subject, &core.state.view());
@@ -133,16 +164,88 @@ pub(super) async fn reconcile_member(core: &Core, subject: &CatalogMember) -> Re
     Ok(())
 }
 
+/// Whether gossip is reason enough to register this member as alive.
+async fn may_mark_alive(core: &Core, gossip: &Gossip, subject: &CatalogMember) -> bool {
+    if subject.name == core.config.node_name {
+        return true;
+    }
+    if gossip.member(&subject.name).is_some_and(|member| gossip.owes_proof(&member)) {
+        return false;
+    }
+    // An agent that restarts at another address registers there before gossip has noticed its end at the former one.
+    let (node, health) = stored(&subject.name, &core.state.view());
+    let is_disputed = health.is_some_and(|check| check.is_passing())
+        && node.is_some_and(|row| row.node.address != Text::from(subject.address.to_string()));
+    !is_disputed || gossip.ping(&subject.name, CONFIRM_TIMEOUT).await
+}
+
+/// Removes the service `consul` from a node, so that a client agent with the name of a server doesn't inherit it.
+async fn deregister_server_service(core: &Core, name: &str) -> Result<(), Error> {
+    let (row, _) = stored(name, &core.state.view());
+    if row.is_some_and(|row| row.services.iter().any(|service| service.id == CONSUL)) {
+        let target = DeregisterTarget::Service(Text::from(CONSUL));
+        propose(core, Command::Deregister(Deregistration { node: name.into(), target })).await?;
+    }
+    Ok(())
+}
+
+/// Removes the former name of a server that is now called `name` from gossip and from the catalog, unless another agent
+/// has taken it.
+pub(super) async fn forget_former_name(
+    core: &Core,
+    gossip: &Gossip,
+    former: &Peer,
+    name: &str,
+) -> Result<(), Error> {
+    // The catalog ignores case.
+    if Text::from(name).to_lowercase() == Text::from(former.name.as_str()).to_lowercase() {
+        return Ok(());
+    }
+    if let Some(member) = gossip.member(&former.name) {
+        if ServerInfo::from_member(&member).is_none_or(|server| server.id != Some(former.id)) {
+            return Ok(());
+        }
+        autopilot::force_leave(core, gossip, &former.name).await;
+    }
+    let address = former.address.parse().map(|it: SocketAddr| Text::from(it.ip().to_string()));
+    let (row, _) = stored(&former.name, &core.state.view());
+    if row.is_some_and(|row| address.is_ok_and(|address| row.node.address == address)) {
+        tracing::info!("server '{}' is now called '{name}', deregistering", former.name);
+        let (node, target) = (Text::from(former.name.as_str()), DeregisterTarget::Node);
+        propose(core, Command::Deregister(Deregistration { node, target })).await?;
+    }
+    Ok(())
+}
+
+/// Returns a node with its services, and its `serfHealth`.
+fn stored(name: &str, view: &View) -> (Option<NodeServices>, Option<Arc<Check>>) {
+    let node = Text::from(name);
+    let row = (CatalogNode { node: node.clone() }).read(view, &mut WatchSet::disabled()).response;
+    let checks = (HealthNode { node }).read(view, &mut WatchSet::disabled()).response;
+    (row, checks.into_iter().find(|check| check.check_id == SERF_HEALTH))
+}
+
+/// Returns the tagged addresses of a node that has moved to `address`. Those that its agent had set to something else than
+/// the node's address stay until the agent registers new ones.
+fn moved_addresses(node: &Node, address: &Text) -> Option<TextMap> {
+    let moved = |(kind, before): (&Text, &Text)| {
+        (kind.clone(), if *before == node.address { address } else { before }.clone())
+    };
+    Some(node.tagged_addresses.as_ref()?.iter().map(moved).collect())
+}
+
 /// Returns the command that updates the catalog for this member, if one is needed.
 ///
 /// Restored rows stay untouched if they are accurate.
 fn plan(subject: &CatalogMember, view: &View) -> Option<Command> {
     let name = Text::from(subject.name.as_str());
     let address = Text::from(subject.address.to_string());
-    let row = (CatalogNode { node: name.clone() }).read(view, &mut WatchSet::disabled()).response;
-    let health = (HealthNode { node: name.clone() }).read(view, &mut WatchSet::disabled()).response;
-    let health = health.iter().find(|check| check.check_id == SERF_HEALTH);
+    let (row, health) = stored(&subject.name, view);
     let has_address = row.as_ref().is_some_and(|row| row.node.address == address);
+    if subject.state != State::Alive && row.is_some() && !has_address && health.is_none() {
+        // The name has been registered anew, for an external node.
+        return None;
+    }
     let (status, output, service) = match subject.state {
         State::Gone => {
             row?;
@@ -152,7 +255,7 @@ fn plan(subject: &CatalogMember, view: &View) -> Option<Command> {
             }));
         }
         State::Failed => {
-            if has_address && health.is_some_and(|check| check.is_critical()) {
+            if health.is_some_and(|check| check.is_critical()) {
                 return None;
             }
             (CRITICAL, "Agent not live or unreachable", None)
@@ -180,15 +283,19 @@ fn plan(subject: &CatalogMember, view: &View) -> Option<Command> {
             (PASSING, "Agent alive and reachable", service)
         }
     };
-    // Keep the fields that only the agent knows, but drop the tagged addresses if it has moved.
+    // Keep the fields that only the agent knows. The address of a failed member may be older than the catalog's.
     let before = row.as_ref().map(|row| &*row.node);
+    let address = match before {
+        Some(node) if subject.state == State::Failed => node.address.clone(),
+        Some(_) | None => address,
+    };
     let node = Node {
         name: name.clone(),
-        address,
         tagged_addresses: subject
             .tagged_addresses
             .clone()
-            .or_else(|| before.filter(|_| has_address)?.tagged_addresses.clone()),
+            .or_else(|| moved_addresses(before?, &address)),
+        address,
         id: before.map(|node| node.id.clone()).unwrap_or_default(),
         meta: before.map(|node| node.meta.clone()).unwrap_or_default(),
         ..Node::default()
@@ -215,10 +322,11 @@ pub(super) struct Sweep {
 }
 
 impl Sweep {
-    /// Reconciles all members and deregisters unknown nodes.
-    pub(super) async fn run(&mut self, core: &Core) -> Result<(), Error> {
+    /// Reconciles all members and deregisters unknown nodes. Returns the pause until the next sweep.
+    pub(super) async fn run(&mut self, core: &Core) -> Result<Duration, Error> {
         let Some(gossip) = &core.gossip else {
-            return reconcile_member(core, &CatalogMember::local(&core.config)).await;
+            reconcile_member(core, &CatalogMember::local(&core.config)).await?;
+            return Ok(INTERVAL);
         };
         let rows_max = core.config.step_rows_max;
         let names = member_names(gossip, rows_max).await;
@@ -234,11 +342,24 @@ impl Sweep {
                 reconcile_member(core, &subject).await?;
             }
         }
-        let unknown = find_unknown(names, core.state.view(), rows_max).await;
+        let mut unknown = find_unknown(names, core.state.view(), rows_max).await;
+        let mut pause = INTERVAL;
+        let status = core.consensus.status();
+        for peer in status.voters.iter().chain(&status.learners) {
+            let is_unlisted = unknown.remove(&Text::from(peer.name.as_str()).to_lowercase());
+            let is_claimed = gossip.member(&peer.name).is_some_and(|it| gossip.owes_proof(&it));
+            if !is_unlisted && !is_claimed {
+                continue;
+            }
+            match CatalogMember::failed_peer(peer).filter(|_| autopilot::is_dead(core, peer)) {
+                Some(subject) => reconcile_member(core, &subject).await?,
+                None => pause = autopilot::UNKNOWN_TIMEOUT,
+            }
+        }
         if !gossip_sees_quorum(core, gossip) {
             // Gossip may be partitioned, so a missing member proves nothing.
             self.unknown.clear();
-            return Ok(());
+            return Ok(pause);
         }
         for name in self.due(unknown, Instant::now()) {
             if !gossip.members_named(&name.to_str_lossy()).is_empty() {
@@ -249,7 +370,7 @@ impl Sweep {
             let gone = Deregistration { node: name, target: DeregisterTarget::Node };
             propose(core, Command::Deregister(gone)).await?;
         }
-        Ok(())
+        Ok(pause)
     }
 
     /// Returns the nodes that have been unknown for a full [`INTERVAL`].
@@ -334,8 +455,6 @@ fn gossip_sees_quorum(core: &Core, gossip: &Gossip) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use model::LogEntry;
     use store::Store;
 
@@ -359,6 +478,7 @@ mod tests {
             scratch_dir: std::path::PathBuf::new(),
             kv_replication: Vec::new(),
             autopilot: model::AutopilotConfig::default(),
+            replace_dead_servers: true,
             compress_threads: 1,
             snapshot_execution: crate::SnapshotExecution::InPlace,
             step_rows_max: Config::STEP_ROWS_MAX,
@@ -509,15 +629,17 @@ mod tests {
     }
 
     #[test]
-    fn tagged_addresses_stay_until_the_address_changes() {
+    fn a_node_keeps_what_gossip_does_not_know() {
         let mut catalog = Catalog::new();
-        let tagged: TextMap = [(Text::from("wan"), Text::from("1.2.3.4"))].into();
+        let tagged = |lan: &str| -> TextMap {
+            [("lan".into(), lan.into()), ("wan".into(), "1.2.3.4".into())].into()
+        };
         let meta: TextMap = [(Text::from("rack"), Text::from("7"))].into();
         catalog.write(Command::Register(Box::new(Registration {
             node: Node {
                 name: Text::from("a"),
                 address: Text::from("10.0.0.1"),
-                tagged_addresses: Some(tagged.clone()),
+                tagged_addresses: Some(tagged("10.0.0.1")),
                 meta: meta.clone(),
                 ..Node::default()
             },
@@ -528,10 +650,17 @@ mod tests {
             let found = request.read(&catalog.view(), &mut WatchSet::disabled());
             found.response.unwrap().node
         };
-        catalog.reconcile_member("a", "10.0.0.1:8301", Status::Alive, CLIENT_TAGS);
-        assert_eq!(row(&catalog).tagged_addresses, Some(tagged));
-        catalog.reconcile_member("a", "10.0.0.2:8301", Status::Alive, CLIENT_TAGS);
-        assert_eq!(row(&catalog).tagged_addresses, None);
+        for (status, in_gossip, expected) in [
+            // An external node has the name of a former member.
+            (Status::Left, "10.0.0.7:8301", "10.0.0.1"),
+            (Status::Alive, "10.0.0.1:8301", "10.0.0.1"),
+            (Status::Failed, "10.0.0.7:8301", "10.0.0.1"),
+            (Status::Alive, "10.0.0.2:8301", "10.0.0.2"),
+        ] {
+            catalog.reconcile_member("a", in_gossip, status, CLIENT_TAGS);
+            assert_eq!(row(&catalog).address, expected);
+            assert_eq!(row(&catalog).tagged_addresses, Some(tagged(expected)));
+        }
         assert_eq!(row(&catalog).meta, meta);
     }
 

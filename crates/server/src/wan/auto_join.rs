@@ -8,9 +8,9 @@ use std::time::Duration;
 use gossip::{Gossip, Status};
 use tokio::time::sleep;
 
-use super::{CHECK_INTERVAL, update_tags};
+use super::CHECK_INTERVAL;
 use crate::core::Core;
-use crate::directory::{is_agent_of, server_members};
+use crate::directory::{is_agent_of, server_members, update_tags};
 
 /// The LAN tag with a server's WAN gossip address.
 const WAN_ADDRESS: &str = "_wan";

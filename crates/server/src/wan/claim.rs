@@ -8,10 +8,10 @@ use std::time::Duration;
 use gossip::{Gossip, Member, Status, TagsError};
 use tokio::time::{Instant, timeout};
 
+use super::CHECK_INTERVAL;
 use super::ownership::{CLAIMED, Claim, Owners, PEERS, conflict_message, encode_peers};
-use super::{CHECK_INTERVAL, update_tags};
 use crate::core::Core;
-use crate::directory::{self, ServerInfo, is_agent_of};
+use crate::directory::{self, ServerInfo, is_agent_of, update_tags};
 
 /// How long a conflict lasts before the later cluster leaves. A rebuilt datacenter conflicts with
 /// its former servers until gossip has detected their failure.

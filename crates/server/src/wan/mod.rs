@@ -9,7 +9,7 @@ mod ownership;
 
 use std::time::Duration;
 
-use gossip::{Gossip, TagsError};
+use gossip::TagsError;
 
 use crate::core::Core;
 
@@ -38,25 +38,4 @@ pub(crate) async fn run(core: &Core) {
         }
     };
     futures::future::join(claim::run(core, wan), joining).await;
-}
-
-/// Sets or removes tags of this server. Nothing is gossiped unless they change.
-fn update_tags<const N: usize>(
-    core: &Core,
-    pool: &Gossip,
-    changes: [(&str, Option<String>); N],
-) -> Result<(), TagsError> {
-    let before = pool.local().tags;
-    let mut tags = before.clone();
-    // The pool applies tags asynchronously, so those from the start may still be missing.
-    if !tags.contains_key(crate::directory::RAFT) {
-        tags = crate::directory::tags(tags, &core.config, core.start, core.consensus.id());
-    }
-    for (name, value) in changes {
-        match value {
-            Some(value) => tags.insert(name.to_owned(), value),
-            None => tags.remove(name),
-        };
-    }
-    if tags == before { Ok(()) } else { pool.set_tags(tags) }
 }

@@ -19,6 +19,7 @@ mod partial_restores;
 mod pipelines;
 mod policies;
 mod remote_tokens;
+mod replacements;
 mod restore_previews;
 mod restores;
 mod rpc_network;

@@ -32,6 +32,7 @@ pub(crate) fn config(node: &str) -> Config {
         scratch_dir: std::env::temp_dir(),
         kv_replication: Vec::new(),
         autopilot: model::AutopilotConfig::default(),
+        replace_dead_servers: true,
         compress_threads: 1,
         snapshot_execution: server::SnapshotExecution::OnAThread,
         step_rows_max: Config::STEP_ROWS_MAX,

@@ -26,6 +26,8 @@ pub struct ServerConfig {
     pub kv_replication: Vec<::server::KvReplication>,
     /// The rules of autopilot, until an operator writes others.
     pub autopilot: AutopilotConfig,
+    /// Whether a new server takes the vote of a dead one: `cleanup_dead_servers` is true or unset.
+    pub replace_dead_servers: bool,
 }
 
 pub(super) fn read(
@@ -44,6 +46,7 @@ pub(super) fn read(
         session_ttl_min: values.duration("session_ttl_min").unwrap_or(Duration::from_secs(10)),
         kv_replication: kv_replication::read(values.list("kv_replication"), datacenter, enabled)?,
         autopilot: autopilot(values)?,
+        replace_dead_servers: values.boolean("autopilot.cleanup_dead_servers") != Some(false),
     })
 }
 
@@ -53,7 +56,8 @@ pub(super) fn compare(old: &ServerConfig, new: &ServerConfig, changes: &mut Chan
     changes.restart_if("bootstrap_expect", old.bootstrap_expect != new.bootstrap_expect);
     changes.restart_if("performance.raft_multiplier", old.raft_multiplier != new.raft_multiplier);
     changes.restart_if("session_ttl_min", old.session_ttl_min != new.session_ttl_min);
-    changes.restart_if("autopilot", old.autopilot != new.autopilot);
+    let rules = |config: &ServerConfig| (config.autopilot, config.replace_dead_servers);
+    changes.restart_if("autopilot", rules(old) != rules(new));
     changes.restart_if("kv_replication", old.kv_replication != new.kv_replication);
 }
 

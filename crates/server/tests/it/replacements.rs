@@ -1,0 +1,229 @@
+//! Dead servers: what the others remember of them, and how they are replaced.
+
+use std::time::Duration;
+
+use consensus::NodeId;
+use gossip::Claim;
+use model::{
+    AutopilotConfig, AutopilotSet, CatalogNode, Command, Error, HealthNode, Operation,
+    OperationResponse, Text,
+};
+use rpc::{Consistency, Hop, Request, RpcClient as _, ServerAddress};
+use server::BootstrapMode;
+use tokio::time::sleep;
+
+use crate::members::advertise_level;
+use crate::servers::{TestServers, address, peer, server_config};
+use crate::setup::set;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Writes the rules of autopilot, which needs level 3.
+async fn set_cleanup(env: &TestServers, via: NodeId, is_on: bool) -> Result<(), Error> {
+    let config = AutopilotConfig { cleanup_dead_servers: is_on, ..AutopilotConfig::default() };
+    let command = Command::AutopilotSet(Box::new(AutopilotSet { config, cas: None }));
+    env.write(via, command).await.map(drop)
+}
+
+async fn start(env: &mut TestServers, id: NodeId) {
+    env.run(id).await;
+    env.join(id).await;
+}
+
+/// Crashes all servers and starts these again.
+async fn power_failure(env: &mut TestServers, returning: &[NodeId]) {
+    sleep(SECOND).await;
+    for id in env.servers.keys().copied().collect::<Vec<_>>() {
+        env.kill(id).await;
+    }
+    for id in returning {
+        start(env, *id).await;
+    }
+    env.leader().await;
+}
+
+fn voters(env: &TestServers, via: NodeId) -> Vec<NodeId> {
+    env.servers[&via].consensus().status().voters.iter().map(|peer| peer.id).collect()
+}
+
+async fn until_voters(env: &TestServers, via: NodeId, wanted: &[NodeId]) {
+    let is_settled = || {
+        let consensus = env.servers[&via].consensus();
+        voters(env, via) == wanted && !consensus.is_changing_voters()
+    };
+    env.wait_until("the voters are as wanted", is_settled).await;
+}
+
+async fn serf_health(env: &TestServers, via: NodeId, id: NodeId) -> Text {
+    let request = HealthNode { node: peer(id).name.into() };
+    env.read(via, request, Consistency::Default).await.unwrap().response[0].status.clone()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_majority_remembers_the_level_and_the_name_of_an_absent_server() {
+    let mut env = TestServers::expecting(3).await;
+    power_failure(&mut env, &[1, 2]).await;
+    for via in [1, 2] {
+        set_cleanup(&env, via, false).await.unwrap();
+    }
+    let result = env.operate(1, Operation::RaftConfiguration, false).await;
+    let Ok(OperationResponse::RaftConfiguration(found)) = result else { panic!("{result:?}") };
+    assert_eq!(found.servers[2].node, "server-3");
+    for seconds in [30, 150] {
+        sleep(SECOND * seconds).await;
+        assert_eq!(serf_health(&env, 1, 3).await, "critical");
+    }
+
+    // A server that has never met it learns its level from the others.
+    start(&mut env, 4).await;
+    env.voters(4).await;
+    set_cleanup(&env, 4, false).await.unwrap();
+
+    // It gets no further than gossip in its start.
+    env.start_gossip(&server_config(3), 3).await;
+    let tags = [("role", "consul"), ("dc", "dc1"), ("port", "8300")];
+    env.pool[&3].set_tags(tags.map(|(name, value)| (name.into(), value.into())).into()).unwrap();
+    env.join(3).await;
+    sleep(SECOND).await;
+    set_cleanup(&env, 1, false).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_downgrade_is_remembered() {
+    let mut env = TestServers::expecting(3).await;
+    advertise_level(&env, 3, None).await;
+    power_failure(&mut env, &[1, 2]).await;
+    let error = set_cleanup(&env, 1, false).await.unwrap_err().to_string();
+    assert!(error.ends_with("server-3 is older"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_cleanup_finds_a_server_that_gossip_has_forgotten() {
+    let mut env = TestServers::expecting(3).await;
+    set_cleanup(&env, 1, true).await.unwrap();
+    power_failure(&mut env, &[1, 2]).await;
+    until_voters(&env, 1, &[1, 2]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_server_takes_the_vote_of_a_dead_one() {
+    for case in ["follower", "leader", "forgotten"] {
+        let mut env = TestServers::expecting(3).await;
+        let dead = if case == "leader" { env.leader().await } else { env.follower().await };
+        let others: Vec<NodeId> = (1..=3).filter(|id| *id != dead).collect();
+        if case == "forgotten" {
+            power_failure(&mut env, &others).await;
+        } else {
+            env.kill(dead).await;
+        }
+        start(&mut env, 4).await;
+        until_voters(&env, others[0], &[others[0], others[1], 4]).await;
+        start(&mut env, dead).await;
+        until_voters(&env, others[0], &[1, 2, 3, 4]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_server_keeps_its_vote_without_a_successor_or_with_an_explicit_false() {
+    let mut env = TestServers::expecting(3).await;
+    env.kill(3).await;
+    sleep(SECOND * 90).await;
+    assert_eq!(voters(&env, 1), [1, 2, 3]);
+    set_cleanup(&env, 1, false).await.unwrap();
+    start(&mut env, 4).await;
+    until_voters(&env, 1, &[1, 2, 3, 4]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_leader_resumes_a_replacement() {
+    let mut env = TestServers::expecting(3).await;
+    let (leader, wiped) = (env.leader().await, env.follower().await);
+    let other = 6 - leader - wiped;
+    env.kill(wiped).await;
+    env.wipe(wiped);
+    let new = env.id(wiped);
+    for id in [leader, other] {
+        env.network.cut(id, new);
+    }
+    start(&mut env, wiped).await;
+    let is_learner = || !env.servers[&other].consensus().status().learners.is_empty();
+    env.wait_until("it is a learner", is_learner).await;
+    env.kill(leader).await;
+    start(&mut env, leader).await;
+    sleep(SECOND * 3).await;
+    env.network.heal();
+    sleep(SECOND * 5).await;
+    assert_eq!(voters(&env, other), [leader.min(other), leader.max(other), new]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_that_was_cancelled_halfway_is_completed() {
+    let mut env = TestServers::expecting(3).await;
+    let (leader, dead) = (env.leader().await, env.follower().await);
+    env.kill(dead).await;
+    sleep(SECOND * 20).await;
+    let consensus = env.servers[&leader].consensus();
+    env.disks.values().for_each(consensus::sim::Storage::stall);
+    tokio::select! {
+        result = consensus.remove(dead) => panic!("{result:?}"),
+        () = env.wait_until("the change has begun", || consensus.is_changing_voters()) => {}
+    }
+    env.disks.values().for_each(consensus::sim::Storage::unstall);
+    sleep(SECOND * 5).await;
+    assert!(!consensus.is_changing_voters());
+    assert_eq!(voters(&env, leader).len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_former_name_of_a_server_leaves_the_catalog() {
+    for count in [1, 3] {
+        let mut env = TestServers::expecting(count).await;
+        sleep(SECOND).await;
+        env.kill(1).await;
+        let config = server::Config { node_name: "alpha".to_owned(), ..server_config(1) };
+        env.run_with_config(config, 1, BootstrapMode::Join).await;
+        env.join(1).await;
+        sleep(SECOND * 10).await;
+        for (name, is_listed) in [("server-1", false), ("alpha", true)] {
+            let found = env.read(1, CatalogNode { node: name.into() }, Consistency::Default).await;
+            assert_eq!(found.unwrap().response.is_some(), is_listed, "{name} of {count}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_without_a_certificate_is_no_server() {
+    let mut env = TestServers::expecting(3).await;
+    let claim = Claim { name: "role", value: "consul", identity: &["_raft"] };
+    for (id, gossip) in &env.pool {
+        let client = env.rpc_network.client(address(*id));
+        tokio::spawn(gossip.require_proof(claim, move |member: &gossip::Member| {
+            let address = (member.address.ip(), 8300).into();
+            let server =
+                ServerAddress { address, node: member.name.clone(), datacenter: "dc1".into() };
+            let ping = client.call(&server, Hop::First, Request::Ping);
+            async { ping.await.map(drop) }
+        }));
+    }
+    let (leader, dead) = (env.leader().await, env.follower().await);
+    sleep(SECOND).await;
+    env.kill(dead).await;
+    sleep(SECOND * 20).await;
+
+    // It has the name and the id of the dead server, no level, and responds to no call.
+    let config = server::Config { node_name: peer(dead).name, ..server_config(9) };
+    env.start_gossip(&config, 9).await;
+    let id = format!("{dead:016x}");
+    let tags = [("role", "consul"), ("dc", "dc1"), ("port", "8300"), ("_raft", &id)];
+    env.pool[&9].set_tags(tags.map(|(name, value)| (name.into(), value.into())).into()).unwrap();
+    env.join(9).await;
+    sleep(SECOND * 70).await;
+    assert_eq!(env.pool[&leader].member(&peer(dead).name).unwrap().address.ip(), address(9).ip());
+    assert_eq!(env.servers[&leader].consensus().status().voters, [peer(1), peer(2), peer(3)]);
+    assert_eq!(serf_health(&env, leader, dead).await, "critical");
+    set_cleanup(&env, leader, false).await.unwrap();
+
+    start(&mut env, 4).await;
+    env.voters(4).await;
+    env.write(4, set("k", "v")).await.unwrap();
+}
