@@ -29,6 +29,8 @@ pub(crate) enum Kind {
     Datacenters,
     /// Clusters with slow disks, bulk writers and 1,000 sessions.
     Overload,
+    /// Clusters with disasters, an operator and disks that return wrong data.
+    Operator,
     /// Large clusters of agents with few faults, in which delays are measured.
     Crowd,
 }
@@ -43,6 +45,7 @@ impl Kind {
             Self::Backups => Some("tests/sim/ledger-backups.txt"),
             Self::Datacenters => Some("tests/sim/ledger-datacenters.txt"),
             Self::Overload => Some("tests/sim/ledger-overload.txt"),
+            Self::Operator => Some("tests/sim/ledger-operator.txt"),
             Self::Crowd => None,
         }
     }
@@ -56,6 +59,7 @@ impl Kind {
             Self::Backups => &["--backups"],
             Self::Datacenters => &["--datacenters"],
             Self::Overload => &["--overload"],
+            Self::Operator => &["--operator"],
             Self::Crowd => &["--crowd", "200"],
         }
     }
@@ -63,7 +67,7 @@ impl Kind {
     /// The default number of seeds: as many as take three minutes on two cores.
     fn seeds(self) -> u64 {
         match self {
-            Self::Keys | Self::Locks | Self::Datacenters => 200,
+            Self::Keys | Self::Locks | Self::Datacenters | Self::Operator => 200,
             Self::Agents | Self::Backups | Self::Overload => 100,
             Self::Crowd => 2,
         }
@@ -74,6 +78,7 @@ impl Kind {
         match self {
             Self::Keys | Self::Agents | Self::Locks | Self::Datacenters | Self::Crowd => 120,
             Self::Backups => 400,
+            Self::Operator => 60,
             Self::Overload => 30,
         }
     }
@@ -105,6 +110,8 @@ pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
         Kind::Datacenters
     } else if arguments.switch("--overload") {
         Kind::Overload
+    } else if arguments.switch("--operator") {
+        Kind::Operator
     } else {
         Kind::Keys
     };

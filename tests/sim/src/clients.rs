@@ -521,7 +521,7 @@ impl Client {
 }
 
 /// Selects the client keys and the markers for a partial restore.
-fn part(merges: bool) -> RestorePart {
+pub(crate) fn part(merges: bool) -> RestorePart {
     let prefixes = ["key/", "gen/"].map(Text::from).to_vec();
     let mode = if merges { RestoreMode::Merge } else { RestoreMode::Replace };
     RestorePart::new([Section::Kv].into(), prefixes, None, mode)

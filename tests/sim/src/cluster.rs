@@ -55,6 +55,8 @@ impl WallClock for SkewedClock {
 /// A machine that runs one server. The slot and its address stay when the server is replaced.
 pub(crate) struct Slot {
     pub(crate) number: usize,
+    /// The node name of its server.
+    pub(crate) name: String,
     pub(crate) storage: Storage,
     pub(crate) wall: Arc<SkewedClock>,
     /// Rate of its monotonic clock.
@@ -62,7 +64,7 @@ pub(crate) struct Slot {
     /// The Raft id that a server gets when it starts on an empty disk.
     pub(crate) id: NodeId,
     incarnation: u64,
-    gossip: Option<Gossip>,
+    pub(crate) gossip: Option<Gossip>,
     pub(crate) handle: Option<ServerHandle>,
     /// Whether its disk lost data and the server may not have caught up yet.
     pub(crate) is_degraded: bool,
@@ -81,6 +83,10 @@ pub(crate) struct Cluster {
     pub(crate) counts: Counts,
     /// Its place among several datacenters, if there are others.
     pub(crate) site: Option<Site>,
+    /// The ACL settings of a cluster without a site.
+    pub(crate) acl: server::Acl,
+    /// The servers' `bootstrap_expect`.
+    expected: usize,
     /// Whether the servers discover each other by gossip and manage Raft membership themselves.
     has_gossip: bool,
     /// Whether the voters are exactly the current servers, with no membership change in progress.
@@ -114,33 +120,8 @@ pub struct Counts {
 impl Cluster {
     pub(crate) fn new(servers: usize, mut rng: ChaCha8Rng, world: World) -> Self {
         let started_at = Instant::now();
-        let slots = (0..servers)
-            .map(|number| {
-                let drift = 1.0 + rng.random_range(-DRIFT_MAX..=DRIFT_MAX);
-                let offset = rng.random_range(-3_000..3_000);
-                Slot {
-                    number,
-                    storage: Storage::new(
-                        &format!("disk {number}"),
-                        rng.random(),
-                        world.trace.clone(),
-                    ),
-                    wall: Arc::new(SkewedClock {
-                        started_at,
-                        offset_ms: AtomicI64::new(offset),
-                        drift,
-                    }),
-                    drift,
-                    id: rng.random(),
-                    incarnation: 0,
-                    gossip: None,
-                    handle: None,
-                    is_degraded: false,
-                    has_crash_scheduled: false,
-                    synced: 0,
-                }
-            })
-            .collect();
+        let slots =
+            (0..servers).map(|number| Slot::new(number, started_at, &mut rng, &world)).collect();
         let checkpoint_entries = rng.random_range(32..160);
         Self {
             slots,
@@ -148,6 +129,8 @@ impl Cluster {
             world,
             counts: Counts::default(),
             site: None,
+            acl: server::Acl::default(),
+            expected: servers,
             has_gossip: rng.random_bool(0.7),
             is_settled: false,
             pending_change: None,
@@ -248,14 +231,14 @@ impl Cluster {
     }
 
     /// Builds the Raft configuration. Timeouts are scaled to simulate drift of the monotonic clock.
-    fn log_config(&mut self, slot: usize) -> consensus::Config {
+    pub(crate) fn log_config(&mut self, slot: usize) -> consensus::Config {
         let Slot { number, drift, id, .. } = self.slots[slot];
         let rate = drift / f64::from(self.slowdown());
         let scale: u16 = if self.disk_bandwidth.is_some() { 256 } else { 1 };
         consensus::Config {
             id,
             address: address(number),
-            name: format!("server-{number}"),
+            name: self.slots[slot].name.clone(),
             heartbeat_interval: HEARTBEAT.div_f64(rate),
             election_timeout_min: ELECTION_MIN.div_f64(rate),
             election_timeout_max: ELECTION_MAX.div_f64(rate),
@@ -273,11 +256,11 @@ impl Cluster {
         let ip = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1 + u8::try_from(slot).unwrap_or(0)));
         server::Config {
             datacenter: "dc1".to_owned(),
-            node_name: format!("server-{slot}"),
+            node_name: self.slots[slot].name.clone(),
             advertise_address: ip,
             advertise_address_wan: ip,
             server_port: 8300,
-            acl: server::Acl::default(),
+            acl: self.acl.clone(),
             session_ttl_min: Duration::from_secs(1),
             rpc_hold_timeout: server::Config::RPC_HOLD_TIMEOUT,
             scratch_dir: std::env::temp_dir(),
@@ -303,34 +286,8 @@ impl Cluster {
         self.slots[slot].storage.crash_after(u64::MAX, consensus::sim::Crash::Killed);
         self.slots[slot].storage.set_sync_delay_max(Duration::from_millis(3));
         for _ in 0..2 {
-            self.slots[slot].storage.set_bandwidth(self.disk_bandwidth);
-            let log = self.log_config(slot);
-            let mut config = self.server_config(slot);
-            let gossip = match self.start_gossip(slot).await {
-                Ok(gossip) => gossip,
-                Err(violation) => return self.world.report_violation(violation),
-            };
-            let start = if gossip.is_some() {
-                server::BootstrapMode::Expect(self.slots.len())
-            } else {
-                server::BootstrapMode::Join
-            };
-            let host = &self.slots[slot];
-            let mut dependencies = Dependencies {
-                disk: Arc::new(host.storage.attach()),
-                transport: self.network.transport(slot),
-                calls: self.network.calls(slot),
-                clock: host.wall.clone(),
-                gossip,
-                wan: None,
-            };
-            if let Some(site) = &mut self.site
-                && let Err(violation) = site.prepare(slot, &mut config, &mut dependencies).await
-            {
-                return self.world.report_violation(violation);
-            }
-            match Server::start(config, log, dependencies, start).await {
-                Ok(server) => return self.started(slot, server),
+            match self.try_start(slot).await {
+                Ok(()) => return,
                 Err(StartError::Log(LogError::Damaged { file, offset, .. }))
                     if self.slots[slot].is_degraded =>
                 {
@@ -357,12 +314,57 @@ impl Cluster {
         }
     }
 
+    /// Starts the server in a slot once.
+    pub(crate) async fn try_start(&mut self, slot: usize) -> Result<(), StartError> {
+        self.slots[slot].storage.set_bandwidth(self.disk_bandwidth);
+        let log = self.log_config(slot);
+        let mut config = self.server_config(slot);
+        let gossip = match self.start_gossip(slot).await {
+            Ok(gossip) => gossip,
+            Err(violation) => {
+                self.world.report_violation(violation);
+                return Ok(());
+            }
+        };
+        let start = if gossip.is_some() {
+            server::BootstrapMode::Expect(self.expected)
+        } else {
+            server::BootstrapMode::Join
+        };
+        let host = &self.slots[slot];
+        let mut dependencies = Dependencies {
+            disk: Arc::new(host.storage.attach()),
+            transport: self.network.transport(slot),
+            calls: self.network.calls(slot),
+            clock: host.wall.clone(),
+            gossip,
+            wan: None,
+        };
+        if let Some(site) = &mut self.site
+            && let Err(violation) = site.prepare(slot, &mut config, &mut dependencies).await
+        {
+            self.world.report_violation(violation);
+            return Ok(());
+        }
+        let server = Server::start(config, log, dependencies, start).await?;
+        self.started(slot, server);
+        Ok(())
+    }
+
+    /// Adds a machine with a new name and a new address, and returns its slot.
+    pub(crate) fn add_slot(&mut self) -> usize {
+        let number = self.slots.len();
+        let started_at = self.slots[0].wall.started_at;
+        self.slots.push(Slot::new(number, started_at, &mut self.rng, &self.world));
+        number
+    }
+
     /// Starts the server's gossip member, if the run uses gossip.
     async fn start_gossip(&mut self, slot: usize) -> Result<Option<Gossip>, Violation> {
         if !self.has_gossip {
             return Ok(None);
         }
-        let name = format!("server-{slot}");
+        let name = self.slots[slot].name.clone();
         let mut config = gossip::Config::new(name, pool_address(slot), "lan:dc1");
         config.seed = self.rng.random();
         config.timing.probe_interval *= self.slowdown();
@@ -483,7 +485,7 @@ impl Cluster {
         self.is_settled = false;
     }
 
-    /// Flips a random bit on the disk of a stopped server.
+    /// Flips a random bit in a log segment or a checkpoint.
     pub(crate) fn flip(&mut self, slot: usize) {
         let host = &mut self.slots[slot];
         let Ok(mut names) = host.storage.attach().list() else {
@@ -495,6 +497,12 @@ impl Cluster {
             return;
         }
         let name = &names[self.rng.random_range(0..names.len())];
+        self.flip_in(slot, name);
+    }
+
+    /// Flips a random bit in the written part of a file.
+    pub(crate) fn flip_in(&mut self, slot: usize, name: &str) {
+        let host = &mut self.slots[slot];
         let length = host.storage.read(name).map_or(0, |bytes| {
             bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
         });
@@ -722,8 +730,27 @@ impl Cluster {
 }
 
 impl Slot {
+    fn new(number: usize, started_at: Instant, rng: &mut ChaCha8Rng, world: &World) -> Self {
+        let drift = 1.0 + rng.random_range(-DRIFT_MAX..=DRIFT_MAX);
+        let offset_ms = AtomicI64::new(rng.random_range(-3_000..3_000));
+        Self {
+            number,
+            name: format!("server-{number}"),
+            storage: Storage::new(&format!("disk {number}"), rng.random(), world.trace.clone()),
+            wall: Arc::new(SkewedClock { started_at, offset_ms, drift }),
+            drift,
+            id: rng.random(),
+            incarnation: 0,
+            gossip: None,
+            handle: None,
+            is_degraded: false,
+            has_crash_scheduled: false,
+            synced: 0,
+        }
+    }
+
     pub(crate) fn peer(&self) -> Peer {
-        Peer { id: self.id, address: address(self.number), name: format!("server-{}", self.number) }
+        Peer { id: self.id, address: address(self.number), name: self.name.clone() }
     }
 }
 

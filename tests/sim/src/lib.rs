@@ -10,8 +10,8 @@
 //!
 //! Each scenario has an entry point: [`run`] for the key/value store, [`run_agents`] for
 //! anti-entropy, [`run_crowd`] for a large pool, [`run_locks`] for sessions, locks and semaphores,
-//! [`run_backups`] for snapshot agents, [`run_datacenters`] for several datacenters, and
-//! [`run_overload`] for bulk writes beside sessions.
+//! [`run_backups`] for snapshot agents, [`run_datacenters`] for several datacenters,
+//! [`run_overload`] for bulk writes beside sessions, and [`run_operator`] for disasters.
 //! A new fault goes into `faults.rs`; a new property is a function in [`check`].
 //!
 //! HTTP parsing, sockets, threads and processes are left out on purpose; `crates/consul/tests`
@@ -29,6 +29,7 @@ mod datacenters;
 mod faults;
 mod locks;
 mod network;
+mod operator;
 mod overload;
 mod scenario;
 mod site;
@@ -39,5 +40,6 @@ pub use backups::{BackupsReport, run_backups};
 pub use cluster::Counts;
 pub use datacenters::{DatacentersReport, run_datacenters};
 pub use locks::{LocksReport, run_locks};
+pub use operator::{OperatorReport, run_operator};
 pub use overload::{OverloadReport, run_overload};
 pub use scenario::{Failure, Plan, Report, RunSummary, run};

@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 
 use simulation::{
     Failure, Plan, run, run_agents, run_backups, run_crowd, run_datacenters, run_locks,
-    run_overload,
+    run_operator, run_overload,
 };
 
-const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --crowd AGENTS] [--seconds S] [--threads N] [--trace] [--twice EVERY]";
+const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --operator | --crowd AGENTS] [--seconds S] [--threads N] [--trace] [--twice EVERY]";
 
 /// The scenario to run. Each has independent seeds.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,6 +34,8 @@ enum Kind {
     Datacenters,
     /// Bulk writers saturate the disks beside sessions.
     Overload,
+    /// An operator repairs disasters, and disks return wrong data.
+    Operator,
     /// A large pool of this many agents, with few faults.
     Crowd(usize),
 }
@@ -70,6 +72,7 @@ fn parse_arguments() -> Option<Arguments> {
             "--backups" => arguments.kind = Kind::Backups,
             "--datacenters" => arguments.kind = Kind::Datacenters,
             "--overload" => arguments.kind = Kind::Overload,
+            "--operator" => arguments.kind = Kind::Operator,
             "--crowd" => arguments.kind = Kind::Crowd(args.next()?.parse().ok()?),
             "--trace" => arguments.trace = true,
             _ => return None,
@@ -123,7 +126,7 @@ fn main() -> ExitCode {
 /// Prints the figures that only this kind of scenario has.
 fn print_summary(kind: Kind, total: &Total) {
     match kind {
-        Kind::Keys | Kind::Crowd(_) => {}
+        Kind::Keys | Kind::Operator | Kind::Crowd(_) => {}
         Kind::Agents => {
             println!(
                 "catalogs converged at most {:.1} s after the last fault",
@@ -284,6 +287,10 @@ fn simulate(kind: Kind, plan: Plan) -> Result<RunResult, Box<Failure>> {
                 delay: report.lock_write,
                 ..result(format!("{report:?}"), report.summary.simulated, report.summary.hash)
             }
+        }
+        Kind::Operator => {
+            let report = run_operator(plan)?;
+            result(format!("{report:?}"), report.summary.simulated, report.summary.hash)
         }
         Kind::Crowd(size) => {
             let measured = run_crowd(plan, size)?;

@@ -118,7 +118,8 @@ impl Site {
     }
 }
 
-async fn retry_join(member: &Gossip, addresses: &[SocketAddr]) {
+/// Joins a pool at these addresses, however long that takes.
+pub(crate) async fn retry_join(member: &Gossip, addresses: &[SocketAddr]) {
     while member.join(addresses, false).await.reached == 0 {
         sleep(JOIN_INTERVAL).await;
     }

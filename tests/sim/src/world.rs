@@ -12,7 +12,7 @@ use model::{Error, Uuid};
 use rpc::Cluster;
 use server::Server;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::check::Violation;
 use crate::history::backups::BackupHistory;
@@ -244,6 +244,31 @@ impl World {
                 | Error::Invalid(_)
                 | Error::Unavailable(_) => CallOutcome::Refused(error),
             },
+        }
+    }
+}
+
+/// Returns the answer of a call, or why there is none.
+pub(crate) fn answer<T>(outcome: CallOutcome<T>) -> Result<T, String> {
+    match outcome {
+        CallOutcome::Answer(answer) => Ok(answer),
+        CallOutcome::Refused(error) => Err(error.to_string()),
+        CallOutcome::Unknown => Err("unknown outcome".to_owned()),
+    }
+}
+
+/// Repeats an attempt until it succeeds. If it fails for `seconds`, the property is violated.
+pub(crate) async fn within<T>(
+    seconds: u64,
+    property: &'static str,
+    mut attempt: impl AsyncFnMut() -> Result<T, String>,
+) -> Result<T, Violation> {
+    let end = Instant::now() + Duration::from_secs(seconds);
+    loop {
+        match attempt().await {
+            Ok(result) => return Ok(result),
+            Err(what) if Instant::now() >= end => return Err(Violation::new(property, what)),
+            Err(_) => sleep(Duration::from_millis(500)).await,
         }
     }
 }

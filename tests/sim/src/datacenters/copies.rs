@@ -2,13 +2,14 @@
 
 use model::{Command, KvReplicationOp, KvSource, KvVerb, Text};
 
-use super::federation::{Federation, MASTER_TOKEN, within};
+use super::federation::{Federation, MASTER_TOKEN};
 use super::tokens::GUARDED_PREFIX;
 use crate::check::{Violation, check_copies, copies_difference};
 use crate::clients::kv;
 use crate::history::datacenters::{
     Datacenter, EXCLUDED, Keys, SOURCE_PREFIX, SourceChange, TARGET_PREFIX, TargetSample, name,
 };
+use crate::world::within;
 
 /// Returns a datacenter's `kv_replication` setting.
 pub(super) fn setting(

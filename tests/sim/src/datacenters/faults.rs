@@ -3,7 +3,7 @@
 use model::{Command, KvOp, KvVerb, Text};
 use rpc::{RestoreOptions, SaveOptions, WriteOptions};
 
-use super::federation::{Federation, answer, within, write_options};
+use super::federation::{Federation, write_options};
 use super::tokens;
 use crate::check::Violation;
 use crate::clients::{chunks, download, stream};
@@ -12,7 +12,7 @@ use crate::faults::{Fault, Nemesis};
 use crate::history::Moment;
 use crate::history::datacenters::{ACL_DATACENTER, DATACENTERS, Datacenter, LOCAL_KEYS, Period};
 use crate::site::SERVERS;
-use crate::world::TIMEOUT;
+use crate::world::{TIMEOUT, answer, within};
 
 /// The faults of single servers that change who leads or answers.
 const SERVER_FAULTS: &[Fault] =

@@ -8,13 +8,12 @@ use model::{Command, CommandResponse, DownPolicy, KvList, Text, TypedRead};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rpc::{ReadOptions, WriteOptions};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
-use crate::check::Violation;
 use crate::history::Moment;
 use crate::history::datacenters::{DATACENTERS, Datacenter, Keys, Period, WanHistory, name};
 use crate::network::Network;
-use crate::world::{CallOutcome, ServerHandle, TIMEOUT, World};
+use crate::world::{ServerHandle, TIMEOUT, World, answer};
 
 /// The management token.
 pub(super) const MASTER_TOKEN: &str = "master";
@@ -130,29 +129,4 @@ pub(super) fn write_options(datacenter: Datacenter) -> WriteOptions {
 pub(super) fn read_options(datacenter: Datacenter) -> ReadOptions {
     let WriteOptions { token, datacenter } = write_options(datacenter);
     ReadOptions { token, datacenter, ..ReadOptions::default() }
-}
-
-/// Returns the answer of a call, or why there is none.
-pub(super) fn answer<T>(outcome: CallOutcome<T>) -> Result<T, String> {
-    match outcome {
-        CallOutcome::Answer(answer) => Ok(answer),
-        CallOutcome::Refused(error) => Err(error.to_string()),
-        CallOutcome::Unknown => Err("unknown outcome".to_owned()),
-    }
-}
-
-/// Repeats an attempt until it succeeds. If it fails for `seconds`, the property is violated.
-pub(super) async fn within<T>(
-    seconds: u64,
-    property: &'static str,
-    mut attempt: impl AsyncFnMut() -> Result<T, String>,
-) -> Result<T, Violation> {
-    let end = Instant::now() + Duration::from_secs(seconds);
-    loop {
-        match attempt().await {
-            Ok(result) => return Ok(result),
-            Err(what) if Instant::now() >= end => return Err(Violation::new(property, what)),
-            Err(_) => sleep(Duration::from_millis(500)).await,
-        }
-    }
 }

@@ -7,12 +7,12 @@ use model::{Error, KvGet, Operation, OperationResponse, Text};
 use rpc::OperateOptions;
 use tokio::time::timeout;
 
-use super::federation::{Federation, read_options, within};
+use super::federation::{Federation, read_options};
 use crate::check::Violation;
 use crate::cluster::Cluster;
 use crate::history::datacenters::{DATACENTERS, Datacenter, LOCAL_KEYS, name};
 use crate::site::{SERVERS, Site};
-use crate::world::ServerHandle;
+use crate::world::{ServerHandle, within};
 
 /// Waits until every server sees all others alive, lists all datacenters and can read from each.
 pub(super) async fn all_datacenters_are_seen(

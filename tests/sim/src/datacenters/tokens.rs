@@ -13,12 +13,12 @@ use model::{
 use rpc::{Consistency, OperateOptions, ReadOptions};
 use tokio::time::{Instant, sleep};
 
-use super::federation::{Federation, MASTER_TOKEN, answer, within};
+use super::federation::{Federation, MASTER_TOKEN};
 use crate::check::Violation;
 use crate::history::datacenters::{
     ACL_DATACENTER, ACL_TTL_SECONDS, DATACENTERS, Datacenter, Decision, Rights, SourceRights, name,
 };
-use crate::world::{ServerHandle, TIMEOUT};
+use crate::world::{ServerHandle, TIMEOUT, answer, within};
 
 /// The prefix of the keys that rights apply to.
 pub(super) const GUARDED_PREFIX: &str = "right/";

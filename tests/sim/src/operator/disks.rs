@@ -1,0 +1,153 @@
+//! Disks that go back in time, fill up or flip bits.
+
+use std::time::Duration;
+
+use consensus::Disk;
+use consensus::sim::Storage;
+use model::KvVerb;
+use rpc::WriteOptions;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::machines::Operator;
+use crate::check::Violation;
+use crate::clients::kv;
+use crate::world::ServerHandle;
+
+/// The number and size of the writes that meet full disks.
+const FILLING_WRITES: usize = 40;
+const FILLING_BYTES: usize = 2 << 10;
+
+impl Operator<'_> {
+    /// Resets a follower's disk to an earlier copy, after writes that only a bare majority has.
+    /// Then the servers that still have them fail for a while.
+    pub(super) async fn roll_back(&mut self) -> Result<(), Violation> {
+        let (leader, followers) = self.roles().await?;
+        let term = leader.server.status().log.term;
+        let (slot, behind) = (followers[0], &followers[1..=followers.len() / 2]);
+        let mut intact = self.machines.clone();
+        intact.retain(|other| *other != slot && !behind.contains(other));
+        let copy = self.cluster.slots[slot].storage.fork();
+        self.pause(0..4_000).await;
+        self.cut_off(behind);
+        self.pause(500..4_000).await;
+        let status = leader.server.status();
+        // A disk that forgets a vote allows two leaders in one term, which no server can notice.
+        if !status.is_leader || status.log.term != term {
+            self.cluster.network.heal();
+            return Ok(());
+        }
+        let is_seen = self.happens(0.7);
+        self.note(format!("server {slot} rolls back, seen by a leader: {is_seen}"));
+        if is_seen {
+            self.reset_disk(slot, copy).await?;
+            self.notices_loss(slot, status.log.last_log_index).await?;
+            if self.happens(0.3) {
+                self.cluster.network.heal();
+                return Ok(());
+            }
+            self.kill_all(&intact).await;
+        } else {
+            self.kill_all(&intact).await;
+            self.canaries.give_up(&self.held(behind).await, 1);
+            self.outdated.extend(&intact);
+            self.reset_disk(slot, copy).await?;
+        }
+        self.cluster.network.heal();
+        self.pause(4_000..10_000).await;
+        self.start_all(&intact).await
+    }
+
+    async fn kill_all(&mut self, slots: &[usize]) {
+        for slot in slots {
+            self.cluster.crash(*slot, true).await;
+        }
+    }
+
+    async fn reset_disk(&mut self, slot: usize, copy: Storage) -> Result<(), Violation> {
+        self.cluster.crash(slot, true).await;
+        self.cluster.slots[slot].storage = copy;
+        self.start(slot).await
+    }
+
+    /// Returns as soon as a server reports that it has lost entries, or has them again.
+    async fn notices_loss(&self, slot: usize, last_index: u64) -> Result<(), Violation> {
+        let end = Instant::now() + Duration::from_secs(30);
+        while let Some(handle) = self.cluster.world.handle(slot)
+            && Instant::now() < end
+        {
+            let status = handle.server.status().log;
+            if status.tail_lost
+                || status.last_checkpoint_index.max(status.applied_index) >= last_index
+            {
+                return Ok(());
+            }
+            sleep(Duration::from_millis(2)).await;
+        }
+        Err(Violation::new("a follower with an older disk catches up", self.cluster.describe()))
+    }
+
+    /// Fills the disks of some or all servers, and frees them later.
+    pub(super) async fn fill_disks(&mut self) -> Result<(), Violation> {
+        let order = self.shuffled();
+        let (full, free) = order.split_at(1 + self.pick(&order) % order.len());
+        self.note(format!("the disks of {full:?} are full"));
+        for slot in full {
+            let storage = &self.cluster.slots[*slot].storage;
+            storage.set_capacity(Some(storage.used_bytes()));
+        }
+        // More writes than the segments have room for.
+        let leader = self.roles().await?.0;
+        let fill = async {
+            for _ in 0..FILLING_WRITES {
+                let command = kv(KvVerb::Set, "fill", &"x".repeat(FILLING_BYTES));
+                // The write fails once the disks are full.
+                let _ = leader.cluster.write(command, WriteOptions::default()).await;
+            }
+        };
+        let _ = timeout(Duration::from_secs(3), fill).await;
+        self.pause(1_000..10_000).await;
+        self.supervise().await?;
+        for slot in &order {
+            self.reads_stale(*slot).await?;
+        }
+        if free.len() > full.len() {
+            self.write_through(free).await?;
+        }
+        for slot in full {
+            self.cluster.slots[*slot].storage.set_capacity(None);
+        }
+        Ok(())
+    }
+
+    /// Flips a bit on the disk of a stopped server, or of a leader whose files a follower needs.
+    pub(super) async fn flip_bit(&mut self) -> Result<(), Violation> {
+        let (leader, followers) = self.roles().await?;
+        if self.happens(0.5) {
+            let slot = self.pick(&self.machines.clone());
+            self.cluster.crash(slot, true).await;
+            self.cluster.flip(slot);
+            self.damaged.push(slot);
+            return self.start(slot).await;
+        }
+        self.cluster.crash(followers[0], true).await;
+        for _ in 0..2 {
+            self.write_through(&[leader.slot]).await?;
+            checkpoint(&leader).await;
+        }
+        let names = self.cluster.slots[leader.slot].storage.attach().list().unwrap_or_default();
+        match names.iter().filter(|name| name.starts_with("checkpoint-")).max() {
+            Some(newest) if self.happens(0.6) => self.cluster.flip_in(leader.slot, newest),
+            Some(_) | None => self.cluster.flip(leader.slot),
+        }
+        self.damaged.push(leader.slot);
+        self.start(followers[0]).await?;
+        self.settle().await?;
+        // The damage must not wait for the next disaster.
+        self.restart(leader.slot).await
+    }
+}
+
+async fn checkpoint(handle: &ServerHandle) {
+    // Without the checkpoint, the bit flips in another file.
+    let _ = timeout(Duration::from_secs(2), handle.server.consensus().checkpoint()).await;
+}
