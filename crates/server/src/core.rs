@@ -366,6 +366,7 @@ async fn run_background(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
         () = timeline::run(&core) => {}
         () = Box::pin(refresh_tokens(&core)) => {}
         () = bootstrapping => {}
+        () = scheduler::profile::label("tombstones", crate::tombstones::run(&core)) => {}
         () = scheduler::profile::label("wan", crate::wan::run(&core)) => {}
     }
 }

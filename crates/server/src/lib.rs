@@ -40,6 +40,7 @@ mod restore_preview;
 mod route;
 mod save;
 mod timeline;
+mod tombstones;
 mod transport;
 mod wan;
 mod write;

@@ -10,7 +10,6 @@ mod promotion;
 mod reconcile;
 mod sessions;
 mod token_expiry;
-mod tombstones;
 
 use std::pin::pin;
 use std::time::Duration;
@@ -124,7 +123,6 @@ async fn run_restartable_duties(core: &Core) {
         tokio::select! {
             biased;
             changed = replaced.changed() => if changed.is_err() { return },
-            () = label("tombstones", tombstones::run(core)) => {}
             () = restore::abort_abandoned(core) => {}
             () = label("reconcile peers", reconcile_peers(core)) => {}
             () = label("reconcile catalog", reconcile_catalog(core)) => {}

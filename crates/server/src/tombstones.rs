@@ -2,6 +2,9 @@
 //!
 //! Tombstones let a blocking query on a prefix see the index advance after a deletion. The TTL
 //! exceeds the longest wait, ten minutes.
+//!
+//! Every server tracks their age, and the leader reaps them. If each leader counted from its
+//! election, frequent elections would keep them for ever.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,17 +25,22 @@ const GRANULARITY: Duration = Duration::from_secs(30);
 /// Reaps expired tombstones. Never returns.
 pub(super) async fn run(core: &Core) {
     let mut schedule = ReapSchedule::default();
+    let mut replacements = 0;
     loop {
+        // The indexes of another state say nothing about the tombstones of this one.
+        if std::mem::replace(&mut replacements, *core.replaced.borrow()) != replacements {
+            schedule = ReapSchedule::default();
+        }
         schedule.record(Instant::now(), core.state.view().newest_deletion());
-        while let Some(index) = schedule.due(Instant::now()) {
+        if let Some(index) = schedule.due(Instant::now())
+            && core.leads()
+        {
             let started = Instant::now();
-            let proposed = propose(core, Command::TombstoneReap(index)).await;
-            metrics::record(&metrics::REAP, started);
-            if let Err(error) = proposed {
-                tracing::warn!("cannot reap tombstones: {error}; trying again later");
-                break;
+            match propose(core, Command::TombstoneReap(index)).await {
+                Ok(_) => schedule.mark_reaped(),
+                Err(error) => tracing::warn!("cannot reap tombstones: {error}; trying again later"),
             }
-            schedule.mark_reaped();
+            metrics::record(&metrics::REAP, started);
         }
         tokio::time::sleep(GRANULARITY).await;
     }
@@ -40,7 +48,7 @@ pub(super) async fn run(core: &Core) {
 
 /// Tracks when tombstones may be reaped.
 ///
-/// A new leader does not know the age of existing tombstones and counts from its election.
+/// A server does not know the age of the tombstones that it loads, and counts from then on.
 #[derive(Debug, Default)]
 struct ReapSchedule {
     /// Observation times in ascending order, each with the newest tombstone index at that time.
@@ -58,7 +66,11 @@ impl ReapSchedule {
 
     /// Returns the index up to which tombstones may be reaped, until [`Self::mark_reaped`] is
     /// called.
-    fn due(&self, now: Instant) -> Option<Index> {
+    fn due(&mut self, now: Instant) -> Option<Index> {
+        // Only the newest due entry matters. This bounds the schedule of a follower.
+        while self.seen.get(1).is_some_and(|(seen, _)| now >= *seen + TOMBSTONE_TTL) {
+            self.seen.pop_front();
+        }
         let (seen, index) = *self.seen.front()?;
         (now >= seen + TOMBSTONE_TTL).then_some(index)
     }
@@ -87,5 +99,16 @@ mod tests {
         schedule.mark_reaped();
         assert_eq!(schedule.due(start + TOMBSTONE_TTL), None);
         assert_eq!(schedule.due(start + TOMBSTONE_TTL + GRANULARITY * 2), Some(9));
+    }
+
+    #[test]
+    fn a_follower_keeps_a_bounded_schedule_for_its_election() {
+        let (start, mut schedule) = (Instant::now(), ReapSchedule::default());
+        for tick in 1..=100 {
+            let now = start + GRANULARITY * tick;
+            schedule.record(now, tick.into());
+            assert_eq!(schedule.due(now), (tick > 30).then(|| Index::from(tick - 30)));
+            assert!(schedule.seen.len() <= 31);
+        }
     }
 }
