@@ -40,6 +40,8 @@ pub(crate) struct Applier<'a> {
     pub(crate) index: Index,
     changed: &'a mut ChangeSet,
     effects: &'a mut Vec<Effect>,
+    /// Where `effects` has the effect of a deletion, if it has one.
+    deletion_position: usize,
 }
 
 impl<'a> Applier<'a> {
@@ -49,7 +51,7 @@ impl<'a> Applier<'a> {
         changed: &'a mut ChangeSet,
         effects: &'a mut Vec<Effect>,
     ) -> Self {
-        Self { state, index, changed, effects }
+        Self { state, index, changed, effects, deletion_position: 0 }
     }
 }
 
@@ -59,6 +61,12 @@ impl Applier<'_> {
     ///
     /// Restore commands are handled in [`crate::restore`] instead.
     pub(crate) fn apply(&mut self, command: Command) -> ApplyResult {
+        let result = self.change_rows(command);
+        self.state.catalog.update_instances();
+        result
+    }
+
+    fn change_rows(&mut self, command: Command) -> ApplyResult {
         match command {
             Command::Register(registration) => {
                 self.register(&registration)?;
@@ -144,7 +152,8 @@ impl Applier<'_> {
     /// Adds the side effect of a deletion, once per log entry.
     pub(crate) fn record_deletion(&mut self) {
         let effect = Effect::KeysDeleted { index: self.index };
-        if !self.effects.contains(&effect) {
+        if self.effects.get(self.deletion_position) != Some(&effect) {
+            self.deletion_position = self.effects.len();
             self.effects.push(effect);
         }
     }

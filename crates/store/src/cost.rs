@@ -3,7 +3,8 @@
 //! An estimate only decides which thread applies the command. It never affects the result.
 
 use model::{
-    AclChange, AclOp, Command, DeregisterTarget, KvOp, KvVerb, Registration, Text, TxnOp, Uuid,
+    AclChange, AclOp, Command, DeregisterTarget, KvOp, KvVerb, Registration, Service, Text, TxnOp,
+    Uuid,
 };
 
 use crate::budget::RowBudget;
@@ -44,8 +45,10 @@ pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
             estimate.each(state.tombstones.iter(), 1);
             estimate.each(state.changes.iter(), KEY);
         }
-        Command::SessionCreate(_)
-        | Command::AclSet(_)
+        Command::SessionCreate(session) => estimate.add(INDEXED_ROW + KEY * session.checks.len()),
+        // The size of a template doesn't bound the work of compiling it.
+        Command::QuerySet(set) if !set.query.template.kind.is_empty() => estimate.add(usize::MAX),
+        Command::AclSet(_)
         | Command::AutopilotSet(_)
         | Command::LimitsSet(_)
         | Command::AclDelete(_)
@@ -107,7 +110,16 @@ impl Estimate<'_> {
             || !catalog.has_equal_node(node)
             || checks.iter().any(|check| check.service_id.is_empty())
         {
-            self.each(catalog.services_of(&name), INDEXED_ROW);
+            self.instances(&name, &Text::default());
+        }
+        if let Some(service) = service {
+            self.add(KEY * service.tags.as_ref().map_or(0, |tags| tags.len()));
+            self.instances(&name, &service.id.to_lowercase());
+        }
+        for check in checks.iter().take_while(|_| !self.budget.is_exceeded()) {
+            let node = if check.node.is_empty() { name.clone() } else { check.node.to_lowercase() };
+            self.instances(&node, &check.service_id.to_lowercase());
+            self.former_instances(&node, &check.check_id);
         }
         for check in checks.iter().filter(|check| check.is_critical()) {
             self.destroy_sessions(sessions.of_check(&name, &check.check_id.to_lowercase()));
@@ -118,14 +130,41 @@ impl Estimate<'_> {
         let State { catalog, sessions, .. } = self.state;
         self.add(INDEXED_ROW);
         match target {
-            DeregisterTarget::Service(_) => self.each(catalog.checks_of(node), 1),
-            DeregisterTarget::Check(_) => self.each(catalog.services_of(node), INDEXED_ROW),
+            DeregisterTarget::Service(id) => {
+                let id = id.to_lowercase();
+                self.each(catalog.checks_with_service_id(node, &id), INDEXED_ROW);
+                self.instances(node, &id);
+            }
+            DeregisterTarget::Check(id) => self.former_instances(node, id),
             DeregisterTarget::Node => {
-                self.each(catalog.services_of(node), INDEXED_ROW);
+                self.instances(node, &Text::default());
                 self.each(catalog.checks_of(node), INDEXED_ROW);
             }
         }
         self.destroy_sessions(sessions.of_node(node));
+    }
+
+    /// Charges the instance of a service, or with an empty id all instances on the node.
+    fn instances(&self, node: &Text, id: &Text) {
+        let catalog = &self.state.catalog;
+        let charge = |id: &Text, service: &Service| {
+            self.add(service.tags.as_ref().map_or(0, |tags| tags.len()));
+            self.each(catalog.checks_with_service_id(node, &Text::default()), 1);
+            self.each(catalog.checks_with_service_id(node, id), 1);
+        };
+        if id.is_empty() {
+            let services = catalog.services_of(node).take_while(|_| self.budget.spend(INDEXED_ROW));
+            services.for_each(|(id, service)| charge(id, service));
+        } else if let Some(service) = catalog.service(node, id) {
+            charge(id, service);
+        }
+    }
+
+    /// Charges the instances that a stored check belongs to.
+    fn former_instances(&self, node: &Text, check_id: &Text) {
+        if let Some(check) = self.state.catalog.check(node, &check_id.to_lowercase()) {
+            self.instances(node, &check.service_id.to_lowercase());
+        }
     }
 
     fn destroy_sessions(&self, ids: impl Iterator<Item = Uuid>) {

@@ -1,5 +1,6 @@
 //! The tables of the catalog: nodes, services and checks.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
@@ -41,32 +42,24 @@ pub(crate) struct Catalog {
     by_status: OrdSet<IndexKey>,
     /// The checks of services by lower-case service name.
     by_service: OrdSet<IndexKey>,
+    /// The checks by lower-case service id, which is empty for those of a node.
+    by_service_id: OrdSet<IndexKey>,
     /// The index of the last change of status, for failing checks that were written again since. Checkpoints omit it,
     /// and no command depends on it.
     status_indexes: OrdMap<Key, Index>,
-    /// Whether instances are not updated until [`Catalog::with_instances`] is called. Always false between log entries.
-    is_deferred: bool,
+    /// The services whose instances wait for [`Catalog::update_instances`]. An empty id stands for all on the node.
+    /// Always empty between log entries.
+    outdated: BTreeSet<Key>,
 }
 
 impl Catalog {
-    /// Stops updating instances, so that a bulk change builds them only once.
-    pub(crate) fn defer_instances(&mut self) {
-        self.is_deferred = true;
-    }
-
-    /// Rebuilds all instances from the rows.
-    pub(crate) fn with_instances(self) -> Self {
-        let status_indexes = self.status_indexes.clone();
-        Self { status_indexes, ..CatalogRows::from(self).build() }
-    }
-
     /// Inserts or replaces a node.
     fn insert_node(&mut self, node: Node) {
         let key = node.name.to_lowercase();
         let is_equal = self.has_equal_node(&node);
         self.nodes.insert(key.clone(), Arc::new(node));
         if !(is_equal && self.has_many_services(&key)) {
-            self.update_instances(&key, &Text::default(), |_| {});
+            self.outdated.insert((key, Text::default()));
         }
     }
 
@@ -77,15 +70,11 @@ impl Catalog {
         let before = self.services.insert(key.clone(), Arc::clone(&service));
         self.service_names.replace(before.as_deref(), &service);
         match before.map(|before| before.name.to_lowercase()) {
-            Some(name) if name == service.name.to_lowercase() => {
-                self.update_instances(&key.0, &key.1, |_| {})
-            }
-            Some(name) => {
-                self.remove_instance(&(name, key.0.clone(), key.1.clone()));
-                self.create_instance(key, service);
-            }
-            None => self.create_instance(key, service),
+            Some(name) if name == service.name.to_lowercase() => {}
+            Some(name) => self.remove_instance(&(name, key.0.clone(), key.1.clone())),
+            None => self.mark_if_services_became_many(node_lower),
         }
+        self.outdated.insert(key);
     }
 
     /// Inserts or replaces a check. Its node and service must exist.
@@ -95,10 +84,9 @@ impl Catalog {
         let before = self.checks.insert(key.clone(), Arc::clone(&check));
         self.reindex_check(&key, before.as_deref(), Some(&check));
         self.track_status(&key, before.as_deref(), Some(&check));
-        if let Some(before) = before.filter(|before| before.service_id != check.service_id) {
-            self.detach_check(&key, &before);
+        for check in before.iter().chain([&check]) {
+            self.outdated.insert((key.0.clone(), check.service_id.to_lowercase()));
         }
-        self.attach_check(&key, &check);
     }
 
     /// Removes a node. Its services and checks must have been removed before.
@@ -128,7 +116,7 @@ impl Catalog {
         let check = self.checks.remove(&key)?;
         self.reindex_check(&key, Some(&check), None);
         self.track_status(&key, Some(&check), None);
-        self.detach_check(&key, &check);
+        self.outdated.insert((key.0, check.service_id.to_lowercase()));
         Some(check)
     }
 
@@ -145,6 +133,7 @@ impl Catalog {
             }
         };
         update(&mut self.by_status, |check| Some(check.status.clone()));
+        update(&mut self.by_service_id, |check| Some(check.service_id.to_lowercase()));
         update(&mut self.by_service, |check| {
             Some(check.service_name.to_lowercase()).filter(|name| !name.is_empty())
         });
@@ -207,6 +196,18 @@ impl Catalog {
             .range((node_lower.clone(), Text::default())..)
             .take_while(move |((node, _), _)| node == node_lower)
             .map(|(_, check)| check)
+    }
+
+    /// Returns the checks of one service, or for an empty id those of the node itself, with their lower-case ids in order.
+    pub(crate) fn checks_with_service_id(
+        &self,
+        node_lower: &Text,
+        id_lower: &Text,
+    ) -> impl Iterator<Item = (&Text, &Arc<Check>)> {
+        self.by_service_id
+            .range((id_lower.clone(), node_lower.clone(), Text::default())..)
+            .take_while(move |(id, node, _)| id == id_lower && node == node_lower)
+            .map(|index_key| (&index_key.2, self.indexed_check(index_key)))
     }
 
     /// Returns all checks, sorted by node and id.

@@ -199,3 +199,28 @@ fn wakeups_can_be_delivered_in_portions() {
     drop(wakeups);
     assert_eq!(woken(), 10);
 }
+
+/// With work that is quadratic in the rows, this test takes minutes.
+#[test]
+fn many_checks_and_services_of_one_node_are_written_and_removed() {
+    const ROWS: usize = 10_000;
+    let mut store = Store::new();
+    for number in 0..ROWS {
+        apply(&mut store, instance(HOST, ("web", number), PASSING));
+    }
+    let mut command = instance(HOST, ("db", 0), PASSING);
+    let Command::Register(registration) = &mut command else { unreachable!() };
+    let check = registration.checks.remove(0);
+    let checks = (0..ROWS).map(|n| Check { check_id: format!("c{n}").into(), ..check.clone() });
+    registration.checks.extend(checks);
+    apply(&mut store, command);
+    assert_eq!(read(&store, &health("db"))[0].checks.len(), ROWS);
+
+    let budget = RowBudget::new(BUDGET);
+    store.charge(&instance(HOST, ("db", 0), PASSING), &budget);
+    assert!(budget.is_exceeded(), "an instance is built from all its checks");
+
+    let node = Deregistration { node: HOST.0.into(), target: DeregisterTarget::Node };
+    apply(&mut store, Command::Deregister(node));
+    assert!(read(&store, &health("db")).is_empty() && read(&store, &health("web")).is_empty());
+}

@@ -227,9 +227,8 @@ impl Applier<'_> {
         let checks: Vec<Text> = self
             .state
             .catalog
-            .checks_of(node_lower)
-            .filter(|check| check.service_id.to_lowercase() == *id_lower)
-            .map(|check| check.check_id.to_lowercase())
+            .checks_with_service_id(node_lower, id_lower)
+            .map(|(id, _)| id.clone())
             .collect();
         for id in checks {
             self.remove_check(node_lower, &id);

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use model::{Check, Index, Instance, Node, Service, Text};
 
-use super::{Catalog, HealthyInstance, HealthyInstances, IndexKey, Key, eq_lowercase};
+use super::{Catalog, HealthyInstance, HealthyInstances, IndexKey};
 use crate::budget::RowBudget;
 
 /// The maximum number of services on a node for which a new modify index of the node alone updates all their instances.
@@ -115,68 +115,46 @@ impl Catalog {
         self.services_of(node_lower).nth(EAGER_SERVICES_MAX).is_some()
     }
 
-    /// Creates the instance of a new or renamed service.
-    pub(super) fn create_instance(&mut self, (node_lower, id): Key, service: Arc<Service>) {
-        let Some(node) = self.nodes.get(&node_lower).filter(|_| !self.is_deferred) else {
-            return;
-        };
-        let applies = |check: &&Arc<Check>| {
-            check.service_id.is_empty() || eq_lowercase(&check.service_id, &id)
-        };
-        let checks = self.checks_of(&node_lower).filter(applies).cloned().collect();
-        let key = (service.name.to_lowercase(), node_lower.clone(), id);
-        let mut row = InstanceRow::new(Arc::clone(node), service, checks);
-        let services = self.services_of(&node_lower).take(EAGER_SERVICES_MAX + 2).count();
-        row.may_have_stale_node = services > EAGER_SERVICES_MAX;
-        self.insert_instance(key, row);
-        if services == EAGER_SERVICES_MAX + 1 {
-            // The node has just crossed the threshold, so its other instances need the mark, too.
-            self.update_instances(&node_lower, &Text::default(), |_| {});
+    /// Outdates the instances of a node that has just exceeded [`EAGER_SERVICES_MAX`], since they all need the mark.
+    pub(super) fn mark_if_services_became_many(&mut self, node_lower: &Text) {
+        if self.services_of(node_lower).take(EAGER_SERVICES_MAX + 2).count()
+            == EAGER_SERVICES_MAX + 1
+        {
+            self.outdated.insert((node_lower.clone(), Text::default()));
         }
     }
 
-    /// Adds a check to the instances that it applies to, or replaces it there.
-    pub(super) fn attach_check(&mut self, (node, id): &Key, check: &Arc<Check>) {
-        self.update_instances(node, &check.service_id.to_lowercase(), |checks| {
-            match checks.binary_search_by(|other| other.check_id.to_lowercase().cmp(id)) {
-                Ok(at) => checks[at] = Arc::clone(check),
-                Err(at) => checks.insert(at, Arc::clone(check)),
+    /// Builds each outdated instance once, however many of its rows a command has changed.
+    pub(crate) fn update_instances(&mut self) {
+        let mut outdated = std::mem::take(&mut self.outdated).into_iter().peekable();
+        while let Some((node_lower, first)) = outdated.next() {
+            let mut ids = vec![first];
+            while let Some((_, id)) = outdated.next_if(|(node, _)| *node == node_lower) {
+                ids.push(id);
             }
-        });
+            if ids[0].is_empty() {
+                ids = self.services_of(&node_lower).map(|(id, _)| id.clone()).collect();
+            }
+            self.build_instances(&node_lower, ids);
+        }
     }
 
-    /// Removes a check from the instances that it applied to.
-    pub(super) fn detach_check(&mut self, (node, id): &Key, check: &Check) {
-        self.update_instances(node, &check.service_id.to_lowercase(), |checks| {
-            checks.retain(|other| !eq_lowercase(&other.check_id, id));
-        });
-    }
-
-    /// Replaces the instance of a service, or with an empty id all instances on the node, by one with the current node, the
-    /// current service and the edited checks.
-    pub(super) fn update_instances(
-        &mut self,
-        node_lower: &Text,
-        id_lower: &Text,
-        edit_checks: impl Fn(&mut Vec<Arc<Check>>),
-    ) {
-        let Some(node) = self.nodes.get(node_lower).filter(|_| !self.is_deferred).cloned() else {
-            return;
-        };
-        let services: Vec<Arc<Service>> = if id_lower.is_empty() {
-            self.services_of(node_lower).map(|(_, service)| Arc::clone(service)).collect()
-        } else {
-            self.service(node_lower, id_lower).cloned().into_iter().collect()
-        };
-        let has_many = id_lower.is_empty().then_some(services.len() > EAGER_SERVICES_MAX);
-        for service in services {
-            let key = (service.name.to_lowercase(), node_lower.clone(), service.id.to_lowercase());
-            let Some(before) = self.instances.get(&key) else { continue };
-            let mut checks = before.instance.checks.clone();
-            edit_checks(&mut checks);
+    /// Builds the instances of these services from the current rows. It skips those that were removed.
+    fn build_instances(&mut self, node_lower: &Text, ids: Vec<Text>) {
+        let Some(node) = self.nodes.get(node_lower).cloned() else { return };
+        let (no_service, has_many) = (Text::default(), self.has_many_services(node_lower));
+        for id in ids {
+            let Some(service) = self.service(node_lower, &id).cloned() else { continue };
+            let of_node = self.checks_with_service_id(node_lower, &no_service);
+            let mut checks: Vec<_> =
+                of_node.chain(self.checks_with_service_id(node_lower, &id)).collect();
+            checks.sort_by_key(|(id, _)| *id);
+            // Collecting in place would keep the larger allocation.
+            let checks = checks.iter().map(|(_, check)| Arc::clone(check)).collect();
+            let key = (service.name.to_lowercase(), node_lower.clone(), id.clone());
             let row = InstanceRow {
-                may_have_stale_node: has_many.unwrap_or(before.may_have_stale_node),
-                healthy_position: before.healthy_position,
+                may_have_stale_node: has_many,
+                healthy_position: self.instances.get(&key).and_then(|row| row.healthy_position),
                 ..InstanceRow::new(Arc::clone(&node), service, checks)
             };
             self.insert_instance(key, row);
@@ -197,9 +175,7 @@ impl Catalog {
     }
 
     pub(super) fn remove_instance(&mut self, key: &IndexKey) {
-        if !self.is_deferred
-            && let Some(position) = self.instances.remove(key).and_then(|row| row.healthy_position)
-        {
+        if let Some(position) = self.instances.remove(key).and_then(|row| row.healthy_position) {
             self.remove_healthy(&key.0, position);
         }
     }

@@ -9,12 +9,11 @@ use crate::restore::deletes_missing;
 impl Applier<'_> {
     /// Registers the nodes, services and checks of a snapshot. With [`RestoreMode::Replace`], deregisters the others.
     pub(crate) fn restore_catalog(&mut self, loaded: &Catalog, mode: RestoreMode) {
-        self.state.catalog.defer_instances();
         if deletes_missing(mode) {
             self.remove_missing_rows(loaded);
         }
         self.write_changed_rows(loaded);
-        self.state.catalog = std::mem::take(&mut self.state.catalog).with_instances();
+        self.state.catalog.update_instances();
     }
 
     fn write_changed_rows(&mut self, loaded: &Catalog) {

@@ -18,17 +18,6 @@ pub(crate) struct CatalogRows {
     checks: BTreeMap<Key, Arc<Check>>,
 }
 
-impl From<Catalog> for CatalogRows {
-    fn from(catalog: Catalog) -> Self {
-        let Catalog { nodes, services, checks, .. } = catalog;
-        Self {
-            nodes: nodes.into_iter().collect(),
-            services: services.into_iter().collect(),
-            checks: checks.into_iter().collect(),
-        }
-    }
-}
-
 impl CatalogRows {
     /// Inserts or replaces a node.
     pub(crate) fn insert_node(&mut self, node: Node) {
