@@ -11,8 +11,9 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use gossip::{Event, Gossip};
-use model::re2::{self, RegexpError};
+use model::re2::{self, Expression, Regex, RegexpError};
 use model::{EventFilters, Service, Text, UserEvent};
+use scheduler::Priority;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -24,6 +25,18 @@ const EVENTS_MAX: usize = 256;
 
 /// The index of an empty list. It is not 0, since a blocking query with index 0 returns at once.
 const EMPTY_INDEX: u64 = 1;
+
+/// The most steps of matching one event against this node's services, which take about a second.
+const MATCH_STEPS_MAX: usize = 64 << 20;
+
+/// The reason why an event's filters are not evaluated.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum FilterError {
+    #[error(transparent)]
+    Regexp(#[from] RegexpError),
+    #[error("it is too expensive for the ids and tags of this node's services")]
+    TooExpensive,
+}
 
 /// The most recent user events addressed to this node, in memory only. Clones share the buffer.
 #[derive(Debug, Clone, Default)]
@@ -115,7 +128,10 @@ pub async fn receive(gossip: Gossip, local: LocalState, events: EventBuffer, exe
             // Missed events are lost. Another task logs them.
             Some(_) => continue,
         };
-        let Some(received) = decode_for_node(&event, &node, || local.services()) else {
+        // Any member can send filters that take long to compile.
+        let (node, local) = (node.clone(), local.clone());
+        let decode = move || decode_for_node(&event, &node, || local.services());
+        let Some(received) = scheduler::offload(Priority::Low, decode).await else {
             continue;
         };
         if *received.name != *exec::EVENT.as_bytes() {
@@ -156,27 +172,40 @@ fn matches(
     filters: &EventFilters,
     node: &str,
     services: impl FnOnce() -> BTreeMap<Text, Arc<Service>>,
-) -> Result<bool, RegexpError> {
+) -> Result<bool, FilterError> {
     if !filters.node.is_empty() && !re2::compile(&filters.node)?.is_match(node.as_bytes()) {
         return Ok(false);
     }
     if filters.service.is_empty() {
         return Ok(true);
     }
-    let service = re2::compile(&filters.service)?;
-    let tag = match &*filters.tag {
-        [] => None,
-        tag => Some(re2::compile(tag)?),
+    let (service, tag) = (compile(&filters.service)?, compile(&filters.tag)?);
+    let mut steps = 0_usize;
+    let mut is_match = |(regex, steps_per_byte): &(Regex, usize), text: &[u8]| {
+        steps = steps.saturating_add(steps_per_byte.saturating_mul(text.len() + 1));
+        (steps <= MATCH_STEPS_MAX).then(|| regex.is_match(text)).ok_or(FilterError::TooExpensive)
     };
-    // The service filter matches ids and not names, as in the original.
-    let is_match = |id: &Text, instance: &Service| {
-        service.is_match(id)
-            && tag.as_ref().is_none_or(|tag| {
-                let mut tags = instance.tags.iter().flatten();
-                tags.any(|text| tag.is_match(text))
-            })
-    };
-    Ok(services().iter().any(|(id, instance)| is_match(id, instance)))
+    for (id, instance) in services() {
+        // The service filter matches ids and not names, as in the original.
+        if !is_match(&service, &id)? {
+            continue;
+        }
+        if filters.tag.is_empty() {
+            return Ok(true);
+        }
+        for text in instance.tags.iter().flatten() {
+            if is_match(&tag, text)? {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// Compiles a filter, and returns it with its steps for a byte of text.
+fn compile(filter: &[u8]) -> Result<(Regex, usize), RegexpError> {
+    let expression = Expression::parse(filter)?;
+    Ok((expression.compile(re2::PROGRAM_SIZE_MAX)?, expression.steps_per_byte()))
 }
 
 pub(crate) fn fuzz(name: &str, envelope: &[u8]) {
@@ -299,6 +328,9 @@ mod tests {
         let bad =
             EventFilters { service: "web".into(), tag: "(".into(), ..EventFilters::default() };
         assert!(matches(&bad, "n1", || here.clone()).is_err());
+        let costly = EventFilters { tag: "a{1000}b".into(), ..bad };
+        let long = services(&[("web", "web", &[&"a".repeat(100_000)])]);
+        assert_eq!(matches(&costly, "n1", || long), Err(FilterError::TooExpensive));
     }
 
     #[test]

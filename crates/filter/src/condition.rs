@@ -1,5 +1,7 @@
 //! One condition of an expression, and the resolution of its selector.
 
+use std::cell::Cell;
+
 use model::Text;
 
 use crate::{Budget, Compiled, Error, Schema};
@@ -27,12 +29,18 @@ pub(crate) struct Comparison {
 pub struct Condition<'a> {
     pub(crate) comparison: &'a Comparison,
     pub(crate) datacenter: &'a [u8],
+    /// The total size of the regular expressions that are compiled so far, in bytes.
+    pub(crate) program_bytes: &'a Cell<usize>,
     resolved: usize,
 }
 
 impl<'a> Condition<'a> {
-    pub(crate) fn new(comparison: &'a Comparison, datacenter: &'a [u8]) -> Self {
-        Self { comparison, datacenter, resolved: 0 }
+    pub(crate) fn new(
+        comparison: &'a Comparison,
+        datacenter: &'a [u8],
+        program_bytes: &'a Cell<usize>,
+    ) -> Self {
+        Self { comparison, datacenter, program_bytes, resolved: 0 }
     }
 
     /// Returns the next name of the selector, and the condition on what it names.

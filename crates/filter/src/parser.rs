@@ -1,5 +1,7 @@
 //! A recursive descent parser that compiles an expression while it reads it.
 
+use std::cell::Cell;
+
 use model::Text;
 
 use crate::condition::{Comparison, Operator};
@@ -29,8 +31,14 @@ pub fn compile<T: 'static>(expression: &[u8], schema: Schema<T>, datacenter: &[u
     }
     check_limit(expression.len(), BYTES_MAX, "bytes")?;
     let text = str::from_utf8(expression).map_err(|_| Error("it is not UTF-8".to_owned()))?;
-    let mut parser =
-        Parser { lexer: Lexer::new(text), schema, datacenter, conditions: 0, regexes: 0 };
+    let mut parser = Parser {
+        lexer: Lexer::new(text),
+        schema,
+        datacenter,
+        conditions: 0,
+        regexes: 0,
+        program_bytes: Cell::new(0),
+    };
     let predicate = parser.disjunction(0)?;
     if !parser.lexer.is_at_end() {
         return Err(parser.lexer.expected("'and' or 'or'"));
@@ -48,6 +56,7 @@ struct Parser<'a, T> {
     datacenter: &'a [u8],
     conditions: usize,
     regexes: usize,
+    program_bytes: Cell<usize>,
 }
 
 impl<T: 'static> Parser<'_, T> {
@@ -83,7 +92,7 @@ impl<T: 'static> Parser<'_, T> {
         self.regexes += usize::from(comparison.operator == Operator::Matches);
         check_limit(self.conditions, CONDITIONS_MAX, "conditions")?;
         check_limit(self.regexes, REGEXES_MAX, "regular expressions")?;
-        (self.schema)(Condition::new(&comparison, self.datacenter))
+        (self.schema)(Condition::new(&comparison, self.datacenter, &self.program_bytes))
     }
 }
 

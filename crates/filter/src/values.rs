@@ -15,6 +15,9 @@ const REGEX_BYTES_MAX: usize = 1024;
 /// The size classes of compiled regular expressions, in bytes.
 const PROGRAM_SIZES: [usize; 4] = [4 << 10, 16 << 10, 64 << 10, 256 << 10];
 
+/// The most bytes of all compiled regular expressions of a filter. It bounds the work for a caller without rights.
+const PROGRAMS_SIZE_MAX: usize = 1 << 20;
+
 /// The size of a compiled regular expression that takes one step for each byte of text.
 const PROGRAM_BYTES_PER_STEP: usize = 512;
 
@@ -38,14 +41,14 @@ pub fn text(condition: Condition<'_>) -> Compiled<[u8]> {
 /// so the first limit that suffices stands in for it.
 fn regex(condition: Condition<'_>, pattern: &[u8]) -> Compiled<[u8]> {
     check_limit(pattern.len(), REGEX_BYTES_MAX, "bytes in a regular expression")?;
+    let expression = re2::Expression::parse(pattern).map_err(|error| Error(error.to_string()))?;
     for size in PROGRAM_SIZES {
-        match re2::compile_within(pattern, size) {
-            Ok(regex) => {
-                let steps = move |text: &[u8]| (1 + text.len()) * (size / PROGRAM_BYTES_PER_STEP);
-                return condition.test(steps, move |text: &[u8]| regex.is_match(text));
-            }
-            Err(error) if error.is_too_large() => {}
-            Err(error) => return Err(Error(error.to_string())),
+        let total = condition.program_bytes.get() + size;
+        check_limit(total, PROGRAMS_SIZE_MAX, "bytes of compiled regular expressions")?;
+        if let Ok(regex) = expression.compile(size) {
+            condition.program_bytes.set(total);
+            let steps = move |text: &[u8]| (1 + text.len()) * (size / PROGRAM_BYTES_PER_STEP);
+            return condition.test(steps, move |text: &[u8]| regex.is_match(text));
         }
     }
     Err(condition.error("has a regular expression that is too large; use fewer repetitions"))
@@ -149,5 +152,22 @@ where
         (None, Equals | Matches) => {
             Err(condition.error("is a map; select a key, or use in, contains or is empty"))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn regular_expressions_share_a_limit() {
+        let compile = |pattern: &str, count| {
+            let expression = vec![format!("Service matches `{pattern}`"); count].join(" or ");
+            crate::compile(expression.as_bytes(), crate::catalog::service, b"dc1").map(drop)
+        };
+        let wide = r"(?i)[\x00-\x{10FFFF}]";
+        assert_eq!(compile(r"(?i)^[^\W_]+-\d{1,3}$", 16), Ok(()));
+        assert_eq!(compile(wide, 4), Ok(()));
+        let error = |result: Result<(), crate::Error>| result.unwrap_err().to_string();
+        assert!(error(compile(wide, 5)).contains("bytes of compiled regular expressions"));
+        assert!(error(compile(&wide.repeat(3), 1)).contains("too large"));
     }
 }

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{Error, Text, re2};
+use crate::re2::{self, Expression, RegexpError};
+use crate::{Error, Text};
 
 /// The version of the message format for user events.
 pub const EVENT_VERSION: u64 = 1;
@@ -47,27 +48,47 @@ pub struct EventFilters {
     pub tag: Text,
 }
 
+impl EventFilters {
+    /// Returns the length of all filters together, in bytes.
+    pub fn size(&self) -> usize {
+        self.node.len() + self.service.len() + self.tag.len()
+    }
+
+    /// Checks that the receivers can compile the filters. It can take 0.1 s.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] with the original's text.
+    pub fn check_compiles(&self) -> Result<(), Error> {
+        self.check_each(|filter| re2::compile(filter).map(drop))
+    }
+
+    fn check_each(&self, check: fn(&[u8]) -> Result<(), RegexpError>) -> Result<(), Error> {
+        for (kind, filter) in [("node", &self.node), ("service", &self.service), ("tag", &self.tag)]
+        {
+            if !filter.is_empty()
+                && let Err(error) = check(filter)
+            {
+                return Err(Error::invalid(format!("Invalid {kind} filter: {error}")));
+            }
+        }
+        Ok(())
+    }
+}
+
 impl NewEvent {
-    /// Checks the name and the filters.
+    /// Checks the name and the syntax of the filters, without compiling them.
     ///
     /// # Errors
     /// [`Error::Invalid`] with the original's text.
     pub fn validate(&self) -> Result<(), Error> {
-        let EventFilters { node, service, tag } = &self.filters;
+        let EventFilters { service, tag, .. } = &self.filters;
         if self.name.is_empty() {
             return Err(Error::invalid("User event missing name"));
         }
         if !tag.is_empty() && service.is_empty() {
             return Err(Error::invalid("Cannot provide tag filter without service filter"));
         }
-        for (kind, filter) in [("node", node), ("service", service), ("tag", tag)] {
-            if !filter.is_empty()
-                && let Err(error) = re2::compile(filter)
-            {
-                return Err(Error::invalid(format!("Invalid {kind} filter: {error}")));
-            }
-        }
-        Ok(())
+        self.filters.check_each(|filter| Expression::parse(filter).map(drop))
     }
 
     /// Returns the event to send, with this id.

@@ -6,13 +6,15 @@
 //! Names are matched as bytes. `.` doesn't match invalid UTF-8, while the original would see U+FFFD.
 
 mod class;
+mod cost;
 mod escape;
 mod repeat;
 mod unicode;
 
 use std::fmt::Write as _;
 
-use regex::bytes::{Regex, RegexBuilder};
+pub use regex::bytes::Regex;
+use regex::bytes::RegexBuilder;
 
 /// The maximum length of an expression, in bytes.
 const EXPRESSION_MAX: usize = 64 << 10;
@@ -21,7 +23,7 @@ const EXPRESSION_MAX: usize = 64 << 10;
 const NESTING_MAX: usize = 200;
 
 /// The maximum size of a compiled expression, in bytes.
-const PROGRAM_SIZE_MAX: usize = 4 << 20;
+pub const PROGRAM_SIZE_MAX: usize = 4 << 20;
 
 /// The error of an invalid expression.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -70,20 +72,76 @@ pub fn compile(expression: &[u8]) -> Result<Regex, RegexpError> {
 /// # Errors
 /// Those of [`compile`].
 pub fn compile_within(expression: &[u8], size_max: usize) -> Result<Regex, RegexpError> {
-    /// Below this size of its cache, the lazy DFA yields to slower engines even for simple expressions.
-    const DFA_SIZE_MIN: usize = 64 << 10;
-    let expression = std::str::from_utf8(expression)
-        .map_err(|_| regexp_error(UTF8, String::from_utf8_lossy(expression)))?;
-    let translated = translate(expression)?;
-    RegexBuilder::new(&translated)
-        .size_limit(size_max)
-        .dfa_size_limit(size_max.max(DFA_SIZE_MIN))
-        .build()
-        .map_err(|_| regexp_error(LARGE, expression))
+    Expression::parse(expression)?.compile(size_max)
+}
+
+/// A valid expression with its costs. Parsing takes little time compared with compiling.
+#[derive(Debug)]
+pub struct Expression<'a> {
+    source: &'a str,
+    translated: String,
+    /// The work of compiling, in the units of [`cost`].
+    work: usize,
+    positions: usize,
+    groups: usize,
+}
+
+impl<'a> Expression<'a> {
+    /// Parses an expression in RE2 syntax.
+    ///
+    /// # Errors
+    /// [`RegexpError`] with the original's text if the expression is invalid, too long or nested too deeply.
+    pub fn parse(expression: &'a [u8]) -> Result<Self, RegexpError> {
+        let expression = std::str::from_utf8(expression)
+            .map_err(|_| regexp_error(UTF8, String::from_utf8_lossy(expression)))?;
+        translate(expression)
+    }
+
+    /// Returns the number of capturing groups.
+    pub fn groups(&self) -> usize {
+        self.groups
+    }
+
+    /// Returns the most steps that a search takes for one byte of text. A step takes up to about 30 ns.
+    pub fn steps_per_byte(&self) -> usize {
+        self.positions + 1
+    }
+
+    /// Compiles the expression to at most `size_max` bytes, in a time that is proportional to that limit.
+    ///
+    /// # Errors
+    /// If the expression needs more memory or work.
+    pub fn compile(&self, size_max: usize) -> Result<Regex, RegexpError> {
+        if self.work > size_max {
+            return Err(regexp_error(LARGE, self.source));
+        }
+        self.build(size_max, &mut RegexBuilder::new(&self.translated))
+    }
+
+    /// Compiles all that releases before 0.4.0 compile, which can take seconds. It is for decisions that servers of all
+    /// releases must share.
+    ///
+    /// # Errors
+    /// If the result exceeds [`PROGRAM_SIZE_MAX`].
+    pub fn compile_without_work_limit(&self) -> Result<Regex, RegexpError> {
+        /// The crate's default of 250, plus the brackets that those releases don't put into classes.
+        const NEST_LIMIT: u32 = 254;
+        self.build(PROGRAM_SIZE_MAX, RegexBuilder::new(&self.translated).nest_limit(NEST_LIMIT))
+    }
+
+    fn build(&self, size_max: usize, builder: &mut RegexBuilder) -> Result<Regex, RegexpError> {
+        /// With a smaller cache, the lazy DFA yields to slower engines even for simple expressions.
+        const DFA_SIZE_MIN: usize = 64 << 10;
+        /// A search may fill the cache several times before it gives up.
+        const DFA_SIZE_MAX: usize = 512 << 10;
+        let builder =
+            builder.size_limit(size_max).dfa_size_limit(size_max.clamp(DFA_SIZE_MIN, DFA_SIZE_MAX));
+        builder.build().map_err(|_| regexp_error(LARGE, self.source))
+    }
 }
 
 /// Translates an expression from RE2 syntax to that of the `regex` crate.
-fn translate(expression: &str) -> Result<String, RegexpError> {
+fn translate(expression: &str) -> Result<Expression<'_>, RegexpError> {
     if expression.len() > EXPRESSION_MAX {
         let start: String = expression.chars().take(40).collect();
         return Err(regexp_error(LARGE, format!("{start}…")));
@@ -94,8 +152,14 @@ fn translate(expression: &str) -> Result<String, RegexpError> {
         flags: Flags::default(),
         group: Group::default(),
         outer: Vec::new(),
+        work: 0,
+        groups: 0,
+        may_have_named_class: true,
     };
-    parser.run()
+    let translated = parser.run()?;
+    let work = parser.work.saturating_add(translated.len() * cost::TRANSLATED_BYTE);
+    let (positions, groups) = (parser.group.positions, parser.groups);
+    Ok(Expression { source: expression, translated, work, positions, groups })
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -112,6 +176,8 @@ struct Atom {
     text: String,
     /// The largest product of nested repetition counts.
     repeats: u32,
+    /// The places at which a search can be at once, with all repetitions written out.
+    positions: usize,
 }
 
 /// A group that is being parsed.
@@ -126,11 +192,14 @@ struct Group {
     /// The current alternative.
     items: Vec<Atom>,
     repeats: u32,
+    positions: usize,
 }
 
 impl Group {
     fn end_alternative(&mut self) {
+        self.positions += 1;
         for item in self.items.drain(..) {
+            self.positions = self.positions.saturating_add(item.positions).min(cost::POSITIONS_MAX);
             self.alternatives.push_str(&item.text);
             self.repeats = self.repeats.max(item.repeats);
         }
@@ -143,6 +212,11 @@ struct Parser<'a> {
     flags: Flags,
     group: Group,
     outer: Vec<Group>,
+    /// The work of compiling the classes so far.
+    work: usize,
+    groups: usize,
+    /// False once the rest is known to have no `:]`, so that it is searched only once.
+    may_have_named_class: bool,
 }
 
 impl<'a> Parser<'a> {
@@ -217,7 +291,7 @@ impl<'a> Parser<'a> {
     }
 
     fn push(&mut self, text: impl Into<String>) {
-        self.group.items.push(Atom { text: text.into(), repeats: 1 });
+        self.group.items.push(Atom { text: text.into(), repeats: 1, positions: 1 });
     }
 
     fn literal(&mut self, c: char) {
@@ -302,6 +376,7 @@ impl<'a> Parser<'a> {
         if self.outer.len() >= NESTING_MAX {
             return Err(regexp_error(NESTING, self.whole));
         }
+        self.groups += usize::from(open == "(");
         let group = Group { open, flags_outside: self.flags, repeats: 1, ..Group::default() };
         self.outer.push(std::mem::replace(&mut self.group, group));
         Ok(())
@@ -318,13 +393,14 @@ impl<'a> Parser<'a> {
         self.group.items.push(Atom {
             text: format!("{}{})", group.open, group.alternatives),
             repeats: group.repeats.max(1),
+            positions: group.positions,
         });
         Ok(())
     }
 }
 
-/// A class that matches no character.
-const EMPTY_CLASS: &str = "[^\\x{0}-\\x{10FFFF}]";
+/// A class that matches no character. Unlike the complement of all characters, it takes no time to fold its case.
+const EMPTY_CLASS: &str = "[a&&b]";
 
 fn put_code(out: &mut String, code: u32) {
     let _ = write!(out, "\\x{{{code:X}}}");

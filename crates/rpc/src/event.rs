@@ -3,7 +3,7 @@
 //! `docs/events.md` specifies it. It is part of this crate because servers encode events and all
 //! agents decode them.
 
-use model::{EVENT_VERSION, EventFilters, Text, UserEvent, parse_uuid};
+use model::{EVENT_VERSION, Error, EventFilters, NewEvent, Text, UserEvent, parse_uuid};
 use wire::msgpack::{Decoder, Encoder};
 
 /// The maximum size of name and envelope together, in bytes.
@@ -34,6 +34,17 @@ pub enum InvalidEvent {
     /// The version is newer than this program supports.
     #[error("unsupported version {0}")]
     Version(u64),
+}
+
+/// Validates an event in a short time: its filters are parsed only if they fit into it, and are not compiled.
+///
+/// # Errors
+/// [`Error::Invalid`] with the original's text.
+pub fn validate(event: &NewEvent) -> Result<(), Error> {
+    if event.filters.size() > SIZE_MAX {
+        return Err(Error::invalid(format!("user event exceeds limit of {SIZE_MAX} bytes")));
+    }
+    event.validate()
 }
 
 /// Encodes an event as a name and an envelope. Gossip checks the size.
@@ -98,7 +109,6 @@ fn decode_envelope(name: &str, envelope: &[u8]) -> Result<UserEvent, InvalidEven
 
 #[cfg(test)]
 mod tests {
-    use model::NewEvent;
     use proptest::prelude::*;
 
     use super::*;

@@ -203,7 +203,11 @@ async fn fire_event(core: &Core, event: &NewEvent) -> Result<Uuid, Error> {
         return Err(Error::Unavailable("gossip is not enabled on this server".to_owned()));
     };
     // The calling agent validated the event too, but it may run a different version.
-    event.validate()?;
+    rpc::event::validate(event)?;
+    if event.filters.size() > 0 {
+        let filters = event.filters.clone();
+        scheduler::offload(scheduler::Priority::Low, move || filters.check_compiles()).await?;
+    }
     let id = core.generate_id();
     let (name, envelope) = rpc::event::encode(&event.with_id(id))
         .map_err(|error| Error::invalid(error.to_string()))?;

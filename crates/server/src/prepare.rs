@@ -9,9 +9,10 @@ use model::{
     Registration, Session, Text, TxnOp, go_quoted, parse_typed_uuid, parse_uuid,
 };
 
+use scheduler::Priority;
 use store::{View, check_template_size};
 
-use crate::access::{ROOT_IDS, check_new_rules, check_rules, with_line_feeds};
+use crate::access::{ROOT_IDS, check_new_rules, check_rules, parsing, with_line_feeds};
 use crate::coordinates;
 use crate::core::Core;
 
@@ -37,7 +38,7 @@ pub(crate) fn resolve_key_path(view: &View, command: &mut Command) {
 }
 
 /// Validates a command and fills in its ids and defaults.
-pub(crate) fn prepare(core: &Core, command: &mut Command) -> Result<(), Error> {
+pub(crate) async fn prepare(core: &Core, command: &mut Command) -> Result<(), Error> {
     match command {
         Command::Register(registration) => prepare_registration(registration),
         Command::Deregister(deregistration) => check_deregistration(deregistration),
@@ -47,29 +48,30 @@ pub(crate) fn prepare(core: &Core, command: &mut Command) -> Result<(), Error> {
             Ok(())
         }
         Command::AclSet(token) => {
-            let view = core.state.view();
-            // Renaming or cloning a token must not change what it may do.
-            if let Some(rules) = with_line_feeds(&token.rules)
-                && !view.tokens().any(|row| row.rules == token.rules)
-            {
-                token.rules = rules;
-            }
-            check_token(token)?;
-            check_new_rules(&token.rules, &view)?;
+            let (view, given) = (core.state.view(), token.clone());
+            let prepare = move || prepare_token(given, &view);
+            *token = Box::pin(parsing(token.rules.len(), prepare)).await?;
             if token.id.is_empty() {
                 token.id = Text::from(core.generate_id().to_string());
             }
             Ok(())
         }
-        Command::QuerySet(set) if set.create => {
-            if !set.query.id.is_nil() {
+        Command::QuerySet(set) => {
+            if set.create && !set.query.id.is_nil() {
                 return Err(Error::invalid("ID must be empty when creating a new prepared query"));
             }
-            check_query(&set.query, core.config.acl.enforce_version_8)?;
-            set.query.id = core.generate_id();
+            let (query, version_8) = (set.query.clone(), core.config.acl.enforce_version_8);
+            if query.template.kind.is_empty() {
+                check_query(&query, version_8)?;
+            } else {
+                let check = move || check_query(&query, version_8);
+                Box::pin(scheduler::offload(Priority::Low, check)).await?;
+            }
+            if set.create {
+                set.query.id = core.generate_id();
+            }
             Ok(())
         }
-        Command::QuerySet(set) => check_query(&set.query, core.config.acl.enforce_version_8),
         Command::Kv(op) => {
             normalize_session(op);
             check_lock(op)
@@ -190,6 +192,18 @@ fn check_session(session: &Session, ttl_min: GoDuration) -> Result<(), Error> {
         )));
     }
     Ok(())
+}
+
+fn prepare_token(mut token: Box<AclToken>, view: &View) -> Result<Box<AclToken>, Error> {
+    // Renaming or cloning a token must not change what it may do.
+    if let Some(rules) = with_line_feeds(&token.rules)
+        && !view.tokens().any(|row| row.rules == token.rules)
+    {
+        token.rules = rules;
+    }
+    check_token(&mut token)?;
+    check_new_rules(&token.rules, view)?;
+    Ok(token)
 }
 
 fn check_token(token: &mut AclToken) -> Result<(), Error> {

@@ -77,7 +77,7 @@ async fn write_local(
     if let Command::Acl(op) = command {
         command = Box::pin(acl::prepare(core, op, &options.token)).await?;
     }
-    prepare::prepare(core, &mut command)?;
+    prepare::prepare(core, &mut command).await?;
     if registration::is_redundant(core, &command).await? || repeats_budgets(core, &command).await? {
         return Ok(CommandResponse::Nothing);
     }

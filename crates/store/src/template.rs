@@ -3,17 +3,39 @@
 //! An expression may contain the variables `name.full`, `name.prefix` and `name.suffix`, the function `match(N)` (the N-th group of the regular expression's match), quoted strings, numbers and arithmetic.
 //! `$$` is an escaped `$`. Syntax and error texts are those of HIL, the original's language, at the time of 0.7.1.
 
-use model::{Error, PreparedQuery, QueryService, Text, re2};
-use regex::bytes::Regex;
+use std::cell::Cell;
+
+use model::re2::{self, Regex};
+use model::{Error, PreparedQuery, QueryService, Text};
+
+use crate::budget::RowBudget;
 
 mod expression;
 
-use expression::{Interpolated, NameVariables};
+use expression::{EvalError, Interpolated, NameVariables};
 
 /// The only type of template.
 const NAME_PREFIX_MATCH: &str = "name_prefix_match";
 
-/// Checks that a query is a valid template, or none. Errors have the original's text.
+/// The most bytes that one evaluation produces, including intermediate results.
+const EXPANSION_MAX: usize = 1 << 20;
+
+/// The most steps of searching one name, which take about 30 ms.
+const SEARCH_STEPS_MAX: usize = 1 << 20;
+
+/// The most memory for the positions of groups. A search keeps those of all groups for each state of the program.
+const CAPTURES_SIZE_MAX: usize = 32 << 20;
+
+/// The number of groups whose copying doubles the time of a search.
+const GROUPS_PER_STEP: usize = 16;
+
+/// The work that counts as one row of a [`RowBudget`].
+const STEPS_PER_ROW: usize = 32;
+const BYTES_PER_ROW: usize = 256;
+
+/// Checks that a query is a valid template, or none, for the state machine. Errors have the original's text.
+///
+/// Servers of all releases must agree on the result, so the limits on work don't apply here. The leader has checked them.
 ///
 /// # Errors
 /// If the type is unknown, or if the regular expression or an expression in a text is invalid.
@@ -21,8 +43,32 @@ pub(crate) fn check_template(query: &PreparedQuery) -> Result<(), TemplateError>
     if query.template.kind.is_empty() {
         return Ok(());
     }
-    // The query's own name is the shortest one that matches.
-    Template::compile(query)?.render(&query.name)?;
+    let template =
+        Template::parse(query)?.with_regexp(query, |it| it.compile_without_work_limit())?;
+    if !template.is_valid_for_all_names() {
+        // The query's own name is the shortest one that matches.
+        template.expand(&query.name, usize::MAX)?;
+    }
+    Ok(())
+}
+
+/// Checks the template of a query in a snapshot, with bounded work.
+///
+/// One that exceeds a limit is kept, and fails when it is executed, unless only exceeding the limit could show that it is valid.
+pub(crate) fn check_saved_template(query: &PreparedQuery) -> Result<(), TemplateError> {
+    match check_within_limits(query) {
+        Err(error) if error.is_too_large() => match Template::parse(query) {
+            Ok(template) if !template.is_valid_for_all_names() => Err(error),
+            Ok(_) | Err(_) => Ok(()),
+        },
+        result => result,
+    }
+}
+
+fn check_within_limits(query: &PreparedQuery) -> Result<(), TemplateError> {
+    if !query.template.kind.is_empty() {
+        Template::compile(query)?.render(&query.name, &RowBudget::unlimited())?;
+    }
     Ok(())
 }
 
@@ -34,7 +80,7 @@ pub(crate) fn check_template(query: &PreparedQuery) -> Result<(), TemplateError>
 /// # Errors
 /// [`Error::Invalid`], as when the query is applied.
 pub fn check_template_size(query: &PreparedQuery) -> Result<(), Error> {
-    match check_template(query) {
+    match check_within_limits(query) {
         Err(error) if error.is_too_large() => Err(error.into()),
         Ok(()) | Err(_) => Ok(()),
     }
@@ -48,6 +94,10 @@ pub(crate) struct Template {
     /// The parsed texts of `service`, in the order of [`visit`].
     texts: Vec<Interpolated>,
     regexp: Option<Regex>,
+    /// The steps of searching one byte of a name.
+    steps_per_byte: usize,
+    /// The work of evaluating the texts for an empty name, in the rows of a [`RowBudget`].
+    rows: usize,
 }
 
 /// The error of an invalid template.
@@ -60,7 +110,13 @@ pub(crate) enum TemplateError {
     #[error("Bad Regexp: {0}")]
     Regexp(#[from] re2::RegexpError),
     #[error("Bad evaluation for '{text}' in Service{path}: {source}")]
-    Evaluation { text: Text, path: String, source: expression::EvalError },
+    Evaluation { text: Text, path: String, source: EvalError },
+    #[error("the template expands to more than {EXPANSION_MAX} bytes for this name")]
+    Expansion,
+    #[error("the template's Regexp can search names of up to {0} bytes")]
+    LongName(usize),
+    #[error("the template is too large for the event loop")]
+    OverBudget,
 }
 
 impl TemplateError {
@@ -69,6 +125,7 @@ impl TemplateError {
         match self {
             Self::Regexp(bad) => bad.is_too_large(),
             Self::Format { source, .. } => source.is_too_large(),
+            Self::Expansion | Self::LongName(_) | Self::OverBudget => true,
             Self::Kind(_) | Self::Evaluation { .. } => false,
         }
     }
@@ -83,11 +140,18 @@ impl From<TemplateError> for Error {
 impl Template {
     /// Compiles the regular expression and the expressions of a query.
     pub(crate) fn compile(query: &PreparedQuery) -> Result<Self, TemplateError> {
+        Self::parse(query)?.with_regexp(query, |regexp| {
+            regexp.compile(re2::PROGRAM_SIZE_MAX.min(CAPTURES_SIZE_MAX / (regexp.groups() + 1)))
+        })
+    }
+
+    /// Parses the expressions of a query, without its regular expression.
+    fn parse(query: &PreparedQuery) -> Result<Self, TemplateError> {
         if query.template.kind != NAME_PREFIX_MATCH {
             return Err(TemplateError::Kind(query.template.kind.clone()));
         }
         let mut service = query.service.clone();
-        let mut texts = Vec::new();
+        let (mut texts, mut rows) = (Vec::new(), 0);
         visit(&mut service, &mut |path, text| {
             let parts = expression::parse(text).map_err(|source| TemplateError::Format {
                 text: text.clone(),
@@ -95,18 +159,63 @@ impl Template {
                 source,
             })?;
             texts.push(parts);
+            // An expression has at least two bytes, and a row is the time of several.
+            rows += 1 + text.len() / 16;
             Ok::<_, TemplateError>(())
         })?;
-        let regexp = &query.template.regexp;
-        let regexp = match regexp.is_empty() {
-            true => None,
-            false => Some(re2::compile(regexp)?),
-        };
-        Ok(Self { prefix: query.name.clone(), service, texts, regexp })
+        let prefix = query.name.clone();
+        Ok(Self { prefix, service, texts, regexp: None, steps_per_byte: 0, rows })
     }
 
-    /// Evaluates the template for a name.
-    pub(crate) fn render(&self, name: &[u8]) -> Result<QueryService, TemplateError> {
+    fn with_regexp(
+        mut self,
+        query: &PreparedQuery,
+        compile: fn(&re2::Expression<'_>) -> Result<Regex, re2::RegexpError>,
+    ) -> Result<Self, TemplateError> {
+        if !query.template.regexp.is_empty() {
+            let regexp = re2::Expression::parse(&query.template.regexp)?;
+            self.regexp = Some(compile(&regexp)?);
+            self.steps_per_byte =
+                regexp.steps_per_byte().saturating_mul(1 + regexp.groups() / GROUPS_PER_STEP);
+        }
+        Ok(self)
+    }
+
+    /// Returns whether the evaluation succeeds for any name, in a time that is proportional to the template's size.
+    ///
+    /// A name causes an error only where it is used as a number, and no number has an `x`.
+    fn is_valid_for_all_names(&self) -> bool {
+        let (x, bytes_left) = (&b"x"[..], Cell::new(usize::MAX));
+        let facts = NameVariables {
+            full: x,
+            prefix: x,
+            suffix: x,
+            groups: &[],
+            missing_group: x,
+            bytes_left,
+        };
+        self.texts.iter().all(|text| text.evaluate(&facts).is_ok())
+    }
+
+    /// Evaluates the template for a name, within the limits and the budget.
+    pub(crate) fn render(
+        &self,
+        name: &[u8],
+        budget: &RowBudget,
+    ) -> Result<QueryService, TemplateError> {
+        let steps = self.steps_per_byte.saturating_mul(name.len());
+        if steps > SEARCH_STEPS_MAX {
+            return Err(TemplateError::LongName(SEARCH_STEPS_MAX / self.steps_per_byte));
+        }
+        // Each row of the template may have a copy of the name.
+        let bytes = self.rows.saturating_mul(name.len()).min(EXPANSION_MAX);
+        if !budget.spend(self.rows + steps / STEPS_PER_ROW + bytes / BYTES_PER_ROW) {
+            return Err(TemplateError::OverBudget);
+        }
+        self.expand(name, EXPANSION_MAX)
+    }
+
+    fn expand(&self, name: &[u8], bytes_max: usize) -> Result<QueryService, TemplateError> {
         let found = self.regexp.as_ref().and_then(|re| re.captures(name));
         let groups: Vec<&[u8]> = found
             .iter()
@@ -118,16 +227,21 @@ impl Template {
             prefix: &self.prefix,
             suffix: name.strip_prefix(&*self.prefix).unwrap_or(name),
             groups: &groups,
+            missing_group: b"",
+            bytes_left: Cell::new(bytes_max),
         };
         let mut service = self.service.clone();
         let mut texts = self.texts.iter();
         visit(&mut service, &mut |path, text| {
             if let Some(parts) = texts.next() {
                 let filled = parts.evaluate(&facts);
-                *text = filled.map_err(|source| TemplateError::Evaluation {
-                    text: text.clone(),
-                    path: path.to_string(),
-                    source,
+                *text = filled.map_err(|source| match source {
+                    EvalError::TooLarge => TemplateError::Expansion,
+                    source => TemplateError::Evaluation {
+                        text: text.clone(),
+                        path: path.to_string(),
+                        source,
+                    },
                 })?;
             }
             Ok::<_, TemplateError>(())

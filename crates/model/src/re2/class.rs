@@ -2,14 +2,87 @@
 
 use std::fmt::Write as _;
 
+use super::cost::{ASCII_CLASS, CASED_MAX, NamedClass, UNICODE_CLASS};
 use super::unicode::unicode_class;
 use super::{
-    CHAR_RANGE, EMPTY_CLASS, MISSING_BRACKET, Parser, RegexpError, put_code, regexp_error,
+    Atom, CHAR_RANGE, EMPTY_CLASS, MISSING_BRACKET, Parser, RegexpError, put_code, regexp_error,
 };
 
+/// The translated members of a class.
+///
+/// The `regex` crate folds case one code point at a time, and skips a union of brackets that it has folded. So each kind
+/// of member has brackets of its own: otherwise `(?i)[\W.]` would visit all of Unicode.
+#[derive(Debug, Default)]
+pub(super) struct Class {
+    /// The classes with a name, each in brackets.
+    named: String,
+    /// The ranges up to [`CASED_MAX`].
+    cased: String,
+    /// The ranges above it.
+    uncased: String,
+    ranges: usize,
+    /// The work of joining the members, each of which sorts all ranges so far.
+    joining: usize,
+    folding: usize,
+    positions: usize,
+}
+
+impl Class {
+    /// Adds a range of code points without the surrogates, which the `regex` crate rejects.
+    fn add_range(&mut self, low: u32, high: u32) {
+        for (first, last) in [(0, 0xd7ff), (0xe000, CASED_MAX), (CASED_MAX + 1, u32::MAX)] {
+            let (low, high) = (low.max(first), high.min(last));
+            if low > high {
+                continue;
+            }
+            let text = if high > CASED_MAX {
+                &mut self.uncased
+            } else {
+                self.folding = self.folding.saturating_add((high - low) as usize + 1);
+                &mut self.cased
+            };
+            put_code(text, low);
+            text.push('-');
+            put_code(text, high);
+            self.ranges += 1;
+        }
+    }
+
+    fn add_named(&mut self, members: &str, inside: bool, cost: NamedClass) {
+        let not = if inside { "" } else { "^" };
+        let _ = write!(self.named, "[{not}{members}]");
+        self.ranges += cost.ranges;
+        self.joining = self.joining.saturating_add(self.ranges);
+        self.folding = self.folding.saturating_add(cost.folding);
+        self.positions = self.positions.max(cost.positions);
+    }
+}
+
 impl Parser<'_> {
+    /// Adds a class, or its complement, to the current group.
+    pub(super) fn push_class(&mut self, class: &Class, outside: bool) {
+        let mut members = class.named.clone();
+        for ranges in [&class.cased, &class.uncased].into_iter().filter(|it| !it.is_empty()) {
+            let _ = if self.flags.fold_case {
+                write!(members, "[{ranges}]")
+            } else {
+                write!(members, "{ranges}")
+            };
+        }
+        let not = if outside { "^" } else { "" };
+        // A class of only surrogates is empty.
+        let members = if members.is_empty() { EMPTY_CLASS } else { &members };
+        let (text, folding) = if self.flags.fold_case {
+            (format!("(?i:[{not}{members}])"), class.folding)
+        } else {
+            (format!("[{not}{members}]"), 0)
+        };
+        self.work = self.work.saturating_add(class.joining).saturating_add(folding);
+        self.group.items.push(Atom { text, repeats: 1, positions: class.positions.max(1) });
+    }
+
     /// Parses a Perl class like `\d` if one follows. These classes are ASCII-only.
-    pub(super) fn perl_class(&mut self, set: &mut String) -> bool {
+    pub(super) fn perl_class(&mut self, set: &mut Class) -> bool {
         const DIGIT: &str = "0-9";
         const SPACE: &str = r"\t\n\x0c\r\x20";
         const WORD: &str = "0-9A-Za-z_";
@@ -23,12 +96,12 @@ impl Parser<'_> {
             _ => return false,
         };
         self.take(2);
-        put_set(set, class, inside);
+        set.add_named(class, inside, ASCII_CLASS);
         true
     }
 
     /// Parses a Unicode class like `\pL` or `\p{Greek}` if one follows.
-    pub(super) fn unicode_class(&mut self, set: &mut String) -> Result<bool, RegexpError> {
+    pub(super) fn unicode_class(&mut self, set: &mut Class) -> Result<bool, RegexpError> {
         let text = self.rest;
         let mut inside = match text.as_bytes() {
             [b'\\', b'p', ..] => true,
@@ -49,14 +122,14 @@ impl Parser<'_> {
             inside = !inside;
         }
         let class = unicode_class(name).ok_or_else(|| regexp_error(CHAR_RANGE, part))?;
-        put_set(set, &class, inside);
+        set.add_named(&class, inside, UNICODE_CLASS);
         Ok(true)
     }
 
     pub(super) fn class(&mut self) -> Result<(), RegexpError> {
         let whole = self.rest;
         self.take(1);
-        let mut set = String::new();
+        let mut set = Class::default();
         let outside = self.rest.starts_with('^');
         if outside {
             self.take(1);
@@ -85,16 +158,9 @@ impl Parser<'_> {
                     return Err(regexp_error(CHAR_RANGE, part));
                 }
             }
-            put_range(&mut set, low, high);
+            set.add_range(low, high);
         }
-        let not = if outside { "^" } else { "" };
-        // A class of only surrogates is empty.
-        let set = if set.is_empty() { EMPTY_CLASS } else { &set };
-        self.push(if self.flags.fold_case {
-            format!("(?i:[{not}{set}])")
-        } else {
-            format!("[{not}{set}]")
-        });
+        self.push_class(&set, outside);
         Ok(())
     }
 
@@ -110,8 +176,13 @@ impl Parser<'_> {
     }
 
     /// Parses a named class like `[:alnum:]` if one follows.
-    fn named_class(&mut self, set: &mut String) -> Result<bool, RegexpError> {
-        let Some(end) = self.rest.strip_prefix("[:").and_then(|name_on| name_on.find(":]")) else {
+    fn named_class(&mut self, set: &mut Class) -> Result<bool, RegexpError> {
+        let Some(name_on) = self.rest.strip_prefix("[:").filter(|_| self.may_have_named_class)
+        else {
+            return Ok(false);
+        };
+        let Some(end) = name_on.find(":]") else {
+            self.may_have_named_class = false;
             return Ok(false);
         };
         let part = self.take(2 + end + 2);
@@ -137,23 +208,7 @@ impl Parser<'_> {
             "xdigit" => "0-9A-Fa-f",
             _ => return Err(regexp_error(CHAR_RANGE, part)),
         };
-        put_set(set, class, inside);
+        set.add_named(class, inside, ASCII_CLASS);
         Ok(true)
     }
-}
-
-/// Appends a range of code points without the surrogates, which the `regex` crate rejects.
-fn put_range(set: &mut String, low: u32, high: u32) {
-    for (low, high) in [(low, high.min(0xd7ff)), (low.max(0xe000), high)] {
-        if low <= high {
-            put_code(set, low);
-            set.push('-');
-            put_code(set, high);
-        }
-    }
-}
-
-fn put_set(set: &mut String, class: &str, inside: bool) {
-    let not = if inside { "" } else { "^" };
-    let _ = write!(set, "[{not}{class}]");
 }

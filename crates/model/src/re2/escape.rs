@@ -1,5 +1,6 @@
 //! Escape sequences.
 
+use super::class::Class;
 use super::{ESCAPE, Parser, RegexpError, TRAILING_BACKSLASH, regexp_error};
 
 impl Parser<'_> {
@@ -26,10 +27,9 @@ impl Parser<'_> {
         if text.starts_with(r"\C") {
             return Err(regexp_error(ESCAPE, r"\C"));
         }
-        let mut set = String::new();
+        let mut set = Class::default();
         if self.unicode_class(&mut set)? || self.perl_class(&mut set) {
-            let class = format!("[{set}]");
-            self.push(if self.flags.fold_case { format!("(?i:{class})") } else { class });
+            self.push_class(&set, false);
             return Ok(());
         }
         let code = self.character_escape()?;

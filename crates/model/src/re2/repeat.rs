@@ -92,6 +92,8 @@ impl<'a> Parser<'a> {
             text.push('?');
         }
         item.text = text;
+        let copies = most.unwrap_or(least).max(1) as usize;
+        item.positions = item.positions.saturating_add(1).saturating_mul(copies);
         Ok(())
     }
 }

@@ -103,6 +103,9 @@ const FOUND: &[(&str, &str, Option<&str>)] = &[
     (r"(?i)[[:upper:]]", "a", Some("a")),
     (r"(?i)[[:^upper:]]+", "aB1", Some("1")),
     (r"(?i)\W", "\u{212a}", None),
+    (r"(?i)[^\W_k]+", "_K\u{212a}aB", Some("aB")),
+    (r"(?i)[\x{80}-\x{10FFFF}]+", "aK\u{20000}b", Some("K\u{20000}")),
+    (r"(?i)\p{Any}\P{Any}?", "\n", Some("\n")),
     (r"\x{263a}", "☺", Some("☺")),
     (r"\x{10FFFF}", "\u{10FFFF}", Some("\u{10FFFF}")),
     (r"\x{D800}", "a", None),
@@ -271,11 +274,35 @@ fn rejects_too_large_expressions() {
     assert!(compile(br"\pL{1000}\pL{1000}\pL{1000}\pL{1000}").is_err());
 }
 
+#[test]
+fn limits_the_work_of_expressions_with_small_programs() {
+    for expression in [
+        format!("(?i){}", r"[\x00-\x{10FFFF}]".repeat(100)),
+        format!("(?i){}", r"\pL{0}".repeat(1000)),
+        format!("[{}]", r"\pL".repeat(1000)),
+        format!("[{}]", r"\d".repeat(10_000)),
+    ] {
+        assert!(
+            compile(expression.as_bytes()).unwrap_err().is_too_large(),
+            "{}",
+            &expression[..20]
+        );
+    }
+    compile_within(br"(?i)^[^\W_]+[\s\S.]$", 16 << 10).unwrap();
+}
+
+#[test]
+fn steps_count_repetitions() {
+    let steps = |text: &str| Expression::parse(text.as_bytes()).unwrap().steps_per_byte();
+    assert!(steps("^geo-(.*?)-([^-]+)$") < 32);
+    assert!(steps("(a{30}){30}") > 900);
+}
+
 proptest::proptest! {
     /// The `regex` crate can parse the translation of any valid expression.
     #[test]
     fn translations_are_well_formed(expression in r"[a-c()\[\]{}*+?|.^$\\0-9:,<>PQEpLxdws&~iU-]{0,24}") {
-        if let Ok(translated) = translate(&expression) {
+        if let Ok(Expression { translated, .. }) = translate(&expression) {
             let compiled = RegexBuilder::new(&translated).size_limit(1 << 30).build();
             proptest::prop_assert!(compiled.is_ok(), "{expression} became {translated}");
         }

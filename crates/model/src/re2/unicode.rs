@@ -150,7 +150,7 @@ pub(super) const SCRIPTS: &[&str] = &[
 /// Characters that are newer than the original's Unicode version have today's categories and scripts.
 pub(super) fn unicode_class(name: &str) -> Option<String> {
     match name {
-        "Any" => Some(r"\x{0}-\x{10FFFF}".to_owned()),
+        "Any" => Some(format!("[^{EMPTY_CLASS}]")),
         // The `regex` crate has no surrogates.
         "Cs" => Some(EMPTY_CLASS.to_owned()),
         // The `regex` crate includes unassigned code points.

@@ -178,7 +178,7 @@ pub(crate) async fn count_invalid_tokens(core: &Core) -> usize {
             tokio::task::yield_now().await;
         }
         if row.kind != MANAGEMENT && !row.rules.is_empty() {
-            broken += usize::from(core.resolver.policies.get(row, &core.config.acl).is_err());
+            broken += usize::from(core.resolver.policies.get(row, &core.config.acl).await.is_err());
         }
     }
     broken

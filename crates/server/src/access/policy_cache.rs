@@ -25,12 +25,16 @@ struct CachedPolicy {
 
 impl PolicyCache {
     /// Returns the permissions of a client token, compiling its rules on a miss.
-    pub(crate) fn get(&self, row: &Arc<AclToken>, config: &Acl) -> Result<Permissions, Error> {
-        self.get_with_default(row, config.default_policy, config)
+    pub(crate) async fn get(
+        &self,
+        row: &Arc<AclToken>,
+        config: &Acl,
+    ) -> Result<Permissions, Error> {
+        self.get_with_default(row, config.default_policy, config).await
     }
 
     /// Like [`get`](Self::get), with another default policy than the configured one.
-    pub(crate) fn get_with_default(
+    pub(crate) async fn get_with_default(
         &self,
         row: &Arc<AclToken>,
         default_policy: DefaultPolicy,
@@ -39,11 +43,14 @@ impl PolicyCache {
         let if_current = |cached: &CachedPolicy| {
             (cached.default_policy == default_policy).then(|| cached.permissions.clone())
         };
-        if let Some(cached) = self.generations().find(&row_address(row), if_current) {
+        let cached = self.generations().find(&row_address(row), if_current);
+        if let Some(cached) = cached {
             return cached;
         }
         // Compile outside the lock, so that cache hits are not blocked.
-        let permissions = compile(row, default_policy, config);
+        let (token, version_8) = (Arc::clone(row), config.enforce_version_8);
+        let work = move || compile(&token, default_policy, version_8);
+        let permissions = Box::pin(super::parsing(row.rules.len(), work)).await;
         let cached = CachedPolicy {
             _row: Arc::clone(row),
             default_policy,
@@ -65,7 +72,7 @@ fn row_address(row: &Arc<AclToken>) -> RowAddress {
 fn compile(
     row: &AclToken,
     default_policy: DefaultPolicy,
-    config: &Acl,
+    version_8: bool,
 ) -> Result<Permissions, Error> {
     match rules::compile(&row.rules, default_policy) {
         Ok(policy) => {
@@ -73,7 +80,7 @@ fn compile(
             if let Some(reason) = rules::without_effect(&row.rules) {
                 tracing::warn!("a rule of the token named {:?} has no effect: {reason}", row.name);
             }
-            Ok(Permissions::limited(policy, config.enforce_version_8))
+            Ok(Permissions::limited(policy, version_8))
         }
         Err(error) => {
             tracing::error!(
@@ -106,29 +113,29 @@ mod tests {
         Acl { datacenter: "dc1".to_owned(), default_policy: DefaultPolicy::Deny, ..Acl::default() }
     }
 
-    #[test]
-    fn each_row_has_its_own_policy() {
+    #[tokio::test]
+    async fn each_row_has_its_own_policy() {
         let policies = PolicyCache::default();
         let reader = token(r#"key "a" { policy = "read" }"#);
         let writer = token(r#"key "a" { policy = "write" }"#);
         for _ in 0..3 {
-            let may = |row, access| {
-                let permissions = policies.get(row, &deny()).unwrap();
+            let may = async |row, access| {
+                let permissions = policies.get(row, &deny()).await.unwrap();
                 permissions.allows(Resource::Key, b"a/b", access)
             };
-            assert!(may(&reader, Access::Read));
-            assert!(!may(&reader, Access::Write));
-            assert!(may(&writer, Access::Write));
+            assert!(may(&reader, Access::Read).await);
+            assert!(!may(&reader, Access::Write).await);
+            assert!(may(&writer, Access::Write).await);
         }
     }
 
-    #[test]
-    fn stored_rules_of_later_releases_keep_working_and_are_logged_once() {
+    #[tokio::test]
+    async fn stored_rules_of_later_releases_keep_working_and_are_logged_once() {
         let log = testkit::Log::begin("server::access");
         let policies = PolicyCache::default();
         let stored = token(r#"key "a" { policy = "read" } key_prefix "b" { policy = "read" }"#);
         for _ in 0..3 {
-            let permissions = policies.get(&stored, &deny()).unwrap();
+            let permissions = policies.get(&stored, &deny()).await.unwrap();
             assert!(permissions.allows(Resource::Key, b"a/x", Access::Read));
             assert!(!permissions.allows(Resource::Key, b"b/x", Access::Read));
         }
@@ -139,19 +146,19 @@ mod tests {
         assert!(!lines[0].contains("secret"), "{lines:?}");
     }
 
-    #[test]
-    fn a_changed_default_policy_applies_to_a_cached_row() {
+    #[tokio::test]
+    async fn a_changed_default_policy_applies_to_a_cached_row() {
         let (policies, row) = (PolicyCache::default(), token(""));
-        assert!(!policies.get(&row, &Acl::default()).unwrap().denies_by_default());
-        assert!(policies.get(&row, &deny()).unwrap().denies_by_default());
+        assert!(!policies.get(&row, &Acl::default()).await.unwrap().denies_by_default());
+        assert!(policies.get(&row, &deny()).await.unwrap().denies_by_default());
     }
 
-    #[test]
-    fn invalid_rules_are_rejected() {
+    #[tokio::test]
+    async fn invalid_rules_are_rejected() {
         let policies = PolicyCache::default();
         let broken = token(r#"key "a" { policy = "nope" }"#);
         for _ in 0..2 {
-            let error = policies.get(&broken, &Acl::default()).unwrap_err();
+            let error = policies.get(&broken, &Acl::default()).await.unwrap_err();
             assert_eq!(
                 error.to_string(),
                 r#"Invalid key policy: acl.KeyPolicy{Prefix:"a", Policy:"nope"}"#
@@ -159,14 +166,14 @@ mod tests {
         }
     }
 
-    #[test]
-    fn the_cache_is_bounded_and_keeps_used_entries() {
+    #[tokio::test]
+    async fn the_cache_is_bounded_and_keeps_used_entries() {
         let policies = PolicyCache::default();
         let long = "#".repeat(1024 * 1024);
         let used = token(r#"key "a" { policy = "read" }"#);
         for _ in 0..100 {
-            policies.get(&token(&long), &deny()).unwrap();
-            policies.get(&used, &deny()).unwrap();
+            policies.get(&token(&long), &deny()).await.unwrap();
+            policies.get(&used, &deny()).await.unwrap();
             let generations = policies.generations();
             assert!(generations.size <= GENERATION_MAX);
             assert!(generations.young.len() + generations.old.len() <= 40);

@@ -93,7 +93,7 @@ pub(super) async fn evaluate(
     }
     let permissions = match row.privileges() {
         None if row.kind == MANAGEMENT => Permissions::unlimited(),
-        None => core.resolver.policies.get_with_default(row, scope.default_policy, acl)?,
+        None => core.resolver.policies.get_with_default(row, scope.default_policy, acl).await?,
         Some(privileges) => match cache.get(view, row, scope) {
             Some(cached) => cached?,
             None => {

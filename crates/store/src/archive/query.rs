@@ -5,7 +5,7 @@ use wire::msgpack::{Decoder, Encoder};
 
 use super::fields::{list, pairs, put_pairs, put_texts, put_uuid, text, texts};
 use super::invalid_record::{InvalidRecord, key_uuid, reference_uuid};
-use crate::template::check_template;
+use crate::template::check_saved_template;
 
 /// The fields, in the order of the original's declaration.
 const FIELDS: [&str; 9] =
@@ -141,13 +141,9 @@ fn decode_with(
     })?;
     decoder.finish()?;
     query.service.details = details.and_then(QueryDetails::if_set);
-    // Like the original, reject invalid templates. One that only exceeds our size limits is kept, and fails when it is executed.
-    match check_template(&query) {
-        Err(error) if !error.is_too_large() => {
-            return Err(InvalidRecord::Other(Error::from(error).to_string()));
-        }
-        Ok(()) | Err(_) => {}
-    }
+    // Like the original, reject invalid templates.
+    check_saved_template(&query)
+        .map_err(|error| InvalidRecord::Other(Error::from(error).to_string()))?;
     let refuse = |fault| InvalidRecord::Row { step: "failed restoring prepared query", fault };
     query.id = key_uuid(id).map_err(refuse)?;
     query.session = reference_uuid("session", session).map_err(refuse)?;

@@ -3,7 +3,7 @@
 //! There are no blocking queries for executions, so watching whole tables is enough.
 
 use std::cmp::{Ordering, Reverse};
-use std::collections::BinaryHeap;
+use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
 use model::{
@@ -12,6 +12,7 @@ use model::{
     Row, THIS_AGENT, Text,
 };
 
+use crate::budget::RowBudget;
 use crate::changes::ChangeKind;
 use crate::reads::selection::{EndpointFilter, Selection, select_endpoints};
 use crate::tables::Table;
@@ -47,7 +48,7 @@ impl Read for QueryList {
 
 impl Read for QueryExplain {
     fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
-        let resolved = view.state().queries.resolve(&self.query);
+        let resolved = view.state().queries.resolve(&self.query, cx.budget);
         let explained = resolved.map(|resolved| {
             let mut query = Arc::clone(resolved.query);
             if let std::borrow::Cow::Owned(service) = resolved.service {
@@ -61,7 +62,7 @@ impl Read for QueryExplain {
 
 impl Read for QueryExecute {
     fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
-        let executed = view.state().queries.resolve(&self.query).map(|resolved| {
+        let executed = view.state().queries.resolve(&self.query, cx.budget).map(|resolved| {
             let service = &*resolved.service;
             let near = match &self.options.source.near {
                 near if near.is_empty() => &service.near,
@@ -101,7 +102,7 @@ fn execute(
     cx: &ReadContext<'_>,
 ) -> QueryResult {
     let catalog = &view.state().catalog;
-    let wanted = Criteria::new(service);
+    let wanted = Criteria::new(service, cx.budget);
     let matches = |it: &HealthyInstance| {
         wanted.matches(catalog, it) && it.instance.is_visible(cx.permissions)
     };
@@ -228,30 +229,39 @@ impl Eq for ByDistance<'_> {}
 /// The selection criteria of a query.
 struct Criteria<'a> {
     service: &'a QueryService,
-    /// Lower-case tags, each with whether it is required (true) or excluded (false).
-    tags: Vec<(Text, bool)>,
+    /// The lower-case tags that an instance must have.
+    required: BTreeSet<Text>,
+    /// The lower-case tags that it must not have.
+    excluded: BTreeSet<Text>,
 }
 
 impl<'a> Criteria<'a> {
-    fn new(service: &'a QueryService) -> Self {
-        let tags = service.tags.iter().flatten();
-        let tags = tags.map(|tag| match tag.strip_prefix(b"!") {
-            Some(forbidden) => (model::to_lowercase(forbidden), false),
-            None => (tag.to_lowercase(), true),
-        });
-        Self { service, tags: tags.collect() }
+    fn new(service: &'a QueryService, budget: &RowBudget) -> Self {
+        let (mut required, mut excluded) = (BTreeSet::new(), BTreeSet::new());
+        for tag in budget.take(service.tags.iter().flatten()) {
+            match tag.strip_prefix(b"!") {
+                Some(forbidden) => excluded.insert(model::to_lowercase(forbidden)),
+                None => required.insert(tag.to_lowercase()),
+            };
+        }
+        Self { service, required, excluded }
+    }
+
+    /// Takes a time that is proportional to the instance's tags, however many the query has.
+    fn matches_tags(&self, tags: &[Text]) -> bool {
+        if self.required.is_empty() && self.excluded.is_empty() {
+            return true;
+        }
+        let tags: BTreeSet<Text> = tags.iter().map(|tag| tag.to_lowercase()).collect();
+        self.required.is_subset(&tags) && self.excluded.is_disjoint(&tags)
     }
 
     fn matches(&self, catalog: &Catalog, candidate: &HealthyInstance) -> bool {
         if self.service.only_passing && !candidate.is_passing {
             return false;
         }
-        let has = |wanted: &Text| {
-            let mut tags = candidate.instance.service.tags.iter().flatten();
-            tags.any(|tag| eq_lowercase(tag, wanted))
-        };
         let meta = &self.service.node_meta;
-        self.tags.iter().all(|(tag, must)| has(tag) == *must)
+        self.matches_tags(candidate.instance.service.tags.as_deref().unwrap_or_default())
             && (self.service.details.as_ref()).is_none_or(|details| {
                 model::node_meta::has_all(&candidate.instance.service.meta, &details.service_meta)
             })

@@ -103,7 +103,7 @@ pub fn read(text: &[u8]) -> Result<Vec<(Resource, Text, Access)>, RulesError> {
         }
     }
     let checked = written.into_iter().map(|(kind, name, policy)| {
-        let access = Access::parse(&policy).filter(|access| *access != Access::List);
+        let access = parse_access(&policy);
         access.map(|access| (kind, name.clone(), access)).ok_or(RulesError::Policy {
             kind,
             name,
@@ -111,6 +111,10 @@ pub fn read(text: &[u8]) -> Result<Vec<(Resource, Text, Access)>, RulesError> {
         })
     });
     checked.collect()
+}
+
+fn parse_access(policy: &[u8]) -> Option<Access> {
+    Access::parse(policy).filter(|access| *access != Access::List)
 }
 
 /// Describes the first rule that would be ignored and how to fix it, if there is one.
@@ -211,10 +215,23 @@ impl RuleCollector<'_> {
             self.write(name, b"");
             return Ok(());
         }
-        self.body(name, &item.value)
+        let mut policies = Vec::new();
+        self.body(name, &item.value, &mut policies)?;
+        // Only one of a list matters. Writing all would multiply a long name.
+        let invalid = policies.iter().find(|policy| parse_access(policy).is_none());
+        if let Some(policy) = invalid.or(policies.last()) {
+            self.write(name, policy);
+        }
+        Ok(())
     }
 
-    fn body(&mut self, name: &[u8], value: &Value) -> Result<(), RulesError> {
+    /// Collects the policies that are given for one name.
+    fn body<'v>(
+        &self,
+        name: &[u8],
+        value: &'v Value,
+        policies: &mut Vec<&'v [u8]>,
+    ) -> Result<(), RulesError> {
         match value {
             Value::Object(items) => {
                 let mut policy = &b""[..];
@@ -227,17 +244,19 @@ impl RuleCollector<'_> {
                         _ => return Err(self.malformed(inner, "must have a string as its policy")),
                     }
                 }
-                self.write(name, policy);
+                policies.push(policy);
                 Ok(())
             }
-            Value::List(values) => values.iter().try_for_each(|value| self.body(name, value)),
+            Value::List(values) => {
+                values.iter().try_for_each(|value| self.body(name, value, policies))
+            }
             // `key { policy = "read" }`: the original takes that for a rule about names that begin with "policy".
             Value::Literal(body) | Value::Bare(body) if name.eq_ignore_ascii_case(b"policy") => {
-                self.write(name, body);
+                policies.push(body);
                 Ok(())
             }
             Value::Literal(_) | Value::Bare(_) | Value::Null => {
-                self.write(name, b"");
+                policies.push(b"");
                 Ok(())
             }
         }

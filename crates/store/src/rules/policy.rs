@@ -61,29 +61,55 @@ impl Parser<'_> {
     ) -> Result<(), String> {
         match (labels, value) {
             ([], Value::Null) => Ok(()),
+            ([name], Value::List(_) | Value::Object(_)) => {
+                let rule = Rule { name: Text::from(&name[..]), ..kind.clone() };
+                let mut accesses = Vec::new();
+                self.bodies(&rule, item, value, &mut accesses)?;
+                let rules = accesses.into_iter().map(|access| Rule { access, ..rule.clone() });
+                self.parsed.rules.extend(rules);
+                Ok(())
+            }
             (_, Value::List(values)) => {
                 values.iter().try_for_each(|value| self.block(kind, item, labels, value))
             }
             ([], Value::Object(items)) => {
                 items.iter().try_for_each(|item| self.block(kind, item, &item.names, &item.value))
             }
-            ([name], Value::Object(fields)) => {
-                self.body(&Rule { name: Text::from(&name[..]), ..kind.clone() }, item, fields)
-            }
-            _ => {
-                let kind = kind.resource.as_str();
-                Err(self.error(item, format!("write {kind} \"NAME\" {{ policy = \"...\" }}")))
-            }
+            _ => Err(self.shape_error(kind, item)),
         }
     }
 
-    fn body(&mut self, rule: &Rule, item: &Item, fields: &[Item]) -> Result<(), String> {
-        let count = self.parsed.rules.len();
+    fn shape_error(&self, kind: &Rule, item: &Item) -> String {
+        let kind = kind.resource.as_str();
+        self.error(item, format!("write {kind} \"NAME\" {{ policy = \"...\" }}"))
+    }
+
+    /// Collects each access that is given for one name once, so that a long name isn't multiplied.
+    fn bodies(
+        &mut self,
+        rule: &Rule,
+        item: &Item,
+        value: &Value,
+        accesses: &mut Vec<Access>,
+    ) -> Result<(), String> {
+        let fields = match value {
+            Value::Object(fields) => fields,
+            Value::List(values) => {
+                return values
+                    .iter()
+                    .try_for_each(|value| self.bodies(rule, item, value, accesses));
+            }
+            Value::Literal(_) | Value::Bare(_) | Value::Null => {
+                return Err(self.shape_error(rule, item));
+            }
+        };
+        let mut has_policy = false;
         for field in fields {
             match keyword(field).as_str() {
                 "policy" => {
                     let access = self.access(field, rule.resource == Resource::Key)?;
-                    self.parsed.rules.extend(access.map(|access| Rule { access, ..rule.clone() }));
+                    has_policy |= access.is_some();
+                    accesses.extend(access.filter(|access| !accesses.contains(access)));
                 }
                 // There are no intentions to protect.
                 "intentions" if rule.resource == Resource::Service => {
@@ -92,7 +118,7 @@ impl Parser<'_> {
                 _ => self.unknown(field)?,
             }
         }
-        if self.parsed.rules.len() == count {
+        if !has_policy {
             return Err(self.error(item, format!("the rule for {:?} has no policy", rule.name)));
         }
         Ok(())
@@ -153,6 +179,16 @@ mod tests {
             let parsed = parse(text.as_bytes()).unwrap();
             assert_eq!((&parsed.rules[..], parsed.unknown), (&expected[..], None), "{text}");
         }
+    }
+
+    #[test]
+    fn a_name_with_many_bodies_is_kept_once() {
+        let bodies = r#"{"policy": "read"}, {"policy": "deny"},"#.repeat(100);
+        let text = format!(r#"{{"key": {{"a": [{bodies}]}}}}"#);
+        let expected = [Access::Read, Access::Deny].map(|it| Rule::exact(Resource::Key, "a", it));
+        assert_eq!(parse(text.as_bytes()).unwrap().rules, expected);
+        let legacy = crate::rules::legacy::read(text.as_bytes()).unwrap();
+        assert_eq!(legacy, [(Resource::Key, "a".into(), Access::Deny)]);
     }
 
     #[test]

@@ -11,10 +11,11 @@ use model::{
 };
 
 use crate::apply::Applier;
+use crate::budget::RowBudget;
 use crate::changes::ChangeKind;
 use crate::restore::deletes_missing;
 use crate::tables::Table;
-use crate::template::{Template, check_template};
+use crate::template::{Template, TemplateError, check_template};
 
 /// The queries by id, by name and by session.
 #[derive(Debug, Clone, Default)]
@@ -110,7 +111,11 @@ impl Queries {
     ///
     /// # Errors
     /// [`Error::NotFound`] if there is no such query, and [`Error::Invalid`] if a template can't be evaluated for the name.
-    pub(crate) fn resolve(&self, asked: &Text) -> Result<ResolvedQuery<'_>, Error> {
+    pub(crate) fn resolve(
+        &self,
+        asked: &Text,
+        budget: &RowBudget,
+    ) -> Result<ResolvedQuery<'_>, Error> {
         let row = (self.row(asked)).ok_or_else(|| Error::NotFound("Query not found".to_owned()))?;
         let query = &row.query;
         if !is_template(query) {
@@ -122,10 +127,14 @@ impl Queries {
                 "prepared query templates can only be resolved up by name, not by ID",
             ));
         }
+        // Only a background thread compiles, so the event loop never waits for `get_or_init`.
+        if row.template.get().is_none() && !budget.spend(usize::MAX) {
+            return Err(TemplateError::OverBudget.into());
+        }
         let compile = || Template::compile(query).map_err(Error::from);
         let template = row.template.get_or_init(compile).as_ref();
         let template = template.map_err(Error::clone)?;
-        let service = Cow::Owned(template.render(asked)?);
+        let service = Cow::Owned(template.render(asked, budget)?);
         Ok(ResolvedQuery { query, service })
     }
 

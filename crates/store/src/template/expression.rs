@@ -1,9 +1,14 @@
 //! The expression language between `${` and `}`.
 
+use std::cell::Cell;
+
 use model::Text;
 
 /// The maximum nesting depth of expressions.
 const NESTING_MAX: usize = 50;
+
+/// What the evaluation of one expression counts, in bytes of output.
+const EXPRESSION_BYTES: usize = 16;
 
 const NESTING: &str = "expression nests too deeply";
 
@@ -45,6 +50,21 @@ pub(super) struct NameVariables<'a> {
     pub(super) suffix: &'a [u8],
     /// The groups of the regular expression's match; the first is the whole match.
     pub(super) groups: &'a [&'a [u8]],
+    /// The value of a group that doesn't exist.
+    pub(super) missing_group: &'a [u8],
+    /// The bytes that may still be produced, including intermediate results.
+    pub(super) bytes_left: Cell<usize>,
+}
+
+impl NameVariables<'_> {
+    fn spend(&self, bytes: usize) -> Result<(), EvalError> {
+        self.bytes_left.set(self.bytes_left.get().checked_sub(bytes).ok_or(EvalError::TooLarge)?);
+        Ok(())
+    }
+
+    fn copy(&self, text: &[u8]) -> Result<Vec<u8>, EvalError> {
+        self.spend(text.len()).map(|()| text.to_vec())
+    }
 }
 
 /// The error of parsing a text.
@@ -78,6 +98,8 @@ pub(crate) enum EvalError {
     DivideByZero,
     #[error("expected a string, got a number")]
     NotText,
+    #[error("the result is too large")]
+    TooLarge,
 }
 
 /// Parses a text.
@@ -303,12 +325,12 @@ impl Interpolated {
     fn join(&self, facts: &NameVariables<'_>) -> Result<Vec<u8>, EvalError> {
         let mut text = Vec::new();
         for part in &self.0 {
-            match part {
-                Segment::Literal(plain) => text.extend_from_slice(plain),
-                Segment::Expression(expression) => {
-                    text.extend_from_slice(&expression.evaluate(facts)?.into_text());
-                }
-            }
+            let piece = match part {
+                Segment::Literal(plain) => plain,
+                Segment::Expression(expression) => &expression.evaluate(facts)?.into_text(),
+            };
+            facts.spend(piece.len())?;
+            text.extend_from_slice(piece);
         }
         Ok(text)
     }
@@ -316,19 +338,17 @@ impl Interpolated {
 
 impl Expression {
     fn evaluate(&self, facts: &NameVariables<'_>) -> Result<Value, EvalError> {
+        facts.spend(EXPRESSION_BYTES)?;
         Ok(match self {
             Self::Text(parts) => Value::Text(parts.join(facts)?),
             Self::Int(number) => Value::Int(*number),
             Self::Float(number) => Value::Float(*number),
-            Self::Variable(name) => Value::Text(
-                match name.as_str() {
-                    "name.full" => facts.full,
-                    "name.prefix" => facts.prefix,
-                    "name.suffix" => facts.suffix,
-                    _ => return Err(EvalError::Variable(name.clone())),
-                }
-                .to_vec(),
-            ),
+            Self::Variable(name) => Value::Text(facts.copy(match name.as_str() {
+                "name.full" => facts.full,
+                "name.prefix" => facts.prefix,
+                "name.suffix" => facts.suffix,
+                _ => return Err(EvalError::Variable(name.clone())),
+            })?),
             Self::Call(name, arguments) => {
                 if name != "match" {
                     return Err(EvalError::Function(name.clone()));
@@ -342,8 +362,8 @@ impl Expression {
                     .ok()
                     .and_then(|which| facts.groups.get(which))
                     .copied()
-                    .unwrap_or_default();
-                Value::Text(group.to_vec())
+                    .unwrap_or(facts.missing_group);
+                Value::Text(facts.copy(group)?)
             }
             Self::Negative(inner) => match inner.evaluate(facts)?.into_number()? {
                 Value::Float(number) => Value::Float(-number),

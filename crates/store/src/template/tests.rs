@@ -42,7 +42,7 @@ fn evaluates_expressions() {
         ("", "v${-1}", "geo-a", "v-1"),
     ] {
         let template = Template::compile(&query("geo-", regexp, text)).unwrap();
-        let rendered = template.render(name.as_bytes()).unwrap();
+        let rendered = template.render(name.as_bytes(), &RowBudget::unlimited()).unwrap();
         assert_eq!(rendered.service, expected, "{text}");
     }
 }
@@ -55,7 +55,8 @@ fn evaluates_every_text() {
     query.service.datacenters = Some(vec![Text::from("dc"), text.clone()]);
     query.service.tags = Some(vec![text.clone()]);
     query.service.node_meta = [(Text::from("k"), text)].into();
-    let rendered = Template::compile(&query).unwrap().render(b"x").unwrap();
+    let rendered =
+        Template::compile(&query).unwrap().render(b"x", &RowBudget::unlimited()).unwrap();
     assert_eq!(rendered.service, "a-x");
     assert_eq!(rendered.near, "b-x");
     assert_eq!(rendered.datacenters.unwrap()[1], "b-x");
@@ -113,6 +114,38 @@ fn accepts_queries_without_template() {
     let mut query = query("x", "(", "${");
     query.template.kind = Text::default();
     check_template(&query).unwrap();
+}
+
+#[test]
+fn long_names_meet_the_limits() {
+    let name = "1".repeat(60_000);
+    for (regexp, text, expected) in [
+        ("", "${name.full}".repeat(4000), "expands to more than"),
+        ("(.*)", "v${match(1) * 0}".repeat(4000), "expands to more than"),
+        ("(1?){500}", "web".to_owned(), "can search names of up to"),
+    ] {
+        let template = Template::compile(&query("", regexp, &text)).unwrap();
+        template.render(b"1", &RowBudget::unlimited()).unwrap();
+        let error = template.render(name.as_bytes(), &RowBudget::unlimited()).unwrap_err();
+        assert!(error.to_string().contains(expected), "{error}");
+        let budget = RowBudget::new(1024);
+        assert!(template.render(&name.as_bytes()[..200], &budget).is_err() && budget.is_exceeded());
+    }
+}
+
+/// Older leaders have written such templates to logs and snapshots.
+#[test]
+fn templates_beyond_the_limits_are_refused_but_still_apply_and_load() {
+    let name = "a".repeat(60_000);
+    for query in
+        [query(&name, "", &"${name.full}".repeat(40_000)), query("a", &"()".repeat(3000), "web")]
+    {
+        assert!(check_template_size(&query).is_err());
+        check_template(&query).unwrap();
+        check_saved_template(&query).unwrap();
+    }
+    let undecided = query(&name, "", &("${name.full}".repeat(40_000) + "${name.full + 1}"));
+    assert!(check_saved_template(&undecided).is_err());
 }
 
 proptest::proptest! {
