@@ -67,6 +67,7 @@ mod routes;
 
 mod call;
 mod config;
+mod cross_site;
 mod definition;
 mod error;
 mod near;
@@ -156,7 +157,8 @@ pub fn decode_request(bytes: &[u8]) {
     let _ = request.headers().count();
     let _ = trace::parent(&request);
     let _ = percent::decode(request.path(), percent::Part::Path);
-    if let Some(query) = query_string::QueryString::parse(request.query()) {
+    let _ = cross_site::check(&request, None);
+    if let Ok(query) = query_string::QueryString::parse(request.query()) {
         let _ = query.sorted();
     }
 }

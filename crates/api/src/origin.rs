@@ -1,7 +1,8 @@
 //! Protection against cross-site requests that register script checks.
 //!
-//! Any web page can make a browser send requests to an agent on the same machine. Most of them do no harm, but a
-//! script check executes code. The header `Origin` has the origin of the page, and a page can't change it.
+//! Any web page can make a browser send requests to an agent on the same machine. `cross_site.rs` refuses their
+//! writes unless the operator allows the site, but a script check executes code, so no other site may register one.
+//! The header `Origin` has the origin of the page, and a page can't change it.
 //! With DNS rebinding, the domain of the page resolves to this machine, so the request seems to have the same origin.
 //! The header `Host` still has the domain of the page then.
 

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use crate::error::{bad_request, internal_error};
+use crate::http::Response;
 use crate::percent::{self, Part};
 
 /// Maximum number of parameters. It bounds the memory for a query string like `a&a&a`.
@@ -11,27 +13,46 @@ const PARAMETERS_MAX: usize = 256;
 #[derive(Debug, Default)]
 pub(crate) struct QueryString<'a>(Vec<Parameter<'a>>);
 
+/// The reason why a query string is refused.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum InvalidQuery {
+    Escape,
+    TooManyParameters,
+}
+
+impl From<InvalidQuery> for Response {
+    fn from(error: InvalidQuery) -> Self {
+        match error {
+            // The status is the original's.
+            InvalidQuery::Escape => internal_error("the query string has an invalid % escape"),
+            InvalidQuery::TooManyParameters => {
+                bad_request(format!("the request has more than {PARAMETERS_MAX} parameters"))
+            }
+        }
+    }
+}
+
 /// A name and a value.
 type Parameter<'a> = (Cow<'a, [u8]>, Cow<'a, [u8]>);
 
 impl<'a> QueryString<'a> {
-    /// Parses a query string; `None` if it has an invalid escape or too many parameters.
-    pub(crate) fn parse(raw: Option<&'a [u8]>) -> Option<Self> {
+    /// Parses a query string.
+    pub(crate) fn parse(raw: Option<&'a [u8]>) -> Result<Self, InvalidQuery> {
         let mut parameters = Vec::new();
         // The original accepts semicolons as separators, which HTML 4 recommended.
         let chunks = raw.unwrap_or_default().split(|byte| matches!(byte, b'&' | b';'));
         for chunk in chunks.filter(|chunk| !chunk.is_empty()) {
             if parameters.len() == PARAMETERS_MAX {
-                return None;
+                return Err(InvalidQuery::TooManyParameters);
             }
             let (name, value) = match memchr::memchr(b'=', chunk) {
                 Some(at) => (&chunk[..at], &chunk[at + 1..]),
                 None => (chunk, &b""[..]),
             };
-            let name = percent::decode(name, Part::Query)?;
-            parameters.push((name, percent::decode(value, Part::Query)?));
+            let decode = |text| percent::decode(text, Part::Query).ok_or(InvalidQuery::Escape);
+            parameters.push((decode(name)?, decode(value)?));
         }
-        Some(Self(parameters))
+        Ok(Self(parameters))
     }
 
     /// Makes `alias` a second name of the parameter `name`, which takes precedence.
@@ -88,7 +109,7 @@ impl<'a> QueryString<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::QueryString;
+    use super::*;
 
     #[test]
     fn parses() {
@@ -100,7 +121,8 @@ mod tests {
         assert_eq!(query.get("c"), Some(&b"  x"[..]));
         assert!(!query.has("d"));
         assert_eq!(query.sorted(), "a=&a=1&b=2&c=++x");
-        assert!(QueryString::parse(Some(b"a=%zz")).is_none());
-        assert!(QueryString::parse(Some("a&".repeat(300).as_bytes())).is_none());
+        assert_eq!(QueryString::parse(Some(b"a=%zz")).unwrap_err(), InvalidQuery::Escape);
+        let parse = |count| QueryString::parse(Some("a&".repeat(count).as_bytes())).map(drop);
+        assert_eq!((parse(256), parse(257)), (Ok(()), Err(InvalidQuery::TooManyParameters)));
     }
 }

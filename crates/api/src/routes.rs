@@ -340,7 +340,7 @@ impl Service for Arc<Api> {
         // A query with index 0 returns at once.
         let is_positive = |index: &[u8]| index.iter().any(|digit| *digit != b'0');
         request.path() == b"/v1/agent/monitor"
-            || QueryString::parse(request.query()).is_some_and(|query| {
+            || QueryString::parse(request.query()).is_ok_and(|query| {
                 query.get("index").is_some_and(is_positive) || query.non_empty("hash").is_some()
             })
     }
@@ -397,23 +397,25 @@ impl Api {
         let timer = Timer { histogram: self.timer(index, request.method()), began };
         let response = if let Some(text) = disabled_message(&self.config, &path) {
             Response::text(StatusCode::UNAUTHORIZED, text).into()
-        } else if let Some(query) = QueryString::parse(request.query()) {
-            let query = if self.config.legacy_responses {
-                query
-            } else {
-                query.with_alias("dc", "datacenter")
-            };
-            let call = Call { api: self, request: &request, path_param, query, body };
-            restrictions
-                .check_writer(&request, !matches!(route.policy, Read))
-                .and_then(|()| unsupported::check(&call, &path))
-                .and_then(|()| match route.policy {
+        } else {
+            let writes = !matches!(route.policy, Read);
+            let respond = || {
+                let mut query = QueryString::parse(request.query())?;
+                if !self.config.legacy_responses {
+                    query = query.with_alias("dc", "datacenter");
+                }
+                let call = Call { api: self, request: &request, path_param, query, body };
+                restrictions.check_writer(&request, writes)?;
+                if writes {
+                    self.check_site(&request)?;
+                }
+                unsupported::check(&call, &path)?;
+                match route.policy {
                     Write => self.source(&request).sync_scope(|| route.call(call)),
                     Read | Stream => route.call(call),
-                })
-                .unwrap_or_else(ResponseFuture::Ready)
-        } else {
-            Response::new(StatusCode::INTERNAL_SERVER_ERROR).into()
+                }
+            };
+            respond().unwrap_or_else(ResponseFuture::Ready)
         };
         match (response, route.policy) {
             (ResponseFuture::Ready(response), _) => {
@@ -431,6 +433,14 @@ impl Api {
                 ServiceResponse::Deferred(self.finish(timer, response))
             }
         }
+    }
+
+    /// Refuses a write for a page of a site that the configured headers don't allow.
+    fn check_site(&self, request: &Request) -> Result<(), Response> {
+        let headers = self.headers();
+        let allowed = headers.iter().find(|(name, _)| name == "Access-Control-Allow-Origin");
+        let allowed = allowed.map(|(_, value)| value.to_string());
+        crate::cross_site::check(request, allowed.as_deref().map(str::as_bytes))
     }
 
     /// Returns the client that the writes of this request count for.

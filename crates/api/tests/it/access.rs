@@ -127,7 +127,8 @@ async fn cross_origin_scripts_are_rejected() {
     let docker =
         r#"{"Name":"s","Check":{"DockerContainerID":"c","Script":"true","Interval":"1h"}}"#;
     let ttl = r#"{"Name":"s","TTL":"1h"}"#;
-    let cross_origin = [("Origin", "http://evil.example")];
+    // Other writes with these headers are accepted, as those of a console behind a proxy.
+    let cross_origin = [("Origin", "http://evil.example"), ("Sec-Fetch-Site", "same-origin")];
     for (line, body) in [
         ("PUT check/register", script),
         ("POST check/register", script),
@@ -139,9 +140,21 @@ async fn cross_origin_scripts_are_rejected() {
         let own = [("Origin", "http://localhost")];
         assert_eq!(node.request_with_headers(line, body, &own).await.0, 200, "{line}");
     }
-    // Checks without scripts are accepted from any origin.
     let answer = node.request_with_headers("PUT check/register", ttl, &cross_origin).await;
     assert_eq!(answer, (200, String::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn pages_of_other_sites_read_but_do_not_write() {
+    let node = node("disabled", ApiScripts::Allowed).await;
+    for mark in [("Origin", "http://other.example"), ("Sec-Fetch-Site", "cross-site")] {
+        for line in ["GET service/deregister/w", "POST check/deregister/mem", "PUT leave"] {
+            let (status, text) = node.request_with_headers(line, "", &[mark]).await;
+            assert_eq!((status, text.starts_with("a page of another site")), (403, true), "{line}");
+        }
+        let (status, checks) = node.request_with_headers("GET checks", "", &[mark]).await;
+        assert!(status == 200 && checks.contains("\"mem\"") && checks.contains("service:w"));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -46,7 +46,8 @@ export async function send(path, { query = {}, method, body, signal, timeout = T
     // With a cache, Chromium makes equal requests of different tabs wait for each other.
     cache: "no-store",
     redirect: "error",
-    headers: token ? { "X-Consul-Token": token } : {},
+    // The first header tells the agent that this is its own page, also if a proxy replaces `Host`.
+    headers: { "X-Requested-With": "XMLHttpRequest", ...(token ? { "X-Consul-Token": token } : {}) },
   }).catch(() => null);
   // A proxy answers 502 or 504 for an agent that is down.
   if (!response || response.status === 502 || response.status === 504) {
