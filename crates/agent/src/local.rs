@@ -70,6 +70,8 @@ pub struct LocalConfig {
     pub own_service: Option<Service>,
     /// Whether script checks registered over the API are run.
     pub api_scripts: ApiScripts,
+    /// Whether script checks in configuration files stay critical instead of being run.
+    pub disables_file_scripts: bool,
     /// The configuration shared by all checks.
     pub checks: checks::Config,
     /// Whether checks are those of Consul 0.7.1: without a type, and in a service definition always
@@ -152,7 +154,7 @@ pub enum LocalError {
     Denied(#[from] model::Error),
     /// The registration contains a script, and scripts from the API are disabled.
     #[error(
-        "script checks registered over the HTTP API are disabled; set enable_script_checks, or send an ACL token with the request while acl_default_policy is deny and acl_enforce_version_8 is set"
+        "script checks registered over the HTTP API are disabled; set enable_script_checks, or leave it unset and send an ACL token with the request while acl_default_policy is deny and acl_enforce_version_8 is set"
     )]
     ScriptsDisabled,
     /// The change is active, but could not be written to disk and is lost when the agent stops.

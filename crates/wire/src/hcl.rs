@@ -9,6 +9,30 @@ use std::fmt;
 /// The maximum nesting depth.
 const DEPTH_MAX: usize = 64;
 
+/// The size of a document in values and blocks, each of which takes far more memory than its text.
+///
+/// No ACL rules that fit into a log entry reach the limit of values, and [`read`] has no limit of blocks.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Size {
+    pub(crate) values: usize,
+    pub(crate) blocks: usize,
+}
+
+impl Size {
+    /// The limits of a configuration file: room for the 65,536 services of an agent, each with four blocks.
+    pub(crate) const MAX: Self = Self { values: 2_200_000, blocks: 300_000 };
+
+    /// Describes the limit that this size exceeds, if any.
+    pub(crate) fn excess(self, max: Self) -> Option<String> {
+        let (limit, what) = match (self.values > max.values, self.blocks > max.blocks) {
+            (true, _) => (max.values, "values"),
+            (_, true) => (max.blocks, "blocks"),
+            (false, false) => return None,
+        };
+        Some(format!("more than {limit} {what} in one document"))
+    }
+}
+
 /// A syntax error and its position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Malformed {
@@ -60,6 +84,11 @@ pub fn read(text: &[u8]) -> Result<Vec<Item>, Malformed> {
     Reader::new(text, b"\n").document()
 }
 
+/// Like [`read`], with a limit on the number of blocks.
+pub fn read_configuration(text: &[u8]) -> Result<Vec<Item>, Malformed> {
+    Reader { size_max: Size::MAX, ..Reader::new(text, b"\n") }.document()
+}
+
 /// Finds the first comment that ends in a CR without LF, if such comments hide a part of valid HCL.
 ///
 /// As in the original, only LF ends a comment, but many editors show the text after a CR as a line of its own.
@@ -100,11 +129,27 @@ struct Reader<'a> {
     comment_ends: &'static [u8],
     /// The first CR without LF that has ended a comment.
     first_lone_cr: Option<Offset>,
+    size: Size,
+    size_max: Size,
 }
 
 impl<'a> Reader<'a> {
     fn new(text: &'a [u8], comment_ends: &'static [u8]) -> Self {
-        Self { text: without_byte_order_mark(text), at: 0, comment_ends, first_lone_cr: None }
+        Self {
+            text: without_byte_order_mark(text),
+            at: 0,
+            comment_ends,
+            first_lone_cr: None,
+            size: Size::default(),
+            size_max: Size { blocks: usize::MAX, ..Size::MAX },
+        }
+    }
+
+    /// Counts a value. A label counts as a block, too.
+    fn count(&mut self, is_block: bool) -> Result<(), Malformed> {
+        self.size.values += 1;
+        self.size.blocks += usize::from(is_block);
+        self.size.excess(self.size_max).map_or(Ok(()), |excess| Err(self.malformed(excess)))
     }
 
     fn document(&mut self) -> Result<Vec<Item>, Malformed> {
@@ -205,6 +250,9 @@ impl<'a> Reader<'a> {
         let mut names = Vec::new();
         loop {
             self.skip()?;
+            if !names.is_empty() && self.peek() != Some(b'=') {
+                self.count(true)?;
+            }
             match self.peek() {
                 Some(b'"') => names.push(self.string()?),
                 Some(byte) if is_letter(byte) => names.push(self.identifier().to_vec()),
@@ -233,6 +281,7 @@ impl<'a> Reader<'a> {
     }
 
     fn value(&mut self, depth: usize) -> Result<Value, Malformed> {
+        self.count(self.peek() == Some(b'{'))?;
         match self.peek() {
             Some(b'"') => Ok(Value::Literal(self.string()?)),
             Some(b'{') => {
@@ -474,6 +523,7 @@ impl<'a> Reader<'a> {
 
     fn json_value(&mut self, depth: usize) -> Result<Value, Malformed> {
         self.skip_spaces();
+        self.count(self.peek() == Some(b'{'))?;
         match self.peek() {
             Some(b'"') => Ok(Value::Literal(self.json_string()?)),
             Some(b'{') => {

@@ -5,7 +5,24 @@ use std::fmt;
 
 use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 
+use crate::hcl::Size;
 use crate::text::describe_start;
+
+/// Describes the limit that a configuration exceeds, if it has too many values to be parsed into a tree.
+pub fn excess(text: &str) -> Option<String> {
+    let (mut size, mut is_quoted) = (Size::default(), false);
+    let mut bytes = text.bytes();
+    while let Some(byte) = bytes.next() {
+        match (byte, is_quoted) {
+            (b'"', _) => is_quoted = !is_quoted,
+            (b'\\', true) => _ = bytes.next(),
+            (b',' | b'[', false) => size.values += 1,
+            (b'{', false) => size = Size { values: size.values + 1, blocks: size.blocks + 1 },
+            _ => {}
+        }
+    }
+    size.excess(Size::MAX)
+}
 
 /// Describes an error of parsing `text`, with advice if it is at a comment or a wrong kind of quote or space.
 ///

@@ -80,6 +80,7 @@ pub(super) struct State {
     pub(super) agent_token: SharedToken,
     update_interval: Duration,
     pub(super) api_scripts: ApiScripts,
+    disables_file_scripts: bool,
     /// Whether registrations are persisted.
     is_persistent: bool,
     /// See [`LocalConfig::is_legacy`].
@@ -238,6 +239,7 @@ impl State {
             agent_token: config.agent_token.clone(),
             update_interval: config.check_update_interval.min(FOREVER),
             api_scripts: config.api_scripts,
+            disables_file_scripts: config.disables_file_scripts,
             is_persistent: config.data_dir.is_some(),
             is_legacy: config.is_legacy,
             output_max: config.checks.output_max,

@@ -30,7 +30,7 @@ type Members = BTreeMap<String, Node>;
 /// Parses a file into an object.
 pub(super) fn parse(text: &str) -> Result<Node, Malformed> {
     let text = text.as_bytes();
-    convert(text, hcl::Value::Object(hcl::read(text)?), Offset::default())
+    convert(text, hcl::Value::Object(hcl::read_configuration(text)?), Offset::default())
 }
 
 impl Node {

@@ -26,6 +26,12 @@ const EXCEPTIONS: &[(&str, Rule)] = &[
     ("dns_config.allow_stale", Rule::Replace),
     ("acl_enforce_version_8", Rule::Replace),
     ("telemetry.filter_default", Rule::Replace),
+    ("ui", Rule::Replace),
+    ("enable_script_checks", Rule::Replace),
+    ("enable_local_script_checks", Rule::Replace),
+    // The original lacks these keys, and a later file must be able to withdraw what they permit.
+    ("enable_link_local_checks", Rule::Replace),
+    ("follow_redirects", Rule::Replace),
     // The default differs from the original's, so both values must be settable.
     ("disable_remote_exec", Rule::Replace),
     // "0s" is a meaningful value here.
@@ -59,6 +65,8 @@ fn rule(path: &str) -> Rule {
 pub(super) fn merge(earlier: &mut Document, later: Document) {
     for (path, new) in later.into_entries() {
         match (rule(path), earlier.get_mut(path), new) {
+            // It overrides nothing, but differs from an unset key.
+            (Rule::ReplaceUnlessEmpty, None, new @ Value::Bool(false)) => earlier.insert(path, new),
             (Rule::ReplaceUnlessEmpty, _, new) if is_zero_value(path, &new) => {}
             (Rule::Replace, _, Value::String(new)) if new.is_empty() => {}
             (Rule::Append, Some(Value::Array(old)), Value::Array(new)) => old.extend(new),
@@ -143,6 +151,12 @@ mod tests {
                 r#"{"http_api_response_headers":{"A":"1","B":"2"}}"#,
             ),
             // the exceptions
+            (r#"{"ui":true}"#, r#"{"ui":false}"#, r#"{"ui":false}"#),
+            (
+                r#"{"enable_script_checks":true}"#,
+                r#"{"enable_script_checks":false,"server":false}"#,
+                r#"{"enable_script_checks":false,"server":false}"#,
+            ),
             (
                 r#"{"leave_on_terminate":true}"#,
                 r#"{"leave_on_terminate":false}"#,

@@ -122,6 +122,8 @@ fn undefined_services(
     let checks = written.iter().zip(&definitions.checks);
     checks
         .filter(|(_, check)| !check.service_id.is_empty() && !defined.contains(&check.service_id))
+        // Each reads all files. Further errors lack the line.
+        .take(100)
         .map(|(value, check)| {
             let id = check.service_id.clone();
             let problem = Problem::from(format!("ServiceID \"{id}\" does not exist"))

@@ -53,6 +53,9 @@ impl Parsed {
             let tree = hcl::parse(&text).map_err(syntax_error)?;
             return Ok(Self { root: tree.to_json(), text, hcl: Some(tree) });
         }
+        if let Some(excess) = wire::json::excess(&text) {
+            return Err(DecodeError::Syntax(excess));
+        }
         let first = serde_json::Deserializer::from_str(&text).into_iter::<Value>().next();
         let root = first
             .ok_or(DecodeError::Empty)?
@@ -109,6 +112,23 @@ mod tests {
             |text: &str| Parsed::new(text.as_bytes(), Format::Hcl).unwrap().ignored_part();
         assert_eq!(ignored("ui = true\r# TLS\rverify_incoming = true\r"), None);
         assert!(ignored("ui = true\n# TLS\rverify_incoming = true\r").unwrap().contains("line 2"));
+    }
+
+    #[test]
+    fn a_file_with_too_many_values_is_refused() {
+        for (format, start, item, count) in [
+            (Format::Json, r#"{"a": ["#, "1,", 2_200_001),
+            (Format::Json, r#"{"a": ["#, "{},", 300_001),
+            (Format::Hcl, "a = [", "{},", 300_001),
+            (Format::Hcl, "", "a ", 300_002),
+        ] {
+            let text = start.to_owned() + &item.repeat(count);
+            let error = Parsed::new(text.as_bytes(), format).unwrap_err().to_string();
+            assert!(error.ends_with("in one document"), "{error}");
+        }
+        let text = format!(r#"{{"retry_join": [{}1]}}"#, "1,".repeat(100_000));
+        let error = crate::config::decode(text.as_bytes()).unwrap_err().to_string();
+        assert!(error.starts_with("100 error(s)"), "{}", &error[..40]);
     }
 
     #[test]

@@ -140,6 +140,7 @@ pub(super) fn config(settings: &Settings, identity: &Identity, tokens: &TokenSto
             ..Service::default()
         }),
         api_scripts: api_scripts(settings),
+        disables_file_scripts: !settings.local.runs_file_scripts,
         checks,
         is_legacy: settings.api.legacy_responses,
         seed: rand::random(),
@@ -184,7 +185,7 @@ pub(super) fn node_meta(settings: &Settings) -> TextMap {
 
 /// Decides whether HTTP clients may register script checks.
 ///
-/// That amounts to shell access. It is allowed only if all listeners are local, if the operator has enabled it, or if
+/// That amounts to shell access. Unless the operator has decided, it is allowed only if all listeners are local or
 /// ACLs deny by default.
 fn api_scripts(settings: &Settings) -> ApiScripts {
     let is_local = |listener: &Listener| match listener {
@@ -192,9 +193,13 @@ fn api_scripts(settings: &Settings) -> ApiScripts {
         Listener::Unix(_) => true,
     };
     let mut listeners = settings.network.http.iter().chain(&settings.network.https);
-    if settings.local.enable_script_checks || listeners.all(is_local) {
+    let enabled = settings.local.enable_script_checks;
+    if enabled.unwrap_or_else(|| listeners.all(is_local)) {
         ApiScripts::Allowed
-    } else if settings.acl.denies_by_default() && settings.local.acls_enable_scripts {
+    } else if enabled.is_none()
+        && settings.acl.denies_by_default()
+        && settings.local.acls_enable_scripts
+    {
         ApiScripts::Authorized
     } else {
         ApiScripts::Refused
@@ -232,6 +237,12 @@ mod tests {
     fn script_checks_over_http_need_local_listeners_acls_or_opt_in() {
         let cases = [
             ("{}", ApiScripts::Allowed),
+            (r#"{"enable_script_checks": false}"#, ApiScripts::Refused),
+            (r#"{"enable_local_script_checks": false}"#, ApiScripts::Refused),
+            (
+                r#"{"enable_script_checks": false, "acl_datacenter": "dc1", "acl_default_policy": "deny", "acl_enforce_version_8": true}"#,
+                ApiScripts::Refused,
+            ),
             (
                 r#"{"client_addr": "::1 10.0.0.1", "acl": {"enabled": true, "default_policy": "deny"}}"#,
                 ApiScripts::Refused,

@@ -2,6 +2,7 @@
 
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::{Check, SERF_HEALTH, Text};
 use tokio::time::Instant;
@@ -88,11 +89,21 @@ impl State {
     /// Registers or updates a valid check and returns its key. Its service must exist.
     pub(super) fn insert_check(
         &mut self,
-        definition: CheckDefinition,
+        mut definition: CheckDefinition,
         origin: Origin,
         previous: PreviousResult,
         now: Instant,
     ) -> Text {
+        if origin == Origin::File && self.disables_file_scripts && definition.runs_scripts() {
+            const REASON: &str = "scripts are disabled by enable_local_script_checks = false";
+            tracing::warn!("check '{}' is not run: {REASON}", definition.id);
+            // Without the check, its service would look healthy. So the check remains, and cannot pass.
+            (definition.kind, definition.status) = (None, None);
+            definition.deregister_after = Duration::ZERO;
+            let key = self.insert_check(definition, origin, previous, now);
+            self.update(&key, Status::Critical, Text::from(REASON), now);
+            return key;
+        }
         let key = definition.id.to_lowercase();
         let old = self.take_check(&key);
         self.discard_expired_ttl_state(&key, &definition, now);

@@ -962,6 +962,20 @@ fn persisted_scripts_run_again_only_if_authorized() {
 }
 
 #[test]
+fn disabled_scripts_of_files_stay_critical() {
+    let mut fixture = Fixture::with(&LocalConfig { disables_file_scripts: true, ..config() });
+    let passing = CheckDefinition { status: Some(Status::Passing), ..script("c") };
+    let definitions =
+        Definitions { services: vec![service("web", vec![script("")])], checks: vec![passing] };
+    fixture.state.load(definitions, PersistedState::default(), fixture.now).unwrap();
+    let effects = fixture.state.take_effects();
+    assert!(!effects.iter().any(|effect| matches!(effect, Effect::StartCheck { .. })));
+    for id in ["c", "service:web"] {
+        assert_eq!(fixture.status(id), "critical");
+    }
+}
+
+#[test]
 fn registrations_are_persisted() {
     let mut fixture = Fixture::new();
     fixture.service("web", vec![ttl("")]);

@@ -9,6 +9,15 @@ use crate::config::review::{Finding, Verdict};
 use crate::config::syntax::Parsed;
 use crate::config::{spelling, unsupported};
 
+/// The most errors of one kind that are reported. Finding the line of each reads the whole file.
+const ERRORS_MAX: usize = 100;
+
+fn push_error<T>(errors: &mut Vec<T>, error: T) {
+    if errors.len() < ERRORS_MAX {
+        errors.push(error);
+    }
+}
+
 /// The state of decoding one file. It collects errors, so that the user sees them all at once.
 #[derive(Debug, Default)]
 pub(super) struct Decoder {
@@ -54,7 +63,7 @@ impl Decoder {
             };
             self.location.push(Step::Member(name));
             if canonical.is_empty() || seen.contains(&canonical) {
-                self.unknown.push((keys::shown(&path), self.location.clone()));
+                push_error(&mut self.unknown, (keys::shown(&path), self.location.clone()));
             } else {
                 seen.push(canonical);
                 match (keys::find(canonical), value) {
@@ -86,13 +95,13 @@ impl Decoder {
 
     /// Records a type error for the current value.
     fn push_type_error(&mut self, reason: String) {
-        self.type_errors.push((reason, self.location.clone()));
+        push_error(&mut self.type_errors, (reason, self.location.clone()));
     }
 
     /// Records a type error for a child of the current value.
     fn push_type_error_at(&mut self, step: Step, reason: String) {
         let location = self.location.iter().cloned().chain([step]);
-        self.type_errors.push((reason, location.collect()));
+        push_error(&mut self.type_errors, (reason, location.collect()));
     }
 
     fn value(&mut self, key: &'static Key, value: Value) {
@@ -109,7 +118,7 @@ impl Decoder {
             },
             (Shape::Duration, Value::String(text)) => {
                 if let Err(reason) = check_duration(key.path, &text) {
-                    return self.duration_errors.push((reason, self.location.clone()));
+                    return push_error(&mut self.duration_errors, (reason, self.location.clone()));
                 }
                 Value::String(text)
             }
@@ -130,7 +139,7 @@ impl Decoder {
                         Value::String(text) if key.shape == Shape::DurationMap => {
                             if let Err(reason) = check_duration(key.path, text) {
                                 let location = self.location.iter().cloned().chain([step]);
-                                self.duration_errors.push((reason, location.collect()));
+                                push_error(&mut self.duration_errors, (reason, location.collect()));
                             }
                         }
                         Value::String(_) => {}
@@ -156,7 +165,7 @@ impl Decoder {
             (shape, value) => return self.push_type_error(shape_error(&shown, shape, &value)),
         };
         if let Some(reason) = unsupported::error_for(key.path, &value) {
-            return self.unsupported.push((reason, self.location.clone()));
+            return push_error(&mut self.unsupported, (reason, self.location.clone()));
         }
         self.accepted.push((key.effect, self.location.clone()));
         match key.into {

@@ -22,8 +22,10 @@ pub struct LocalConfig {
     pub check_update_interval: Duration,
     /// The number of bytes of a check's output that are stored. Default: 4,096.
     pub check_output_max_size: usize,
-    /// Whether script checks may be registered over HTTP even if other hosts can reach the API. Default: no.
-    pub enable_script_checks: bool,
+    /// Whether script checks may be registered over HTTP. Default: it depends on who can reach the API.
+    pub enable_script_checks: Option<bool>,
+    /// Whether the scripts of checks in configuration files are run. Default: yes.
+    pub runs_file_scripts: bool,
     /// Whether ACLs that deny by default may stand in for `enable_script_checks`. They never do in later releases,
     /// so `acl.enabled` and `enable_local_script_checks` turn this off.
     pub acls_enable_scripts: bool,
@@ -40,6 +42,7 @@ pub(super) fn read(values: Values<'_>, warnings: &mut Vec<String>) -> Result<Loc
         services: definitions::services(values.list("services"), warnings)?,
         checks: definitions::checks(values.list("checks"))?,
     };
+    let runs_file_scripts = values.boolean("enable_local_script_checks").unwrap_or(true);
     Ok(LocalConfig {
         definitions,
         check_output_max_size: values
@@ -48,7 +51,10 @@ pub(super) fn read(values: Values<'_>, warnings: &mut Vec<String>) -> Result<Loc
         check_update_interval: values
             .duration("check_update_interval")
             .unwrap_or(Duration::from_secs(5 * 60)),
-        enable_script_checks: values.is_true("enable_script_checks"),
+        enable_script_checks: values
+            .boolean("enable_script_checks")
+            .or((!runs_file_scripts).then_some(false)),
+        runs_file_scripts,
         acls_enable_scripts: !values.is_true("acl.enabled")
             && !values.is_true("enable_local_script_checks"),
         // The original enables this by default, which has been exploited to take over hosts.
@@ -68,7 +74,8 @@ pub(super) fn compare(old: &LocalConfig, new: &LocalConfig, changes: &mut Change
         .restart_if("enable_script_checks", old.enable_script_checks != new.enable_script_checks);
     changes.restart_if_derived(
         "enable_local_script_checks",
-        old.acls_enable_scripts != new.acls_enable_scripts,
+        (old.acls_enable_scripts, old.runs_file_scripts)
+            != (new.acls_enable_scripts, new.runs_file_scripts),
         &["acl_datacenter"],
     );
     changes.restart_if("disable_remote_exec", old.remote_exec != new.remote_exec);

@@ -14,6 +14,7 @@ mod kv_replication;
 mod local;
 mod network;
 mod node;
+mod overruled;
 mod process;
 mod server;
 mod telemetry;
@@ -119,6 +120,7 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
     let gossip = gossip::read(values, &network)?;
     let api = api::read(values, dev, &mut warnings)?;
     let telemetry = telemetry::read(values, host, &mut warnings)?;
+    overruled::warn(values, dev, &mut warnings);
     let diagnostics = Diagnostics {
         undefined_services: Vec::new(),
         warnings,

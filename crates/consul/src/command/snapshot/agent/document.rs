@@ -287,6 +287,7 @@ fn read_file(path: &Path) -> Result<Option<Document>, String> {
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Option<Document>, String> {
     let text = wire::text::decode(bytes).map_err(|error| error.to_string())?;
+    wire::json::excess(&text).map_or(Ok(()), Err)?;
     let json: Json =
         serde_json::from_str(&text).map_err(|error| wire::json::describe_error(&text, &error))?;
     let Json::Object(mut root) = json else {
