@@ -30,6 +30,7 @@ pub(crate) fn check(arguments: Arguments) -> Result<()> {
             "warnings",
         ]))
     });
+    steps.run("fuzz targets", || check_fuzz_targets(&["--locked"]));
     steps.run("documentation", || {
         run(cargo(&["doc", "--workspace", "--no-deps", "--locked", "--quiet"])
             .env("RUSTDOCFLAGS", "-D warnings"))
@@ -55,6 +56,7 @@ pub(crate) fn fix(arguments: Arguments) -> Result<()> {
             "--allow-staged",
         ]))
     });
+    steps.run("lock file of the fuzz targets", || check_fuzz_targets(&[]));
     steps.run("format", || format(&[]));
     steps.finish()
 }
@@ -102,6 +104,13 @@ fn format(flags: &[&str]) -> Result<()> {
         run(cargo(words).args(flags))?;
     }
     Ok(())
+}
+
+/// Type-checks the fuzz targets. It reuses the dependencies that the lints have checked, and doesn't compile libFuzzer.
+fn check_fuzz_targets(flags: &[&str]) -> Result<()> {
+    let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
+    let words = ["check", "--manifest-path", "fuzz/Cargo.toml", "--no-default-features", "--quiet"];
+    run(cargo(&words).args(flags).arg("--target-dir").arg(target))
 }
 
 /// Runs all tests except doc tests, which nextest can't run.
