@@ -49,7 +49,7 @@ impl Operator<'_> {
         } else {
             self.kill_all(&intact).await;
             self.canaries.give_up(&self.held(behind).await, 1);
-            self.outdated.extend(&intact);
+            self.may_stop.extend(&intact);
             self.reset_disk(slot, copy).await?;
         }
         self.cluster.network.heal();
@@ -126,7 +126,7 @@ impl Operator<'_> {
             let slot = self.pick(&self.machines.clone());
             self.cluster.crash(slot, true).await;
             self.cluster.flip(slot);
-            self.damaged.push(slot);
+            self.may_stop.push(slot);
             return self.start(slot).await;
         }
         self.cluster.crash(followers[0], true).await;
@@ -139,7 +139,7 @@ impl Operator<'_> {
             Some(newest) if self.happens(0.6) => self.cluster.flip_in(leader.slot, newest),
             Some(_) | None => self.cluster.flip(leader.slot),
         }
-        self.damaged.push(leader.slot);
+        self.may_stop.push(leader.slot);
         self.start(followers[0]).await?;
         self.settle().await?;
         // The damage must not wait for the next disaster.

@@ -31,11 +31,9 @@ pub(super) struct Operator<'a> {
     states: &'a States,
     /// The slots whose servers are to be the voters.
     pub(super) machines: Vec<usize>,
-    /// Slots with entries that the cluster has given up. Their servers may stop and ask for an
-    /// empty disk.
-    pub(super) outdated: Vec<usize>,
-    /// Slots with a flipped bit. Their servers may stop, but must start again.
-    pub(super) damaged: Vec<usize>,
+    /// Slots with a flipped bit, or with entries that the cluster has given up. Their servers may
+    /// stop, but must start again.
+    pub(super) may_stop: Vec<usize>,
 }
 
 impl<'a> Operator<'a> {
@@ -45,7 +43,7 @@ impl<'a> Operator<'a> {
         states: &'a States,
     ) -> Self {
         let machines = (0..cluster.slots.len()).collect();
-        Self { cluster, canaries, states, machines, outdated: Vec::new(), damaged: Vec::new() }
+        Self { cluster, canaries, states, machines, may_stop: Vec::new() }
     }
 
     pub(super) fn happens(&mut self, probability: f64) -> bool {
@@ -106,8 +104,7 @@ impl<'a> Operator<'a> {
             |error| Violation::new("a server can start", format!("server {slot}: {error}"));
         if let Err(error) = Box::pin(self.cluster.try_start(slot)).await {
             // A flipped bit in a format's version looks like a later release.
-            let looks_newer = matches!(error, StartError::Log(LogError::NewerFormat { .. }));
-            if !looks_newer && !self.outdated.contains(&slot) {
+            if !matches!(error, StartError::Log(LogError::NewerFormat { .. })) {
                 return Err(failed(error));
             }
             self.note(format!("server {slot} refuses to start: {error}"));
@@ -190,7 +187,7 @@ impl<'a> Operator<'a> {
             let Some(handle) = self.cluster.world.handle(slot) else { continue };
             let Some(reason) = handle.server.consensus().failed().now_or_never() else { continue };
             let what = format!("server {slot} stops: {reason}");
-            if !self.outdated.contains(&slot) && !self.damaged.contains(&slot) {
+            if !self.may_stop.contains(&slot) {
                 return Err(Violation::new("a server keeps running", what));
             }
             self.note(what);
@@ -212,7 +209,6 @@ impl<'a> Operator<'a> {
             self.pause(200..600).await;
             self.supervise().await?;
         }
-        self.outdated.clear();
         self.canaries.apart.take();
         self.write_through(&self.machines.clone()).await?;
         let property = "acknowledged writes survive";

@@ -67,7 +67,7 @@ impl Operator<'_> {
         for (position, slot) in listed.iter().enumerate() {
             if position == prompt {
                 self.write_through(&listed[..prompt]).await?;
-                self.outdated.extend(&listed[prompt..]);
+                self.may_stop.extend(&listed[prompt..]);
             }
             Box::pin(self.apply_peers_file(*slot, listed)).await.map_err(|error| {
                 Violation::new("peers.json is accepted", format!("server {slot}: {error}"))
@@ -101,7 +101,7 @@ impl Operator<'_> {
         }
         if !returning.is_empty() {
             self.machines.extend(&returning);
-            self.outdated.extend(&returning);
+            self.may_stop.extend(&returning);
             self.start_all(&returning).await?;
             self.settle().await?;
         }

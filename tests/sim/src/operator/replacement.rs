@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use consensus::NodeId;
+use model::{Operation, OperationResponse, Text};
+use rpc::OperateOptions;
 
 use super::machines::Operator;
+use super::writes::MASTER_TOKEN;
 use crate::check::Violation;
 use crate::world::within;
 
@@ -42,9 +45,29 @@ impl Operator<'_> {
             let slot = self.pick(&self.machines.clone());
             let gossip = self.cluster.slots[slot].gossip.clone().ok_or("the server is down")?;
             gossip.force_leave(name).await;
+            if gossip.member(name).is_none() {
+                self.remove_peer(slot, name).await?;
+            }
             if self.votes(id) == Some(false) { Ok(()) } else { Err(self.cluster.describe()) }
         })
         .await
+    }
+
+    /// Removes the Raft peer with this name, as the route does for a name that gossip has forgotten.
+    async fn remove_peer(&self, slot: usize, name: &str) -> Result<(), String> {
+        let handle = self.cluster.world.handle(slot).ok_or("the server is down")?;
+        let operate = async |operation| {
+            let token = Text::from(MASTER_TOKEN);
+            let options = OperateOptions { token, ..OperateOptions::default() };
+            handle.cluster.operate(operation, options).await.map_err(|error| error.to_string())
+        };
+        if let OperationResponse::RaftConfiguration(peers) =
+            operate(Operation::RaftConfiguration).await?
+            && let Some(peer) = peers.servers.into_iter().find(|peer| peer.node == name)
+        {
+            operate(Operation::RaftRemovePeer(peer.address)).await?;
+        }
+        Ok(())
     }
 
     /// Adds an empty machine with the lost one's name, its address, both or neither.

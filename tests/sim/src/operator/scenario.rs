@@ -100,5 +100,6 @@ async fn strike(operator: &mut Operator<'_>, disaster: Disaster) -> Result<(), V
         Disaster::FlippedBit => Box::pin(operator.flip_bit()).await,
     }?;
     Box::pin(operator.settle()).await?;
+    operator.may_stop.clear();
     operator.cluster.world.verdict()
 }
