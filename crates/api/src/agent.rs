@@ -63,27 +63,6 @@ pub(crate) fn join(call: Call<'_>) -> Result<ResponseFuture, Response> {
     }))
 }
 
-/// Forces a failed member of either pool into the left state. `?prune` also removes it from the lists.
-///
-/// As in the original, the response is 200 for unknown members, too.
-pub(crate) fn force_leave(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let agent = call.api.agent.clone();
-    let node = String::from_utf8_lossy(call.path_param).into_owned();
-    let (prunes, only_wan) = (call.query.has("prune"), call.query.has("wan"));
-    Ok(call.with_agent_access(Access::Write, async move {
-        let remove = |pool: &dyn Membership| {
-            if prunes { pool.prune(node.clone()) } else { pool.force_leave(node.clone()) }
-        };
-        if let Some(wan) = agent.membership().wan() {
-            remove(wan).await;
-        }
-        if !only_wan {
-            remove(agent.membership()).await;
-        }
-        Ok(Response::new(StatusCode::OK))
-    }))
-}
-
 /// Leaves the cluster and stops the agent.
 pub(crate) fn leave(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let agent = call.api.agent.clone();

@@ -63,6 +63,7 @@
 //! assert!(matches!(service.call(request), ServiceResponse::Ready(response) if response.status == 200));
 //! ```
 
+mod force_leave;
 mod routes;
 
 mod call;

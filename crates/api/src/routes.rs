@@ -148,7 +148,7 @@ const ROUTES: &[Route] = &[
     route(Get, Exact("/v1/agent/profile"), Read, agent_profile::profile),
     route(Any, Exact("/v1/agent/members"), Read, agent_members::members),
     route(Any, Prefix("/v1/agent/join/"), Write, agent::join),
-    route(Any, Prefix("/v1/agent/force-leave/"), Write, agent::force_leave),
+    route(Any, Prefix("/v1/agent/force-leave/"), Write, crate::force_leave::force_leave),
     route(Put, Exact("/v1/agent/leave"), Write, agent::leave),
     route(Put, Exact("/v1/agent/reload"), Write, agent::reload),
     route(Get, Exact("/v1/agent/monitor"), Read, agent::monitor),

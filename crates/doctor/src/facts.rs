@@ -160,6 +160,9 @@ pub struct Raft {
     pub follows: Option<String>,
     /// Term and index of its last entry. The greater log is ahead (Raft paper, section 5.4.1).
     pub last_entry: (u64, u64),
+    /// Index of the last entry that it has applied; `None` before release 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub applied: Option<u64>,
     /// The age of its oldest unfinished write, in milliseconds.
     pub stalled_ms: u64,
     /// Whether it refuses to vote because the tail of its log was lost.

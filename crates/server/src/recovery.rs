@@ -1,6 +1,7 @@
 //! Outage recovery with `peers.json`, which lists the surviving servers after quorum is lost.
 //!
-//! The format is the original's: a JSON list of `ip:port`. `docs/cluster.md` has the procedure.
+//! The file is a JSON list: of `ip:port` as in the original, or of objects with an `address` as in a
+//! current Consul. `docs/cluster.md` has the procedure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use consensus::{Consensus, Disk, NodeId, Peer};
 use gossip::Gossip;
+use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{BootstrapMode, Config, directory};
@@ -124,7 +126,13 @@ async fn recover_members(
         }
         _ => BTreeMap::new(),
     };
-    let voters = voters(&addresses, &me, &stored.members, &present).map_err(content)?;
+    let mut voters = voters(&addresses, &me, &stored.members, &present).map_err(content)?;
+    // The next leader records new names, and removes the former ones from the catalog.
+    for voter in &mut voters {
+        if let Some(before) = stored.members.iter().find(|peer| peer.id == voter.id) {
+            voter.name.clone_from(&before.name);
+        }
+    }
     Consensus::recover(log, disk, voters).await?;
     fs::rename(path, path.with_extension("json.done")).map_err(file)?;
     Ok(Some(addresses.iter().map(SocketAddr::to_string).collect()))
@@ -213,22 +221,38 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(text)
 }
 
-/// The addresses in the file.
+const FORMS: &str = r#"expected a JSON list of "ip:port", or of objects with such an "address""#;
+
+/// The addresses of the voters in the file.
 fn parse(text: &[u8]) -> Result<Vec<SocketAddr>, String> {
     let text = wire::text::decode(text).map_err(|error| error.to_string())?;
-    let listed: Vec<String> = serde_json::from_str(&text)
-        .map_err(|error| format!("expected a JSON list of \"ip:port\" strings: {error}"))?;
-    if listed.is_empty() {
-        return Err("the file lists no servers".to_owned());
-    }
-    let mut addresses = Vec::with_capacity(listed.len());
-    for text in listed {
+    let entries: Vec<Value> =
+        serde_json::from_str(&text).map_err(|error| format!("{FORMS}: {error}"))?;
+    let mut addresses = Vec::with_capacity(entries.len());
+    for entry in &entries {
+        // A current Consul ignores the case of keys. Its `id` is a node ID, which the log doesn't have.
+        let field = |name: &str| {
+            let mut fields = entry.as_object()?.iter();
+            fields.find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value)
+        };
+        let text = field("address").unwrap_or(entry).as_str();
+        let text = text.ok_or_else(|| format!("{FORMS}, found {entry}"))?;
+        match field("non_voter") {
+            None | Some(Value::Null | Value::Bool(false)) => {}
+            Some(Value::Bool(true)) => continue,
+            Some(other) => {
+                return Err(format!("non_voter of {text} is {other}: expected true or false"));
+            }
+        }
         let address: SocketAddr =
             text.parse().map_err(|_| format!("invalid address {text:?}: expected \"ip:port\""))?;
         if addresses.contains(&address) {
             return Err(format!("the file lists {address} twice"));
         }
         addresses.push(address);
+    }
+    if addresses.is_empty() {
+        return Err("the file lists no servers that vote".to_owned());
     }
     Ok(addresses)
 }
@@ -319,17 +343,30 @@ mod tests {
     fn the_list_is_read_or_says_what_is_wrong() {
         let good = parse(br#"["10.0.0.1:8300", "[::1]:8300"]"#).unwrap();
         assert_eq!(good.len(), 2);
-        // Windows editors add a byte order mark.
-        let marked = "\u{feff}[\"10.0.0.1:8300\", \"[::1]:8300\"]";
-        assert_eq!(parse(marked.as_bytes()), Ok(good.clone()));
-        let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(parse(&utf16), Ok(good));
+        let current = r#"[
+            {"id": "adf4238a-882b-9ddc-4a9d-5b6758e4159e", "address": "10.0.0.1:8300", "non_voter": false},
+            {"address": "10.0.0.3:8300", "non_voter": true},
+            {"Address": "[::1]:8300"}
+        ]"#;
+        for text in ["[\"10.0.0.1:8300\",\n\"[::1]:8300\"]\n", current] {
+            assert_eq!(parse(text.as_bytes()).as_ref(), Ok(&good));
+            // As Windows editors write it.
+            let marked = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+            assert_eq!(parse(marked.as_bytes()).as_ref(), Ok(&good));
+            for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+                let utf16: Vec<u8> = marked.encode_utf16().flat_map(bytes).collect();
+                assert_eq!(parse(&utf16).as_ref(), Ok(&good));
+            }
+        }
         let bad: &[(&[u8], &str)] = &[
             (b"", "JSON list"),
             (b"{}", "JSON list"),
             (b"[1]", "JSON list"),
             (b"\xff", "UTF-8"),
             (b"[]", "no server"),
+            (br#"[{"id": "a"}]"#, "JSON list"),
+            (br#"[{"address": "10.0.0.1:8300", "non_voter": true}]"#, "no server"),
+            (br#"[{"address": "10.0.0.1:8300", "non_voter": "no"}]"#, "true or false"),
             (br#"["10.0.0.1"]"#, "invalid address"),
             (br#"["host:8300"]"#, "invalid address"),
             (br#"["10.0.0.1:8300", "10.0.0.1:8300"]"#, "twice"),

@@ -102,7 +102,6 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ("GET", "/v1/agent/metrics", ""),
     ("GET", "/v1/agent/members", ""),
     ("PUT", "/v1/agent/join/127.0.0.2", ""),
-    ("PUT", "/v1/agent/force-leave/nobody", ""),
     ("PUT", "/v1/agent/reload", ""),
     ("GET", "/v1/operator/raft/configuration?token=root", ""),
     ("DELETE", "/v1/operator/raft/peer?address=10.9.9.9:1&token=root", ""),

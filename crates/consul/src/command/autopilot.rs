@@ -131,6 +131,14 @@ pub(super) async fn set_config(
         return Err("Configuration could not be atomically updated, please try again".to_owned());
     }
     console.println("Configuration updated!");
+    if rules.modify_index == 0
+        && !rules.cleanup_dead_servers
+        && parsed.given_flags().all(|(name, _)| name != "cleanup-dead-servers")
+    {
+        console.eprintln(
+            "Warning: CleanupDeadServers is now stored as false, so new servers don't take the votes of dead ones; see -cleanup-dead-servers and -min-quorum",
+        );
+    }
     Ok(())
 }
 

@@ -9,7 +9,8 @@ pub(super) const SYNTAX: Syntax = Syntax {
     arguments: "NODE",
     summary: "Force a failed member into the left state",
     about: "Force a failed member into the left state. The leader then removes its node from the catalog immediately \
-            instead of after three days. A member that is still alive rejoins the cluster.",
+            instead of after three days. A server also loses its vote. Fail for an unknown name, and for a member that \
+            shows that it is still alive.",
     example: "consul force-leave db-3",
     flags: &[
         &[Flag::switch("prune", false, "Also remove the member from the member lists.")],

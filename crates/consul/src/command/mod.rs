@@ -34,6 +34,7 @@ mod migrate;
 mod mock_agent;
 mod monitor;
 mod operator;
+mod operator_recover;
 mod operator_usage;
 mod output;
 mod reload;
@@ -130,6 +131,8 @@ pub enum Command {
     OperatorLimits,
     /// `operator raft`
     OperatorRaft,
+    /// `operator recover`
+    OperatorRecover,
     /// `operator usage instances`
     OperatorUsage,
     /// `reload`
@@ -230,6 +233,7 @@ impl Command {
         Self::AutopilotState,
         Self::OperatorLimits,
         Self::OperatorRaft,
+        Self::OperatorRecover,
         Self::OperatorUsage,
         Self::Reload,
         Self::Rtt,
@@ -286,6 +290,7 @@ impl Command {
             Self::AutopilotState => &autopilot::STATE,
             Self::OperatorLimits => &lanes::LIMITS,
             Self::OperatorRaft => &operator::RAFT,
+            Self::OperatorRecover => &operator_recover::SYNTAX,
             Self::OperatorUsage => &operator_usage::INSTANCES,
             Self::Reload => &reload::SYNTAX,
             Self::Rtt => &rtt::SYNTAX,
@@ -342,6 +347,7 @@ impl Command {
             Self::AutopilotState => autopilot::run(parsed, console, autopilot::state),
             Self::OperatorLimits => autopilot::run(parsed, console, lanes::limits),
             Self::OperatorRaft => operator::raft(parsed, console),
+            Self::OperatorRecover => operator_recover::run(parsed, console),
             Self::OperatorUsage => autopilot::run(parsed, console, operator_usage::instances),
             Self::Reload => reload::run(parsed, console),
             Self::Rtt => rtt::run(parsed, console),
@@ -668,6 +674,7 @@ mod tests {
             (Command::AutopilotState, &[&flag]),
             (Command::OperatorLimits, &[&flag]),
             (Command::OperatorRaft, &[&flag, "-list-peers"]),
+            (Command::OperatorRecover, &["-data-dir=/nonexistent"]),
             (Command::OperatorUsage, &[&flag]),
             (Command::Reload, &[&flag]),
             (Command::Rtt, &[&flag, "a", "b"]),

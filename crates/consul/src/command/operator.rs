@@ -64,6 +64,11 @@ pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             Err(ParseError::Invalid(message)) => return fail(console, message),
         }
     };
+    if parsed.switch("remove-peer")
+        && (parsed.switch("list-peers") || word.is_some_and(|word| word != "remove-peer"))
+    {
+        return fail(console, "-remove-peer cannot be combined with another action");
+    }
     let action = match word {
         Some("list-peers") => Action::List,
         Some("remove-peer") => Action::Remove,
@@ -71,6 +76,12 @@ pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Some(other) => return unknown_subcommand(console, other),
         None if parsed.switch("list-peers") => Action::List,
         None if parsed.switch("remove-peer") => Action::Remove,
+        None if peer(parsed).is_some() => {
+            return fail(
+                console,
+                "-address and -id need the action remove-peer or transfer-leader",
+            );
+        }
         None => {
             console.println(RAFT.help());
             return OK;
@@ -154,6 +165,14 @@ fn fail(console: &mut Console<'_>, reason: impl std::fmt::Display) -> u8 {
 mod tests {
     use crate::command::mock_agent::{MockAgent, MockResponse};
     use crate::console::tests::consul;
+
+    #[test]
+    fn a_removal_that_would_not_happen_fails() {
+        for flags in [&["-address=a:1"][..], &["-list-peers", "-remove-peer", "-address=a:1"]] {
+            let printed = consul(&[&["operator", "raft"], flags].concat(), b"", &[]);
+            assert!(printed.status == 1 && printed.stdout.contains("action"), "{flags:?}");
+        }
+    }
 
     #[test]
     fn lists_peers() {

@@ -70,27 +70,51 @@ fn examine_log(dir: &Path) -> io::Result<DataDir> {
         Ok(warning) => warning,
         Err(error) => return Ok(refused(format!("{error:#}"))),
     };
-    let disk = copy(entries)?;
+    let disk = copy(entries, COPY_BYTES_MAX)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
     let (started, mut repairs) =
         capture(LevelFilter::ERROR, || runtime.block_on(trial_start(&disk)));
     repairs.extend(ignored);
     Ok(match started {
-        Ok(info) => DataDir {
-            is_in_use: false,
-            refusal: None,
-            repairs,
-            id: info.id,
-            members: info.members.into_iter().map(to_peer).collect(),
-            last_entry: (info.last_log_term, info.last_log_index),
-        },
-        Err(error) => {
-            refused(error.to_string().replacen(&disk.location(), &raft.to_string_lossy(), 1))
-        }
+        Ok(info) => stopped(info, repairs),
+        Err(error) => refused(describe(&error, &*disk, &raft)),
     })
 }
 
-fn copy(entries: fs::ReadDir) -> io::Result<Arc<dyn Disk>> {
+/// Reads the members and the end of the log of a stopped server from a copy in memory.
+///
+/// # Errors
+/// If the server runs, has never been a member, or has a log that cannot be read.
+pub fn read_log(dir: &Path) -> anyhow::Result<DataDir> {
+    anyhow::ensure!(!is_in_use(dir)?, "an agent is using the directory; stop it first");
+    let raft = dir.join("raft");
+    anyhow::ensure!(raft.try_exists()?, "it has no raft/, so it is no server's data directory");
+    original_data::check(dir)?;
+    let disk = copy(fs::read_dir(&raft)?, u64::MAX)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+    let inspect = || runtime.block_on(Consensus::inspect(&Config::default(), Arc::clone(&disk)));
+    let (info, repairs) = capture(LevelFilter::ERROR, inspect);
+    let info = info.map_err(|error| anyhow::anyhow!(describe(&error, &*disk, &raft)))?;
+    Ok(stopped(info, repairs))
+}
+
+fn stopped(info: DirectoryInfo, repairs: Vec<String>) -> DataDir {
+    DataDir {
+        is_in_use: false,
+        refusal: None,
+        repairs,
+        id: info.id,
+        members: info.members.into_iter().map(to_peer).collect(),
+        last_entry: (info.last_log_term, info.last_log_index),
+    }
+}
+
+/// Returns the text of an error about the copy, with the path of the original.
+fn describe(error: &StartError, copy: &dyn Disk, raft: &Path) -> String {
+    error.to_string().replacen(&copy.location(), &raft.to_string_lossy(), 1)
+}
+
+fn copy(entries: fs::ReadDir, bytes_max: u64) -> io::Result<Arc<dyn Disk>> {
     let mut files = Vec::new();
     for entry in entries {
         let entry = entry?;
@@ -98,8 +122,8 @@ fn copy(entries: fs::ReadDir) -> io::Result<Arc<dyn Disk>> {
             files.push((entry.metadata()?.len(), entry));
         }
     }
-    if files.iter().map(|(length, _)| length).sum::<u64>() > COPY_BYTES_MAX {
-        return Err(io::Error::other("raft/ is larger than 1 GiB"));
+    if files.iter().map(|(length, _)| length).sum::<u64>() > bytes_max {
+        return Err(io::Error::other(format!("raft/ is larger than {} GiB", bytes_max >> 30)));
     }
     let disk = MemoryDisk::new();
     let mut buffer = vec![0; 1 << 20];

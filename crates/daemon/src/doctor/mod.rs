@@ -24,6 +24,7 @@ use model::Text;
 use rpc::Cluster;
 use tokio::sync::Semaphore;
 
+pub use data_dir::read_log;
 pub(crate) use load::Limits;
 pub use message::diagnose_report;
 pub(crate) use servers::Reporter;

@@ -248,6 +248,7 @@ fn raft_state(consensus: &Consensus, election_timeout: Duration) -> Raft {
         voted_for,
         follows: status.leader.filter(|_| has_contact).map(|it| it.name),
         last_entry: (status.last_log_term, status.last_log_index),
+        applied: Some(status.applied_index),
         stalled_ms: u64::try_from(stalled.as_millis()).unwrap_or(u64::MAX),
         tail_lost: status.tail_lost,
     }

@@ -97,7 +97,7 @@ fn quorum(facts: &Agent) -> Option<Finding> {
     })
 }
 
-/// Reports hanging writes and, while there is no leader, each server's vote and log.
+/// Reports hanging writes, servers that lag and, while there is no leader, each server's vote and log.
 pub(super) fn logs(facts: &Agent) -> Vec<Finding> {
     let mut findings = Vec::new();
     for server in &facts.servers {
@@ -109,12 +109,39 @@ pub(super) fn logs(facts: &Agent) -> Vec<Finding> {
                 Critical.finding("disk", message).remedy("Check its volume and the kernel log"),
             );
         }
+        if let Some(lag) = lag(facts, server) {
+            findings.push(
+                Warning
+                    .finding("server", format!("{name} responds, but lacks {lag} entries that the leader has applied"))
+                    .remedy("Its stale reads are outdated. If it does not catch up, check its log and its disk"),
+            );
+        }
         if leader::name(facts).is_none() && raft.term > 0 {
             findings
                 .push(Info.finding("election", format!("{name} {}", vote_and_log(facts, raft))));
         }
     }
     findings
+}
+
+/// The entries that a server may lack: the default of autopilot's `max_trailing_logs`.
+const LAG_MAX: u64 = 250;
+
+/// More entries than a leader applies in a millisecond.
+const ENTRIES_PER_MS: u64 = 100;
+
+/// Returns how many entries a server has applied less than the leader, if the times of their reports don't explain it.
+fn lag(facts: &Agent, server: &Server) -> Option<u64> {
+    let applied = |server: &Server| server.raft().map(|it| it.applied.unwrap_or(it.last_entry.1));
+    let leaders =
+        facts.servers.iter().filter(|it| it.raft().is_some_and(|it| it.membership.is_leader));
+    let mut leaders =
+        leaders.filter(|it| it.voters().iter().any(|voter| voter.id == server.peer.id));
+    let leader = leaders.next()?;
+    let lag = applied(leader)?.saturating_sub(applied(server)?);
+    let earlier_ms = leader.round_trip_ms.1.saturating_sub(server.round_trip_ms.1);
+    let explained = u64::try_from(earlier_ms).unwrap_or(0).saturating_mul(ENTRIES_PER_MS);
+    (lag > LAG_MAX.saturating_add(explained)).then_some(lag)
 }
 
 fn vote_and_log(facts: &Agent, raft: &Raft) -> String {

@@ -76,6 +76,22 @@ fn refuse_rpc(facts: &mut Agent, server: usize) {
         .for_each(|it| it.pings.push(ping.clone()));
 }
 
+#[test]
+fn a_server_is_judged_by_what_it_has_applied() {
+    for (applied, earlier_ms, expected) in [(990, 0, false), (9, 0, true), (9, 50, false)] {
+        let mut facts = healthy();
+        let membership = facts.servers[0].membership.clone().unwrap();
+        facts.servers[0].round_trip_ms.1 = earlier_ms;
+        raft(&mut facts, 0).membership = membership;
+        for (server, index) in [1000, 1000, applied].into_iter().enumerate() {
+            raft(&mut facts, server).applied = Some(index);
+        }
+        let findings = super::servers::logs(&facts);
+        let is_named = findings.iter().any(|it| it.message.contains("lacks 991 entries"));
+        assert_eq!((is_named, findings.len()), (expected, usize::from(expected)), "{findings:?}");
+    }
+}
+
 fn failed_join() -> Vec<FailedJoin> {
     vec![FailedJoin { reason: "a: refused".into(), age: 3, is_partial: true }]
 }

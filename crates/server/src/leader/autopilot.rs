@@ -21,6 +21,9 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// all agents restart, and would take about as long to declare a failure.
 pub(super) const UNKNOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a healthy server may lack committed entries without acknowledging any.
+const STALL_MAX: Duration = Duration::from_secs(5);
+
 /// The last change of each Raft member's health.
 #[derive(Debug, Default)]
 pub(crate) struct HealthChanges(Mutex<BTreeMap<NodeId, Change>>);
@@ -32,6 +35,16 @@ struct Change {
     term: u64,
     at: Instant,
     wall_ms: u64,
+    stall: Option<Stall>,
+}
+
+/// A member that lacks committed entries.
+#[derive(Debug, Clone, Copy)]
+struct Stall {
+    /// The last entry that it has acknowledged.
+    index: u64,
+    /// When it was first seen at that entry.
+    since: Instant,
 }
 
 impl HealthChanges {
@@ -128,7 +141,13 @@ pub(crate) fn evaluate(core: &Core) -> ClusterHealth {
     let before = std::mem::take(&mut *changes);
     let evaluate = |peer: &Peer| {
         let health = server_health(core, peer, &status, &rules);
-        let (healthy, term) = (health.healthy, status.term);
+        let stall = (health.last_index < status.commit_index).then(|| {
+            let last = before.get(&peer.id).filter(|it| it.term == status.term);
+            let last = last.and_then(|it| it.stall).filter(|it| it.index == health.last_index);
+            last.unwrap_or(Stall { index: health.last_index, since: Instant::now() })
+        });
+        let healthy = health.healthy && stall.is_none_or(|it| it.since.elapsed() < STALL_MAX);
+        let term = status.term;
         let last =
             before.get(&peer.id).copied().filter(|it| (it.healthy, it.term) == (healthy, term));
         let change = last.unwrap_or_else(|| Change {
@@ -136,9 +155,10 @@ pub(crate) fn evaluate(core: &Core) -> ClusterHealth {
             term,
             at: Instant::now(),
             wall_ms: core.clock.now_ms(),
+            stall,
         });
-        changes.insert(peer.id, change);
-        ServerHealth { stable_since_ms: change.wall_ms, ..health }
+        changes.insert(peer.id, Change { stall, ..change });
+        ServerHealth { healthy, stable_since_ms: change.wall_ms, ..health }
     };
     ClusterHealth { servers: status.voters.iter().chain(&status.learners).map(evaluate).collect() }
 }

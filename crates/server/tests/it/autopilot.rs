@@ -70,3 +70,20 @@ async fn rules_are_compared_by_index_and_survive_a_checkpoint() {
     assert_eq!(stored.min_quorum, 5);
     assert!(configure(&env, rules, Some(stored.modify_index)).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_stores_nothing_is_unhealthy() {
+    let env = TestServers::expecting(3).await;
+    let (leader, stuck) = (env.leader().await, env.follower().await);
+    // Neither the contact nor the number of entries that it lacks gives it away.
+    let rules = AutopilotConfig {
+        last_contact_threshold: Duration::from_secs(600),
+        ..AutopilotConfig::default()
+    };
+    assert!(configure(&env, rules, None).await);
+    env.disks[&stuck].stall();
+    env.write(leader, crate::setup::set("k", "v")).await.unwrap();
+    assert_eq!(health_after(&env, 10).await.failure_tolerance(), 0);
+    env.disks[&stuck].unstall();
+    assert!(health_after(&env, 3).await.is_healthy());
+}

@@ -1,0 +1,144 @@
+//! `consul operator recover`.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use anyhow::{Context as _, bail, ensure};
+use doctor::facts::{DataDir, Peer};
+
+use super::table::Table;
+use super::{OK, http, usage_error};
+use crate::console::Console;
+use crate::flags::{Flag, Parsed, Syntax, Value};
+
+pub(super) const SYNTAX: Syntax = Syntax {
+    name: "operator recover",
+    arguments: "[SERVER...]",
+    summary: "Recover a cluster that has lost most of its servers",
+    about: "Show the members in the data directory of a stopped server, and where its log ends. With the names or \
+            addresses of the servers that remain, also write raft/peers.json, which makes them the only members at \
+            the next start. Writes that only the other servers have are lost.",
+    example: "consul operator recover -data-dir=/var/lib/consul\n\
+              consul operator recover -data-dir=/var/lib/consul server-1",
+    flags: &[&[Flag::new(
+        "data-dir",
+        Value::Text(""),
+        "path",
+        "Data directory of a stopped server.",
+    )]],
+};
+
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let dir = parsed.text("data-dir");
+    if dir.is_empty() {
+        return usage_error(console, &SYNTAX, "The flag -data-dir is required.");
+    }
+    match recover(Path::new(dir), &parsed.arguments, console) {
+        Ok(()) => OK,
+        Err(error) => http::fail(console, format!("Error recovering {dir}: {error:#}")),
+    }
+}
+
+fn recover(dir: &Path, servers: &[String], console: &mut Console<'_>) -> anyhow::Result<()> {
+    let log = daemon::doctor::read_log(dir)?;
+    let own = log.members.iter().find(|peer| peer.id == log.id);
+    let (term, index) = log.last_entry;
+    console.println(format_args!("The log ends at index {index} of term {term}. Its members:\n"));
+    let mut table = Table::new(["Node", "Address", "Directory"]);
+    for peer in &log.members {
+        let place = if peer.id == log.id { "this one" } else { "other" };
+        table.row([peer.name.as_str(), peer.address.as_str(), place]);
+    }
+    table.print(console);
+    for repair in &log.repairs {
+        console.eprintln(format_args!("Warning: {repair}"));
+    }
+    let own =
+        own.context("this server was removed from the cluster; recover one of the members")?;
+    let path = dir.join("raft/peers.json");
+    if servers.is_empty() {
+        if path.exists() {
+            console.eprintln(format_args!("Warning: {} applies at the next start", path.display()));
+        }
+        console.println(format_args!(
+            "\nNothing was changed. If a majority of these servers is lost for good:\n\
+             1. Stop the remaining servers, and run this command on each.\n\
+             2. Choose the one with the highest term, and among equal terms the highest index.\n\
+             3. On that one only, add its name. Here: consul operator recover -data-dir={} {}",
+            dir.display(),
+            own.name
+        ));
+        return Ok(());
+    }
+    let addresses = addresses(&log, own, servers)?;
+    write(&path, &addresses).with_context(|| format!("writing {}", path.display()))?;
+    console.println(format_args!("\nWrote {} with {}.", path.display(), addresses.join(", ")));
+    console.println(if addresses.len() == 1 {
+        "Start this server."
+    } else {
+        "Run this command with the same names on the other listed servers, and then start them all."
+    });
+    console
+        .println("Start all other servers with empty data directories; they join by themselves.");
+    Ok(())
+}
+
+/// Returns the addresses of the named members, which must include `own`.
+fn addresses<'a>(log: &'a DataDir, own: &Peer, servers: &[String]) -> anyhow::Result<Vec<&'a str>> {
+    let mut addresses = Vec::new();
+    for server in servers {
+        let is_named = |peer: &&Peer| peer.name == *server || peer.address == *server;
+        let Some(peer) = log.members.iter().find(is_named) else {
+            bail!("no member has the name or address {server:?}");
+        };
+        addresses.push(peer.address.as_str());
+    }
+    addresses.sort_unstable();
+    addresses.dedup();
+    ensure!(addresses.contains(&own.address.as_str()), "the list lacks this server, {}", own.name);
+    Ok(addresses)
+}
+
+/// Writes the file atomically, in the form that all releases read.
+fn write(path: &Path, addresses: &[&str]) -> io::Result<()> {
+    let temporary = path.with_extension("json.tmp");
+    let mut file = File::create(&temporary)?;
+    // The server may run as another user than the operator.
+    file.set_permissions(Permissions::from_mode(0o644))?;
+    writeln!(file, "{}", serde_json::to_string(addresses)?)?;
+    file.sync_all()?;
+    fs::rename(&temporary, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::console::tests::consul;
+
+    #[test]
+    fn servers_are_named_by_name_or_address() {
+        let peer = |id| Peer { id, name: format!("s{id}"), address: format!("10.0.0.{id}:8300") };
+        let log = DataDir { id: 1, members: vec![peer(1), peer(2)], ..DataDir::default() };
+        for (servers, expected) in [
+            ("s1", Ok("10.0.0.1:8300")),
+            ("10.0.0.2:8300 s1 s2", Ok("10.0.0.1:8300 10.0.0.2:8300")),
+            ("s2", Err("the list lacks this server, s1")),
+            ("s1 s3", Err("no member has the name or address \"s3\"")),
+        ] {
+            let servers: Vec<String> = servers.split(' ').map(str::to_owned).collect();
+            let found = addresses(&log, &peer(1), &servers).map(|it| it.join(" "));
+            let found = found.map_err(|error| error.to_string());
+            assert_eq!(found.as_deref().map_err(String::as_str), expected);
+        }
+    }
+
+    #[test]
+    fn a_directory_without_a_log_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let flag = format!("-data-dir={}", dir.path().display());
+        assert_eq!(consul(&["operator", "recover", &flag, "s1"], b"", &[]).status, 1);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+}
