@@ -1,6 +1,6 @@
 //! Data directories that earlier releases left after `kill -9` open without data loss.
 //!
-//! `fixtures/data` has one archive per format, with the agents' last API responses.
+//! `fixtures/data` has one archive per release, with the agents' last API responses.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -11,7 +11,28 @@ use cluster::{Agent, AgentSpec, Ports, TIMEOUT, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-const ARCHIVE: &str = "../../fixtures/data/format-1.tar.gz";
+/// The archive of a release.
+struct Fixture {
+    archive: &'static str,
+    /// The number of recorded responses.
+    responses: usize,
+    /// The settings of its agents, as JSON.
+    settings: &'static str,
+}
+
+const RELEASE_0_0_0: Fixture = Fixture {
+    archive: "format-1.tar.gz",
+    responses: 11,
+    settings: r#"{"acl_datacenter": "dc1", "acl_master_token": "root", "acl_default_policy": "allow",
+        "compatible_version": "0.7.1"}"#,
+};
+
+const RELEASE_0_3_2: Fixture = Fixture {
+    archive: "format-1-576b59b.tar.gz",
+    responses: 19,
+    settings: r#"{"primary_datacenter": "dc1", "acl": {"enabled": true, "default_policy": "deny",
+        "enable_token_persistence": true, "tokens": {"initial_management": "root", "agent": "root"}}}"#,
+};
 
 /// Fields that change across a restart: the remaining TTL, and indexes of re-registered rows.
 const VOLATILE_FIELDS: [&str; 3] = ["TTLLeft", "CreateIndex", "ModifyIndex"];
@@ -20,9 +41,10 @@ const VOLATILE_FIELDS: [&str; 3] = ["TTLLeft", "CreateIndex", "ModifyIndex"];
 const KEEPS_INDEXES: [&str; 5] =
     ["kv__recurse", "kv_lock_leader", "session_list", "acl_list", "query"];
 
-fn unpack() -> TempDir {
+fn unpack(fixture: &Fixture) -> TempDir {
     let root = tempfile::tempdir().unwrap();
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(ARCHIVE);
+    let archive =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fixtures/data").join(fixture.archive);
     let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(root.path()).status();
     assert!(unpacked.unwrap().success());
     root
@@ -46,14 +68,9 @@ fn agent(root: &Path, name: &str, number: u8, directory: &Path, settings: &Value
     agent
 }
 
-fn settings(more: &Value) -> Value {
-    let mut settings = json!({
-        "encrypt": "cg8StVXbQJ0gPvMd9o7yrg==",
-        "acl_datacenter": "dc1",
-        "acl_master_token": "root",
-        "acl_default_policy": "allow",
-        "compatible_version": "0.7.1",
-    });
+fn settings(fixture: &Fixture, more: &Value) -> Value {
+    let mut settings: Value = serde_json::from_str(fixture.settings).unwrap();
+    settings["encrypt"] = json!("cg8StVXbQJ0gPvMd9o7yrg==");
     let all = settings.as_object_mut().unwrap();
     all.extend(more.as_object().unwrap().clone());
     settings
@@ -83,10 +100,10 @@ fn normalize(response: &Value, volatile: &[&str]) -> Value {
 }
 
 /// Waits until the agent's responses match the recorded ones.
-fn compare(agent: &Agent, expected: &Path) {
+fn compare(fixture: &Fixture, agent: &Agent, expected: &Path) {
     let files: Vec<PathBuf> =
         std::fs::read_dir(expected).unwrap().map(|entry| entry.unwrap().path()).collect();
-    assert_eq!(files.len(), 11, "{files:?}");
+    assert_eq!(files.len(), fixture.responses, "{files:?}");
     for file in files {
         let stem = file.file_stem().unwrap().to_str().unwrap();
         let path = match stem {
@@ -109,23 +126,41 @@ fn compare(agent: &Agent, expected: &Path) {
 }
 
 #[test]
-fn a_single_server_opens_format_1() {
-    let root = unpack();
-    let settings = settings(&json!({"bootstrap": true}));
-    let mut agent = agent(root.path(), "old1", 1, &root.path().join("single"), &settings);
-    agent.start();
-    compare(&agent, &root.path().join("expected/single"));
+fn a_single_server_opens_release_0_0_0() {
+    open_single_server(&RELEASE_0_0_0);
 }
 
 #[test]
-fn three_servers_and_a_client_agent_open_format_1() {
-    let root = unpack();
+fn a_single_server_opens_release_0_3_2() {
+    open_single_server(&RELEASE_0_3_2);
+}
+
+#[test]
+fn three_servers_and_a_client_agent_open_release_0_0_0() {
+    open_cluster(&RELEASE_0_0_0);
+}
+
+#[test]
+fn three_servers_and_a_client_agent_open_release_0_3_2() {
+    open_cluster(&RELEASE_0_3_2);
+}
+
+fn open_single_server(fixture: &Fixture) {
+    let root = unpack(fixture);
+    let settings = settings(fixture, &json!({"bootstrap": true}));
+    let mut agent = agent(root.path(), "old1", 1, &root.path().join("single"), &settings);
+    agent.start();
+    compare(fixture, &agent, &root.path().join("expected/single"));
+}
+
+fn open_cluster(fixture: &Fixture) {
+    let root = unpack(fixture);
     let directory = |name: &str| root.path().join("cluster").join(name);
     let names = [("s2", 2), ("s3", 3), ("s4", 4), ("c5", 5)];
     let mut agents: Vec<Agent> = names
         .into_iter()
         .map(|(name, number)| {
-            agent(root.path(), name, number, &directory(name), &settings(&json!({})))
+            agent(root.path(), name, number, &directory(name), &settings(fixture, &json!({})))
         })
         .collect();
     // The stored member addresses have the old ports, so join explicitly.
@@ -140,5 +175,5 @@ fn three_servers_and_a_client_agent_open_format_1() {
         }
         agent.start();
     }
-    compare(&agents[3], &root.path().join("expected/cluster"));
+    compare(fixture, &agents[3], &root.path().join("expected/cluster"));
 }
