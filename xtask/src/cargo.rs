@@ -74,3 +74,11 @@ fn shown(command: &Command) -> String {
     }
     text
 }
+
+/// Reports a check that is left out because a tool is missing. With `CI=true` that is an error.
+pub(crate) fn skip(reason: &str) -> Result<()> {
+    let is_ci = std::env::var_os("CI").is_some_and(|value| value == "true");
+    anyhow::ensure!(!is_ci, "{reason}, and no check may be skipped with CI=true");
+    println!("skipped: {reason}");
+    Ok(())
+}

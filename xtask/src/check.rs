@@ -90,8 +90,7 @@ fn tidy_rules() -> Result<()> {
 /// Lints the shell scripts, some of which run as root on users' machines.
 fn shell_scripts() -> Result<()> {
     if Command::new("shellcheck").arg("--version").output().is_err() {
-        println!("skipped: shellcheck is not installed");
-        return Ok(());
+        return crate::cargo::skip("shellcheck is not installed");
     }
     let tree = tidy::Tree::read(&root())?;
     let mut command = Command::new("shellcheck");

@@ -16,15 +16,14 @@ pub(crate) fn console(mut arguments: Arguments) -> Result<()> {
     let binary = arguments.path("--binary")?;
     let files = test_files(&arguments.operands()?)?;
     if !is_installed("npm") {
-        println!("skipped all checks of the console: npm not found");
-        return Ok(());
+        return crate::cargo::skip("the checks of the console need npm");
     }
     install_packages()?;
     let mut steps = Steps::default();
     steps.run("types", || npm(&["run", "--silent", "types"]));
     steps.run("lints", || npm(&["run", "--silent", "lint"]));
     if std::env::var_os("CHROMIUM").is_none() && !is_installed("chromium") {
-        println!("skipped the browser tests: chromium not found; install it, or set CHROMIUM");
+        crate::cargo::skip("the browser tests need chromium; install it, or set CHROMIUM")?;
         return steps.finish();
     }
     if !as_built && binary.is_none() {

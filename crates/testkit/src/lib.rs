@@ -6,6 +6,7 @@
 //! | the same behind the servers' RPC | [`FakeServer`] |
 //! | tests that every implementation of `Cluster` must pass | [`cluster_suite`] |
 //! | the log lines of a test | [`Log`] |
+//! | a test whose tool is missing | [`skip()`] |
 //! | TLS certificates | [`Authority`] |
 //! | the stable encoding of messages | [`assert_recorded`] |
 //! | names that users depend on | [`released`] |
@@ -22,6 +23,7 @@ mod log;
 mod process;
 mod recorded;
 pub mod released;
+mod skip;
 mod suite;
 pub mod summary;
 
@@ -31,4 +33,5 @@ pub use fake_server::FakeServer;
 pub use log::Log;
 pub use process::Process;
 pub use recorded::{assert_recorded, name_variants};
+pub use skip::skip;
 pub use suite::{TestCluster, cluster_suite};

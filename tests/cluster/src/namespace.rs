@@ -43,7 +43,7 @@ pub fn in_namespaces(probe: &str, test: impl FnOnce()) {
     }
     let probe = format!("{PREPARE}\n{probe}");
     if let Err(error) = run(Command::new("unshare").args(UNSHARE).args(["sh", "-ec", &probe])) {
-        println!("skipped: no network namespaces on this machine: {error}");
+        testkit::skip(format!("no network namespaces on this machine: {error}"));
         return;
     }
     let thread = std::thread::current();

@@ -8,16 +8,19 @@ use std::process::{Child, Command, Stdio};
 /// Directories of system daemons, which a user's `PATH` may lack.
 const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/sbin:/sbin";
 
-/// Finds an installed program. If it is missing, prints that the test is skipped.
-#[allow(clippy::print_stdout, reason = "the output explains why a test was skipped")]
+/// Finds an installed program. If it is missing, the test is [skipped](testkit::skip()).
 pub fn tool(name: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let dirs = std::env::split_paths(&path).chain(std::env::split_paths(SYSTEM_PATH));
-    let found = dirs.map(|dir| dir.join(name)).find(|file| file.is_file());
+    let found = find(name);
     if found.is_none() {
-        println!("skipped: {name} is not installed on this machine");
+        testkit::skip(format!("{name} is not installed on this machine"));
     }
     found
+}
+
+fn find(name: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let dirs = std::env::split_paths(&path).chain(std::env::split_paths(SYSTEM_PATH));
+    dirs.map(|dir| dir.join(name)).find(|file| file.is_file())
 }
 
 /// A program that runs until it is dropped.
@@ -77,6 +80,6 @@ mod tests {
     #[test]
     fn finds_only_installed_programs() {
         assert!(tool("sh").is_some());
-        assert_eq!(tool("no-such-program"), None);
+        assert_eq!(find("no-such-program"), None);
     }
 }

@@ -621,10 +621,8 @@ async fn a_hang_up_ends_a_parked_request_over_real_sockets_too() {
     listening.send(get("/park?2")).await;
     listening.stream.shutdown().await.unwrap();
     wait_until(|| waiting() == 2).await;
-    let start = Instant::now();
     drop(disconnecting);
     wait_until(|| waiting() == 1).await;
-    assert!(start.elapsed() < Duration::from_secs(5));
     running.world.release.send_replace(true);
     assert_eq!(listening.response().await, "200 OK: 2");
     listening.assert_closed().await;

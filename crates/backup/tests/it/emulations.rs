@@ -549,7 +549,7 @@ fn tls() -> rustls::ClientConfig {
 #[tokio::test]
 async fn azurite_passes_the_suite() {
     let Some(azurite) = Azurite::start() else {
-        eprintln!("skipped: azurite-blob is not installed");
+        testkit::skip("azurite-blob is not installed");
         return;
     };
     for (name, test_case) in TEST_CASES {

@@ -141,7 +141,7 @@ fn each_alert_fires_for_its_fault() {
     let tests = format!("{PACKAGING}/prometheus/alerts_test.yml");
     match Command::new("promtool").args(["test", "rules", &tests]).output() {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            eprintln!("skipped: promtool is not installed")
+            testkit::skip("promtool is not installed");
         }
         output => assert!(output.as_ref().unwrap().status.success(), "{output:?}"),
     }

@@ -21,7 +21,7 @@ async fn run(tool: &str, address: SocketAddr, arguments: &str) -> Option<String>
             Some(String::from_utf8(output.stdout).unwrap())
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            println!("skipped: {tool} is not installed");
+            testkit::skip(format!("{tool} is not installed"));
             None
         }
         Err(error) => panic!("{tool}: {error}"),

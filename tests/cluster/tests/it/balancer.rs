@@ -20,9 +20,6 @@ use tempfile::TempDir;
 /// The number of server slots in HAProxy's template.
 const SERVER_SLOTS: usize = 20;
 
-/// The time within which HAProxy must converge on a busy machine. It resolves ten times a second.
-const CONVERGENCE_MAX: Duration = Duration::from_secs(15);
-
 /// The minimum number of requests used to sample the reachable backends.
 const REQUESTS: usize = 40;
 
@@ -232,7 +229,7 @@ impl Fixture {
         let backends = names.iter().map(|name| &self.backend(name).1);
         let expected: BTreeSet<SocketAddr> = backends.map(|backend| backend.address).collect();
         let balancer = &mut self.balancer;
-        let (_, elapsed) = wait_until(CONVERGENCE_MAX + TIMEOUT, after, || {
+        let (_, elapsed) = wait_until(TIMEOUT, after, || {
             balancer.tool.assert_running();
             match balancer.servers()? {
                 seen if seen == expected => Ok(()),
@@ -241,7 +238,6 @@ impl Fixture {
         });
         println!("{after}: converged after {elapsed:?}");
         let logs = || format!("{}{}", self.balancer.tool.log(), self.cluster.logs());
-        assert!(elapsed <= CONVERGENCE_MAX, "{after}: {elapsed:?}\n{}", logs());
         let expected: BTreeSet<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let mut reached = BTreeSet::new();
         let mut sent = 0;

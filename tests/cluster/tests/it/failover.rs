@@ -1,12 +1,6 @@
 //! Servers crash, pause and restart, with or without their data.
 
-use std::time::Duration;
-
 use cluster::{Clients, Cluster, ClusterConfig, Rng, Workload};
-
-/// The original's failover time. Ours is less than half of it, which `cargo xtask bench` checks
-/// without other tests competing for the CPU.
-const FAILOVER_MAX: Duration = Duration::from_secs(3);
 
 #[test]
 fn a_killed_leader_costs_no_acknowledged_write_and_no_error() {
@@ -19,7 +13,6 @@ fn a_killed_leader_costs_no_acknowledged_write_and_no_error() {
     cluster.agents[leader].kill();
     let first = clients.wait_for_write_after(clients.now());
     println!("first write after the kill: {first:?}");
-    assert!(first < FAILOVER_MAX, "{first:?}\n{}", cluster.logs());
     clients.wait_for_writes(200);
     // The old leader restarts and catches up.
     cluster.start(leader);

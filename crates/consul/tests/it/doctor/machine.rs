@@ -10,11 +10,10 @@ use super::{at, wait_for};
 use crate::process::Agent;
 
 /// Returns the output of a command, or `None` with a message if it does not work on this machine.
-#[expect(clippy::print_stderr, reason = "a skipped test says why")]
 fn try_tool(words: &[&str]) -> Option<String> {
     let output = Command::new(words[0]).args(&words[1..]).output();
     if !output.as_ref().is_ok_and(|it| it.status.success()) {
-        eprintln!("skipped: `{}` does not work here: {output:?}", words.join(" "));
+        testkit::skip(format!("`{}` does not work here: {output:?}", words.join(" ")));
         return None;
     }
     Some(String::from_utf8(output.unwrap().stdout).unwrap())
