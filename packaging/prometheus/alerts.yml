@@ -43,6 +43,13 @@ groups:
         annotations:
           summary: "The leader of {{ $labels.job }} changed more than three times in 15 minutes"
           description: Check the servers' disks and network, or raise performance.raft_multiplier.
+      - alert: ConsulDiskFull
+        expr: consul_raft_diskFull == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full"
+          description: Free space outside of raft/, enlarge the volume, or delete keys.
       - alert: ConsulSlowDisk
         expr: rate(consul_raft_leader_dispatchLog_sum[5m]) / rate(consul_raft_leader_dispatchLog_count[5m]) > 100
         for: 10m

@@ -21,6 +21,8 @@ tests:
       - {series: 'consul_raft_leader_dispatchLog_sum{job="consul-faulty"}', values: 0+2000x30}
       - {series: 'consul_raft_leader_dispatchLog_count{job="consul-healthy"}', values: 0+10x30}
       - {series: 'consul_raft_leader_dispatchLog_count{job="consul-faulty"}', values: 0+10x30}
+      - {series: 'consul_raft_diskFull{job="consul-healthy"}', values: 0x30}
+      - {series: 'consul_raft_diskFull{job="consul-faulty"}', values: 1x30}
       - {series: 'consul_raft_commitTime_sum{job="consul-healthy"}', values: 0+10x30}
       - {series: 'consul_raft_commitTime_sum{job="consul-faulty"}', values: 0+5000x30}
       - {series: 'consul_raft_commitTime_count{job="consul-healthy"}', values: 0+10x30}
@@ -53,6 +55,7 @@ tests:
           - {labels: '{alertname="ConsulLeaderUnreachable",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulNoServers",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulLeaderFlapping",job="consul-faulty"}', value: 1}
+          - {labels: '{alertname="ConsulDiskFull",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulSlowDisk",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulSlowCommits",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulEventLoopDelayed",job="consul-faulty"}', value: 1}

@@ -28,9 +28,10 @@ pub use status::{State, Status};
 use crate::checkpointer::{self, Checkpointer};
 use crate::config::{Config, ConfigError};
 use crate::disk::Disk;
+use crate::known_state::KnownState;
 use crate::last_contact::LastContact;
 use crate::leader_health::{LeaderHealth, Watchdog};
-use crate::log::Log;
+use crate::log::{EntryId, Log};
 use crate::lost_tail::LostTail;
 use crate::machine::{ApplyResponse, StateMachine};
 use crate::metrics;
@@ -41,6 +42,7 @@ use crate::raft::storage::Storage;
 use crate::raft::{Command, Membership, Node, Raft, Types, Vote, runtime};
 use crate::recovery::{DirectoryInfo, RecoveredMembership};
 use crate::request_handler::RequestHandler;
+use crate::space::Keeper;
 use crate::suspension::Suspension;
 use crate::tasks::{Stop, Tasks};
 use crate::transport::Transport;
@@ -166,6 +168,7 @@ impl Consensus {
         )
         .await
         .map_err(|fatal| start_error(&*disk, &fatal))?;
+        let known_state = KnownState::load(&*disk, &log, tracker.applied())?;
 
         let is_tail_lost =
             prepare_elections(&raft, &*disk, &log, identity.id, is_tail_lost).await?;
@@ -190,7 +193,7 @@ impl Consensus {
         let (checkpoints, requests) = mpsc::channel(REQUESTS_MAX);
         let checkpointer = Checkpointer {
             raft: raft.clone(),
-            disk: Arc::clone(&disk),
+            disk: log.space().checkpoint_disk(),
             tracker: Arc::clone(&tracker),
             log: log.clone(),
             trailing_entries: config.trailing_entries,
@@ -200,6 +203,15 @@ impl Consensus {
             "checkpoint",
             checkpointer.run(requests, stop.clone()),
         ));
+        let keeper = Keeper {
+            raft: raft.clone(),
+            log: log.clone(),
+            network: network.clone(),
+            tracker: Arc::clone(&tracker),
+            checkpoints: checkpoints.clone(),
+            response_timeout: config.election_timeout_max,
+        };
+        tasks.spawn(keeper.run(stop.clone()));
         let lost_tail = Arc::new(LostTail::new(
             is_tail_lost,
             identity.id,
@@ -211,7 +223,8 @@ impl Consensus {
             identity.id,
             raft.clone(),
             log.clone(),
-            disk,
+            known_state,
+            log.space().checkpoint_disk(),
             Arc::clone(&lost_tail),
             Arc::clone(&last_contact),
             Arc::clone(&tracker),
@@ -334,6 +347,7 @@ impl Consensus {
             biased;
             proposed = self.propose_unbounded(command) => proposed,
             () = member.health.blocked() => Err(ProposeError::OutcomeUnknown),
+            () = self.out_of_space() => Err(ProposeError::OutcomeUnknown),
         };
         if proposed.is_ok() {
             metrics::record(&metrics::COMMIT, started);
@@ -435,6 +449,14 @@ impl Consensus {
 
     pub(crate) fn log(&self) -> &Log {
         &self.member.log
+    }
+
+    pub(crate) fn known_state(&self) -> &KnownState {
+        &self.member.handler.known_state
+    }
+
+    pub(crate) fn applied(&self) -> Option<EntryId> {
+        self.member.tracker.applied()
     }
 
     pub(crate) fn config(&self) -> &Config {
@@ -571,6 +593,7 @@ impl Consensus {
         let member = &*self.member;
         member.stop.stop();
         member.permits.close();
+        member.log.stop_waiting();
         if member.raft.shutdown().await.is_err() {
             tracing::error!("the Raft library panicked");
         }

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::checkpoint::Fingerprint;
 use crate::disk::Disk;
+use crate::known_state::KnownState;
 use crate::last_contact::LastContact;
 use crate::log::{EntryId, Log};
 use crate::lost_tail::LostTail;
@@ -22,6 +23,7 @@ use crate::peer::NodeId;
 use crate::raft::codec::{Chunk, Envelope, Malformed, Request, Response};
 use crate::raft::machine::{AppendLock, CheckpointTracker, IncomingFile, check_incoming};
 use crate::raft::{Raft, Vote, from_log_id, to_log_id};
+use crate::space::Space;
 use crate::tasks;
 
 /// Maximum size of a chunk of a checkpoint.
@@ -32,6 +34,7 @@ pub(crate) struct RequestHandler {
     id: NodeId,
     raft: Raft,
     log: Log,
+    pub(crate) known_state: KnownState,
     disk: Arc<dyn Disk>,
     lost_tail: Arc<LostTail>,
     last_contact: Arc<LastContact>,
@@ -65,6 +68,7 @@ impl RequestHandler {
         id: NodeId,
         raft: Raft,
         log: Log,
+        known_state: KnownState,
         disk: Arc<dyn Disk>,
         lost_tail: Arc<LostTail>,
         last_contact: Arc<LastContact>,
@@ -77,6 +81,7 @@ impl RequestHandler {
             id,
             raft,
             log,
+            known_state,
             disk,
             lost_tail,
             last_contact,
@@ -110,8 +115,24 @@ impl RequestHandler {
 
     async fn respond(&self, request: Request) -> Response {
         match request {
+            Request::Space { node, space } => {
+                self.log.space().record_notice(node, space);
+                Response::Space
+            }
+            // The library would queue these requests until there is space.
+            _ if self.log.space().is_waiting() => refuse("the disk is full"),
+            Request::Append(request)
+                if !request.entries.is_empty() && self.log.space().local() == Space::Full =>
+            {
+                refuse("the disk is full")
+            }
             Request::Append(request) => {
                 let arrived = Instant::now();
+                // A new leader has not yet learned all that its predecessors committed.
+                let term = request.vote.leader_id.term;
+                if let Some(commit) = request.leader_commit.filter(|it| it.leader_id.term == term) {
+                    self.known_state.record_commit(commit.index);
+                }
                 if !self.lost_tail.can_reach(request.vote) {
                     return Response::Stranger;
                 }

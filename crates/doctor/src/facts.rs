@@ -167,6 +167,18 @@ pub struct Raft {
     pub stalled_ms: u64,
     /// Whether it refuses to vote because the tail of its log was lost.
     pub tail_lost: bool,
+    /// Its lack of disk space, if any; since release 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shortage: Option<Shortage>,
+}
+
+/// How far a server's disk is full.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Shortage {
+    /// It uses the space that it had reserved.
+    UsesReserve,
+    /// It stores no writes.
+    Full,
 }
 
 /// An attempt to reach an agent.

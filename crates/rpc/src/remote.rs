@@ -142,7 +142,7 @@ impl RemoteBackend {
                 self.note_wan_error(build().datacenter(), &error);
             }
             let is_retryable = match &error {
-                // Nothing was done in either case. `NotLeader` can't occur, because it is returned for forwarded requests only.
+                // Nothing was done in either case. `NotLeader` comes from a server that lacks the cluster's state.
                 CallError::NotSent(_) | CallError::Server(ServerError::NotLeader) => true,
                 CallError::OutcomeUnknown(_) => is_idempotent,
                 CallError::Server(ServerError::Failed(_)) => false,
@@ -306,9 +306,21 @@ impl Backend for RemoteBackend {
         let backend = self.clone();
         Box::pin(async move {
             let datacenter = options.datacenter.clone();
-            let server = backend.live_server(&datacenter).await?;
-            let save = backend.client.save(&server, Hop::First, options).await;
-            save.map_err(|error| backend.snapshot_error(&server, &datacenter, error))
+            let mut untried = backend.servers().all().len();
+            loop {
+                let server = backend.live_server(&datacenter).await?;
+                untried = untried.saturating_sub(1);
+                match backend.client.save(&server, Hop::First, options.clone()).await {
+                    // The server lacks the cluster's state.
+                    Err(CallError::Server(ServerError::NotLeader)) if untried > 0 => {
+                        backend.servers().mark_failed(&server);
+                    }
+                    save => {
+                        return save
+                            .map_err(|error| backend.snapshot_error(&server, &datacenter, error));
+                    }
+                }
+            }
         })
     }
 

@@ -34,7 +34,7 @@ use crate::node_locks::NodeLocks;
 use crate::read_executor::ReadExecutor;
 use crate::route::Leader;
 use crate::timeline::{self, Timeline};
-use crate::{Config, bootstrap, coordinates, directory, leader, leave};
+use crate::{Config, bootstrap, coordinates, directory, leader, leave, state_age};
 
 /// A source of wall-clock time. The state machine never reads it.
 pub trait WallClock: Send + Sync + 'static {
@@ -131,6 +131,7 @@ pub(crate) struct Core {
     pub(crate) reads: ReadExecutor,
     pub(crate) timeline: std::sync::Mutex<Arc<Timeline>>,
     pub(crate) clock: Arc<dyn WallClock>,
+    pub(crate) started: Instant,
     pub(crate) leadership: watch::Receiver<Leadership>,
     /// The term in which this server, as leader, has applied all earlier entries; otherwise 0.
     ready: AtomicU64,
@@ -182,7 +183,7 @@ const PREVIEWS_MAX: usize = 2;
 /// for as long as its client takes to read.
 const SAVES_MAX: usize = 8;
 
-/// The last contact reported by a server that never had a leader: Go's maximum duration.
+/// The last contact reported by a server without the cluster's state: Go's maximum duration.
 const NEVER: Duration = Duration::from_nanos(i64::MAX.unsigned_abs());
 
 impl Core {
@@ -248,25 +249,37 @@ impl Core {
         self.leadership.borrow().is_leader
     }
 
-    /// How long ago this server heard from a leader; zero if it is the leader itself.
+    /// Whether this server has the cluster's state, however old. Without it, "not found" would mean "unknown".
+    pub(crate) fn has_state(&self) -> bool {
+        self.consensus.has_state()
+    }
+
+    /// How long ago this server heard from a leader, also before a restart; zero if it is the leader itself.
     pub(crate) fn last_contact(&self) -> Duration {
         if self.is_elected() {
             Duration::ZERO
         } else {
-            self.consensus.last_contact().unwrap_or(NEVER)
+            self.consensus
+                .last_contact()
+                .or_else(|| state_age::since_last_run(self))
+                .unwrap_or(NEVER)
         }
     }
 
     /// Whether this server has recently heard from a leader. The leader's id alone is not enough:
     /// with pre-vote, a partitioned server starts no election and keeps its last leader.
     pub(crate) fn knows_leader(&self) -> bool {
-        self.leadership.borrow().leader.is_some() && self.last_contact() < self.leader_known_for
+        self.leadership.borrow().leader.is_some() && self.has_recent_contact()
+    }
+
+    fn has_recent_contact(&self) -> bool {
+        self.consensus.last_contact().is_some_and(|ago| ago < self.leader_known_for)
     }
 
     /// Returns Raft's status, without a leader that has [fallen silent](Self::knows_leader).
     pub(crate) fn log_status(&self) -> consensus::Status {
         let mut status = self.consensus.status();
-        status.leader.take_if(|_| self.last_contact() >= self.leader_known_for);
+        status.leader.take_if(|_| !self.has_recent_contact());
         status
     }
 
@@ -364,6 +377,7 @@ async fn run_background(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
         () = scheduler::profile::label("leader", leader::run(&core)) => {}
         () = scheduler::profile::label("coordinates", coordinates::run(&core)) => {}
         () = timeline::run(&core) => {}
+        () = state_age::run(&core) => {}
         () = Box::pin(refresh_tokens(&core)) => {}
         () = bootstrapping => {}
         () = scheduler::profile::label("tombstones", crate::tombstones::run(&core)) => {}
@@ -445,6 +459,7 @@ impl Server {
             datacenters: Datacenters::new(),
             state,
             clock,
+            started: Instant::now(),
             timeline: std::sync::Mutex::default(),
             ready: AtomicU64::new(0),
             leader_known_for: peer_config.election_timeout_max,
@@ -544,6 +559,7 @@ impl Server {
             tracing::error!("the server's background task panicked");
         }
         self.core.datacenters.shutdown().await;
+        state_age::save(&self.core);
         self.core.consensus.shutdown().await;
     }
 }

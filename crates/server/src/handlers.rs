@@ -14,7 +14,7 @@ use rpc::{
 };
 
 use crate::core::Core;
-use crate::{datacenters, downgrade, operate, read, restore, save, write};
+use crate::{access, datacenters, downgrade, operate, read, restore, save, write};
 
 /// Serves in-process requests.
 pub(crate) struct LocalBackend(pub(crate) Arc<Core>);
@@ -27,7 +27,7 @@ impl Backend for LocalBackend {
     ) -> BoxFuture<'static, Result<WithMeta<ReadResponse>, Error>> {
         let core = Arc::clone(&self.0);
         Box::pin(async move {
-            let result = read::read(&core, Hop::First, &request, &options).await;
+            let result = read::read_in_process(&core, &request, &options).await;
             result.map_err(caller_error)
         })
     }
@@ -71,8 +71,16 @@ impl Backend for LocalBackend {
     ) -> BoxFuture<'static, Result<OperationResponse, Error>> {
         let core = Arc::clone(&self.0);
         Box::pin(async move {
-            let outcome = operate::operate(&core, Hop::First, operation, options).await;
-            outcome.map_err(caller_error)
+            let is_anonymous_lookup = options.token.is_empty()
+                && core.is_local(&options.datacenter)
+                && matches!(operation, Operation::ResolveToken | Operation::ResolveRules(_));
+            match operate::operate(&core, Hop::First, operation, options).await {
+                // `consul join` and `consul members` must work on a server that has no cluster yet.
+                Err(ServerError::NotLeader) if is_anonymous_lookup => {
+                    Ok(OperationResponse::Policy(Box::new(access::default_grant(&core))))
+                }
+                outcome => outcome.map_err(caller_error),
+            }
         })
     }
 }

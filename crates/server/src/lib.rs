@@ -39,6 +39,8 @@ mod restore;
 mod restore_preview;
 mod route;
 mod save;
+mod space;
+mod state_age;
 mod timeline;
 mod tombstones;
 mod transport;

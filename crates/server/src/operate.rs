@@ -27,11 +27,18 @@ pub(crate) async fn operate(
     if !core.is_local(&options.datacenter) {
         return Box::pin(datacenters::operate(core, hop, &operation, &options)).await;
     }
-    if options.stale
-        || !(operation.needs_leader() || source::is_remote_lookup(&operation, &options))
-    {
-        let outcome = operate_local(core, hop, &operation, &options).await;
-        return outcome.map_err(ServerError::Failed);
+    let needs_leader = operation.needs_leader() || source::is_remote_lookup(&operation, &options);
+    // The members are in the log, not in the state, and help to find out why there is no leader.
+    let can_answer = || core.has_state() || matches!(operation, Operation::RaftConfiguration);
+    if !needs_leader || (options.stale && can_answer()) {
+        return match operate_local(core, hop, &operation, &options).await {
+            // The token could not be resolved. Members try another server after this error.
+            Err(Error::NoLeader) if !core.has_state() => Err(ServerError::NotLeader),
+            outcome => outcome.map_err(ServerError::Failed),
+        };
+    }
+    if options.stale && !core.knows_leader() {
+        return Err(ServerError::NotLeader);
     }
     let mut routing = LeaderRequest::new(core, hop);
     loop {

@@ -20,6 +20,9 @@ use crate::timeline;
 /// timeout.
 const HOLD_RESET_AFTER: Duration = Duration::from_secs(1);
 
+/// Time between two checks whether a server without the cluster's state can answer.
+const STATE_POLL: Duration = Duration::from_millis(20);
+
 /// Serves a read. With an index it is a blocking query, which waits for a newer result.
 ///
 /// Reads are idempotent, so they are retried against the current leader until the hold timeout.
@@ -34,9 +37,14 @@ pub(crate) async fn read(
         return Box::pin(datacenters::read(core, hop, request, options)).await;
     }
     let deadline = (options.index > 0).then(|| Instant::now() + options.wait);
-    if options.consistency == Consistency::Stale {
+    let is_stale = options.consistency == Consistency::Stale;
+    if is_stale && core.has_state() {
         let result = read_local(core, request, options, deadline).await;
         return result.map_err(ServerError::Failed);
+    }
+    if is_stale && !core.knows_leader() {
+        // Members of all releases try another server after this error.
+        return Err(ServerError::NotLeader);
     }
     let mut routing = LeaderRequest::new(core, hop);
     loop {
@@ -65,6 +73,25 @@ pub(crate) async fn read(
         }
         routing.failed(&target);
     }
+}
+
+/// Serves a read of this agent, which has no other server to try: a stale read waits for the state or a leader.
+pub(crate) async fn read_in_process(
+    core: &Core,
+    request: &ReadRequest,
+    options: &ReadOptions,
+) -> Result<WithMeta<ReadResponse>, ServerError> {
+    let can_answer = || core.has_state() || core.knows_leader();
+    if options.consistency == Consistency::Stale
+        && core.is_local(&options.datacenter)
+        && !can_answer()
+    {
+        let deadline = Instant::now() + core.config.rpc_hold_timeout;
+        while !can_answer() && Instant::now() < deadline {
+            tokio::time::sleep(STATE_POLL).await;
+        }
+    }
+    read(core, Hop::First, request, options).await
 }
 
 /// Serves a read from the local state, at the requested consistency.

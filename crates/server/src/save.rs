@@ -32,7 +32,11 @@ pub(crate) async fn save(
     if !core.is_local(&options.datacenter) {
         return Box::pin(datacenters::save(core, hop, &options)).await;
     }
-    if !options.stale {
+    if options.stale && !core.has_state() && !core.knows_leader() {
+        // Members try another server after this error.
+        return Err(ServerError::NotLeader);
+    }
+    if !options.stale || !core.has_state() {
         match route::target_without_hold(core, hop).await? {
             Target::Local => core.consensus.read_barrier().await.map_err(|_| match hop {
                 Hop::First | Hop::FirstFrom(_) | Hop::Wan | Hop::WanFrom(_) => {

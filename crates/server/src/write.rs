@@ -17,6 +17,7 @@ use crate::prepare;
 use crate::read::ensure_consistency;
 use crate::registration;
 use crate::route::{self, ForwardOutcome, LeaderRequest, Target};
+use crate::space;
 
 /// Executes a command. On success, its effect is durable.
 ///
@@ -32,6 +33,10 @@ pub(crate) async fn write(
     }
     let mut routing = LeaderRequest::new(core, hop);
     loop {
+        // Servers that can't store may have no leader, and the caller should learn why.
+        if !core.knows_leader() {
+            space::require(core, space::needed_by(&command)).map_err(ServerError::Failed)?;
+        }
         let target = routing.target().await?;
         let leader = match &target {
             Target::Local => match write_local(core, command.clone(), &options).await {
@@ -131,6 +136,7 @@ async fn commit(core: &Core, mut command: Command, claim: &Claim) -> Result<Appl
         node_lock =
             (claim.lane() != Lane::Consensus).then(|| core.node_locks.of(&registration.node.name));
     }
+    let needed_space = space::needed_by(&command);
     let entry = LogEntry { at_ms: core.now_ms(), command };
     let bytes = wire::compact::to_vec(&entry)
         .map_err(|error| Error::Internal(format!("cannot encode a command: {error}")))?;
@@ -150,6 +156,11 @@ async fn commit(core: &Core, mut command: Command, claim: &Claim) -> Result<Appl
         Some(lock) => Some(lock.read().await),
         None => None,
     };
+    space::require(core, needed_space)?;
+    if core.consensus.space() == consensus::Space::Full {
+        // The others have space, and one of them is about to lead.
+        return Err(Error::NoLeader);
+    }
     let _span = rpc::trace::Span::internal("raft.commit");
     match core.consensus.propose(Bytes::from(bytes)).await {
         Ok(proposed) => match proposed.response.downcast::<ApplyResult>() {

@@ -8,6 +8,7 @@ mod memory;
 pub(crate) mod pacing;
 mod real;
 mod reclaim;
+pub(crate) mod reserve;
 
 use std::fmt;
 use std::io;
@@ -94,7 +95,9 @@ pub trait File: fmt::Debug + Send + Sync {
     /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
-    /// Extends an empty file to `len`, and reserves that space if possible, so that other files can't take it.
+    /// Extends a file to `len`, and reserves that space if the file system can, so that other files can't take it.
+    ///
+    /// If the disk is full, it fails and the file keeps its length.
     fn reserve(&self, len: u64) -> io::Result<()> {
         self.set_len(len)
     }
@@ -116,4 +119,14 @@ pub enum Workers {
     Threads,
     /// As tasks of the runtime: the calls return at once, and threads would be outside the simulation.
     Tasks,
+}
+
+/// Returns whether an operation failed because the disk or a quota is full, so that it can be repeated later.
+pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Wraps the error of a sync. A sync must not be repeated, even if it failed for lack of space.
+pub(crate) fn failed_sync(error: io::Error) -> io::Error {
+    io::Error::other(error)
 }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use rustix::fs::{FallocateFlags, FlockOperation};
 
 use super::reclaim::Reclaimer;
-use super::{Disk, File, Workers};
+use super::{Disk, File, Workers, is_out_of_space};
 
 /// Lock file of the directory. It is never removed: otherwise two processes could lock different files of this name.
 const LOCK_FILE: &str = "lock";
@@ -206,9 +206,16 @@ impl File for RealFile {
     }
 
     fn reserve(&self, len: u64) -> io::Result<()> {
-        if rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, len).is_err() {
+        let before = self.len()?;
+        let added = len.saturating_sub(before);
+        if let Err(error) =
+            rustix::fs::fallocate(&self.file, FallocateFlags::empty(), before, added)
+        {
             // A part may have been allocated, with the last space of the disk.
-            self.file.set_len(0)?;
+            self.file.set_len(before)?;
+            if is_out_of_space(&error.into()) {
+                return Err(error.into());
+            }
         }
         self.file.set_len(len)
     }

@@ -29,6 +29,7 @@ use record::{Decoded, Record};
 use segment::Segment;
 
 use crate::disk::{Disk, File};
+use crate::space::SpaceState;
 
 /// Called when an operation is on disk, or has failed.
 pub(crate) type Callback = Box<dyn FnOnce(io::Result<()>) + Send>;
@@ -82,6 +83,7 @@ pub(crate) struct Log {
 struct Shared {
     disk: Arc<dyn Disk>,
     sizes: Sizes,
+    space: SpaceState,
     state: Mutex<State>,
     /// Wakes the writer if it is a thread.
     wake_thread: Condvar,
@@ -109,6 +111,8 @@ struct State {
     stalled_since: Option<Instant>,
     is_writer_idle: bool,
     is_closing: bool,
+    /// Whether a full disk is a failure, because the member is shutting down.
+    is_stopping: bool,
     failure: Option<String>,
     counts: Counts,
 }
@@ -141,6 +145,7 @@ impl Log {
             ..State::default()
         };
         let shared = Shared {
+            space: SpaceState::new(&disk, sizes.segment),
             disk,
             sizes,
             state: Mutex::new(state),
@@ -163,6 +168,15 @@ impl Log {
 
     pub(crate) fn committed(&self) -> Option<EntryId> {
         self.state().committed
+    }
+
+    pub(crate) fn space(&self) -> &SpaceState {
+        &self.shared.space
+    }
+
+    /// Makes the writer fail rather than wait for space, so that those who wait for it can end.
+    pub(crate) fn stop_waiting(&self) {
+        self.state().is_stopping = true;
     }
 
     pub(crate) fn counts(&self) -> Counts {

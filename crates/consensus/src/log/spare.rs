@@ -37,9 +37,14 @@ impl Spare {
         self.small_bytes > capacity / 8
     }
 
+    /// Returns whether no preallocation has begun for the next segment.
+    pub(super) fn is_absent(&self) -> bool {
+        !self.is_ready && self.thread.is_none()
+    }
+
     /// Starts the preallocation, at most once for a segment. Does nothing on disks in memory.
     pub(super) fn prepare(&mut self, disk: &Arc<dyn Disk>, capacity: u64) {
-        if self.is_ready || self.thread.is_some() || disk.workers() == Workers::Tasks {
+        if !self.is_absent() || disk.workers() == Workers::Tasks {
             return;
         }
         self.is_cancelled = Arc::default();

@@ -1,7 +1,8 @@
 //! The log writer: takes the queued operations in groups, and syncs each group once (group commit).
 //!
 //! While a group is being synced, the next one gathers in the queue, so the number of entries per sync grows with the load.
-//! A failure is final: after a failed sync it is unknown what is on disk, so nothing is retried.
+//! A write that finds the disk full takes space from the reserve, or waits for space. Any other failure is final: after a failed
+//! sync it is unknown what is on disk, so nothing is retried.
 
 use std::io;
 use std::mem;
@@ -15,7 +16,7 @@ use super::record::{self, Record};
 use super::segment::{self, Header, SEGMENT_HEADER, Segment};
 use super::spare::{self, Spare};
 use super::{Callback, EntryId, Log, Operation, Shared, State};
-use crate::disk::{File, Workers};
+use crate::disk::{Disk, File, Workers, is_out_of_space};
 use crate::durable;
 use crate::manifest;
 use crate::metrics;
@@ -26,6 +27,9 @@ const GROUP_BYTES: usize = 4 << 20;
 
 /// Idle time after which a commit mark is written without entries.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Pause before a write is repeated that found the disk full.
+const SPACE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Name of a new segment until its header is durable.
 const ROLL_FILE: &str = "roll.tmp";
@@ -45,6 +49,8 @@ pub(crate) struct Writer {
     file: Arc<dyn File>,
     end: u64,
     spare: Spare,
+    /// The directory for small files, which may take all of the reserve.
+    small_files: Arc<dyn Disk>,
 }
 
 /// Starts the writer, on a thread or as a task, as the disk requires it.
@@ -67,6 +73,7 @@ pub(crate) fn start(log: &Log, tasks: &Tasks) -> io::Result<()> {
         file,
         end,
         spare: Spare::default(),
+        small_files: log.space().reserve.disk(0),
     };
     match log.shared.disk.workers() {
         Workers::Threads => tasks.thread("log", move || writer.run_thread()),
@@ -96,7 +103,7 @@ impl Writer {
                         break next;
                     }
                     state.is_writer_idle = true;
-                    if state.committed > self.last_commit_mark {
+                    if state.awaits_mark(self.last_commit_mark) {
                         let (woken, timeout) = shared
                             .wake_thread
                             .wait_timeout(state, IDLE_TIMEOUT)
@@ -133,7 +140,7 @@ impl Writer {
             };
             let next = match next {
                 Some(next) => next,
-                None if log.committed() > self.last_commit_mark => {
+                None if log.state().awaits_mark(self.last_commit_mark) => {
                     let woken =
                         tokio::time::timeout(IDLE_TIMEOUT, log.shared.wake_task.notified()).await;
                     if woken.is_ok() {
@@ -261,7 +268,7 @@ impl Writer {
             self.last_commit_mark = Some(committed);
         }
         let began = Instant::now();
-        self.file.write_at(self.end, &self.group)?;
+        self.when_space(|writer| writer.write_group()).await?;
         self.sync(&*Arc::clone(&self.file)).await?;
         metrics::record(&metrics::DISPATCH, began);
         self.end += self.group.len() as u64;
@@ -289,10 +296,53 @@ impl Writer {
         for done in self.group_callbacks.drain(..) {
             done(Ok(()));
         }
-        if self.spare.is_due_after(bytes, self.header.capacity) {
+        if self.spare.is_due_after(bytes, self.header.capacity)
+            && self.spare.is_absent()
+            && self.log.space().is_plentiful()
+        {
             self.spare.prepare(&self.log.shared.disk, self.log.shared.sizes.segment);
         }
         Ok(())
+    }
+
+    /// Writes the group. That needs space if the file system could not reserve the segment, or copies on write.
+    fn write_group(&self) -> io::Result<()> {
+        let space = self.log.space();
+        let write = || self.file.write_at(self.end, &self.group);
+        let written = space.reserve.lend(self.group.len() as u64, space.small_files_bytes(), write);
+        if written.as_ref().is_err_and(is_out_of_space) {
+            // A part of the group would look like a lost tail at the next start. The zeros fail where the group did.
+            let _ = self.file.write_at(self.end, &vec![0; self.group.len()]);
+        }
+        written
+    }
+
+    /// Repeats a write until the disk has space for it, or the member shuts down.
+    async fn when_space<T>(
+        &mut self,
+        mut write: impl FnMut(&mut Self) -> io::Result<T>,
+    ) -> io::Result<T> {
+        loop {
+            let result = write(self);
+            if !self.waits_for_space(result.as_ref().err()).await {
+                return result;
+            }
+        }
+    }
+
+    /// Pauses and returns true if a write that ended with this error is to be repeated.
+    async fn waits_for_space(&mut self, error: Option<&io::Error>) -> bool {
+        let waits = error.is_some_and(is_out_of_space) && {
+            let state = self.log.state();
+            !state.is_stopping && !state.is_closing
+        };
+        self.log.space().set_waiting(waits);
+        match self.log.shared.disk.workers() {
+            _ if !waits => {}
+            Workers::Threads => std::thread::park_timeout(SPACE_RETRY_PAUSE),
+            Workers::Tasks => tokio::time::sleep(SPACE_RETRY_PAUSE).await,
+        }
+        waits
     }
 
     /// Writes a commit mark without entries, so that after a restart the last entries are known to be committed.
@@ -329,18 +379,11 @@ impl Writer {
             previous_end: self.end,
             capacity: self.log.shared.sizes.segment.max(smallest),
         };
-        let (name, file, header) = match self.begin_segment(header, smallest) {
-            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                // The preallocated segment, complete or not, may take the space.
-                if !self.spare.stop() {
-                    let _ = disk.remove(spare::FILE);
-                }
-                self.begin_segment(header, smallest)?
-            }
-            begun => begun?,
-        };
+        let (name, file, header) =
+            self.when_space(|writer| writer.begin_segment(header, smallest)).await?;
         self.sync(&*file).await?;
-        disk.rename(name, &segment::file_name(header.sequence))?;
+        let target = segment::file_name(header.sequence);
+        self.when_space(|writer| writer.small_files.rename(name, &target)).await?;
         self.pause().await;
         disk.sync_dir()?;
         self.header = header;
@@ -356,31 +399,47 @@ impl Writer {
             state.written_end = index;
         }
         // After the segment's directory entry is durable, and before its first record.
-        manifest::write(&*disk, header.sequence).await;
+        manifest::write(&*Arc::clone(&self.small_files), header.sequence).await;
+        self.log.space().used.notify_one();
         Ok(())
     }
 
-    /// Creates a segment with this header, from the preallocated one if that is ready and large enough.
+    /// Creates a segment with this header, from the preallocated one if that is ready and large enough. On a disk that is
+    /// nearly full, the segment is smaller than the header says.
     fn begin_segment(
         &mut self,
         header: Header,
         smallest: u64,
     ) -> io::Result<(&'static str, Arc<dyn File>, Header)> {
-        let disk = &self.log.shared.disk;
+        let (disk, space) = (&self.log.shared.disk, self.log.space());
         if self.spare.take() && self.log.shared.sizes.segment >= smallest {
             let file = disk.open(spare::FILE)?;
             file.write_at(0, &header.encode())?;
             return Ok((spare::FILE, file, header));
         }
-        let file = disk.create(ROLL_FILE)?;
-        if smallest > SEGMENT_HEADER as u64 {
-            file.reserve(header.capacity)?;
-        } else {
+        let create = |header: Header, is_sparse: bool| {
+            let file = disk.create(ROLL_FILE)?;
+            if is_sparse {
+                file.set_len(header.capacity)?;
+            } else {
+                file.reserve(header.capacity)?;
+            }
+            file.write_at(0, &header.encode())?;
+            Ok((ROLL_FILE, file, header))
+        };
+        if space.is_plentiful() {
             // Repeated truncations leave segments that are nearly empty.
-            file.set_len(header.capacity)?;
+            match create(header, smallest == SEGMENT_HEADER as u64) {
+                Err(error) if is_out_of_space(&error) => {}
+                created => return created,
+            }
         }
-        file.write_at(0, &header.encode())?;
-        Ok((ROLL_FILE, file, header))
+        // The preallocated segment, complete or not, may take the space.
+        if !self.spare.stop() {
+            let _ = disk.remove(spare::FILE);
+        }
+        let header = Header { capacity: space.small_segment().max(smallest), ..header };
+        space.reserve.lend(header.capacity, space.small_files_bytes(), || create(header, false))
     }
 
     async fn truncate_after(&mut self, keep: Option<EntryId>) -> io::Result<()> {
@@ -419,7 +478,13 @@ impl Writer {
     /// takes a saved vote to mean that all earlier entries are saved, too.
     async fn replace(&mut self, file: &str, bytes: &[u8]) -> io::Result<()> {
         self.flush().await?;
-        durable::replace(&*self.log.shared.disk, file, bytes).await
+        let disk = Arc::clone(&self.small_files);
+        loop {
+            let result = durable::replace(&*disk, file, bytes).await;
+            if !self.waits_for_space(result.as_ref().err()).await {
+                return result;
+            }
+        }
     }
 
     async fn remove(&mut self, file: &str) -> io::Result<()> {
@@ -447,6 +512,11 @@ impl Writer {
 }
 
 impl State {
+    /// Returns whether a commit mark after this one is due, or will be. A commit doesn't wake the writer.
+    fn awaits_mark(&self, written: Option<EntryId>) -> bool {
+        self.committed.max(self.last) > written
+    }
+
     fn next(&mut self) -> Option<Wakeup> {
         if !self.queue.is_empty() {
             Some(Wakeup::Operations(mem::take(&mut self.queue)))

@@ -14,6 +14,7 @@ use crate::checkpoint::Fingerprint;
 use crate::log::record::PAYLOAD_MAX;
 use crate::log::{self, Body, EntryId};
 use crate::peer::{NodeId, PEER_TEXT_MAX, Peer};
+use crate::space::Space;
 
 /// Maximum number of members, voters and learners together.
 const MEMBERS_MAX: usize = 1024;
@@ -34,6 +35,11 @@ pub(crate) enum Request {
     Vote(VoteRequest<Types>),
     PreVote(VoteRequest<Types>),
     Snapshot(Chunk),
+    /// To all members, from one whose disk is full or has space again. Releases before 0.4.0 refuse it.
+    Space {
+        node: NodeId,
+        space: Space,
+    },
     Transfer(TransferLeaderRequest<Types>),
     /// To the leader, from a server that has lost the tail of its log and may be behind what it acknowledged.
     Readmit {
@@ -61,6 +67,8 @@ pub(crate) struct Chunk {
 pub(crate) enum Response {
     Append(AppendEntriesResponse<Types>),
     Vote(VoteResponse<Types>),
+    /// [`Request::Space`] was recorded.
+    Space,
     /// The next chunk must start at this offset.
     SnapshotNext {
         offset: u64,
@@ -114,6 +122,15 @@ impl Envelope {
             Request::Vote(request) => {
                 out.u8(2);
                 out.vote_request(request);
+            }
+            Request::Space { node, space } => {
+                out.u8(32);
+                out.u64(*node);
+                out.u8(match space {
+                    Space::Ample => 0,
+                    Space::Short => 1,
+                    Space::Full => 2,
+                });
             }
             Request::PreVote(request) => {
                 out.u8(3);
@@ -174,6 +191,15 @@ impl Envelope {
             }
             2 => Request::Vote(input.vote_request()?),
             3 => Request::PreVote(input.vote_request()?),
+            32 => Request::Space {
+                node: input.u64()?,
+                space: match input.u8()? {
+                    0 => Space::Ample,
+                    1 => Space::Short,
+                    2 => Space::Full,
+                    _ => return Err(Malformed("unknown level of space")),
+                },
+            },
             4 => Request::Snapshot(Chunk {
                 vote: input.vote()?,
                 last: input.id()?,
@@ -222,6 +248,7 @@ impl Response {
                 out.u8(u8::from(response.vote_granted));
                 out.optional_id(response.last_log_id.map(from_log_id));
             }
+            Self::Space => out.u8(32),
             Self::SnapshotNext { offset } => {
                 out.u8(6);
                 out.u64(*offset);
@@ -264,6 +291,7 @@ impl Response {
                 vote_granted: input.flag()?,
                 last_log_id: input.optional_id()?.map(to_log_id),
             }),
+            32 => Self::Space,
             6 => Self::SnapshotNext { offset: input.u64()? },
             7 => Self::SnapshotDone { vote: input.vote()? },
             8 => Self::Transfer { accepted: input.flag()? },
@@ -573,6 +601,7 @@ mod tests {
                 bytes: Bytes::from_static(b"chunk"),
             }),
             Request::Transfer(TransferLeaderRequest::new(vote, 3, Some(to_log_id(id(1, 2))))),
+            Request::Space { node: 3, space: Space::Short },
             Request::Readmit { node: u64::MAX },
             Request::Introduce(Peer {
                 id: 3,
@@ -594,6 +623,7 @@ mod tests {
             Response::SnapshotNext { offset: 9 },
             Response::SnapshotDone { vote },
             Response::Transfer { accepted: true },
+            Response::Space,
             Response::Readmit { vote, last: Some(id(1, 2)) },
             Response::Stranger,
             Response::Introduced,
@@ -643,11 +673,11 @@ mod tests {
     #[test]
     fn messages_match_the_first_release() {
         let requests = each_variant!(Request {
-            Append, Vote, PreVote, Snapshot, Transfer, Readmit, Introduce,
+            Append, Vote, PreVote, Snapshot, Space, Transfer, Readmit, Introduce,
         } of requests());
         let responses = each_variant!(Response {
             Append, Vote, SnapshotNext, SnapshotDone, Transfer, Readmit, Stranger, Introduced,
-            Refused,
+            Refused, Space,
         } of responses());
         let mut messages: Vec<(String, Vec<u8>)> = (requests.into_iter())
             .map(|(name, request)| (name, Envelope { to: 42, request }.encode().to_vec()))

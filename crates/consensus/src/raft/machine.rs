@@ -157,6 +157,12 @@ impl CheckpointTracker {
         state.built = Some(Snapshot { meta, snapshot: file });
     }
 
+    /// Returns about the largest size that a checkpoint could have now: the current one, and all commands since.
+    pub(crate) fn next_checkpoint_bytes(&self) -> u64 {
+        let state = self.state();
+        state.current_bytes + state.since_checkpoint.bytes
+    }
+
     /// Returns whether a checkpoint is due.
     pub(crate) fn is_due(&self) -> bool {
         self.exceeds_limits(&self.state())

@@ -443,7 +443,10 @@ impl Content {
 impl Pending {
     fn apply(self, content: &mut Vec<u8>) {
         match self {
-            Self::SetLen(len) => content.resize(len, 0),
+            // Zeroed pages cost nothing until they are written, and a reserve never is.
+            Self::SetLen(len) if content.is_empty() => *content = vec![0; len],
+            Self::SetLen(len) if len <= content.len() => content.truncate(len),
+            Self::SetLen(len) => content.extend_from_slice(&vec![0; len - content.len()]),
             Self::Write { offset, bytes } => {
                 let end = offset + bytes.len();
                 if content.len() < end {

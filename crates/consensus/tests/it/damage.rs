@@ -325,28 +325,23 @@ fn a_dropped_log_needs_a_valid_checkpoint() {
 
 #[test]
 fn a_failed_sync_stops_the_server() {
-    for fault in [DiskFault::SyncFails, DiskFault::Full] {
-        run(async {
-            let storage = Storage::new("disk", 1, Trace::begin());
-            let (consensus, _) = start(&storage).await.unwrap();
-            lead(&consensus).await;
-            consensus.propose(command(0)).await.unwrap();
-            storage.set_fault(fault);
-            assert_eq!(
-                consensus.propose(command(1)).await.err(),
-                Some(ProposeError::OutcomeUnknown)
-            );
-            storage.set_fault(DiskFault::None);
-            // The sync isn't retried, although the disk works again.
-            assert!(consensus.propose(command(2)).await.is_err());
-            let status = consensus.status();
-            assert_eq!(status.state, State::Stopped);
-            assert!(status.failure.is_some());
-            assert!(!consensus.has_lease());
-            assert!(consensus.failed().await.contains("the log"));
-            consensus.shutdown().await;
-        });
-    }
+    run(async {
+        let storage = Storage::new("disk", 1, Trace::begin());
+        let (consensus, _) = start(&storage).await.unwrap();
+        lead(&consensus).await;
+        consensus.propose(command(0)).await.unwrap();
+        storage.set_fault(DiskFault::SyncFails);
+        assert_eq!(consensus.propose(command(1)).await.err(), Some(ProposeError::OutcomeUnknown));
+        storage.set_fault(DiskFault::None);
+        // The sync isn't retried, although the disk works again.
+        assert!(consensus.propose(command(2)).await.is_err());
+        let status = consensus.status();
+        assert_eq!(status.state, State::Stopped);
+        assert!(status.failure.is_some());
+        assert!(!consensus.has_lease());
+        assert!(consensus.failed().await.contains("the log"));
+        consensus.shutdown().await;
+    });
 }
 
 #[test]

@@ -34,7 +34,8 @@ async fn files_of_a_later_format_are_rejected() {
     fill(&storage).await;
     let names = storage.attach().list().unwrap();
     assert!(names.len() >= 5, "{names:?}");
-    for name in &names {
+    // The reserve has no content, and so no format.
+    for name in names.iter().filter(|name| *name != "reserve.tmp") {
         let later = storage.fork();
         // Format 1 becomes format 2.
         assert!(later.damage(name, 7, b'1' ^ b'2'));

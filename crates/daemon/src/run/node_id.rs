@@ -31,7 +31,10 @@ pub(super) fn resolve(
     }
     let random = || uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string();
     let id = configured.map(str::to_owned).or_else(|| generates.then(random));
-    if let (Some(path), Some(id)) = (&path, &id) {
+    // An unchanged ID isn't written again, so that the agent also starts on a full disk.
+    if let (Some(path), Some(id)) = (&path, &id)
+        && read(path).ok().flatten().is_none_or(|stored| !stored.eq_ignore_ascii_case(id))
+    {
         write(path, id).with_context(|| format!("writing the node ID to {}", path.display()))?;
     }
     Ok(id)

@@ -35,7 +35,7 @@ impl fmt::Display for Outage {
 /// This agent's contact with the servers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Contact {
-    Server { is_leader: bool, has_leader: bool },
+    Server { is_leader: bool, has_leader: bool, is_disk_full: bool },
     Client { known_servers: usize },
 }
 
@@ -47,6 +47,7 @@ impl Contact {
                 Self::Server {
                     is_leader: status.is_leader,
                     has_leader: status.log.leader.is_some(),
+                    is_disk_full: server.consensus().space() != consensus::Space::Ample,
                 }
             }
             Role::Client(remote) => Self::Client { known_servers: remote.servers().all().len() },
@@ -86,7 +87,8 @@ pub(super) async fn watch(role: Role, published: watch::Sender<Option<Outage>>) 
 
 fn export(contact: Contact, role: &Role) {
     match contact {
-        Contact::Server { is_leader, has_leader } => {
+        Contact::Server { is_leader, has_leader, is_disk_full } => {
+            metrics::gauge!("raft.diskFull").set(f64::from(is_disk_full));
             metrics::gauge!("raft.isLeader").set(f64::from(is_leader));
             metrics::gauge!("raft.hasLeader").set(f64::from(has_leader));
         }

@@ -1,6 +1,7 @@
 //! The agent's PID file.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -10,8 +11,17 @@ pub(super) struct PidFile(PathBuf);
 
 impl PidFile {
     pub(super) fn write(path: &Path) -> anyhow::Result<Self> {
-        fs::write(path, std::process::id().to_string())
-            .with_context(|| format!("writing the pid file {}", path.display()))?;
+        match fs::write(path, std::process::id().to_string()) {
+            // An agent on a full disk still answers reads.
+            Err(error)
+                if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) =>
+            {
+                tracing::error!("cannot write the pid file {}: {error}", path.display());
+            }
+            written => {
+                written.with_context(|| format!("writing the pid file {}", path.display()))?
+            }
+        }
         Ok(Self(path.to_owned()))
     }
 }

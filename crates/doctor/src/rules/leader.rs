@@ -3,7 +3,7 @@
 use super::list;
 use crate::Finding;
 use crate::Severity::{Critical, Info};
-use crate::facts::{Agent, Peer, Port, Server};
+use crate::facts::{Agent, Peer, Port, Server, Shortage};
 
 /// The age from which an unfinished write counts as hanging.
 pub(super) const STALL_MS: u64 = 2_000;
@@ -119,6 +119,9 @@ pub(super) fn able_voter<'a>(facts: &'a Agent, voter: &Peer) -> Result<&'a Serve
         });
     };
     match server.raft() {
+        Some(raft) if raft.shortage == Some(Shortage::Full) => {
+            Err(format!("the disk of {name} is full"))
+        }
         Some(raft) if raft.stalled_ms >= STALL_MS => Err(format!("the disk of {name} hangs")),
         Some(raft) if raft.tail_lost => Err(format!("{name} has lost the tail of its log")),
         _ => Ok(server),

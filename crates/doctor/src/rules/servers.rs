@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{leader, list};
 use crate::Finding;
 use crate::Severity::{Critical, Info, Unchecked, Warning};
-use crate::facts::{Agent, Raft, Server};
+use crate::facts::{Agent, Raft, Server, Shortage};
 
 /// Finds groups of servers whose Raft configurations have no member in common.
 pub(super) fn clusters(facts: &Agent) -> Option<Finding> {
@@ -102,7 +102,20 @@ pub(super) fn logs(facts: &Agent) -> Vec<Finding> {
     let mut findings = Vec::new();
     for server in &facts.servers {
         let (name, Some(raft)) = (&server.peer.name, server.raft()) else { continue };
-        if raft.stalled_ms >= leader::STALL_MS {
+        if let Some(shortage) = raft.shortage {
+            let (effect, remedy) = match shortage {
+                Shortage::UsesReserve => (
+                    "it uses its reserve; with a majority in this state, only deletions succeed",
+                    "Free space, enlarge the volume or delete keys, but delete nothing in raft/",
+                ),
+                Shortage::Full => (
+                    "it stores no writes",
+                    "Free space or enlarge the volume, but delete nothing in raft/",
+                ),
+            };
+            let message = format!("the disk of {name} is full, so {effect}");
+            findings.push(Critical.finding("disk", message).remedy(remedy));
+        } else if raft.stalled_ms >= leader::STALL_MS {
             let message =
                 format!("a write to the log of {name} has hung for {} s", raft.stalled_ms / 1000);
             findings.push(

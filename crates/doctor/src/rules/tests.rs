@@ -182,6 +182,10 @@ fn faults_beside_a_leader() {
             (|it| report(it, 1).collected_ms = (5_000, 5_000), "s1 is at least 5 s ahead"),
             (|it| report(it, 1).collected_ms = (-5_000, -5_000), "s1 is at least 5 s behind"),
             (|it| raft(it, 1).stalled_ms = 3_000, "s1 has hung for 3 s"),
+            (
+                |it| raft(it, 1).shortage = Some(crate::facts::Shortage::UsesReserve),
+                "CRITICAL  disk: the disk of s1 is full",
+            ),
             (|it| it.servers[2].peer.id = 2, "CRITICAL  data-dir: s1, s2 run on copies"),
             (|it| disk(it, 0, 1), "CRITICAL  disk: s1 has 0 MiB free"),
             (|it| disk(it, 100, 1), "WARNING   disk: s1 has 100 MiB free"),

@@ -105,6 +105,12 @@ pub(crate) async fn grant(
     Ok(ResolvedToken { grant, ttl, expires_in })
 }
 
+/// Returns a grant of the default policy, which must not be cached.
+pub(crate) fn default_grant(core: &Core) -> ResolvedToken {
+    let policy = Policy::new([], core.config.acl.default_policy.access());
+    ResolvedToken { grant: Grant::Rules(policy), ttl: std::time::Duration::ZERO, expires_in: None }
+}
+
 /// Returns the result of an ACL check unchanged, logging it if it is an error.
 pub(crate) fn log_denial<T>(checked: Result<T, Error>, what: &str) -> Result<T, Error> {
     if let Err(error) = &checked {

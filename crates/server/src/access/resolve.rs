@@ -63,7 +63,9 @@ pub(super) async fn resolve(
     }
     let started = Instant::now();
     // The boxes keep the rarer cases out of the future of every request.
-    let resolved = if core.config.is_acl_datacenter() {
+    let resolved = if !core.has_state() {
+        Box::pin(resolve_without_state(core, hop, token, datacenter)).await
+    } else if core.config.is_acl_datacenter() {
         let default_policy = core.config.acl.default_policy;
         let scope = Scope { datacenter: Text::from(datacenter), default_policy };
         match find(view, token) {
@@ -75,6 +77,38 @@ pub(super) async fn resolve(
     };
     metrics::record(&metrics::TOKENS, started);
     resolved
+}
+
+/// Resolves a token on a server that lacks the cluster's state. Only another server can say that it doesn't exist.
+async fn resolve_without_state(
+    core: &Core,
+    hop: Hop,
+    token: &Text,
+    datacenter: &[u8],
+) -> Result<Resolved, Error> {
+    if core.is_elected() {
+        let ready = LeaderRequest::new(core, Hop::Forwarded).target().await;
+        ready.map_err(|_| Error::NoLeader)?;
+        return resolve_again(core, hop, token, datacenter).await;
+    }
+    if !core.config.is_acl_datacenter() {
+        match remote::resolve(core, token).await {
+            // It may be a local token.
+            Err(Error::AclNotFound) => {}
+            resolved => return resolved,
+        }
+    }
+    ask_leader(core, hop, token, Error::NoLeader).await
+}
+
+/// Calls [`resolve`] with the current state. The box breaks the cycle of the two futures.
+fn resolve_again<'a>(
+    core: &'a Core,
+    hop: Hop,
+    token: &'a Text,
+    datacenter: &'a [u8],
+) -> futures::future::BoxFuture<'a, Result<Resolved, Error>> {
+    Box::pin(async move { resolve(core, hop, &core.state.view(), token, datacenter).await })
 }
 
 /// Returns the permissions of a stored token.
@@ -158,8 +192,18 @@ async fn resolve_in_secondary(
 
 /// Asks the leader about a token, which may be committed and acknowledged but not yet applied on this follower.
 async fn resolve_on_leader(core: &Core, hop: Hop, token: &Text) -> Result<Resolved, Error> {
+    ask_leader(core, hop, token, Error::AclNotFound).await
+}
+
+/// Asks the leader about a token. Fails with `unanswered` if no leader responds.
+async fn ask_leader(
+    core: &Core,
+    hop: Hop,
+    token: &Text,
+    unanswered: Error,
+) -> Result<Resolved, Error> {
     let leader = core.leader().filter(|_| hop == Hop::First && core.knows_leader());
-    let leader = leader.ok_or(Error::AclNotFound)?;
+    let Some(leader) = leader else { return Err(unanswered) };
     let operation = match directory::require_level(core, FeatureLevel::Three) {
         Ok(()) => Operation::ResolveRules(Text::default()),
         Err(_) => Operation::ResolveToken,
@@ -171,6 +215,6 @@ async fn resolve_on_leader(core: &Core, hop: Hop, token: &Text) -> Result<Resolv
             Resolved::from_response(core, *resolved)
         }
         Ok(Err(CallError::Server(ServerError::Failed(error)))) => Err(error.into_remote()),
-        Ok(Ok(_) | Err(_)) | Err(_) => Err(Error::AclNotFound),
+        Ok(Ok(_) | Err(_)) | Err(_) => Err(unanswered),
     }
 }

@@ -141,7 +141,9 @@ impl<'a> WanRequest<'a> {
         self.tried.push(path.server.address);
         match error {
             CallError::Server(ServerError::Failed(error)) => return Err(error.into_remote()),
-            CallError::Server(ServerError::NotLeader) => {}
+            CallError::Server(ServerError::NotLeader) if self.needs_leader => {}
+            // The server lacks the state of its cluster.
+            CallError::Server(ServerError::NotLeader) => self.last_error = Some(Error::NoLeader),
             CallError::NotSent(reason) | CallError::OutcomeUnknown(reason) => {
                 self.last_error = Some(Error::Unavailable(reason));
             }

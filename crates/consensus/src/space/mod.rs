@@ -1,0 +1,208 @@
+//! What a server does when its disk fills up.
+//!
+//! A server holds a [`Reserve`] for votes, a few small segments and its next checkpoint. While the reserve is incomplete, the
+//! server is [`Space::Short`]: it tells its peers, compacts its log, and hands over its leadership. A log is a sequence, so one
+//! entry that no majority can store would block all deletions behind it. The leader therefore refuses other writes as soon
+//! as a majority is short, and the rest of the reserve is left for deletions.
+
+mod keeper;
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+pub(crate) use keeper::Keeper;
+
+use crate::consensus::Consensus;
+use crate::disk::Disk;
+use crate::disk::reserve::Reserve;
+use crate::leader_health::responsive_voters;
+use crate::peer::NodeId;
+
+/// How long the notice of a peer counts. Peers repeat theirs, so a restart or a lost message ends a shortage.
+const NOTICE_TTL: Duration = Duration::from_secs(3);
+
+/// Maximum number of peers whose notices are kept.
+const NOTICES_MAX: usize = 1024;
+
+/// Small segments in the reserve. They hold the writes that are in flight when a shortage begins, and deletions.
+const RESERVED_SEGMENTS: u64 = 5;
+
+/// The space on the disk of a server. Later variants are worse.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Space {
+    /// The reserve is complete.
+    #[default]
+    Ample,
+    /// Only a part of the reserve is left.
+    Short,
+    /// The server can't store entries, and acknowledges none.
+    Full,
+}
+
+/// Error of [`Consensus::require_space`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("no space left on the disk of {lacking} of {voters} servers")]
+pub struct NoSpace {
+    /// The voters that lack the space.
+    pub lacking: usize,
+    /// All voters.
+    pub voters: usize,
+}
+
+/// The reserve of this server, and what is known about the space of all servers.
+#[derive(Debug)]
+pub(crate) struct SpaceState {
+    pub(crate) reserve: Arc<Reserve>,
+    disk: Arc<dyn Disk>,
+    segment_bytes: u64,
+    /// Whether the keeper could not complete the reserve.
+    is_short: AtomicBool,
+    /// Whether the writer waits for space.
+    is_waiting: AtomicBool,
+    /// The peers that lack space, and when they said so.
+    notices: Mutex<BTreeMap<NodeId, (Space, Instant)>>,
+    /// Wakes the keeper.
+    pub(crate) used: Notify,
+    /// Notified during a shortage, whenever it may have changed.
+    changed: Notify,
+}
+
+impl SpaceState {
+    pub(crate) fn new(disk: &Arc<dyn Disk>, segment_bytes: u64) -> Self {
+        Self {
+            reserve: Arc::new(Reserve::new(Arc::clone(disk))),
+            disk: Arc::clone(disk),
+            segment_bytes,
+            is_short: AtomicBool::new(false),
+            is_waiting: AtomicBool::new(false),
+            notices: Mutex::default(),
+            used: Notify::new(),
+            changed: Notify::new(),
+        }
+    }
+
+    /// Returns the size of a segment on a disk that is nearly full: 2 MiB by default.
+    pub(crate) fn small_segment(&self) -> u64 {
+        (self.segment_bytes / 8).max(8 << 10).min(self.segment_bytes)
+    }
+
+    /// Returns whether the disk has room for segments of the full size.
+    pub(crate) fn is_plentiful(&self) -> bool {
+        !self.is_short.load(Ordering::Acquire)
+            && self.disk.free_bytes().is_none_or(|free| free >= 4 * self.segment_bytes)
+    }
+
+    /// Returns the last part of the reserve, which only votes and other small files may take.
+    pub(crate) fn small_files_bytes(&self) -> u64 {
+        (self.small_segment() / 8).max(32 << 10)
+    }
+
+    /// Returns the size of the reserve without the part for a checkpoint.
+    fn base_bytes(&self) -> u64 {
+        self.small_files_bytes() + RESERVED_SEGMENTS * self.small_segment()
+    }
+
+    /// Returns the directory for checkpoints, which leave the log enough of the reserve to go on.
+    pub(crate) fn checkpoint_disk(&self) -> Arc<dyn Disk> {
+        self.reserve.disk(self.small_files_bytes() + 2 * self.small_segment())
+    }
+
+    /// Returns the space of this server.
+    pub(crate) fn local(&self) -> Space {
+        if self.is_waiting() {
+            Space::Full
+        } else if !self.is_short.load(Ordering::Acquire) {
+            Space::Ample
+        } else if self.reserve.bytes() < self.small_files_bytes() + self.small_segment() {
+            Space::Full
+        } else {
+            Space::Short
+        }
+    }
+
+    /// Returns whether the writer waits for space, so that not even a vote can be saved.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.is_waiting.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_waiting(&self, is_waiting: bool) {
+        if self.is_waiting.swap(is_waiting, Ordering::AcqRel) != is_waiting {
+            self.used.notify_one();
+        }
+    }
+
+    fn notices(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Space, Instant)>> {
+        let mut notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner);
+        notices.retain(|_, (_, at)| at.elapsed() < NOTICE_TTL);
+        notices
+    }
+
+    /// Records what a peer said about its space.
+    pub(crate) fn record_notice(&self, peer: NodeId, space: Space) {
+        let mut notices = self.notices();
+        notices.remove(&peer);
+        if space != Space::Ample && notices.len() < NOTICES_MAX {
+            notices.insert(peer, (space, Instant::now()));
+        }
+        self.changed.notify_waiters();
+    }
+
+    /// Returns the space of a peer. Servers of releases before 0.4.0 send no notices, and count as ample.
+    fn of_peer(&self, peer: NodeId) -> Space {
+        self.notices().get(&peer).map_or(Space::Ample, |(space, _)| *space)
+    }
+}
+
+impl Consensus {
+    /// Returns the space on the disk of this server.
+    pub fn space(&self) -> Space {
+        self.log().space().local()
+    }
+
+    /// Fails if so many voters have less than `needed` that the others are no majority. A leader counts only the others that
+    /// respond.
+    pub fn require_space(&self, needed: Space) -> Result<(), NoSpace> {
+        let state = self.log().space();
+        if state.local() <= needed && state.notices().is_empty() {
+            return Ok(());
+        }
+        let metrics = self.raft().metrics();
+        let metrics = metrics.borrow_watched();
+        let membership = metrics.membership_config.membership();
+        let lacks = |id| (if id == self.id() { state.local() } else { state.of_peer(id) }) > needed;
+        let responsive = responsive_voters(&metrics, self.id(), self.config().election_timeout_max);
+        let responds = |id| {
+            metrics.state != ServerState::Leader
+                || id == self.id()
+                || responsive.iter().any(|(_, other)| *other == id)
+        };
+        let has_majority = membership.get_joint_config().iter().all(|voters| {
+            voters.iter().filter(|id| responds(**id) && !lacks(**id)).count() * 2 > voters.len()
+        });
+        let lacking = membership.voter_ids().filter(|id| lacks(*id)).count();
+        if has_majority || lacking == 0 {
+            return Ok(());
+        }
+        Err(NoSpace { lacking, voters: membership.voter_ids().count() })
+    }
+
+    /// Returns as soon as no majority can store entries.
+    pub(crate) async fn out_of_space(&self) {
+        loop {
+            let mut changed = pin!(self.log().space().changed.notified());
+            changed.as_mut().enable();
+            if self.require_space(Space::Short).is_err() {
+                return;
+            }
+            changed.await;
+        }
+    }
+}

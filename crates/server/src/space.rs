@@ -1,0 +1,65 @@
+//! Refuses writes that the disks of the servers have no space for.
+
+use consensus::Space;
+use model::{AclOp, CatalogVerb, Command, Error, KvOp, KvVerb, TxnOp};
+
+use crate::core::Core;
+
+/// Fails with the cause unless a majority of the servers can store the command.
+pub(crate) fn require(core: &Core, needed: Space) -> Result<(), Error> {
+    core.consensus.require_space(needed).map_err(|error| {
+        let remedy = match core.consensus.require_space(Space::Short) {
+            Ok(()) => "free space or delete data",
+            Err(_) => "free space",
+        };
+        Error::Unavailable(format!(
+            "{error}: the disk is full; {remedy} (see consul doctor); nothing was changed"
+        ))
+    })
+}
+
+/// Returns the space that a command needs. Those that only remove data may use the reserve.
+pub(crate) fn needed_by(command: &Command) -> Space {
+    let may_use_reserve = match command {
+        Command::Kv(op) => !stores_key(op),
+        Command::Txn(ops) => !ops.iter().any(stores_key),
+        Command::CatalogTxn(ops) => !ops.iter().any(|op| match op {
+            TxnOp::Kv(op) => stores_key(op),
+            TxnOp::Catalog(verb, _) => CatalogVerb::is_set(*verb),
+        }),
+        Command::Acl(op) => matches!(
+            **op,
+            AclOp::TokenDelete(_)
+                | AclOp::TokensExpire { .. }
+                | AclOp::PolicyDelete(_)
+                | AclOp::RoleDelete(_)
+        ),
+        Command::Deregister(_)
+        | Command::SessionDestroy(_)
+        | Command::SessionExpire { .. }
+        | Command::LockDelaysBegin(_)
+        | Command::AclDelete(_)
+        | Command::QueryDelete(_)
+        | Command::TombstoneReap(_)
+        // It also aborts a restore, which prevents checkpoints while it is open.
+        | Command::RestoreCommit(_) => true,
+        Command::Register(_)
+        | Command::SessionCreate(_)
+        | Command::AclSet(_)
+        | Command::AclReplicate(_)
+        | Command::QuerySet(_)
+        | Command::Coordinates(_)
+        | Command::RestoreBegin(_)
+        | Command::RestoreChunk(_)
+        | Command::KvReplication(_)
+        | Command::AutopilotSet(_)
+        | Command::LimitsSet(_) => false,
+    };
+    if may_use_reserve { Space::Short } else { Space::Ample }
+}
+
+/// Returns whether the operation stores a value. A deletion may carry one, too, which its log entry would keep.
+fn stores_key(op: &KvOp) -> bool {
+    !op.value.is_empty()
+        || matches!(op.verb, KvVerb::Set | KvVerb::Cas(_) | KvVerb::Lock(_) | KvVerb::Unlock(_))
+}
