@@ -65,6 +65,14 @@ impl Authorization {
         }
     }
 
+    /// Returns the permissions that apply.
+    pub(crate) fn permissions(&self) -> Permissions {
+        match self {
+            Self::Unenforced => Permissions::unlimited(),
+            Self::Enforced(permissions) => permissions.clone(),
+        }
+    }
+
     /// Whether the token permits script checks: only a management token does, or a token of a
     /// cluster whose ACLs deny by default.
     pub(crate) fn allow_scripts(&self) -> bool {

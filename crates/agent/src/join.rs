@@ -294,47 +294,44 @@ where
     E: fmt::Display,
 {
     tracing::info!("Joining cluster...");
-    join_with_retries("Join", sources, retry, join).await
-}
-
-/// Like [`retry_join`], with the log lines of the WAN pool.
-///
-/// # Errors
-/// If all permitted attempts have failed.
-pub async fn retry_join_wan<F: Future<Output = Result<usize, String>>>(
-    sources: &Sources<'_>,
-    retry: Retry,
-    join: impl Fn(Vec<SocketAddr>) -> F,
-) -> Result<usize, RetriesExhausted> {
-    tracing::info!("Joining WAN cluster...");
-    join_with_retries("Join -wan", sources, retry, join).await
-}
-
-/// `action` begins the log lines.
-async fn join_with_retries<F: Future<Output = Result<usize, E>>, E: fmt::Display>(
-    action: &str,
-    sources: &Sources<'_>,
-    retry: Retry,
-    join: impl Fn(Vec<SocketAddr>) -> F,
-) -> Result<usize, RetriesExhausted> {
     let mut attempts = 0;
     loop {
         let error = match join_once(sources, &join).await {
             Ok(reached) => {
-                tracing::info!("{action} completed. Synced with {reached} initial agents");
+                tracing::info!("Join completed. Synced with {reached} initial agents");
                 return Ok(reached);
             }
             Err(error) => error,
         };
         attempts += 1;
         let Some(wait) = retry.delay(attempts) else {
-            tracing::error!("max {} retry exhausted, exiting", action.to_lowercase());
+            tracing::error!("max join retry exhausted, exiting");
             return Err(RetriesExhausted);
         };
         let shown = model::GoDuration::from(wait);
-        tracing::warn!("{action} failed: {}, retrying in {shown}", one_line(&error));
+        tracing::warn!("Join failed: {}, retrying in {shown}", one_line(&error));
         tokio::time::sleep(wait).await;
     }
+}
+
+/// Tries to join the WAN pool until it succeeds. There is no limit, since a datacenter works without the others.
+pub async fn retry_join_wan<F: Future<Output = Result<usize, E>>, E: fmt::Display>(
+    sources: &Sources<'_>,
+    interval: Duration,
+    join: impl Fn(Vec<SocketAddr>) -> F,
+) {
+    tracing::info!("Joining WAN cluster...");
+    let reached = loop {
+        match join_once(sources, &join).await {
+            Ok(reached) => break reached,
+            Err(error) => {
+                let shown = model::GoDuration::from(interval);
+                tracing::error!("Join -wan failed: {}, retrying in {shown}", one_line(&error));
+            }
+        }
+        tokio::time::sleep(interval).await;
+    };
+    tracing::info!("Join -wan completed. Synced with {reached} initial agents");
 }
 
 /// Joins the lines of an error message for the log.

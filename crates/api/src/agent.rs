@@ -3,6 +3,7 @@
 //! `agent_services.rs` has the services and checks of the agent, `agent_metrics.rs` its metrics.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use ::agent::{Agent, Authorization, Membership, Role, Severity, log_json};
 use bytes::Bytes;
@@ -12,6 +13,9 @@ use model::{Access, Error, Resource};
 use crate::call::{Call, ResponseFuture};
 use crate::error::{bad_request, cluster_error, internal_error};
 use crate::http::{Response, StatusCode};
+
+/// How often the token of a stream or of a long recording is checked again.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Call<'_> {
     /// Resolves the ACL token of a request that this agent authorizes itself.
@@ -25,18 +29,43 @@ impl Call<'_> {
         }
     }
 
-    /// Responds with `response` if the token grants this access to the agent.
+    /// Returns a future that completes with the denial once the token no longer grants read access to the agent.
+    fn read_access_lost(&self) -> impl Future<Output = Response> + Send + use<> {
+        let (agent, token) = (self.api.agent.clone(), self.token());
+        async move {
+            loop {
+                tokio::time::sleep(RECHECK_INTERVAL).await;
+                let checked = agent.acl().resolve(&token).await.and_then(|it| match it {
+                    Authorization::Unenforced => Ok(()),
+                    Authorization::Enforced(it) => {
+                        let node = agent.node().as_bytes();
+                        it.unobserved().require(Resource::Agent, node, Access::Read)
+                    }
+                });
+                if let Err(error) = checked {
+                    return permission_denied(&error);
+                }
+            }
+        }
+    }
+
+    /// Responds with `response` if the token grants this access to the agent. A long read ends when it no longer does.
     pub(crate) fn with_agent_access(
         &self,
         access: Access,
         response: impl Future<Output = Result<Response, Response>> + Send + 'static,
     ) -> ResponseFuture {
         let (agent, authorization) = (self.api.agent.clone(), self.authorization());
+        let lost = self.read_access_lost();
         ResponseFuture::new(async move {
             let node = agent.node().as_bytes();
             let permission = authorization.await?.require(Resource::Agent, node, access);
             permission.map_err(|error| permission_denied(&error))?;
-            response.await
+            tokio::select! {
+                biased;
+                response = response => response,
+                denial = lost, if access == Access::Read => Err(denial),
+            }
         })
     }
 }
@@ -81,7 +110,7 @@ pub(crate) fn reload(call: Call<'_>) -> Result<ResponseFuture, Response> {
     }))
 }
 
-/// Streams the log of the agent, beginning with its last lines, until the client disconnects.
+/// Streams the log of the agent, beginning with its last lines, until the client disconnects or loses access.
 pub(crate) fn monitor(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let level = match call.query.non_empty("loglevel") {
         None => Severity::Info,
@@ -92,7 +121,7 @@ pub(crate) fn monitor(call: Call<'_>) -> Result<ResponseFuture, Response> {
         }
     };
     let agent = call.api.agent.clone();
-    let is_json = call.query.has("logjson");
+    let (is_json, lost) = (call.query.has("logjson"), call.read_access_lost());
     Ok(call.with_agent_access(Access::Read, async move {
         let lines = agent.log_buffer().subscribe(level);
         let chunks = futures::stream::unfold(lines, move |mut lines| async move {
@@ -103,7 +132,7 @@ pub(crate) fn monitor(call: Call<'_>) -> Result<ResponseFuture, Response> {
         });
         let response = Response::new(StatusCode::OK)
             .with_header("Content-Type", "text/plain; charset=utf-8")
-            .with_stream(chunks.boxed());
+            .with_stream(chunks.take_until(lost).boxed());
         Ok(response)
     }))
 }

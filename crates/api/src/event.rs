@@ -1,6 +1,6 @@
 //! `/v1/event/`: user events. Any server can fire one; the list has those that this agent received and that match it.
 
-use ::agent::EventList;
+use ::agent::{Authorization, EventList};
 use model::{
     Access, EventFilters, NewEvent, Operation, OperationResponse, Resource, Text, UserEvent,
 };
@@ -45,7 +45,7 @@ pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (index, wait) = call.index_and_wait()?;
     let name = call.query.non_empty("name").map(Text::from);
     let (authorization, pretty) = (call.authorization(), call.pretty());
-    let events = call.api.agent.events().clone();
+    let (events, after_wait) = (call.api.agent.events().clone(), call.authorization());
     let selection = call.selection(filter::event::event);
     let config = &call.api.config;
     // As in the original, the default is the maximum, without a random part.
@@ -54,21 +54,29 @@ pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
         None => config.wait_max,
     };
     Ok(ResponseFuture::new(async move {
-        let authorization = authorization.await?;
+        let mut authorization = authorization.await?;
         let filter = selection.compile().await?;
         let has_name = |event: &UserEvent| name.as_ref().is_none_or(|name| event.name == *name);
-        let is_visible =
-            |event: &UserEvent| authorization.allows(Resource::Event, &event.name, Access::Read);
-        let is_wanted = |event: &UserEvent| has_name(event) && is_visible(event);
-        let mut buffered = if index == 0 {
-            events.list(is_wanted)
-        } else {
-            events.list_after(index, wait, is_wanted).await
-        };
+        if index != 0 {
+            let is_wanted = |event: &UserEvent| has_name(event) && may_read(&authorization, event);
+            events.list_after(index, wait, is_wanted).await;
+            // The token may have lost its permissions during the wait.
+            authorization = after_wait.await?;
+        }
+        let is_visible = |event: &UserEvent| may_read(&authorization, event);
+        let mut buffered = events.list(|event| has_name(event) && is_visible(event));
         buffered.events = filter.apply(buffered.events).await?;
-        let hidden = events.list(|event| has_name(event) && !is_visible(event));
-        Ok(mark_filtered(to_response(&buffered, pretty), !hidden.events.is_empty()))
+        // For a name the rules decide, so that the header doesn't reveal which events were fired.
+        let is_filtered = match &name {
+            Some(name) => !authorization.allows(Resource::Event, name, Access::Read),
+            None => !events.list(|event| !is_visible(event)).events.is_empty(),
+        };
+        Ok(mark_filtered(to_response(&buffered, pretty), is_filtered))
     }))
+}
+
+fn may_read(authorization: &Authorization, event: &UserEvent) -> bool {
+    authorization.allows(Resource::Event, &event.name, Access::Read)
 }
 
 fn to_response(buffered: &EventList, pretty: bool) -> Response {

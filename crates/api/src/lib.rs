@@ -66,6 +66,7 @@
 mod force_leave;
 mod routes;
 
+mod bearer;
 mod call;
 mod config;
 mod cross_site;

@@ -56,8 +56,7 @@ impl Call<'_> {
     fn token_or(&self, other: impl FnOnce() -> Text) -> Text {
         self.text_or("token", || match self.request.header("X-Consul-Token") {
             Some(token) if !token.is_empty() => Text::from(token),
-            _ => (self.request.header("Authorization").and_then(bearer_token))
-                .map_or_else(other, Text::from),
+            _ => crate::bearer::value(self.request).map_or_else(other, Text::from),
         })
     }
 
@@ -163,12 +162,6 @@ impl Call<'_> {
         };
         wait + self.api.rng.duration_below(wait / 16)
     }
-}
-
-/// Returns the token of an `Authorization` header (RFC 6750, section 2.1). Other schemes are meant for proxies.
-fn bearer_token(header: &[u8]) -> Option<&[u8]> {
-    let (scheme, token) = header.trim_ascii().split_at_checked("Bearer ".len())?;
-    scheme.eq_ignore_ascii_case(b"Bearer ").then(|| token.trim_ascii())
 }
 
 /// Parses a number without a sign.

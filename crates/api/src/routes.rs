@@ -243,6 +243,13 @@ pub(crate) fn template(request: &Request) -> Option<String> {
     })
 }
 
+/// Returns whether the request may be cancelled when its client disconnects.
+pub(crate) fn is_read(request: &Request) -> bool {
+    let path = percent::decode(request.path(), Part::Path).unwrap_or_default();
+    let route = find_route(request.method(), &path);
+    matches!(route, RouteMatch::Route(index, _) if matches!(ROUTES[index].policy, Read))
+}
+
 /// The methods that have a latency metric.
 const METHODS: [Method; 5] = [Method::GET, Method::PUT, Method::POST, Method::DELETE, Method::HEAD];
 
@@ -346,10 +353,10 @@ impl Service for Arc<Api> {
     }
 
     fn call(&self, request: Request) -> ServiceResponse {
-        match &self.config.tracer {
-            None => self.dispatch(request),
-            Some(tracer) => crate::trace::dispatch(self, tracer, request),
-        }
+        crate::bearer::without_foreign_jwt(self, request, |api, request| match &api.config.tracer {
+            None => api.dispatch(request),
+            Some(tracer) => crate::trace::dispatch(api, tracer, request),
+        })
     }
 }
 

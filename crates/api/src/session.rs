@@ -36,7 +36,7 @@ pub(crate) fn create(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let Some(behavior) = Behavior::parse(&request.behavior) else {
             return Err(internal_error(format!("Invalid Behavior setting '{}'", request.behavior)));
         };
-        let session = Session {
+        let mut session = Session {
             checks: request.all_checks(),
             name: request.name,
             node: request.node.unwrap_or_else(|| Text::from(api.agent.node())),
@@ -45,6 +45,11 @@ pub(crate) fn create(call: Call<'_>) -> Result<ResponseFuture, Response> {
             ttl: request.ttl,
             ..Session::default()
         };
+        let is_here = options.datacenter.is_empty() || options.datacenter == api.agent.datacenter();
+        if is_here && session.node.eq_ignore_ascii_case(api.agent.node().as_bytes()) {
+            let ids = session.checks.into_iter();
+            session.checks = ids.map(|id| api.agent.local().check_id(id)).collect();
+        }
         let result = api.cluster.write(Command::SessionCreate(Box::new(session)), options).await;
         let response = result.map_err(|error| cluster_error(&error))?;
         Ok(json(&CreatedId(&response), pretty))

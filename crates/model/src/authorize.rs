@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+use crate::permissions::denied_by_id;
 use crate::{
     Access, CONSUL, Check, Command, CommandResponse, DeregisterTarget, Deregistration, Error,
-    Filter, KeyringVerb, KvOp, KvVerb, Node, Operation, Permissions, PreparedQuery, ReadRequest,
-    ReadResponse, Registration, Resource, Service, Session, Text, TxnError, TxnOutcome,
-    catalog_txn,
+    Filter, KeyringVerb, KvOp, KvVerb, Node, NodeAccess, Operation, Permissions, PreparedQuery,
+    Presence, ReadRequest, ReadResponse, Registration, RegistrationMode, Resource, Service,
+    Session, Text, TxnError, TxnOutcome, catalog_txn,
 };
 
 /// Lookups in the current state that authorization needs. Node names, and the ids of services and checks, ignore case.
@@ -89,7 +90,9 @@ impl Command {
                 let denials = catalog_txn::write_denials(ops, permissions, state);
                 return Ok(denials.map(CommandResponse::CatalogTxn));
             }
-            Self::Txn(ops) => return Ok(txn_denials(ops, permissions).map(CommandResponse::Txn)),
+            Self::Txn(ops) => {
+                return Ok(txn_denials(ops, TxnKind::Write, permissions).map(CommandResponse::Txn));
+            }
             Self::LimitsSet(_) | Self::AutopilotSet(_) => {
                 permissions.require(Resource::Operator, b"", Access::Write)?
             }
@@ -106,12 +109,12 @@ impl Command {
             Self::QuerySet(set) => {
                 authorize_query(&set.query, permissions)?;
                 if let Some(before) = state.query(set.query.id).filter(|_| !set.create) {
-                    authorize_query(&before, permissions)?;
+                    authorize_stored_query(&before, permissions)?;
                 }
             }
             Self::QueryDelete(id) => {
                 if let Some(before) = state.query(*id) {
-                    authorize_query(&before, permissions)?;
+                    authorize_stored_query(&before, permissions)?;
                 }
             }
             // The leader refuses it while a management token exists.
@@ -175,7 +178,7 @@ impl ReadRequest {
                 Ok(read.denials(permissions).map(ReadResponse::CatalogTxnRead))
             }
             Self::TxnRead(read) => {
-                Ok(txn_denials(&read.ops, permissions).map(ReadResponse::TxnRead))
+                Ok(txn_denials(&read.ops, TxnKind::Read, permissions).map(ReadResponse::TxnRead))
             }
             Self::TokenGet(_)
             | Self::TokenList(_)
@@ -327,7 +330,9 @@ fn authorize_keyring(
 /// # Errors
 /// The missing rule.
 pub fn authorize_session(session: &Session, permissions: &Permissions) -> Result<(), Error> {
-    permissions.require(Resource::Session, &session.node, Access::Write)
+    permissions.require_stored(Resource::Session, &session.node, || {
+        denied_by_id(Access::Write, "the session with id", session.id)
+    })
 }
 
 /// Checks that the caller may write this query. Rules apply only to templates and queries with a name; any caller that
@@ -340,10 +345,32 @@ fn authorize_query(query: &PreparedQuery, permissions: &Permissions) -> Result<(
     }
 }
 
+/// Like [`authorize_query`], for the query that is replaced or deleted.
+fn authorize_stored_query(query: &PreparedQuery, permissions: &Permissions) -> Result<(), Error> {
+    if !query.is_acl_protected() {
+        return Ok(());
+    }
+    permissions.require_stored(Resource::Query, &query.name, || {
+        denied_by_id(Access::Write, "the query with id", query.id)
+    })
+}
+
+/// Whether a transaction goes through the log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TxnKind {
+    Read,
+    /// Every server executes it without the token, so a `get` fails on exactly the rows that are missing.
+    Write,
+}
+
 /// Returns an error for each operation of a transaction that is not allowed; `None` if all are allowed.
 ///
-/// Reads are filtered by their results instead. Checks need read access, because their outcome reveals the key's state.
-pub(crate) fn txn_denials(ops: &[KvOp], permissions: &Permissions) -> Option<TxnOutcome> {
+/// Reads are filtered by their results instead. Conditions need read access, because their outcome reveals the key's state.
+pub(crate) fn txn_denials(
+    ops: &[KvOp],
+    kind: TxnKind,
+    permissions: &Permissions,
+) -> Option<TxnOutcome> {
     if permissions.is_unlimited() {
         return None;
     }
@@ -356,10 +383,12 @@ pub(crate) fn txn_denials(ops: &[KvOp], permissions: &Permissions) -> Option<Txn
             continue;
         }
         let allowed = match op.verb {
-            KvVerb::Get | KvVerb::GetOrEmpty | KvVerb::GetTree => Ok(()),
-            KvVerb::CheckIndex(_) | KvVerb::CheckSession(_) | KvVerb::CheckNotExists => {
-                permissions.require(Resource::Key, &op.key, Access::Read)
-            }
+            KvVerb::Get if kind == TxnKind::Read => Ok(()),
+            KvVerb::GetOrEmpty | KvVerb::GetTree => Ok(()),
+            KvVerb::Get
+            | KvVerb::CheckIndex(_)
+            | KvVerb::CheckSession(_)
+            | KvVerb::CheckNotExists => permissions.require(Resource::Key, &op.key, Access::Read),
             KvVerb::DeleteTree => permissions.require_prefix(Resource::Key, &op.key, Access::Write),
             KvVerb::Set
             | KvVerb::Cas(_)
@@ -381,31 +410,22 @@ fn authorize_registration(
     permissions: &Permissions,
     state: &dyn StateLookup,
 ) -> Result<(), Error> {
-    let service = registration.service.as_ref();
-    if let Some(service) = service
-        && (service.name != CONSUL || permissions.enforces_version_8())
-    {
-        permissions.require(Resource::Service, &service.name, Access::Write)?;
-    }
+    let Registration { node, service, checks } = registration;
     if !permissions.enforces_version_8() {
-        return Ok(());
+        return match service.as_ref().filter(|service| service.name != CONSUL) {
+            Some(service) => permissions.require(Resource::Service, &service.name, Access::Write),
+            None => Ok(()),
+        };
     }
-    let node = &registration.node;
-    let is_changed = (state.node(&node.name)).is_none_or(|before| !is_same_node(node, &before));
-    // Agents send their node with every registration. That needs no permission for the node unless it changes the node.
-    if is_changed {
-        authorize_node(Resource::Node, &node.name, permissions, state)?;
-        // A name that differs only in case is a change, too.
-        permissions.require(Resource::Node, &node.name, Access::Write)?;
+    let access = NodeAccess::in_catalog(permissions, &node.name, state);
+    let mut service_id = None;
+    if let Some(service) = service {
+        // The leader fills in missing ids only after authorization.
+        let id = non_empty_or(&service.id, &service.name);
+        access.set_service(id, &service.name)?;
+        service_id = Some(id.to_lowercase());
     }
-    // The leader fills in missing ids only after authorization.
-    let service_id = service.map(|service| non_empty_or(&service.id, &service.name));
-    if let Some(id) = service_id
-        && let Some(replaced) = state.service(&node.name, id)
-    {
-        permissions.require(Resource::Service, &replaced.name, Access::Write)?;
-    }
-    for check in &registration.checks {
+    for check in checks {
         let check_id = non_empty_or(&check.check_id, &check.name);
         if !check.node.is_empty() && check.node != node.name {
             return Err(Error::invalid(format!(
@@ -413,37 +433,51 @@ fn authorize_registration(
                 check.node, node.name
             )));
         }
-        if check.service_id.is_empty() {
-            authorize_node(Resource::Node, &node.name, permissions, state)?;
-            continue;
+        if !check.service_id.is_empty() && service_id == Some(check.service_id.to_lowercase()) {
+            access.take_check_id(check_id, &check.service_id)?;
+        } else if access.set_check(check_id, &check.service_id)? == Presence::Missing {
+            return Err(unknown_service(&check.service_id, check_id));
         }
-        if service_id == Some(&check.service_id) {
-            continue;
-        }
-        let Some(service) = state.service(&node.name, &check.service_id) else {
-            return Err(Error::invalid(format!(
-                "Unknown service '{}' for check '{check_id}'",
-                check.service_id
-            )));
-        };
-        permissions.require(Resource::Service, &service.name, Access::Write)?;
     }
-    Ok(())
+    // The node comes last, so that a token without rights is denied whether or not the node exists.
+    if keeps_node(registration, permissions, state) {
+        return Ok(());
+    }
+    access.write(Resource::Node)?;
+    // A name that differs only in case is a change, too.
+    permissions.require(Resource::Node, &node.name, Access::Write)
+}
+
+/// Returns whether a registration needs no permission for its node. Agents send their node with every registration.
+fn keeps_node(
+    registration: &Registration,
+    permissions: &Permissions,
+    state: &dyn StateLookup,
+) -> bool {
+    let Some(stored) = state.node(&registration.node.name) else { return false };
+    let is_empty = registration.service.is_none() && registration.checks.is_empty();
+    // The success of a registration without any effect would only reveal the node.
+    let is_probe = || is_empty && !permissions.allows(Resource::Node, &stored.name, Access::Read);
+    match registration.mode() {
+        RegistrationMode::SkipUnchanged => is_same_node(&registration.node, &stored),
+        RegistrationMode::Write => is_same_node(&registration.node, &stored) && !is_probe(),
+        RegistrationMode::KeepNode => !is_probe(),
+    }
+}
+
+/// Creates the error for a check whose service doesn't exist.
+pub(crate) fn unknown_service(service_id: &Text, check_id: &Text) -> Error {
+    Error::invalid(format!("Unknown service '{service_id}' for check '{check_id}'"))
 }
 
 /// Checks write access to a node, or to what its name controls.
-///
-/// Lookups of nodes ignore case but rules don't, so the rule for the registered spelling of the name decides.
-pub(crate) fn authorize_node(
+fn authorize_node(
     resource: Resource,
     given: &Text,
     permissions: &Permissions,
     state: &dyn StateLookup,
 ) -> Result<(), Error> {
-    match state.node(given) {
-        Some(node) => permissions.require(resource, &node.name, Access::Write),
-        None => permissions.require(resource, given, Access::Write),
-    }
+    NodeAccess::in_catalog(permissions, given, state).write(resource)
 }
 
 fn non_empty_or<'a>(given: &'a Text, otherwise: &'a Text) -> &'a Text {
@@ -489,24 +523,14 @@ fn authorize_target(
     permissions: &Permissions,
     state: &dyn StateLookup,
 ) -> Result<(), Error> {
-    match target {
-        DeregisterTarget::Node => authorize_node(Resource::Node, node, permissions, state),
-        DeregisterTarget::Service(id) => match state.service(node, id) {
-            Some(service) => permissions.require(Resource::Service, &service.name, Access::Write),
-            None => Err(Error::invalid(format!("Unknown service '{id}'"))),
-        },
-        DeregisterTarget::Check(id) => match state.check(node, id) {
-            Some(check) => authorize_check(&check, permissions),
-            None => Err(Error::invalid(format!("Unknown check '{id}'"))),
-        },
-    }
-}
-
-/// Checks write access to the check's service, or to its node if it has no service.
-pub(crate) fn authorize_check(check: &Check, permissions: &Permissions) -> Result<(), Error> {
-    if check.service_id.is_empty() {
-        permissions.require(Resource::Node, &check.node, Access::Write)
-    } else {
-        permissions.require(Resource::Service, &check.service_name, Access::Write)
+    let access = NodeAccess::in_catalog(permissions, node, state);
+    let (presence, kind, id) = match target {
+        DeregisterTarget::Node => return access.write(Resource::Node),
+        DeregisterTarget::Service(id) => (access.change_service(id)?, "service", id),
+        DeregisterTarget::Check(id) => (access.change_check(id)?, "check", id),
+    };
+    match presence {
+        Presence::Found => Ok(()),
+        Presence::Missing => Err(Error::invalid(format!("Unknown {kind} '{id}'"))),
     }
 }

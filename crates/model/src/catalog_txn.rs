@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::authorize::{authorize_check, authorize_node, txn_denials};
+use crate::authorize::{TxnKind, txn_denials, unknown_service};
+use crate::permissions::denied_by_id;
 use crate::{
-    Access, Check, Error, Filter, Index, KvOp, Node, Permissions, Resource, Row, Service,
-    StateLookup, Text, TxnError, TxnOutcome, TxnResult,
+    Access, Check, Error, Filter, Index, KvOp, Node, NodeAccess, Permissions, Presence, Resource,
+    Row, Service, StateLookup, Text, TxnError, TxnOutcome, TxnResult, go_quoted,
 };
 
 /// An operation on a row of the catalog.
@@ -50,6 +51,29 @@ impl CatalogRow {
             Self::Node(Node { name, .. })
             | Self::Service(name, _)
             | Self::Check(Check { node: name, .. }) => name,
+        }
+    }
+
+    /// Returns whether the rules hide the row that these names identify, whatever its content is.
+    pub fn is_always_hidden(&self, permissions: &Permissions) -> bool {
+        match self {
+            Self::Service(..) => !permissions.allows_some(Resource::Service, b"", Access::Read),
+            _ if self.node().is_empty() => {
+                !permissions.allows_some(Resource::Node, b"", Access::Read)
+            }
+            Self::Node(_) | Self::Check(_) => permissions.hides(Resource::Node, self.node()),
+        }
+    }
+
+    /// Returns whether the rules may hide the row that these names identify.
+    pub(crate) fn may_be_hidden(&self, permissions: &Permissions) -> bool {
+        let permissions = permissions.unobserved();
+        let hides_some = |resource| !permissions.allows_prefix(resource, b"", Access::Read);
+        match self {
+            Self::Service(..) => hides_some(Resource::Service),
+            Self::Node(node) if node.name.is_empty() => hides_some(Resource::Node),
+            Self::Node(_) => self.is_always_hidden(&permissions),
+            Self::Check(_) => self.is_always_hidden(&permissions) || hides_some(Resource::Service),
         }
     }
 }
@@ -99,7 +123,7 @@ pub struct CatalogTxnRead {
 impl CatalogTxnRead {
     /// Returns an error for each operation that is not allowed. Reads of the catalog are filtered by their results.
     pub(crate) fn denials(&self, permissions: &Permissions) -> Option<CatalogTxnOutcome> {
-        denials(&self.ops, permissions, |_, _, _| Ok(()))
+        denials(&self.ops, TxnKind::Read, permissions, |_, _, _| Ok(()))
     }
 }
 
@@ -126,16 +150,11 @@ pub(crate) fn write_denials(
     permissions: &Permissions,
     state: &dyn StateLookup,
 ) -> Option<CatalogTxnOutcome> {
-    denials(ops, permissions, |verb, row, earlier| {
-        if verb == CatalogVerb::Get {
-            return Ok(());
-        }
-        let exists = authorize_stored(row, permissions, state)?;
-        match (verb.is_set(), exists) {
-            (true, _) => authorize_written(row, earlier, permissions, state),
-            (false, true) => Ok(()),
-            // The row may be created before the deletion is applied.
-            (false, false) => authorize_node(Resource::Node, row.node(), permissions, state),
+    denials(ops, TxnKind::Write, permissions, |verb, row, earlier| match verb {
+        CatalogVerb::Get => authorize_get(row, earlier, permissions, state),
+        CatalogVerb::Set | CatalogVerb::Cas(_) => authorize_set(row, earlier, permissions, state),
+        CatalogVerb::Delete | CatalogVerb::DeleteCas(_) => {
+            authorize_delete(row, permissions, state)
         }
     })
 }
@@ -143,12 +162,15 @@ pub(crate) fn write_denials(
 /// `authorize` gets each operation on the catalog, and the operations before it.
 fn denials(
     ops: &[TxnOp],
+    kind: TxnKind,
     permissions: &Permissions,
     authorize: impl Fn(CatalogVerb, &CatalogRow, &[TxnOp]) -> Result<(), Error>,
 ) -> Option<CatalogTxnOutcome> {
     let denial = |(op_index, op): (usize, &TxnOp)| {
         let what = match op {
-            TxnOp::Kv(op) => txn_denials(std::slice::from_ref(op), permissions)?.errors.pop()?.what,
+            TxnOp::Kv(op) => {
+                txn_denials(std::slice::from_ref(op), kind, permissions)?.errors.pop()?.what
+            }
             TxnOp::Catalog(verb, row) => authorize(*verb, row, &ops[..op_index]).err()?.to_string(),
         };
         Some(TxnError { op_index, what })
@@ -157,52 +179,93 @@ fn denials(
     (!errors.is_empty()).then(|| TxnOutcome { results: Vec::new(), errors })
 }
 
-/// Checks write access to the row that is replaced or deleted, and returns whether there is one.
-fn authorize_stored(
-    row: &CatalogRow,
-    permissions: &Permissions,
-    state: &dyn StateLookup,
-) -> Result<bool, Error> {
-    let write = |resource, name: &Text| permissions.require(resource, name, Access::Write);
-    let allowed = match row {
-        CatalogRow::Node(node) => state.node(&node.name).map(|it| write(Resource::Node, &it.name)),
-        CatalogRow::Service(node, service) => {
-            state.service(node, &service.id).map(|it| write(Resource::Service, &it.name))
-        }
-        CatalogRow::Check(check) => {
-            state.check(&check.node, &check.check_id).map(|it| authorize_check(&it, permissions))
-        }
-    };
-    Ok(allowed.transpose()?.is_some())
-}
-
-/// Checks write access to the row as it is written.
-fn authorize_written(
+/// Checks a `get` in a transaction that writes. A hidden row and a missing one get the same denial.
+fn authorize_get(
     row: &CatalogRow,
     earlier: &[TxnOp],
     permissions: &Permissions,
     state: &dyn StateLookup,
 ) -> Result<(), Error> {
-    let write = |resource, name: &Text| permissions.require(resource, name, Access::Write);
-    match row {
-        CatalogRow::Node(node) => write(Resource::Node, &node.name),
-        CatalogRow::Service(_, service) => write(Resource::Service, &service.name),
-        CatalogRow::Check(check) if check.service_id.is_empty() => {
-            authorize_node(Resource::Node, &check.node, permissions, state)
+    let node = row.node();
+    let (stored, what, id) = match row {
+        CatalogRow::Node(it) if node.is_empty() => (None, "the node with id", &it.id),
+        CatalogRow::Node(_) => (state.node(node).map(TxnRow::Node), "node", node),
+        CatalogRow::Service(_, Service { id, .. }) => {
+            (state.service(node, id).map(TxnRow::Service), "the service with id", id)
         }
-        // That operation needs the same permission.
-        CatalogRow::Check(check) if earlier.iter().any(|op| sets_service_of(op, check)) => Ok(()),
-        CatalogRow::Check(Check { node, service_id, check_id, .. }) => {
-            let service = state.service(node, service_id).ok_or_else(|| {
-                Error::invalid(format!("Unknown service '{service_id}' for check '{check_id}'"))
-            })?;
-            write(Resource::Service, &service.name)
+        CatalogRow::Check(Check { check_id: id, .. }) => {
+            (state.check(node, id).map(TxnRow::Check), "the service and node of check", id)
+        }
+    };
+    let is_allowed = written(earlier).any(|it| is_same_row(it, row))
+        || stored.map_or_else(|| !row.may_be_hidden(permissions), |it| it.is_visible(permissions));
+    let denial = || denied_by_id(Access::Read, what, go_quoted(id));
+    if is_allowed { Ok(()) } else { Err(permissions.unresolved_error().unwrap_or_else(denial)) }
+}
+
+fn authorize_set(
+    row: &CatalogRow,
+    earlier: &[TxnOp],
+    permissions: &Permissions,
+    state: &dyn StateLookup,
+) -> Result<(), Error> {
+    let access = NodeAccess::in_catalog(permissions, row.node(), state);
+    match row {
+        CatalogRow::Node(node) => {
+            access.write(Resource::Node)?;
+            permissions.require(Resource::Node, &node.name, Access::Write)
+        }
+        CatalogRow::Service(_, service) => access.set_service(&service.id, &service.name),
+        CatalogRow::Check(check) => {
+            let Check { check_id, service_id, .. } = check;
+            // That operation needs the permission for the service.
+            if !service_id.is_empty() && written(earlier).any(|it| is_service_of(it, check)) {
+                return access.take_check_id(check_id, service_id);
+            }
+            match access.set_check(check_id, service_id)? {
+                Presence::Found => Ok(()),
+                Presence::Missing => Err(unknown_service(service_id, check_id)),
+            }
         }
     }
 }
 
-fn sets_service_of(op: &TxnOp, check: &Check) -> bool {
-    let TxnOp::Catalog(verb, row) = op else { return false };
-    let CatalogRow::Service(node, service) = &**row else { return false };
-    verb.is_set() && *node == check.node && service.id == check.service_id
+fn authorize_delete(
+    row: &CatalogRow,
+    permissions: &Permissions,
+    state: &dyn StateLookup,
+) -> Result<(), Error> {
+    let access = NodeAccess::in_catalog(permissions, row.node(), state);
+    let presence = match row {
+        CatalogRow::Node(_) => return access.write(Resource::Node),
+        CatalogRow::Service(_, service) => access.change_service(&service.id)?,
+        CatalogRow::Check(check) => access.change_check(&check.check_id)?,
+    };
+    match presence {
+        Presence::Found => Ok(()),
+        // The row may be created before the deletion is applied.
+        Presence::Missing => access.write(Resource::Node),
+    }
+}
+
+/// Returns the rows of the catalog that these operations write.
+fn written(ops: &[TxnOp]) -> impl Iterator<Item = &CatalogRow> {
+    ops.iter().filter_map(|op| match op {
+        TxnOp::Catalog(verb, row) if verb.is_set() => Some(&**row),
+        TxnOp::Catalog(..) | TxnOp::Kv(_) => None,
+    })
+}
+
+fn is_same_row(one: &CatalogRow, other: &CatalogRow) -> bool {
+    one.node() == other.node()
+        && match (one, other) {
+            (CatalogRow::Node(_), CatalogRow::Node(_)) => true,
+            (CatalogRow::Service(_, one), CatalogRow::Service(_, other)) => one.id == other.id,
+            (CatalogRow::Check(one), CatalogRow::Check(other)) => one.check_id == other.check_id,
+            _ => false,
+        }
+}
+
+fn is_service_of(row: &CatalogRow, check: &Check) -> bool {
+    matches!(row, CatalogRow::Service(node, it) if *node == check.node && it.id == check.service_id)
 }

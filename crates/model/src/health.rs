@@ -9,6 +9,44 @@ use crate::{CheckDetails, Index, Text};
 /// The id of the check that the leader maintains for every member of the gossip pool.
 pub const SERF_HEALTH: &str = "serfHealth";
 
+/// The id of the check for a node's maintenance mode.
+pub const NODE_MAINTENANCE: &str = "_node_maintenance";
+
+/// The id prefix of the checks for a service's maintenance mode.
+pub const SERVICE_MAINTENANCE: &str = "_service_maintenance:";
+
+/// The id prefix of the checks in a service definition that have no id of their own.
+pub const DERIVED_CHECK: &str = "service:";
+
+/// The meaning of a check id that agents or the leader assign. Service ids are in lower case.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CheckRole {
+    /// The node's liveness or maintenance mode.
+    Node,
+    /// The maintenance mode of the service with this id.
+    Maintenance(Text),
+    /// A check in the definition of one of these services: `service:a:1` may belong to `a:1` or to `a`.
+    Derived(Vec<Text>),
+}
+
+impl CheckRole {
+    /// Returns the meaning of an id, ignoring case; `None` for most ids.
+    pub fn of(id: &Text) -> Option<Self> {
+        let id = id.to_lowercase();
+        if id.eq_ignore_ascii_case(SERF_HEALTH.as_bytes()) || id == NODE_MAINTENANCE {
+            return Some(Self::Node);
+        }
+        if let Some(service) = id.strip_prefix(SERVICE_MAINTENANCE.as_bytes()) {
+            return Some(Self::Maintenance(Text::from(service)));
+        }
+        let rest = id.strip_prefix(DERIVED_CHECK.as_bytes())?;
+        let numbered = rest.iter().rposition(|byte| *byte == b':');
+        let numbered = numbered.filter(|at| rest[at + 1..].iter().all(u8::is_ascii_digit));
+        let services = [Some(rest), numbered.map(|at| &rest[..at])];
+        Some(Self::Derived(services.into_iter().flatten().map(Text::from).collect()))
+    }
+}
+
 /// The status of a failing check.
 pub const CRITICAL: &str = "critical";
 

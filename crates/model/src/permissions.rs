@@ -198,7 +198,8 @@ impl Permissions {
         self.unresolved_error().filter(|_| self.denies_by_default())
     }
 
-    fn unresolved_error(&self) -> Option<Error> {
+    /// Returns the denial that names the cause, if a down policy applies instead of the token's own rules.
+    pub fn unresolved_error(&self) -> Option<Error> {
         self.0.as_ref()?.unresolved.clone().map(Error::PermissionDeniedBecause)
     }
 
@@ -266,6 +267,39 @@ impl Permissions {
         }
     }
 
+    /// Returns the rules in effect for a kind of resource; `None` if all access to it is allowed.
+    fn policy_for(&self, resource: Resource) -> Option<&Policy> {
+        self.policy().filter(|_| self.enforces_version_8() || !resource.requires_version_8())
+    }
+
+    /// Returns whether this access is allowed to at least one name with this prefix. It authorizes nothing.
+    pub fn allows_some(&self, resource: Resource, prefix: &[u8], access: Access) -> bool {
+        self.policy_for(resource)
+            .is_none_or(|it| it.rules_under(resource, prefix).any(|(_, granted)| granted >= access))
+    }
+
+    /// Returns whether the rules hide what a lookup of this name finds, which ignores case. It authorizes nothing.
+    pub fn hides(&self, resource: Resource, name: &[u8]) -> bool {
+        (self.policy_for(resource))
+            .is_some_and(|it| it.access_ignoring_case(resource, name) < Access::Read)
+    }
+
+    /// Requires write access to a name that the request didn't give. Only a caller that may read it is told the name;
+    /// others get the error of `hidden`.
+    pub(crate) fn require_stored(
+        &self,
+        resource: Resource,
+        name: &[u8],
+        hidden: impl FnOnce() -> Error,
+    ) -> Result<(), Error> {
+        self.require(resource, name, Access::Write).map_err(|named| {
+            if self.unobserved().allows(resource, name, Access::Read) {
+                return named;
+            }
+            self.unresolved_error().unwrap_or_else(hidden)
+        })
+    }
+
     /// Fails unless [`allows`](Self::allows) returns true.
     ///
     /// # Errors
@@ -319,6 +353,11 @@ pub(crate) fn permission_denied(resource: Resource, name: &[u8], access: Access)
     } else {
         format!("requires {access} on the {kind}")
     })
+}
+
+/// Creates the denial for an object that the request names by an id, and whose name the caller may not read.
+pub(crate) fn denied_by_id(access: Access, what: &str, id: impl fmt::Display) -> Error {
+    Error::PermissionDeniedBecause(format!("requires {} on {what} {id}", access.as_str()))
 }
 
 /// A response from which data can be removed that the caller may not read.

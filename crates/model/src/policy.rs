@@ -299,6 +299,19 @@ impl Policy {
         self.rules_under(resource, prefix).all(|(_, granted)| granted >= access)
     }
 
+    /// Returns the access by the most specific rules that match a name in any ASCII case. It visits all rules.
+    pub(crate) fn access_ignoring_case(&self, resource: Resource, name: &[u8]) -> Access {
+        let exact = self.exact.get(&resource).into_iter().flatten();
+        let exact = exact.filter(|(it, _)| it.eq_ignore_ascii_case(name)).map(|(_, it)| *it);
+        let prefixes = self.rules.get(&resource).into_iter().flat_map(|rules| &rules.0);
+        let matching = prefixes.filter(|rule| {
+            name.get(..rule.prefix.len()).is_some_and(|it| it.eq_ignore_ascii_case(&rule.prefix))
+        });
+        (exact.max())
+            .or_else(|| Some(matching.map(|rule| (rule.prefix.len(), rule.access)).max()?.1))
+            .unwrap_or_else(|| self.fallback(resource))
+    }
+
     /// Returns the name and access of each rule that decides about some name with this prefix.
     pub(crate) fn rules_under<'a>(
         &'a self,

@@ -209,6 +209,14 @@ impl PreparedQuery {
         !self.name.is_empty() || !self.template.kind.is_empty()
     }
 
+    /// Requires read access to its name. The denial omits the name: the request may have an id, or a name that a template matches.
+    fn authorize_read(&self, permissions: &Permissions) -> Result<(), Error> {
+        if permissions.allows(Resource::Query, &self.name, Access::Read) {
+            return Ok(());
+        }
+        Err(Error::PermissionDeniedBecause("requires read on this query".to_owned()))
+    }
+
     /// Hides the token unless the caller has a management token.
     pub(crate) fn redact(query: &mut Arc<Self>, permissions: &Permissions) {
         if !query.token.is_empty() && !permissions.is_management() {
@@ -242,7 +250,7 @@ impl Filter for Result<Arc<PreparedQuery>, Error> {
             return;
         };
         if query.is_acl_protected()
-            && let Err(denied) = permissions.require(Resource::Query, &query.name, Access::Read)
+            && let Err(denied) = query.authorize_read(permissions)
         {
             *self = Err(denied);
             return;
@@ -259,7 +267,7 @@ impl Filter for Result<ExplainedQuery, Error> {
             return;
         };
         let allowed = if query.is_acl_protected() {
-            permissions.require(Resource::Query, &query.name, Access::Read)
+            query.authorize_read(permissions)
         } else {
             permissions.require_management()
         };

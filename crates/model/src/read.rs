@@ -174,16 +174,10 @@ impl Row for KvEntry {
     }
 }
 
-/// A key, or a common prefix of keys.
-impl Row for Text {
-    fn is_visible(&self, permissions: &Permissions) -> bool {
-        permissions.allows(Resource::Key, self, Access::Read)
-    }
-
-    fn filter_all(rows: &mut Vec<Self>, permissions: &Permissions) {
-        let mut allows = permissions.allows_in_order(Resource::Key, Access::Read);
-        rows.retain(|key| allows(key));
-    }
+/// Keys, and common prefixes of keys.
+impl Filter for Vec<Text> {
+    /// Removes nothing: a prefix doesn't tell which keys it stands for, so the store filters them before it groups them.
+    fn filter(&mut self, _: &Permissions) {}
 }
 
 impl Row for Arc<Node> {

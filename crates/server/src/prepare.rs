@@ -5,8 +5,8 @@
 
 use model::{
     AclToken, CLIENT, CRITICAL, Command, Deregistration, Error, GoDuration, KvOp, KvReplicationOp,
-    KvVerb, MANAGEMENT, NodeCoordinate, PreparedQuery, REDACTED_TOKEN, RULES_ELSEWHERE,
-    Registration, Session, Text, TxnOp, go_quoted, parse_typed_uuid, parse_uuid,
+    KvVerb, MANAGEMENT, NodeCoordinate, Permissions, PreparedQuery, REDACTED_TOKEN,
+    RULES_ELSEWHERE, Registration, Session, Text, TxnOp, go_quoted, parse_typed_uuid, parse_uuid,
 };
 
 use scheduler::Priority;
@@ -15,6 +15,7 @@ use store::{View, check_template_size};
 use crate::access::{ROOT_IDS, check_new_rules, check_rules, parsing, with_line_feeds};
 use crate::coordinates;
 use crate::core::Core;
+use crate::registration;
 
 /// The longest TTL that a session may have.
 const SESSION_TTL_MAX: GoDuration = GoDuration(24 * 3600 * 1_000_000_000);
@@ -25,11 +26,11 @@ const SESSION_TTL_MAX: GoDuration = GoDuration(24 * 3600 * 1_000_000_000);
 /// and the write is harmless. Only transactions and restores create keys that are spelled like an
 /// uncleaned path. If such a key is deleted meanwhile, the write recreates it, and the path still
 /// finds it.
-pub(crate) fn resolve_key_path(view: &View, command: &mut Command) {
+pub(crate) fn resolve_key_path(view: &View, command: &mut Command, permissions: &Permissions) {
     let Command::Kv(op) = command else { return };
     let named = match op.verb {
-        KvVerb::DeleteTree => view.resolve_prefix(&op.key),
-        _ => view.resolve_key(&op.key),
+        KvVerb::DeleteTree => view.resolve_prefix(&op.key, permissions),
+        _ => view.resolve_key(&op.key, permissions),
     };
     // `DELETE /v1/kv//?recurse` must not remove everything: only an empty prefix says that.
     if !named.is_empty() {
@@ -44,6 +45,7 @@ pub(crate) async fn prepare(core: &Core, command: &mut Command) -> Result<(), Er
         Command::Deregister(deregistration) => check_deregistration(deregistration),
         Command::SessionCreate(session) => {
             check_session(session, core.config.session_ttl_min.into())?;
+            registration::resolve_derived_checks(&core.state.view(), session);
             session.id = core.generate_id();
             Ok(())
         }

@@ -104,14 +104,21 @@ impl Attempt {
         }
         let mut found =
             registry::read(request, &self.view, ReadContext { watch, permissions, budget });
-        if budget.is_exceeded() || !found.is_newer_than(self.after) {
+        if budget.is_exceeded() {
+            return None;
+        }
+        let is_concealed = found.response.conceal_for(request, permissions);
+        if is_concealed {
+            found.conceal_changes(&self.view);
+        }
+        if !found.is_newer_than(self.after) {
             return None;
         }
         metrics::record_read(request, &found.response, self.started);
         if let Some(timeline) = &self.timeline {
             timeline.add_times(&mut found.response, self.view.restore_index());
         }
-        let is_filtered = found.response.filter_for(request, permissions);
+        let is_filtered = found.response.filter_for(request, permissions) || is_concealed;
         Some(Outcome::Ready { found, is_filtered })
     }
 

@@ -1,16 +1,19 @@
-//! What the leader decides about a registration before it reaches the log.
+//! What the leader decides about a registration, and about references to its checks, before it reaches the log.
+
+use std::collections::BTreeMap;
 
 use model::{
-    Check, Command, Error, FeatureLevel, Node, Registration, RegistrationMode, Service, StateLookup,
+    Check, CheckRole, Command, DERIVED_CHECK, Error, FeatureLevel, HealthNode, Node, Registration,
+    RegistrationMode, Service, Session, StateLookup, Text,
 };
 use rpc::Consistency;
-use store::View;
+use store::{Read, View, WatchSet};
 
 use crate::core::Core;
 use crate::directory;
 use crate::read::ensure_consistency;
 
-/// Replaces the node of a registration that must not change it by the stored one. Runs before the ACL check.
+/// Replaces the node of a registration that must not change it by the stored one.
 pub(crate) fn resolve_kept_node(view: &View, command: &mut Command) {
     if let Command::Register(registration) = command
         && registration.mode() == RegistrationMode::KeepNode
@@ -18,6 +21,33 @@ pub(crate) fn resolve_kept_node(view: &View, command: &mut Command) {
     {
         registration.node = Node::clone(&stored);
         registration.set_mode(RegistrationMode::KeepNode);
+    }
+}
+
+/// Replaces `service:ID` in a session's checks, if no check has that id, by the only check of that service.
+///
+/// Release 0.0.0 ignored the id of a check in a service definition. The node's own agent knows the definition and has
+/// already replaced the ids, so this is for sessions that are created through other agents.
+pub(crate) fn resolve_derived_checks(view: &View, session: &mut Session) {
+    let Session { node, checks, .. } = session;
+    let mut missing = (checks.iter_mut())
+        .filter(|id| id.starts_with(DERIVED_CHECK.as_bytes()) && view.check(node, id).is_none())
+        .peekable();
+    if missing.peek().is_none() {
+        return;
+    }
+    let stored = HealthNode { node: node.clone() }.read(view, &mut WatchSet::disabled()).response;
+    let mut only_check = BTreeMap::new();
+    for check in stored.iter().filter(|it| CheckRole::of(&it.check_id).is_none()) {
+        let entry = only_check.entry(check.service_id.to_lowercase());
+        entry.and_modify(|it| *it = None).or_insert(Some(&check.check_id));
+    }
+    only_check.remove(&Text::default());
+    for id in missing {
+        if let Some(Some(found)) = only_check.get(&model::to_lowercase(&id[DERIVED_CHECK.len()..]))
+        {
+            *id = Text::clone(found);
+        }
     }
 }
 

@@ -69,10 +69,10 @@ async fn write_local(
     }
     let started = Instant::now();
     let view = core.state.view();
-    prepare::resolve_key_path(&view, &mut command);
-    registration::resolve_kept_node(&view, &mut command);
     let permissions = authorize(core, &view, &options.token, command.token_check()).await?;
+    prepare::resolve_key_path(&view, &mut command, &permissions);
     let checked = command.authorize(&permissions, &view);
+    registration::resolve_kept_node(&view, &mut command);
     let claim = Claim::of_client(&command, &view);
     drop(view);
     if let Some(reply) = access::log_denial(checked, command.name())? {
@@ -86,25 +86,14 @@ async fn write_local(
     if registration::is_redundant(core, &command).await? || repeats_budgets(core, &command).await? {
         return Ok(CommandResponse::Nothing);
     }
-    let is_catalog_write = matches!(command, Command::Register(_) | Command::Deregister(_));
     let timing = metrics::write_timer(&command);
     let committed = commit(core, command, &claim).await;
     if let Some(timing) = timing {
         metrics::record(timing, started);
     }
-    match committed? {
-        // The original discards the state machine's errors for catalog writes, and clients rely on
-        // getting a 200.
-        Err(error @ (Error::Invalid(_) | Error::NotFound(_))) if is_catalog_write => {
-            tracing::warn!("a registration had no effect: {error}");
-            Ok(CommandResponse::Nothing)
-        }
-        Ok(mut reply) => {
-            reply.filter(&permissions);
-            Ok(reply)
-        }
-        result => result,
-    }
+    let mut reply = committed??;
+    reply.filter(&permissions);
+    Ok(reply)
 }
 
 /// Returns whether the command sets budgets to their current values. Its log entry would prevent a downgrade.

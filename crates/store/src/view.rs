@@ -227,6 +227,13 @@ impl<A> IndexedResponse<A> {
         }
     }
 
+    /// Sets the indexes to those for a name that never existed, so that blocking queries reveal nothing about it.
+    pub fn conceal_changes(&mut self, view: &View) {
+        self.reaped = view.state().reaped_index;
+        self.index = self.index.max(self.reaped);
+        self.last_change = 0;
+    }
+
     /// Converts the response and keeps the indexes.
     pub fn map<B>(self, shape: impl FnOnce(A) -> B) -> IndexedResponse<B> {
         let Self {

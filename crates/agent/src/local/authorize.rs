@@ -3,12 +3,28 @@
 //!
 //! The task calls it right before each change, so nothing can change in between.
 
-use model::{Access, Resource, Text};
+use std::sync::Arc;
+
+use model::{Check, NodeAccess, NodeRows, Presence, Resource, Service, Text};
 
 use super::state::State;
 use super::{ApiScripts, Change, LocalError};
 use crate::acl::Authorization;
 use crate::definition::CheckDefinition;
+
+impl NodeRows for &State {
+    fn registered_name(&self) -> Option<Text> {
+        Some(self.node.name.clone())
+    }
+
+    fn service(&self, id: &Text) -> Option<Arc<Service>> {
+        self.services.get(&id.to_lowercase()).map(|it| Arc::clone(&it.service))
+    }
+
+    fn check(&self, id: &Text) -> Option<Arc<Check>> {
+        self.checks.get(&id.to_lowercase()).map(|it| Arc::clone(&it.check))
+    }
+}
 
 impl State {
     /// Checks whether a change is allowed.
@@ -21,87 +37,41 @@ impl State {
         change: &Change,
         authorization: &Authorization,
     ) -> Result<(), LocalError> {
+        let permissions = authorization.permissions();
+        let access = NodeAccess::new(&permissions, &self.node.name, self);
         match change {
             Change::RegisterService(definition) | Change::ReplaceService(definition) => {
                 let service = &definition.service;
                 let id = if service.id.is_empty() { &service.name } else { &service.id };
-                authorization.require(Resource::Service, &service.name, Access::Write)?;
-                if let Some(replaced) = self.services.get(&id.to_lowercase()) {
-                    let name = &replaced.service.name;
-                    authorization.require(Resource::Service, name, Access::Write)?;
+                access.set_service(id, &service.name)?;
+                for check_id in self.ids_of_checks(id, &definition.checks) {
+                    access.take_check_id(&check_id, id)?;
                 }
-                let mut ids = self.ids_of_checks(id, &definition.checks).into_iter();
-                ids.try_for_each(|id| self.authorize_existing_check(&id, authorization))?;
                 if definition.checks.iter().any(CheckDefinition::runs_scripts) {
                     self.authorize_scripts(authorization, &definition.token)?;
                 }
                 Ok(())
             }
             Change::RegisterCheck(definition) => {
-                self.authorize_new_check(definition, authorization)?;
                 let id = if definition.id.is_empty() { &definition.name } else { &definition.id };
-                self.authorize_existing_check(id, authorization)?;
+                if access.set_check(id, &definition.service_id)? == Presence::Missing {
+                    return Err(LocalError::UnknownServiceOfCheck(definition.service_id.clone()));
+                }
                 if definition.runs_scripts() {
                     self.authorize_scripts(authorization, &definition.token)?;
                 }
                 Ok(())
             }
             Change::DeregisterService(id) | Change::ServiceMaintenance { id, .. } => {
-                let Some(name) = self.service_name(id) else {
-                    return unknown("service", id, authorization);
-                };
-                Ok(authorization.require(Resource::Service, name, Access::Write)?)
+                require_found(access.change_service(id)?, "service", id, authorization)
             }
             Change::DeregisterCheck(id) | Change::UpdateTtl { id, .. } => {
-                if !self.checks.contains_key(&id.to_lowercase()) {
-                    return unknown("check", id, authorization);
-                }
-                self.authorize_existing_check(id, authorization)
+                require_found(access.change_check(id)?, "check", id, authorization)
             }
-            Change::NodeMaintenance(_) => {
-                Ok(authorization.require(Resource::Node, &self.node.name, Access::Write)?)
-            }
+            Change::NodeMaintenance(_) => Ok(access.write(Resource::Node)?),
             // Only the agent itself requests this.
             Change::Reload { .. } => Ok(()),
         }
-    }
-
-    fn service_name(&self, id: &Text) -> Option<&Text> {
-        let local_service = self.services.get(&id.to_lowercase())?;
-        Some(&local_service.service.name)
-    }
-
-    /// Requires write access to the service of a new check, or to the node.
-    fn authorize_new_check(
-        &self,
-        definition: &CheckDefinition,
-        authorization: &Authorization,
-    ) -> Result<(), LocalError> {
-        let service = &definition.service_id;
-        if service.is_empty() {
-            return Ok(authorization.require(Resource::Node, &self.node.name, Access::Write)?);
-        }
-        let name = self.service_name(service);
-        let name = name.ok_or_else(|| LocalError::UnknownServiceOfCheck(service.clone()))?;
-        Ok(authorization.require(Resource::Service, name, Access::Write)?)
-    }
-
-    /// Requires the same access for an existing check. An unknown id requires nothing.
-    fn authorize_existing_check(
-        &self,
-        id: &Text,
-        authorization: &Authorization,
-    ) -> Result<(), LocalError> {
-        let Some(local_check) = self.checks.get(&id.to_lowercase()) else {
-            return Ok(());
-        };
-        let check = &local_check.check;
-        let permission = if check.service_id.is_empty() {
-            authorization.require(Resource::Node, &self.node.name, Access::Write)
-        } else {
-            authorization.require(Resource::Service, &check.service_name, Access::Write)
-        };
-        Ok(permission?)
     }
 
     /// Checks whether scripts are allowed. `token` is the registration's own token: the agent's
@@ -122,9 +92,14 @@ impl State {
 
 /// Returns an error for an unknown id if ACLs are enforced; otherwise it is no error, as in the
 /// original. Empty ids are rejected elsewhere.
-fn unknown(kind: &'static str, id: &Text, authorization: &Authorization) -> Result<(), LocalError> {
+fn require_found(
+    presence: Presence,
+    kind: &'static str,
+    id: &Text,
+    authorization: &Authorization,
+) -> Result<(), LocalError> {
     match authorization {
-        Authorization::Enforced(_) if !id.is_empty() => {
+        Authorization::Enforced(_) if presence == Presence::Missing && !id.is_empty() => {
             Err(LocalError::Unknown { kind, id: id.clone() })
         }
         Authorization::Unenforced | Authorization::Enforced(_) => Ok(()),

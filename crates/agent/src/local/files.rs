@@ -47,8 +47,8 @@ const DAMAGED: &str = "damaged";
 /// A change to the persisted files.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum FileChange {
-    /// Writes a service.
-    Service { service: Arc<Service>, token: Text },
+    /// Writes a service, with the keys of the checks that its derived ids stand for.
+    Service { service: Arc<Service>, token: Text, defined_checks: Vec<Text> },
     /// Writes a check with its definition.
     Check { check: Arc<Check>, definition: Box<CheckDefinition> },
     /// Writes the status of a TTL check.
@@ -96,6 +96,8 @@ impl fmt::Debug for FileChange {
 pub(super) struct PersistedState {
     /// Services without their checks, which have their own files.
     pub(super) services: Vec<ServiceDefinition>,
+    /// By service id, the keys of the checks that its derived ids stand for.
+    pub(super) defined_checks: Vec<(Text, Vec<Text>)>,
     /// Checks. One without a kind has a fixed status.
     pub(super) checks: Vec<CheckDefinition>,
     /// The states of TTL checks, including expired ones.
@@ -135,8 +137,8 @@ impl Batch {
     /// Adds a change. It replaces an earlier change of the same file.
     pub(super) fn add(&mut self, file_change: &FileChange) {
         let (directory, id, bytes, is_synced) = match file_change {
-            FileChange::Service { service, token } => {
-                (SERVICES, &service.id, Some(service_json(service, token)), true)
+            FileChange::Service { service, token, defined_checks } => {
+                (SERVICES, &service.id, Some(service_json(service, token, defined_checks)), true)
             }
             FileChange::Check { check, definition } => {
                 let id = &check.check_id;
@@ -258,8 +260,12 @@ pub(super) fn load(data_dir: &Path) -> PersistedState {
 }
 
 fn load_at(data_dir: &Path, now: u64) -> PersistedState {
+    let services = load_directory(data_dir, SERVICES, parse_service).into_iter();
+    let (defined_checks, services) =
+        services.map(|(it, checks)| ((it.service.id.clone(), checks), it)).unzip();
     PersistedState {
-        services: load_directory(data_dir, SERVICES, parse_service),
+        services,
+        defined_checks,
         checks: load_directory(data_dir, CHECKS, parse_check),
         states: load_directory(data_dir, STATES, |bytes| parse_state(bytes, now)),
         results: results::read(data_dir),
@@ -398,6 +404,9 @@ struct ServiceFile<'a> {
     token: Cow<'a, str>,
     #[serde(borrow)]
     service: ServiceShape<'a>,
+    /// Releases before 0.4.0 ignore it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    defined_checks: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -503,7 +512,7 @@ fn text(text: &str) -> Text {
     Text::from(text)
 }
 
-pub(super) fn service_json(service: &Service, token: &Text) -> Vec<u8> {
+pub(super) fn service_json(service: &Service, token: &Text, defined_checks: &[Text]) -> Vec<u8> {
     let tags = service.tags.as_ref();
     let pairs = service.meta.iter();
     let meta: BTreeMap<_, _> =
@@ -513,6 +522,7 @@ pub(super) fn service_json(service: &Service, token: &Text) -> Vec<u8> {
         (tag.to_string(), AddressShape { address: it.address.to_string(), port: it.port })
     });
     json(&ServiceFile {
+        defined_checks: defined_checks.iter().map(Text::to_string).collect(),
         token: token.to_str_lossy(),
         service: ServiceShape {
             kind: String::new(),
@@ -532,7 +542,7 @@ pub(super) fn service_json(service: &Service, token: &Text) -> Vec<u8> {
     })
 }
 
-fn parse_service(bytes: &[u8]) -> Result<(Text, ServiceDefinition), String> {
+fn parse_service(bytes: &[u8]) -> Result<(Text, (ServiceDefinition, Vec<Text>)), String> {
     let file: ServiceFile<'_> = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
     let shape = file.service;
     if !shape.kind.is_empty() {
@@ -562,7 +572,7 @@ fn parse_service(bytes: &[u8]) -> Result<(Text, ServiceDefinition), String> {
     });
     service.set_tagged_addresses(tagged.collect());
     let definition = ServiceDefinition { service, checks: Vec::new(), token: text(&file.token) };
-    Ok((id, definition))
+    Ok((id, (definition, file.defined_checks.into_iter().map(Text::from).collect())))
 }
 
 fn check_json(check: &Check, definition: &CheckDefinition) -> Vec<u8> {
@@ -628,7 +638,7 @@ fn parse_state(bytes: &[u8], now: u64) -> Result<(Text, PersistedCheckState), St
 /// Fuzzes the parsers: parsed files must survive a round trip.
 pub(crate) fn fuzz(bytes: &[u8]) {
     if let Ok((id, read)) = parse_service(bytes) {
-        let written = service_json(&read.service, &read.token);
+        let written = service_json(&read.0.service, &read.0.token, &read.1);
         assert_eq!(parse_service(&written), Ok((id, read)));
     }
     if let Ok((id, read)) = parse_check(bytes) {

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use model::{Access, Check, Error, Resource, Service, Text};
+use model::{Access, Check, Error, Resource, Service, Text, go_quoted};
 
-use super::state::is_maintenance;
+use super::state::{State, is_maintenance};
 use super::{LocalState, files};
 use crate::definition::Status;
 
@@ -23,19 +23,36 @@ pub struct ServiceHealth {
 
 /// Returns a hash of the fields of a service, which is the same after a restart.
 pub fn content_hash(service: &Service) -> String {
-    files::md5(&files::service_json(service, &Text::default()))[..16].to_owned()
+    files::md5(&files::service_json(service, &Text::default(), &[]))[..16].to_owned()
 }
 
 impl LocalState {
     /// Returns the service with this id, ignoring case.
     ///
     /// # Errors
-    /// If the authorization may not read it.
+    /// If the authorization may read no service.
     pub fn service(&self, id: &Text) -> Result<Option<Arc<Service>>, Error> {
         let state = self.shared.state();
-        let Some(found) = state.services.get(&id.to_lowercase()) else { return Ok(None) };
-        self.authorization.require(Resource::Service, &found.service.name, Access::Read)?;
-        Ok(Some(Arc::clone(&found.service)))
+        self.visible_service(&state, id)
+    }
+
+    /// A hidden service counts as missing. A token that may read no service is denied either way.
+    fn visible_service(&self, state: &State, id: &Text) -> Result<Option<Arc<Service>>, Error> {
+        let permissions = self.authorization.permissions();
+        if !permissions.allows_some(Resource::Service, b"", Access::Read) {
+            let reason = format!("requires read on the service with id {}", go_quoted(id));
+            let denial = permissions.unresolved_error();
+            return Err(denial.unwrap_or(Error::PermissionDeniedBecause(reason)));
+        }
+        let found = state.services.get(&id.to_lowercase()).map(|it| &it.service);
+        Ok(found
+            .filter(|it| permissions.allows(Resource::Service, &it.name, Access::Read))
+            .cloned())
+    }
+
+    /// Returns the id of the check that `id` names: itself, unless it is `service:ID` for a check with its own id.
+    pub fn check_id(&self, id: Text) -> Text {
+        self.shared.state().renamed_check(&id).unwrap_or(id)
     }
 
     /// Returns the services with exactly this name.
@@ -63,12 +80,10 @@ impl LocalState {
     /// Returns the health of the service with this id, ignoring case.
     ///
     /// # Errors
-    /// If the authorization may not read it.
+    /// If the authorization may read no service.
     pub fn service_health(&self, id: &Text) -> Result<Option<ServiceHealth>, Error> {
         let (state, key) = (self.shared.state(), id.to_lowercase());
-        let Some(found) = state.services.get(&key) else { return Ok(None) };
-        let service = Arc::clone(&found.service);
-        self.authorization.require(Resource::Service, &service.name, Access::Read)?;
+        let Some(service) = self.visible_service(&state, id)? else { return Ok(None) };
         let mut checks = state.checks_affecting(&key);
         let status = checks.iter().map(|check| Status::of(check)).max().unwrap_or(Status::Passing);
         let is_in_maintenance = checks.iter().any(|check| is_maintenance(&check.check_id));
@@ -80,6 +95,7 @@ impl LocalState {
 
     /// Returns how many bytes of a check's output are stored; `None` for an unknown id.
     pub fn output_max(&self, id: &Text) -> Option<usize> {
-        self.shared.state().checks.get(&id.to_lowercase()).map(|check| check.output_max)
+        let key = self.check_id(id.clone()).to_lowercase();
+        self.shared.state().checks.get(&key).map(|check| check.output_max)
     }
 }

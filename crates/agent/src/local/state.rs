@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Check, Node, Service, Text};
+use model::{Check, NODE_MAINTENANCE, Node, SERVICE_MAINTENANCE, Service, Text};
 use tokio::time::Instant;
 
 use crate::definition::{CheckKind, Status};
@@ -56,12 +56,6 @@ const RESTART_TIME: Duration = Duration::from_secs(5);
 
 /// An upper limit for durations, since longer ones would overflow an `Instant`.
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
-
-/// The id of the check for the node's maintenance mode.
-const NODE_MAINTENANCE: &str = "_node_maintenance";
-
-/// The id prefix of the checks for a service's maintenance mode.
-const SERVICE_MAINTENANCE: &str = "_service_maintenance:";
 
 /// The services and checks of this node.
 ///
@@ -130,7 +124,7 @@ pub(super) struct LocalService {
     /// Whether its tags have changed since the last catalog update. The catalog's tags are outdated
     /// then.
     pub(super) has_new_tags: bool,
-    /// The keys of the checks in its definition, in their order. They are not persisted.
+    /// The keys of the checks in its definition, in their order; none if all have derived ids.
     defined_checks: Vec<Text>,
 }
 

@@ -90,6 +90,14 @@ pub(super) fn compare(state: &State, catalog: &Catalog) -> Differences {
         if remote.is_none_or(|remote| !is_same_check(state, local_check, remote)) {
             differences.items.insert(Item::Check(key.clone()));
         }
+        // The token of a check that has moved may not replace its former entry, so that is removed first.
+        if let Some(remote) = remote
+            && remote.service_id.to_lowercase() != local_check.check.service_id.to_lowercase()
+            && (state.rejections.get(&Item::Check(key.clone())))
+                .is_some_and(|error| matches!(error.kind(), Error::PermissionDeniedBecause(_)))
+        {
+            differences.remove(Item::Check(key.clone()), &remote.check_id);
+        }
     }
     for (key, check) in checks {
         // The catalog removes it together with its service.
@@ -362,6 +370,7 @@ impl State {
                 continue;
             };
             if !self.queue.contains(&item)
+                || self.removals.contains_key(&item)
                 || self.effective_token(&local_check.token, local_check.origin) != token
             {
                 continue;
@@ -449,7 +458,14 @@ impl State {
                     self.queue.requeue(position, item);
                 }
                 Outcome::Done | Outcome::Rejected => {
-                    self.removals.remove(&item);
+                    let was_removal = self.removals.remove(&item).is_some();
+                    if let Item::Check(key) = &item
+                        && was_removal
+                        && outcome == Outcome::Done
+                        && self.checks.contains_key(key)
+                    {
+                        self.queue.enqueue(item.clone());
+                    }
                     if let Item::Service(key) = &item
                         && outcome == Outcome::Done
                         && let Some(local_service) = self.services.get_mut(key)

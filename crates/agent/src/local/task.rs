@@ -391,7 +391,7 @@ impl RunningTask {
     /// catalog.
     fn handle_request(&mut self, request: Request, now: Instant) {
         let Request { mut change, authorization, reply } = request;
-        if let Change::UpdateTtl { id, .. } = &mut change
+        if let Change::UpdateTtl { id, .. } | Change::DeregisterCheck(id) = &mut change
             && let Some(renamed) = self.state().renamed_check(id)
         {
             *id = renamed;

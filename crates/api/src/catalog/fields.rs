@@ -19,7 +19,7 @@ pub(crate) fn read_service_field(
 ) -> Result<(), DecodeError> {
     match name {
         b"meta" => {
-            service.meta = reader.pairs()?.unwrap_or_default();
+            service.meta = reader.loose_pairs()?.unwrap_or_default();
             node_meta::validate_service(&service.meta).map_err(DecodeError::Value)?;
         }
         b"weights" => service.set_weights(read_weights(reader)?),

@@ -20,6 +20,8 @@ pub struct Request {
     path: Range<usize>,
     query: Option<Range<usize>>,
     headers: usize,
+    /// The name of the headers that count as absent.
+    hidden: Option<&'static str>,
     peer: Option<SocketAddr>,
     body: Body,
 }
@@ -53,6 +55,7 @@ impl Request {
             path: head.path,
             query: head.query,
             headers: head.headers,
+            hidden: None,
             peer,
             body,
         }
@@ -83,6 +86,12 @@ impl Request {
     /// All headers, in their original order and case.
     pub fn headers(&self) -> impl Iterator<Item = (&str, &[u8])> {
         head::header_lines(&self.head[self.headers..])
+            .filter(|(name, _)| self.hidden.is_none_or(|it| !name.eq_ignore_ascii_case(it)))
+    }
+
+    /// Makes the headers with this name count as absent, instead of those of an earlier call.
+    pub(crate) fn hide_header(&mut self, name: &'static str) {
+        self.hidden = Some(name);
     }
 
     /// The address of the client; `None` on a unix socket.

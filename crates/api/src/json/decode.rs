@@ -280,6 +280,22 @@ impl<'a> Reader<'a> {
         self.map(|reader| Ok(reader.text()?.unwrap_or_default()))
     }
 
+    /// Like [`pairs`](Self::pairs), for clients in loosely typed languages: numbers and booleans become their text, and
+    /// a value other than an object, such as `[]`, has no pairs. Members that are lists or objects are left out.
+    pub(crate) fn loose_pairs(&mut self) -> Result<Option<TextMap>, DecodeError> {
+        if self.peek()? != b'{' {
+            return self.skip().map(|()| None);
+        }
+        let pairs = self.map(|reader| match reader.peek()? {
+            b'{' | b'[' => reader.skip().map(|()| None),
+            b't' | b'f' => Ok(reader.bool()?.map(|it| Text::from(it.to_string()))),
+            b'-' | b'0'..=b'9' => Ok(reader.number()?.map(Text::from)),
+            _ => Ok(Some(reader.text()?.unwrap_or_default())),
+        })?;
+        Ok(pairs
+            .map(|it| it.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()))
+    }
+
     /// Decodes an object whose values have one type. The names keep their case.
     pub(crate) fn map<T>(
         &mut self,

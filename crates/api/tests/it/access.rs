@@ -1,6 +1,10 @@
 //! Tests of the ACL rules for the services and checks of an agent (`acl_enforce_version_8`).
 
+use std::time::Duration;
+
 use agent::local::{ApiScripts, LocalConfig};
+use api::http::ResponseBody;
+use futures::StreamExt;
 use model::Text;
 
 use crate::agent_services::TestAgent;
@@ -26,6 +30,14 @@ const DB: &str = "403 Permission denied: requires write on service \"db\"";
 const N1: &str = "403 Permission denied: requires write on node \"n1\"";
 const NO_CHECK: &str = "500 Unknown check \"nothing\"";
 const NO_SERVICE: &str = "500 Unknown service \"nothing\"";
+// Tokens that may not read the service or node get no name that the request lacks.
+const ID_W: &str = "403 Permission denied: requires write on the service with id \"w\"";
+const ID_NONE: &str = "403 Permission denied: requires write on the service with id \"nothing\"";
+const OF_W: &str =
+    "403 Permission denied: requires write on the service or node of check \"service:w\"";
+const MEM: &str = "403 Permission denied: requires write on the service or node of check \"mem\"";
+const OF_NONE: &str =
+    "403 Permission denied: requires write on the service or node of check \"nothing\"";
 const DONE: &str = "200 ";
 
 /// A request, its body, and the response for each of [`GRANTS`].
@@ -45,18 +57,18 @@ const CHANGES: [Change; 14] = [
     ("PUT service/register", r#"{"ID":"w","Name":"web"}"#, [WEB, WEB, DONE, WEB, WEB]),
     ("PUT service/register", r#"{"Name":"db"}"#, [DB, DB, DB, DONE, DB]),
     // A new name needs the permission for both the old and the new service.
-    ("PUT service/register", r#"{"ID":"w","Name":"db"}"#, [DB, DB, DB, WEB, DB]),
-    ("PUT check/register", r#"{"Name":"c","TTL":"1h","ServiceID":"w"}"#, [WEB, WEB, DONE, WEB, WEB]),
+    ("PUT service/register", r#"{"ID":"w","Name":"db"}"#, [DB, DB, DB, ID_W, DB]),
+    ("PUT check/register", r#"{"Name":"c","TTL":"1h","ServiceID":"w"}"#, [ID_W, WEB, DONE, ID_W, ID_W]),
     ("PUT check/register", r#"{"Name":"d","TTL":"1h"}"#, [N1, N1, N1, N1, DONE]),
-    ("PUT check/pass/service:w", "", [WEB, WEB, DONE, WEB, WEB]),
-    ("PUT check/warn/mem", "", [N1, N1, N1, N1, DONE]),
-    ("PUT check/fail/nothing", "", [NO_CHECK; 5]),
-    ("PUT check/update/service:w", r#"{"Status":"passing"}"#, [WEB, WEB, DONE, WEB, WEB]),
-    ("PUT service/maintenance/w?enable=true", "", [WEB, WEB, DONE, WEB, WEB]),
-    ("PUT service/maintenance/nothing?enable=true", "", [NO_SERVICE; 5]),
+    ("PUT check/pass/service:w", "", [OF_W, WEB, DONE, OF_W, OF_W]),
+    ("PUT check/warn/mem", "", [MEM, N1, MEM, MEM, DONE]),
+    ("PUT check/fail/nothing", "", [OF_NONE, OF_NONE, NO_CHECK, NO_CHECK, NO_CHECK]),
+    ("PUT check/update/service:w", r#"{"Status":"passing"}"#, [OF_W, WEB, DONE, OF_W, OF_W]),
+    ("PUT service/maintenance/w?enable=true", "", [ID_W, WEB, DONE, ID_W, ID_W]),
+    ("PUT service/maintenance/nothing?enable=true", "", [ID_NONE, ID_NONE, NO_SERVICE, NO_SERVICE, NO_SERVICE]),
     ("PUT maintenance?enable=true", "", [N1, N1, N1, N1, DONE]),
-    ("PUT check/deregister/mem", "", [N1, N1, N1, N1, DONE]),
-    ("PUT service/deregister/w", "", [WEB, WEB, DONE, WEB, WEB]),
+    ("PUT check/deregister/mem", "", [MEM, N1, MEM, MEM, DONE]),
+    ("PUT service/deregister/w", "", [ID_W, WEB, DONE, ID_W, ID_W]),
 ];
 
 #[tokio::test(start_paused = true)]
@@ -166,4 +178,43 @@ async fn the_token_of_the_request_goes_into_the_catalog() {
     node.request_with_headers("PUT service/register", body, &token).await;
     let tokens: Vec<Text> = node.take_writes().into_iter().map(|(_, token)| token).collect();
     assert!(tokens.contains(&Text::from("mine")), "{tokens:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_jwt_counts_as_a_token_only_if_it_is_known() {
+    const JWT: &str = "eyJhbGciOiJIUzI1NiJ9.e30.c2ln";
+    for (grant, is_used) in [("everything", true), ("unknown", false)] {
+        let acl = fixtures::acl_resolver_in_turn(&[grant, "everything"]);
+        let node =
+            TestAgent::with_acl(TestAgent::accepting_cluster(), LocalConfig::default(), acl).await;
+        let header = [("Authorization", &*format!("Bearer {JWT}"))];
+        let body = r#"{"Name":"db","Meta":[]}"#;
+        assert_eq!(node.request_with_headers("PUT service/register", body, &header).await.0, 200);
+        assert_eq!(node.take_writes().iter().any(|(_, token)| *token == JWT), is_used);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_derived_id_names_a_check_with_its_own_id() {
+    let node = node("everything", ApiScripts::Allowed).await;
+    let body = r#"{"Name":"api","Meta":{"v":1.5},"Check":{"CheckID":"alive","TTL":"1h"}}"#;
+    assert_eq!(node.request("PUT service/register", body).await.0, 200);
+    assert!(node.request("GET service/api", "").await.1.contains(r#""Meta":{"v":"1.5"}"#));
+    assert_eq!(node.request("PUT check/pass/service:api", "").await.0, 200);
+    assert_eq!(node.request("PUT check/deregister/service:api", "").await.0, 200);
+    assert!(!node.request("GET checks", "").await.1.contains("alive"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_stream_ends_with_its_token() {
+    for (later, ends) in [("agent:=read", false), ("nothing", true), ("unknown", true)] {
+        let acl = fixtures::acl_resolver_in_turn(&["everything", later]);
+        let node =
+            TestAgent::with_acl(TestAgent::accepting_cluster(), LocalConfig::default(), acl).await;
+        let ResponseBody::Stream(lines) = node.response("GET monitor", "", &[]).await.body else {
+            panic!("the log is not streamed")
+        };
+        let counted = tokio::time::timeout(Duration::from_secs(60), lines.count()).await;
+        assert_eq!(counted.is_ok(), ends, "{later}");
+    }
 }

@@ -122,11 +122,7 @@ pub(super) const JOINING: &[Flag] = &[
         "time",
         "Time between attempts to join with -retry-join-wan. [default: 30s]",
     ),
-    int(
-        "retry-max-wan",
-        "number",
-        "Maximum number of attempts for -retry-join-wan; unlimited by default.",
-    ),
+    int("retry-max-wan", "number", "Ignored; -retry-join-wan tries until it succeeds."),
     text("retry-join-ec2-region", "name", "Amazon EC2 region to discover agents in."),
     text("retry-join-ec2-tag-key", "key", "Tag key of the Amazon EC2 instances to join."),
     text("retry-join-ec2-tag-value", "value", "Tag value of the Amazon EC2 instances to join."),

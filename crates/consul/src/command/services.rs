@@ -161,6 +161,10 @@ fn from_definition((written, decoded): (&Map<String, Json>, &ServiceDefinition))
             service.tags.iter().flatten().map(ToString::to_string).collect(),
         );
     }
+    // Reading the file has warned about these.
+    for field in ["kind", "proxy", "proxydestination", "connect", "locality"] {
+        body.remove(field);
+    }
     // Files have other defaults than the API, and looser types.
     let weights = service.weights();
     body.entry("weights")

@@ -53,7 +53,7 @@ fn servers_join_and_leave_and_others_are_refused() {
     twin.wait_for_log(conflict);
 
     let client = Agent::start_client(dirs[3].path(), "d", &one, &["-retry-join-wan", &contact]);
-    client.wait_for_log("Join -wan failed: Must be a server to join WAN cluster, retrying in 30s");
+    client.wait_for_log("only servers join the WAN pool");
     assert_eq!(join_error(&client, &contact), "Must be a server to join WAN cluster");
     assert_eq!(client.request("GET", MEMBERS, b"").json(), Value::Null);
 

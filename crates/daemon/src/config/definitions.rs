@@ -17,7 +17,7 @@ use super::unsupported;
 mod keys;
 mod objects;
 
-pub(super) use keys::unknown_keys;
+pub(super) use keys::{mesh_fields, unknown_keys};
 
 /// Validates the services and checks that a document defines.
 ///
@@ -42,7 +42,7 @@ pub(super) fn services(
 ) -> Result<Vec<ServiceDefinition>, Problem> {
     let mut services = decode(list, "services", |definition| service(definition, warnings))?;
     // Consul 0.7.1 ignores these ids. A repeated one would take the check from the earlier service.
-    let mut ids = BTreeSet::new();
+    let mut ids = BTreeSet::from([Text::from(model::SERF_HEALTH).to_lowercase()]);
     for ServiceDefinition { service, checks, .. } in &mut services {
         for check in checks.iter_mut().filter(|check| !check.id.is_empty()) {
             if !ids.insert(check.id.to_lowercase()) {
@@ -93,7 +93,7 @@ fn service(
     definition: Definition<'_>,
     warnings: &mut Vec<String>,
 ) -> Result<ServiceDefinition, Problem> {
-    definition.refuse_unsupported()?;
+    // `unknown_keys` reports the fields that are left out here.
     let mut service = Service {
         id: definition.text("id")?.into(),
         name: definition.text("name")?.into(),
@@ -101,11 +101,11 @@ fn service(
         address: definition.text("address")?.into(),
         port: definition.int("port")?,
         enable_tag_override: definition.boolean("enabletagoverride")?,
-        meta: definition.meta()?,
+        meta: definition.meta().unwrap_or_default(),
         ..Service::default()
     };
-    service.set_weights(definition.weights()?);
-    service.set_tagged_addresses(definition.tagged_addresses()?);
+    service.set_weights(definition.weights().unwrap_or_default());
+    service.set_tagged_addresses(definition.tagged_addresses().unwrap_or_default());
     let failed = |reason: &str| {
         Problem::from(format!("Failed to register service '{}': {reason}", service.id))
     };

@@ -8,6 +8,7 @@
 
 mod definitions;
 pub mod document;
+mod foreign;
 mod hcl;
 pub mod host;
 #[cfg(test)]

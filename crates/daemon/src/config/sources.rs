@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 
 use super::location::Files;
 use super::syntax::{Format, Parsed};
-use super::{Arguments, ConfigError, DecodeError, Document, Problem, definitions, document, merge};
+use super::{
+    Arguments, ConfigError, DecodeError, Document, Problem, definitions, document, foreign, merge,
+};
 
 /// The largest configuration file that is read; enough for a hundred thousand service definitions.
 pub const FILE_SIZE_MAX: u64 = 32 << 20;
@@ -39,6 +41,10 @@ impl Loaded {
             self.ignored_keys.push(format!("{}: ignoring {part}", path.display()));
         }
         self.files.add(path, parsed);
+        for field in definitions::mesh_fields(&document) {
+            self.warnings
+                .push(format!("ignoring {}", self.files.explain(&field, &Document::new())));
+        }
         if is_hcl {
             self.refused_keys.extend(unknown);
             self.refused_keys.extend(definitions::incomplete_checks(&document));
@@ -128,7 +134,17 @@ pub(super) fn list(
     // One level deep only. An empty file in a directory may be about to be written.
     let is_skipped =
         |file: fs::Metadata| file.is_dir() || (file.len() == 0 && !file.file_type().is_fifo());
-    Ok(paths.filter(|path| !fs::metadata(path).is_ok_and(is_skipped)).collect())
+    let mut paths: Vec<_> =
+        paths.filter(|path| !fs::metadata(path).is_ok_and(is_skipped)).collect();
+    paths.retain(|path| {
+        // A pipe can be read only once.
+        let may_be_foreign =
+            format.is_none() && Format::of(path) == Some(Format::Hcl) && path.is_file();
+        let reason = may_be_foreign.then(|| foreign::reason(&read_file(path).ok()?)).flatten();
+        warnings.extend(reason.map(|it| format!("skipped {}, because {it}", path.display())));
+        reason.is_none()
+    });
+    Ok(paths)
 }
 
 fn has_extension(name: &[u8]) -> bool {

@@ -14,6 +14,7 @@ mod startup;
 mod timeout;
 mod traffic;
 
+pub(crate) use self::pools::NO_WAN_PORT;
 use std::path::Path;
 use std::sync::Arc;
 

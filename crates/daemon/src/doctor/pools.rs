@@ -20,10 +20,14 @@ const CONFLICT_AGE_MAX: Duration = Duration::from_secs(5 * 60);
 /// The most host names that are resolved for each pool.
 const NAMES_MAX: usize = 16;
 
+/// Why a server with addresses to join has no WAN pool.
+pub(crate) const NO_WAN_PORT: &str =
+    "its WAN port, which could not be opened; correct ports.serf_wan or serf_wan_bind, and restart";
+
 /// The settings that decide whom an agent joins, and how it is reached.
 pub(super) struct PoolSettings {
     lan_targets: Vec<JoinAddress>,
-    /// `None` without `retry_join_wan`. A failed `consul join -wan` is not repeated, so it says nothing about now.
+    /// `None` on client agents, and without addresses to join. A failed `consul join -wan` is not repeated, so it says nothing about now.
     wan_targets: Option<Vec<JoinAddress>>,
     unadvertised_bind: Option<SocketAddr>,
 }
@@ -31,18 +35,25 @@ pub(super) struct PoolSettings {
 impl PoolSettings {
     pub(super) fn new(settings: &Settings) -> Self {
         let (lan, wan) = (&settings.gossip.lan, &settings.gossip.wan);
-        let joins_wan = !wan.retry_join.is_empty() || !wan.providers.is_empty();
+        let wan_targets = [&wan.start_join[..], &wan.retry_join].concat();
+        let joins_wan =
+            settings.server.enabled && !(wan_targets.is_empty() && wan.providers.is_empty());
         let is_advertised = lan.bind.port() == lan.advertise.port()
             && (lan.bind.ip().is_unspecified() || lan.bind.ip() == lan.advertise.ip());
         Self {
             lan_targets: lan.retry_join.clone(),
-            wan_targets: joins_wan.then(|| wan.retry_join.clone()),
+            wan_targets: joins_wan.then_some(wan_targets),
             unadvertised_bind: (!is_advertised).then_some(lan.bind),
         }
     }
 }
 
 pub(super) async fn collect(settings: &PoolSettings, lan: &Gossip, wan: Option<&Gossip>) -> Pools {
+    let closed_port = (wan.is_none() && settings.wan_targets.is_some()).then(|| FailedJoin {
+        reason: NO_WAN_PORT.to_owned(),
+        age: 0,
+        is_partial: false,
+    });
     let wan = wan.zip(settings.wan_targets.as_deref());
     let (lan_joins, wan_joins, name_conflicts) = tokio::join!(
         failed_joins(lan, &settings.lan_targets).boxed(),
@@ -51,7 +62,7 @@ pub(super) async fn collect(settings: &PoolSettings, lan: &Gossip, wan: Option<&
     );
     Pools {
         lan_joins,
-        wan_joins: wan_joins.unwrap_or_default(),
+        wan_joins: wan_joins.unwrap_or_else(|| Vec::from_iter(closed_port)),
         name_conflicts,
         unadvertised_bind: settings.unadvertised_bind.map(|it| it.to_string()),
     }

@@ -121,7 +121,8 @@ fn membership(settings: &Settings, node: &Node) -> GossipPool {
 
 async fn start_join(settings: &Settings, node: &Node) -> Result<(), String> {
     join::start_join(settings, &node.gossip).await?;
-    join_wan::start_join(settings, node.wan.as_ref()).await
+    join_wan::start_join(settings, node.wan.as_ref()).await;
+    Ok(())
 }
 
 /// Runs a slow startup step while keeping the service manager informed. Returns `None` on a stop signal.

@@ -1,42 +1,49 @@
 //! Joins the WAN pool through `start_join_wan` and `retry_join_wan`.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::convert::Infallible;
 
-use agent::join::{self, JoinAddress, RetriesExhausted, Sources, SystemResolver};
+use agent::join::{self, JoinAddress, Sources, SystemResolver};
 use gossip::{Gossip, Status};
 
 use super::say;
 use crate::config::Settings;
+use crate::doctor::NO_WAN_PORT;
 
-/// Joins the servers in `start_join_wan` once.
-///
-/// # Errors
-/// If none of them could be reached, or this agent is no server.
-pub(super) async fn start_join(settings: &Settings, wan: Option<&Gossip>) -> Result<(), String> {
+/// Joins the servers in `start_join_wan` once. After a failure, [`retry_join`] goes on.
+pub(super) async fn start_join(settings: &Settings, wan: Option<&Gossip>) {
     let sources = sources(settings, &settings.gossip.wan.start_join);
-    if !sources.addresses.is_empty() {
-        say("==> Joining -wan cluster...");
-        let reached = join::join_once(&sources, |addresses| join_through(wan, addresses)).await?;
-        say(&format!("    Join -wan completed. Synced with {reached} initial agents"));
+    let Some(wan) = wan.filter(|_| !sources.addresses.is_empty()) else { return };
+    say("==> Joining -wan cluster...");
+    match join::join_once(&sources, |addresses| agent::join_through(wan, addresses)).await {
+        Ok(reached) => {
+            say(&format!("    Join -wan completed. Synced with {reached} initial agents"))
+        }
+        Err(_) => say("    Join -wan failed. The agent starts without it, and keeps trying"),
     }
-    Ok(())
 }
 
-/// Joins through `retry_join_wan`, and again whenever no other datacenter is alive. Completes only
-/// if the retries of the first join are exhausted.
-pub(super) async fn retry_join(settings: &Settings, wan: Option<&Gossip>) -> RetriesExhausted {
+/// Joins through all configured addresses until that succeeds, and again whenever no other datacenter is alive.
+pub(super) async fn retry_join(settings: &Settings, wan: Option<&Gossip>) -> Infallible {
     let pool = &settings.gossip.wan;
-    if !pool.retry_join.is_empty() || !pool.providers.is_empty() {
+    let is_alone = || wan.is_none_or(|wan| live_datacenters(wan) == 1);
+    let unjoined = if is_alone() { &pool.start_join[..] } else { &[] };
+    let addresses = [unjoined, &pool.retry_join].concat();
+    if !addresses.is_empty() || !pool.providers.is_empty() {
         let providers: Vec<_> = pool.providers.iter().map(agent::discover::Config::open).collect();
-        let sources = Sources { providers: &providers, ..sources(settings, &pool.retry_join) };
-        let join = |addresses| join_through(wan, addresses);
-        if let Err(exhausted) = join::retry_join_wan(&sources, pool.retry, join).await {
-            return exhausted;
-        }
+        let sources = Sources { providers: &providers, ..sources(settings, &addresses) };
         if let Some(wan) = wan {
-            let is_alone = || live_datacenters(wan) == 1;
-            super::join::rejoin_while(is_alone, &sources, pool.retry.interval, wan).await;
+            let join = |addresses| agent::join_through(wan, addresses);
+            join::retry_join_wan(&sources, pool.retry.interval, join).await;
+            if !pool.retry_join.is_empty() || !providers.is_empty() {
+                super::join::rejoin_while(is_alone, &sources, pool.retry.interval, wan).await;
+            }
+        } else if settings.server.enabled {
+            tracing::error!("Join -wan failed: this server has no access to {NO_WAN_PORT}");
+        } else {
+            tracing::warn!(
+                "ignoring start_join_wan and retry_join_wan: only servers join the WAN pool"
+            );
         }
     }
     std::future::pending().await
@@ -56,12 +63,6 @@ fn sources<'a>(settings: &Settings, addresses: &'a [JoinAddress]) -> Sources<'a>
         port: settings.network.ports.serf_wan,
         resolver: &SystemResolver,
     }
-}
-
-async fn join_through(wan: Option<&Gossip>, addresses: Vec<SocketAddr>) -> Result<usize, String> {
-    // A server with addresses to join does not start without the pool.
-    let wan = wan.ok_or(join::WAN_NEEDS_SERVER)?;
-    agent::join_through(wan, addresses).await.map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -106,7 +107,7 @@ mod tests {
         tokio::select! {
             biased;
             joined = tokio::time::timeout(Duration::from_secs(60), events.next()) => assert!(joined.is_ok()),
-            error = retry_join(&settings, Some(&one)) => panic!("{error}"),
+            never = retry_join(&settings, Some(&one)) => match never {},
         }
         assert_eq!((live_datacenters(&one), ATTEMPTS.load(Ordering::Relaxed)), (2, 4));
     }

@@ -33,7 +33,7 @@ enum Exit {
     Leave(oneshot::Sender<Result<(), String>>),
     /// A component failed; a supervisor should restart the agent.
     Failed(String),
-    /// `retry_join` or `retry_join_wan` ran out of attempts, and has logged that.
+    /// `retry_join` ran out of attempts, and has logged that.
     JoinFailed,
     HttpEnded(std::io::Result<()>),
 }
@@ -102,7 +102,7 @@ impl Running<'_> {
                 () = local_tasks.ended() => return Exit::Failed("the local state task ended unexpectedly".to_owned()),
                 () = tasks::ended(&mut self.servers.dns) => return Exit::Failed("the DNS server ended unexpectedly".to_owned()),
                 RetriesExhausted = &mut retry_join => return Exit::JoinFailed,
-                RetriesExhausted = &mut retry_join_wan => return Exit::JoinFailed,
+                never = &mut retry_join_wan => match never {},
                 result = &mut self.servers.http => return Exit::HttpEnded(result),
             };
             notifier.reloading();

@@ -1,7 +1,6 @@
 //! The sockets, keyrings and configuration of the LAN and WAN gossip pools.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -61,21 +60,21 @@ impl BoundPool {
         Ok(Self { config, sockets })
     }
 
-    /// Returns `None` on a client agent, if the port is disabled, and if the default port is in use and no WAN setting is given.
+    /// Returns `None` on a client agent, and if the port is disabled or can't be opened.
     pub(super) async fn wan(settings: &Settings, lan: &Self) -> anyhow::Result<Option<Self>> {
         if !settings.server.enabled || settings.network.ports.serf_wan == 0 {
             return Ok(None);
         }
         let pool = &settings.gossip.wan;
         let sockets = match Sockets::bind(pool.bind).await {
-            Err(error) if error.kind() == ErrorKind::AddrInUse && !settings.gossip.requires_wan => {
+            Ok(sockets) => sockets,
+            Err(error) => {
                 say(&format!(
-                    "==> WARNING: running without the WAN pool, because {} is in use; set ports.serf_wan to reach other datacenters",
+                    "==> WARNING: running without the WAN pool, because {} can't be opened: {error}; set ports.serf_wan or serf_wan_bind to reach other datacenters",
                     pool.bind
                 ));
                 return Ok(None);
             }
-            bound => bound.with_context(|| format!("listening for WAN gossip on {}", pool.bind))?,
         };
         let name = format!("{}.{}", settings.node.name, settings.node.datacenter);
         let keyring = wan_keyring(settings, lan.config.keyring.as_ref());
@@ -161,32 +160,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_used_wan_port_is_an_error_only_with_a_wan_setting() {
-        for (text, is_error) in [
-            ("{}", false),
-            (r#"{"ports": {"serf_wan": -1}}"#, false),
-            (r#"{"retry_join_wan": []}"#, false),
-            (r#"{"ports": {"serf_wan": 8302}}"#, true),
-            (r#"{"retry_join_wan": ["127.0.0.1"]}"#, true),
-            (r#"{"serf_wan_bind": "127.0.0.1"}"#, true),
-        ] {
+    async fn a_server_runs_without_a_wan_port_that_is_in_use() {
+        for text in ["{}", r#"{"ports": {"serf_wan": 8302}, "retry_join_wan": ["127.0.0.1"]}"#] {
             let host = Host { name: "host".to_owned(), ..Host::default() };
             let mut settings = validate(&decode(text.as_bytes()).unwrap(), true, &host).unwrap();
             settings.gossip.lan.bind.set_port(0);
             let lan = BoundPool::lan(&settings, BTreeMap::new()).await.unwrap();
-            let used = lan.sockets.local_addr();
-            settings.gossip.wan.bind = used;
-            let wan = BoundPool::wan(&settings, &lan).await;
-            let expected = if is_error {
-                Err(format!("listening for WAN gossip on {used}"))
-            } else {
-                Ok(false)
-            };
-            assert_eq!(
-                wan.map(|wan| wan.is_some()).map_err(|error| error.to_string()),
-                expected,
-                "{text}"
-            );
+            settings.gossip.wan.bind = lan.sockets.local_addr();
+            assert!(BoundPool::wan(&settings, &lan).await.unwrap().is_none(), "{text}");
         }
     }
 }

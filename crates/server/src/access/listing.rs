@@ -20,8 +20,8 @@ pub(crate) fn authorize_read(
     }
     let require = |prefix: &Text| permissions.require(Resource::Key, prefix, Access::List);
     let checked = match request {
-        ReadRequest::KvList(read) => require(&view.resolve_prefix(&read.prefix)),
-        ReadRequest::KvKeys(read) => require(&view.resolve_prefix(&read.prefix)),
+        ReadRequest::KvList(read) => require(&view.resolve_prefix(&read.prefix, permissions)),
+        ReadRequest::KvKeys(read) => require(&view.resolve_prefix(&read.prefix, permissions)),
         ReadRequest::KeySummaries(read) => require(&read.prefix),
         ReadRequest::KvChanges(read) => require(&read.source.prefix),
         ReadRequest::TxnRead(read) => require_trees(read.ops.iter(), permissions),

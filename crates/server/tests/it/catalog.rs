@@ -228,10 +228,11 @@ async fn transactions_need_access_to_the_old_and_the_new_row() {
         on_service(Get, "web", ""),
         on_check(Get, "disk", ""),
     ];
-    for (token, visible) in [("root", 3), ("node", 2), ("web", 1), ("db", 0)] {
+    for (token, visible) in [("root", 3), ("node", 2), ("web", 1), ("db", 0), ("", 0)] {
         let outcome = server.read(token, CatalogTxnRead { ops: ops.clone() }).await.unwrap();
         assert_eq!(outcome.results.len(), visible, "{token}");
         let as_write = server.write(token, Command::CatalogTxn(ops.clone())).await;
-        assert_eq!(as_write, Ok(CommandResponse::CatalogTxn(outcome)));
+        let Ok(CommandResponse::CatalogTxn(as_write)) = as_write else { panic!("{as_write:?}") };
+        assert_eq!(as_write.errors.len(), 3 - visible, "{token}");
     }
 }

@@ -12,6 +12,7 @@ mod federation;
 mod filtered;
 mod forwarding;
 mod full_disks;
+mod hidden;
 mod keyring;
 mod kv_replication;
 mod lanes;

@@ -271,14 +271,14 @@ async fn a_stopped_server_rejects_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn catalog_apply_errors_are_not_returned() {
+async fn a_registration_that_is_not_stored_fails() {
     let server = SingleServer::start(config("one")).await;
     let node = Node { name: Text::from("n"), address: Text::from("a"), ..Node::default() };
     let check =
         Check { name: Text::from("c"), service_id: Text::from("nowhere"), ..Check::default() };
     let registration = Registration { node, checks: vec![check], ..Registration::default() };
     let reply = server.write(Command::Register(Box::new(registration))).await;
-    assert_eq!(reply, Ok(CommandResponse::Nothing));
+    assert_eq!(reply, Err(Error::invalid("Missing service registration")));
     assert_eq!(server.read(CatalogNode { node: Text::from("n") }).await.response, None);
 }
 

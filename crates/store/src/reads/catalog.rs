@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use model::{
-    CatalogNode, CatalogNodes, CatalogService, CatalogServices, NodeServices, Service, Text,
+    CatalogNode, CatalogNodes, CatalogService, CatalogServices, NodeServices, Resource, Service,
+    Text,
 };
 
 use crate::changes::{ChangeKey, ChangeKind};
@@ -63,10 +64,9 @@ impl Read for CatalogNode {
                 .collect(),
         });
         // For a node that never existed, the original returns index 0, on which clients can't block.
-        let header = match response {
-            Some(_) => state.indexes.max(&[Table::Nodes, Table::Services]),
-            None => 0,
-        };
+        let is_missing = response.is_none() && !cx.permissions.hides(Resource::Node, &self.node);
+        let header =
+            if is_missing { 0 } else { state.indexes.max(&[Table::Nodes, Table::Services]) };
         let subject = ChangeKey::new(ChangeKind::Node, &lower);
         IndexedResponse::for_name(view, cx.watch, &subject, header, response)
     }

@@ -2,7 +2,6 @@
 
 use model::{Index, Text};
 
-use crate::budget::RowBudget;
 use crate::tables::rows::{Keyed, Rows};
 
 impl Keyed for (Text, Index) {
@@ -42,10 +41,12 @@ impl Tombstones {
         self.rows.from(key).map(|(key, index)| (key, *index))
     }
 
-    /// Returns the index of the newest deletion of a key with this prefix; 0 if there is none.
-    pub(crate) fn newest_with_prefix(&self, prefix: &[u8], budget: &RowBudget) -> Index {
-        let rows = self.starting_at(prefix).take_while(|(key, _)| key.starts_with(prefix));
-        budget.take(rows).map(|(_, index)| index).max().unwrap_or(0)
+    /// Returns the tombstones of the keys with this prefix, sorted by key.
+    pub(crate) fn with_prefix<'a>(
+        &'a self,
+        prefix: &'a [u8],
+    ) -> impl Iterator<Item = (&'a Text, Index)> {
+        self.starting_at(prefix).take_while(move |(key, _)| key.starts_with(prefix))
     }
 
     /// Removes the tombstones up to this index. Returns the newest removed index; 0 if there was none.

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use model::{Permissions, Policy, Service};
+use model::{Access, Permissions, Policy, Service};
 use tokio::time::Instant;
 
 use super::super::{LocalConfig, Maintenance};
@@ -83,6 +83,8 @@ async fn every_change_needs_the_rule_of_what_it_changes() {
     let node = holder(&[(Resource::Node, "n1", Write)], Deny);
     let unprivileged = holder(&[], Deny);
     let denied = |what: &str| Err(format!("Permission denied: requires write on {what}"));
+    let service_id = |id: &str| denied(&format!("the service with id {id:?}"));
+    let check_id = |id: &str| denied(&format!("the service or node of check {id:?}"));
     for (number, (change, authorization, expected)) in [
         (register(service("w", "web", vec![])), &web, Ok(())),
         (register(service("W", "web", vec![ttl("", "")])), &web, Ok(())),
@@ -90,30 +92,36 @@ async fn every_change_needs_the_rule_of_what_it_changes() {
         (register(service("", "new", vec![])), &new, Ok(())),
         (register(service("", "x", vec![])), &web, denied("service \"x\"")),
         // Replacing a service or check also requires access to the replaced one.
-        (register(service("w", "web", vec![ttl("of-db", "")])), &web, denied("service \"db\"")),
-        (register(service("db", "web", vec![])), &web, denied("service \"db\"")),
-        (register(service("", "new", vec![ttl("", "")])), &new, denied("node \"n1\"")),
+        (register(service("w", "web", vec![ttl("of-db", "")])), &web, check_id("of-db")),
+        (register(service("db", "web", vec![])), &web, service_id("db")),
+        (register(service("", "new", vec![ttl("", "")])), &new, check_id("service:new")),
         (register(service("", "new", vec![ttl("", ""), ttl("", "")])), &new, Ok(())),
         (check(ttl("c", "w")), &web, Ok(())),
         (check(ttl("c", "")), &node, Ok(())),
         (check(ttl("c", "")), &web, denied("node \"n1\"")),
-        (check(ttl("c", "db")), &web, denied("service \"db\"")),
-        (check(ttl("of-db", "w")), &web, denied("service \"db\"")),
-        (check(ttl("MEM", "w")), &web, denied("node \"n1\"")),
+        (check(ttl("c", "db")), &web, service_id("db")),
+        (check(ttl("of-db", "w")), &web, check_id("of-db")),
+        (check(ttl("MEM", "w")), &web, check_id("MEM")),
+        // Reserved ids need access to what they stand for.
+        (check(ttl("_Node_Maintenance", "w")), &web, denied("node \"n1\"")),
+        (check(ttl("_service_maintenance:db", "w")), &web, service_id("db")),
+        (check(ttl("_service_maintenance:later", "w")), &web, denied("node \"n1\"")),
+        (check(ttl("service:db:2", "w")), &web, service_id("db")),
+        (check(ttl("service:w:2", "w")), &web, Ok(())),
         (check(ttl("c", "x")), &web, Err("ServiceID \"x\" does not exist".to_owned())),
         (Change::DeregisterService("w".into()), &web, Ok(())),
-        (Change::DeregisterService("db".into()), &web, denied("service \"db\"")),
+        (Change::DeregisterService("db".into()), &web, service_id("db")),
         (Change::DeregisterService("x".into()), &web, Err("Unknown service \"x\"".to_owned())),
         (Change::DeregisterCheck("service:w".into()), &web, Ok(())),
         (Change::DeregisterCheck("mem".into()), &node, Ok(())),
-        (Change::DeregisterCheck("mem".into()), &unprivileged, denied("node \"n1\"")),
-        (Change::DeregisterCheck("x".into()), &unprivileged, Err("Unknown check \"x\"".to_owned())),
+        (Change::DeregisterCheck("mem".into()), &unprivileged, check_id("mem")),
+        (Change::DeregisterCheck("x".into()), &unprivileged, check_id("x")),
         (update_ttl("service:w"), &web, Ok(())),
-        (update_ttl("of-db"), &web, denied("service \"db\"")),
-        (update_ttl("mem"), &web, denied("node \"n1\"")),
+        (update_ttl("of-db"), &web, check_id("of-db")),
+        (update_ttl("mem"), &web, check_id("mem")),
         (update_ttl("x"), &web, Err("Unknown check \"x\"".to_owned())),
         (of_service("w"), &web, Ok(())),
-        (of_service("db"), &web, denied("service \"db\"")),
+        (of_service("db"), &web, service_id("db")),
         (of_service("x"), &web, Err("Unknown service \"x\"".to_owned())),
         (Change::NodeMaintenance(begin()), &node, Ok(())),
         (Change::NodeMaintenance(begin()), &web, denied("node \"n1\"")),

@@ -77,7 +77,11 @@ fn kinds() -> Vec<CheckKind> {
 #[test]
 fn file_format_matches_the_original() {
     let mut batch = Batch::default();
-    batch.add(&FileChange::Service { service: Arc::new(service("web")), token: "secret".into() });
+    batch.add(&FileChange::Service {
+        service: Arc::new(service("web")),
+        token: "secret".into(),
+        defined_checks: Vec::new(),
+    });
     batch.add(&FileChange::Check {
         check: Arc::new(check("service:web")),
         definition: Box::new(CheckDefinition {
@@ -125,8 +129,11 @@ fn persisted_state_round_trips() {
     }
     let with_meta =
         Service { meta: [("k".into(), "v".into())].into(), tags: None, ..service("Ä \"x\"") };
-    batch
-        .add(&FileChange::Service { service: Arc::new(with_meta.clone()), token: Text::default() });
+    batch.add(&FileChange::Service {
+        service: Arc::new(with_meta.clone()),
+        token: Text::default(),
+        defined_checks: vec!["up".into()],
+    });
     let check_state = |id: &str| FileChange::State {
         id: id.into(),
         status: Status::Passing,
@@ -144,6 +151,7 @@ fn persisted_state_round_trips() {
     assert_eq!(persisted.checks, expected);
     let [service] = &persisted.services[..] else { panic!("{:?}", persisted.services) };
     assert_eq!(service.service, with_meta);
+    assert_eq!(persisted.defined_checks, [(with_meta.id, vec!["up".into()])]);
     let [check_state] = &persisted.states[..] else { panic!("{:?}", persisted.states) };
     assert_eq!((&check_state.id, check_state.status), (&"c0".into(), Status::Passing));
     assert!(
@@ -209,7 +217,11 @@ fn ttl_state_is_overwritten() {
 #[test]
 fn damaged_files_are_moved_aside() {
     let mut batch = Batch::default();
-    batch.add(&FileChange::Service { service: Arc::new(service("good")), token: Text::default() });
+    batch.add(&FileChange::Service {
+        service: Arc::new(service("good")),
+        token: Text::default(),
+        defined_checks: Vec::new(),
+    });
     let dir = written(batch);
     let at = |name: &str| dir.path().join(name);
     fs::create_dir_all(at("checks/state")).unwrap();
@@ -256,7 +268,11 @@ fn missing_directory_loads_as_empty() {
 fn files_are_readable_only_by_their_owner() {
     use std::os::unix::fs::PermissionsExt;
     let mut batch = Batch::default();
-    batch.add(&FileChange::Service { service: Arc::new(service("web")), token: "secret".into() });
+    batch.add(&FileChange::Service {
+        service: Arc::new(service("web")),
+        token: "secret".into(),
+        defined_checks: Vec::new(),
+    });
     let dir = written(batch);
     let mode = |name: &str| {
         let metadata = fs::metadata(dir.path().join(name)).unwrap();
@@ -270,8 +286,8 @@ fn files_are_readable_only_by_their_owner() {
 fn documented_examples_match() {
     let page = include_str!("../../../../../docs/data-directory.md");
     let example = |kind: &str| manual::example(page, &format!("json {kind}"));
-    let (_, service) = parse_service(example("service").as_bytes()).unwrap();
-    let again = service_json(&service.service, &service.token);
+    let (_, (service, _)) = parse_service(example("service").as_bytes()).unwrap();
+    let again = service_json(&service.service, &service.token, &[]);
     assert_eq!(String::from_utf8(again).unwrap(), example("service"));
     let (_, definition) = parse_check(example("check").as_bytes()).unwrap();
     let of_web = Check {
@@ -295,7 +311,7 @@ fn service_is_written_after_its_checks_and_removed_before_them() {
     let service = Arc::new(Service { id: Text::from("web"), ..Service::default() });
     let check = Arc::new(Check { check_id: Text::from("alive"), ..Check::default() });
     for file_change in [
-        FileChange::Service { service, token: Text::default() },
+        FileChange::Service { service, token: Text::default(), defined_checks: Vec::new() },
         FileChange::Check { check, definition: Box::default() },
         FileChange::RemoveCheck(Text::from("old")),
         FileChange::RemoveService(Text::from("old")),

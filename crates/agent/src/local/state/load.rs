@@ -48,6 +48,12 @@ impl State {
         for definition in persisted.services {
             self.restore_service(definition, now);
         }
+        for (id, keys) in persisted.defined_checks {
+            let service = self.services.get_mut(&id.to_lowercase());
+            if let Some(service) = service.filter(|it| it.origin == Origin::Api) {
+                service.defined_checks = keys;
+            }
+        }
         for definition in definitions.checks {
             self.put_defined_check(definition, now)?;
         }

@@ -54,7 +54,10 @@ impl State {
         now: Instant,
     ) -> Result<u64, LocalError> {
         let key = definition.id.to_lowercase();
-        let is_enabled = self.checks.contains_key(&key);
+        let existing = self.checks.get(&key);
+        // Another check with this id must not keep maintenance mode from beginning.
+        let (exists, is_enabled) =
+            (existing.is_some(), existing.is_some_and(|it| it.kind.is_none()));
         let enqueued_before = self.queue.enqueue_count();
         match maintenance {
             Maintenance::Begin { reason, token } if !is_enabled => {
@@ -68,7 +71,7 @@ impl State {
                 let definition = CheckDefinition { notes, token, ..definition };
                 self.put_check(definition, Origin::Api, PreviousResult::Discarded, now)?;
             }
-            Maintenance::End if is_enabled => {
+            Maintenance::End if exists => {
                 tracing::info!("{} is off", definition.id);
                 self.remove_check(&key);
             }

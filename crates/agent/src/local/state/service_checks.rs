@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{Check, Service, Text};
+use model::{Check, CheckRole, DERIVED_CHECK, Service, Text};
 use tokio::time::Instant;
 
 use super::validate::validate_check;
 use super::{LocalCheck, NODE_MAINTENANCE, Origin, SERVICE_MAINTENANCE, State};
-use crate::definition::{CheckDefinition, CheckKind, ServiceDefinition};
+use crate::definition::{CheckDefinition, CheckKind, ServiceDefinition, Status};
 use crate::local::LocalError;
 
 impl State {
@@ -35,30 +35,49 @@ impl State {
         checks: &[CheckDefinition],
     ) -> Vec<Text> {
         let complete = || checks.iter().filter(|check| check.kind.is_some());
-        let is_single = complete().count() == 1;
-        let ids = complete().zip(1..).map(|(check, number)| {
-            let suffix = if is_single { String::new() } else { format!(":{number}") };
-            self.given_or(&check.id, &[b"service:", service_id, suffix.as_bytes()])
-        });
-        ids.collect()
+        let ids = complete().zip(derived_ids(service_id, complete().count()));
+        ids.map(|(check, derived)| self.given_or(&check.id, &[&derived])).collect()
     }
 
-    /// Returns the check that `service:ID` or `service:ID:N` stands for if a file gives it another id.
+    /// Returns the check that `service:ID` or `service:ID:N` stands for if its definition gives it another id.
     ///
-    /// Releases before 0.2.0 ignored that id, so applications update their TTL under the derived one.
+    /// Releases before 0.2.0 ignored that id, so applications use the derived one.
     pub(in crate::local) fn renamed_check(&self, derived_id: &Text) -> Option<Text> {
+        let Some(CheckRole::Derived(services)) = CheckRole::of(derived_id) else { return None };
         let key = derived_id.to_lowercase();
-        let rest = key.strip_prefix(b"service:").filter(|_| !self.checks.contains_key(&key))?;
-        let checks_of = |id: &[u8]| {
-            let service = self.services.get(&Text::from(id)).filter(|it| it.origin == Origin::File);
-            service.map(|it| it.defined_checks.as_slice())
-        };
-        if let Some([single]) = checks_of(rest) {
-            return Some(single.clone());
+        if self.checks.contains_key(&key) {
+            return None;
         }
-        let (id, number) = str::from_utf8(rest).ok()?.rsplit_once(':')?;
-        let several = checks_of(id.as_bytes()).filter(|checks| checks.len() > 1)?;
-        several.get(number.parse::<usize>().ok()?.checked_sub(1)?).cloned()
+        services.iter().find_map(|service| {
+            let defined = &self.services.get(service)?.defined_checks;
+            let position = derived_ids(service, defined.len()).position(|id| id == key)?;
+            let check = &self.checks.get(&defined[position])?.check;
+            (check.service_id.to_lowercase() == *service).then(|| check.check_id.clone())
+        })
+    }
+
+    /// Removes the checks that a release before 0.2.0 has stored for this definition under derived ids. Their successors
+    /// take their status. Otherwise those would never get the heartbeats.
+    pub(super) fn supersede_derived_checks(
+        &mut self,
+        service: &Text,
+        checks: &mut [CheckDefinition],
+    ) {
+        let ids: BTreeSet<Text> = checks.iter().map(|check| check.id.to_lowercase()).collect();
+        for (key, check) in derived_ids(service, checks.len()).zip(checks) {
+            let old = self.checks.get(&key).filter(|old| {
+                old.origin == Origin::Api
+                    && old.kind == check.kind
+                    && old.check.service_id.to_lowercase() == *service
+            });
+            if let Some(old) = old
+                && !ids.contains(&key)
+                && !self.checks.contains_key(&check.id.to_lowercase())
+            {
+                check.status = Status::from_name(&old.check.status);
+                self.remove_check(&key);
+            }
+        }
     }
 
     fn given_or(&self, given: &Text, derived: &[&[u8]]) -> Text {
@@ -135,6 +154,20 @@ impl State {
         }
         Ok(found)
     }
+}
+
+/// Returns the ids of a service's checks if its definition names none: `service:ID`, or `service:ID:1` and so on.
+fn derived_ids(service_id: &Text, count: usize) -> impl Iterator<Item = Text> {
+    (1..=count).map(move |number| {
+        let suffix = if count == 1 { String::new() } else { format!(":{number}") };
+        Text::from([DERIVED_CHECK.as_bytes(), service_id, suffix.as_bytes()].concat())
+    })
+}
+
+/// Returns the keys of a service's checks if one of them has an id of its own, and else none.
+pub(super) fn keys_if_named(service_key: &Text, checks: &[CheckDefinition]) -> Vec<Text> {
+    let keys = || checks.iter().map(|check| check.id.to_lowercase());
+    if keys().eq(derived_ids(service_key, checks.len())) { Vec::new() } else { keys().collect() }
 }
 
 /// Whether this is the id of a check that maintenance mode adds.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use model::{Service, Text};
 use tokio::time::Instant;
 
+use super::service_checks::keys_if_named;
 use super::validate::{too_many, validate_service, warn_about_dns_names};
 use super::{Effect, ITEMS_MAX, Item, LocalService, Origin, PreviousResult, State};
 use crate::definition::ServiceDefinition;
@@ -114,7 +115,13 @@ impl State {
             return Err(too_many("checks"));
         }
         warn_about_dns_names(&service);
-        self.insert_service(key.clone(), service, token, origin);
+        self.supersede_derived_checks(&key, &mut checks);
+        // A registration without checks leaves the earlier ones registered.
+        let defined_checks = match self.services.get(&key) {
+            Some(before) if checks.is_empty() => before.defined_checks.clone(),
+            _ => keys_if_named(&key, &checks),
+        };
+        self.insert_service(key.clone(), service, token, origin, defined_checks);
         // The timers of checks that were critical before start now; those of new checks don't.
         let earlier = std::mem::take(&mut self.untimed);
         let mut keys = Vec::with_capacity(checks.len());
@@ -129,11 +136,17 @@ impl State {
         for check in earlier {
             self.start_reap_timer(&check, now);
         }
-        self.services.entry(key.clone()).and_modify(|it| it.defined_checks.clone_from(&keys));
         Ok((key, keys))
     }
 
-    fn insert_service(&mut self, key: Text, mut service: Service, token: Text, origin: Origin) {
+    fn insert_service(
+        &mut self,
+        key: Text,
+        mut service: Service,
+        token: Text,
+        origin: Origin,
+        defined_checks: Vec<Text>,
+    ) {
         let before = self.services.get(&key);
         // A reload must not revert tags that were changed in the catalog, if that is allowed.
         let defined_tags = before.and_then(|before| before.defined_tags.clone());
@@ -170,9 +183,9 @@ impl State {
             self.effects.push(Effect::Persist(FileChange::Service {
                 service: Arc::clone(&service),
                 token: token.clone(),
+                defined_checks: defined_checks.clone(),
             }));
         }
-        let defined_checks = Vec::new();
         let local_service =
             LocalService { service, token, origin, defined_tags, has_new_tags, defined_checks };
         self.services.insert(key.clone(), local_service);

@@ -23,7 +23,8 @@ const CHECK: &str = "id check_id name notes service_id token status ttl interval
 /// The most unknown keys of one file that are reported.
 const UNKNOWN_MAX: usize = 20;
 
-/// Returns the keys of definitions that no release of Consul knows, each with the nearest known one.
+/// Returns the keys of definitions that no release of Consul knows, each with the nearest known one, and the fields of
+/// later releases that can't be used. Release 0.0.0 ignored both.
 pub(in crate::config) fn unknown_keys(document: &Document) -> Vec<Problem> {
     let in_services = list(document, "services").iter().flat_map(|service| {
         let nested = service.as_object().map(|it| Definition(it).nested_objects());
@@ -35,7 +36,26 @@ pub(in crate::config) fn unknown_keys(document: &Document) -> Vec<Problem> {
     let in_checks = list(document, "checks")
         .iter()
         .flat_map(|check| unknown_in(check, CHECK).map(move |it| it.in_element("checks", check)));
-    in_services.chain(in_checks).take(UNKNOWN_MAX).collect()
+    let unusable = in_definitions(document, |it| it.unusable_fields().collect());
+    in_services.chain(in_checks).chain(unusable).take(UNKNOWN_MAX).collect()
+}
+
+/// Returns the fields of the service mesh, without which definitions are registered.
+pub(in crate::config) fn mesh_fields(document: &Document) -> Vec<Problem> {
+    in_definitions(document, |it| it.mesh_fields().collect()).take(UNKNOWN_MAX).collect()
+}
+
+/// Returns the located problems of all services and checks.
+fn in_definitions(
+    document: &Document,
+    find: fn(Definition<'_>) -> Vec<Problem>,
+) -> impl Iterator<Item = Problem> {
+    ["services", "checks"].into_iter().flat_map(move |key| {
+        list(document, key).iter().flat_map(move |value| {
+            let problems = value.as_object().map(|it| find(Definition(it))).unwrap_or_default();
+            problems.into_iter().map(move |it| it.in_element(key, value))
+        })
+    })
 }
 
 /// Returns a problem for each key of the object but the known ones, which blanks separate.
@@ -67,29 +87,43 @@ impl<'a> Definition<'a> {
         checks.chain(weights).chain(addresses).collect()
     }
 
-    /// Refuses keys that a current Consul would act on.
+    /// Refuses a kind of check that a current Consul would run.
     pub(super) fn refuse_unsupported(self) -> Result<(), Problem> {
-        for (key, value) in self.0 {
+        let mut set = self.0.iter().filter(|(_, value)| is_set(value));
+        match set.find_map(|(key, _)| Some((key, unsupported_field(key.as_bytes())?))) {
+            Some((key, field)) => Err(problem(key, unsupported_field_error(field))),
+            None => Ok(()),
+        }
+    }
+
+    fn mesh_fields(self) -> impl Iterator<Item = Problem> {
+        self.0.iter().filter_map(|(key, value)| {
             // Even an empty block asks for a sidecar.
             let sidecar = value.as_object().and_then(|it| Definition(it).member("sidecarservice"));
-            if !is_set(value) && sidecar.is_none() {
-                continue;
-            }
-            if let Some(field) = unsupported_field(key.as_bytes()) {
-                return Err(problem(key, unsupported_field_error(field)));
-            }
-            let reason = match letters(key).collect::<String>().as_str() {
-                "kind" if value == "typical" => continue,
-                "kind" | "proxy" | "proxydestination" | "connect" | "locality" => {
-                    "belongs to the service mesh, which is not supported; remove it"
-                }
-                "socketpath" | "ports" => "is not supported; use address and port",
-                "namespace" | "partition" if value != "default" => "can only be \"default\"",
-                _ => continue,
-            };
-            return Err(problem(key, format!("a definition's '{key}' {reason}")));
-        }
-        Ok(())
+            let name: String = letters(key).collect();
+            let is_mesh =
+                ["kind", "proxy", "proxydestination", "connect", "locality"].contains(&&*name);
+            (is_mesh && value != "typical" && (is_set(value) || sidecar.is_some())).then(|| {
+                problem(
+                    key,
+                    format!("a definition's '{key}', since the service mesh is not supported"),
+                )
+            })
+        })
+    }
+
+    fn unusable_fields(self) -> impl Iterator<Item = Problem> {
+        let unsupported =
+            self.0.iter().filter(|(_, value)| is_set(value)).filter_map(|(key, value)| {
+                let reason = match letters(key).collect::<String>().as_str() {
+                    "socketpath" | "ports" => "is not supported; use address and port",
+                    "namespace" | "partition" if value != "default" => "can only be \"default\"",
+                    _ => return None,
+                };
+                Some(problem(key, format!("a definition's '{key}' {reason}")))
+            });
+        let invalid = [self.meta().err(), self.weights().err(), self.tagged_addresses().err()];
+        unsupported.chain(invalid.into_iter().flatten())
     }
 
     /// The checks of a service with their locations, in the original's order: `checks`, then `check`.

@@ -59,8 +59,6 @@ fn decodes_details_and_checks() {
 #[test]
 fn refuses_by_name() {
     for (service, expected) in [
-        (json!({"kind": "mesh-gateway"}), "'kind' belongs to the service mesh"),
-        (json!({"connect": {"sidecar_service": {}}}), "'connect' belongs to the service mesh"),
         (json!({"socket_path": "/s"}), "'socket_path' is not supported"),
         (json!({"namespace": "a"}), "'namespace' can only be"),
         (json!({"meta": {"a b": ""}}), "Key contains invalid characters"),
@@ -103,4 +101,21 @@ fn reads_dotted_meta_keys_and_quoted_numbers() {
     assert_eq!((service.weights().passing, service.address_and_port(true).1), (5, 80));
     assert_eq!(checks[0].output_max_size, 9);
     assert!(read(json!({"weights": {"passing": "x"}})).unwrap_err().contains("wrong type"));
+}
+
+#[test]
+fn a_service_is_registered_without_fields_that_cannot_be_used() {
+    for (name, text) in [
+        ("a.json", r#"{"service": {"name": "a", "kind": "frontend"}}"#),
+        ("a.hcl", r#"service { name = "a" connect { sidecar_service {} } }"#),
+        ("a.json", r#"{"service": {"name": "a", "meta": {"a b": ""}}}"#),
+        ("a.json", r#"{"service": {"name": "a", "weights": {"passing": 0}}}"#),
+        ("a.json", r#"{"service": {"name": "a", "namespace": "shop"}}"#),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join(name), text).unwrap();
+        let mut warnings = Vec::new();
+        let read = crate::config::read_services(&[dir.path().to_owned()], &mut warnings);
+        assert_eq!((read.unwrap().1.len(), warnings.len()), (1, 1), "{text}: {warnings:?}");
+    }
 }

@@ -23,7 +23,7 @@ pub struct GossipConfig {
     pub lan: Pool,
     /// The WAN pool, which only servers join.
     pub wan: Pool,
-    /// Whether a WAN address, port or join target is set. A server then does not start without the WAN pool.
+    /// Whether a WAN address, port or join target is set. The doctor then reports a WAN port that can't be opened.
     pub requires_wan: bool,
     /// Cloud discovery of agents to join. It runs with each attempt of `lan.retry_join`.
     pub discovery: Option<discover::Config>,

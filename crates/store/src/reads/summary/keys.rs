@@ -4,7 +4,7 @@ use model::{
     Access, KeyMetadata, KeySummaries, KeySummary, KvEntry, LastChange, Resource, Summary,
 };
 
-use crate::reads::kv::{response_for_prefix, truncate_at_separator};
+use crate::reads::kv::{readable_entries, response_for_prefix, truncate_at_separator};
 use crate::view::{IndexedResponse, Read, ReadContext, View};
 
 /// The bytes that a search compares in the time of visiting one row.
@@ -15,17 +15,15 @@ impl Read for KeySummaries {
         let Self { prefix, separator, contains, locked_only, limit } = self;
         let words: Vec<_> =
             contains.split(|byte| *byte == b' ').filter(|it| !it.is_empty()).collect();
-        let mut may_read = cx.permissions.allows_in_order(Resource::Key, Access::Read);
         // Only the rules decide this. If hidden matches did, searches would reveal hidden names letter by letter.
         let is_filtered =
             !cx.permissions.unobserved().allows_prefix(Resource::Key, prefix, Access::Read);
         let mut summary = Summary { rows: Vec::new(), total: 0, is_filtered };
         let (mut newest, mut previous) = (None, None);
-        for entry in cx.budget.take(view.state().kv.with_prefix(prefix)) {
+        for entry in readable_entries(view, prefix, cx.permissions, cx.budget) {
             newest = newest.max(Some(entry.modify_index()));
             let name = &entry.key()[prefix.len()..];
             let is_match = (!locked_only || entry.session().is_some())
-                && may_read(entry.key())
                 && cx.budget.spend(name.len() * words.len() / SEARCHED_BYTES_PER_ROW)
                 && words.iter().all(|word| contains_word(name, word));
             let key = truncate_at_separator(entry.key(), prefix.len(), separator);

@@ -4,8 +4,8 @@ use std::slice;
 use std::sync::Arc;
 
 use model::{
-    CatalogRow, CatalogTxnOutcome, CatalogVerb, Index, Registration, Text, TxnError, TxnOp,
-    TxnOutcome, TxnRow, go_quoted, parse_uuid,
+    CatalogRow, CatalogTxnOutcome, CatalogVerb, Index, Permissions, Registration, Row, Text,
+    TxnError, TxnOp, TxnOutcome, TxnRow, go_quoted, parse_uuid,
 };
 
 use super::Catalog;
@@ -78,10 +78,19 @@ impl Applier<'_> {
 
 impl State {
     /// Executes a read-only transaction on keys and on the catalog.
-    pub(crate) fn read_catalog_txn(&self, ops: &[TxnOp], budget: &RowBudget) -> CatalogTxnOutcome {
+    pub(crate) fn read_catalog_txn(
+        &self,
+        ops: &[TxnOp],
+        permissions: &Permissions,
+        budget: &RowBudget,
+    ) -> CatalogTxnOutcome {
         execute_all(ops, |op| match op {
-            TxnOp::Kv(op) => key_rows(read_only_txn(&self.kv, slice::from_ref(op), budget)),
-            TxnOp::Catalog(CatalogVerb::Get, row) => self.catalog.get_row(row, budget),
+            TxnOp::Kv(op) => {
+                key_rows(read_only_txn(&self.kv, slice::from_ref(op), permissions, budget))
+            }
+            TxnOp::Catalog(CatalogVerb::Get, row) => {
+                self.catalog.get_visible_row(row, permissions, budget)
+            }
             TxnOp::Catalog(_, row) => {
                 Err(format!("write operation on {} in a read-only transaction", describe(row)))
             }
@@ -116,7 +125,21 @@ impl Catalog {
 
     fn get_row(&self, row: &CatalogRow, budget: &RowBudget) -> OpResult {
         let found = self.find(row, budget).map(|(_, found)| vec![found]);
-        found.ok_or_else(|| format!("{} doesn't exist", describe(row)))
+        found.ok_or_else(|| not_found(row))
+    }
+
+    /// Like [`get_row`](Self::get_row), with the same outcome for a hidden row as for a missing one.
+    fn get_visible_row(
+        &self,
+        row: &CatalogRow,
+        permissions: &Permissions,
+        budget: &RowBudget,
+    ) -> OpResult {
+        match self.find(row, budget).filter(|(_, it)| it.is_visible(&permissions.unobserved())) {
+            Some((_, found)) => Ok(vec![found]),
+            None if row.is_always_hidden(permissions) => Ok(Vec::new()),
+            None => Err(not_found(row)),
+        }
     }
 
     /// Checks that a row is complete, and that its node and service exist.
@@ -167,6 +190,10 @@ fn key_rows(mut outcome: TxnOutcome) -> OpResult {
         Some(error) => Err(error.what),
         None => Ok(outcome.results.into_iter().map(TxnRow::Kv).collect()),
     }
+}
+
+fn not_found(row: &CatalogRow) -> String {
+    format!("{} doesn't exist", describe(row))
 }
 
 /// Names a row in error texts, which clients match on.

@@ -1,12 +1,19 @@
 //! The operations of transactions that read keys.
 
-use model::{KvEntry, KvOp, KvParts, KvVerb, TxnOutcome, TxnResult, go_quoted};
+use model::{
+    Access, KvEntry, KvOp, KvParts, KvVerb, Permissions, Resource, TxnOutcome, TxnResult, go_quoted,
+};
 
 use super::{Kv, lacks_key, push_error};
 use crate::budget::RowBudget;
 
-/// Executes a read-only transaction.
-pub(crate) fn read_only_txn(kv: &Kv, ops: &[KvOp], budget: &RowBudget) -> TxnOutcome {
+/// Executes a read-only transaction. A `get` of a key that the caller may not read has no result, and never fails.
+pub(crate) fn read_only_txn(
+    kv: &Kv,
+    ops: &[KvOp],
+    permissions: &Permissions,
+    budget: &RowBudget,
+) -> TxnOutcome {
     let mut outcome = TxnOutcome::default();
     for (op_index, op) in ops.iter().enumerate() {
         if lacks_key(op) {
@@ -17,6 +24,11 @@ pub(crate) fn read_only_txn(kv: &Kv, ops: &[KvOp], budget: &RowBudget) -> TxnOut
         return outcome;
     }
     for (op_index, op) in ops.iter().enumerate() {
+        if op.verb == KvVerb::Get
+            && !permissions.unobserved().allows(Resource::Key, &op.key, Access::Read)
+        {
+            continue;
+        }
         match read_in_txn(kv, op, budget) {
             Ok(results) => outcome.results.extend(results),
             Err(what) => push_error(&mut outcome, op_index, what),

@@ -59,3 +59,40 @@ fn derived_ids_find_the_checks_that_a_file_has_named() {
         assert_eq!(state.renamed_check(&derived.into()), expected.map(Text::from), "{derived}");
     }
 }
+
+#[test]
+fn derived_ids_find_named_checks_from_the_api_also_after_a_restart() {
+    let mut fixture = Fixture::new();
+    // As a release before 0.2.0 stored it.
+    fixture.service("api", vec![ttl("")]);
+    fixture.update_ttl("service:api", Status::Passing, "");
+    fixture.service("api", vec![ttl("Alive")]);
+    assert_eq!(fixture.ids(), ["api", "Alive"]);
+    assert_eq!(fixture.status("alive"), "passing");
+    let defined_checks = fixture.file_changes().into_iter().filter_map(|change| match change {
+        FileChange::Service { service, defined_checks, .. } => {
+            Some((service.id.clone(), defined_checks))
+        }
+        _ => None,
+    });
+    let persisted = PersistedState {
+        services: vec![service("api", Vec::new())],
+        defined_checks: defined_checks.collect(),
+        checks: vec![CheckDefinition { service_id: "api".into(), ..ttl("Alive") }],
+        ..PersistedState::default()
+    };
+    let mut next = Fixture::new();
+    next.state.load(Definitions::default(), persisted, next.now).unwrap();
+    assert_eq!(next.state.renamed_check(&"service:api".into()), Some("Alive".into()));
+    next.service("other", vec![ttl("alive")]);
+    assert_eq!(next.state.renamed_check(&"service:api".into()), None);
+}
+
+#[test]
+fn maintenance_replaces_another_check_with_its_id() {
+    let mut fixture = Fixture::new();
+    fixture.check(CheckDefinition { status: Some(Status::Passing), ..ttl("_node_maintenance") });
+    let begin = Maintenance::new(None, true, Text::default());
+    fixture.state.node_maintenance(begin, fixture.now).unwrap();
+    assert_eq!(fixture.status("_node_maintenance"), "critical");
+}
