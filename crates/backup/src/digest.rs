@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 
-use store::archive::{ItemVisitor, Loader, RecordFilter};
+use store::archive::{
+    Item, ItemVisitor, Loader, StateError, TypeName, UnknownRecords, Verified, verify_each,
+};
 use store::diff::Fingerprints;
 use wire::archive::{Contents, Meta};
-use wire::msgpack::RecordReader;
 
 use crate::fingerprints::{DigestBuilder, digest_of};
 use crate::items::{SnapshotError, for_each_item};
@@ -45,58 +46,140 @@ pub struct SnapshotDigest {
 /// # Errors
 /// If the archive is invalid or can't be read.
 pub fn digest(input: impl Read) -> Result<SnapshotDigest, SnapshotError> {
+    digest_with(input, |_| {})
+}
+
+/// Like [`digest()`], and calls `each` with every object.
+pub(crate) fn digest_with(
+    input: impl Read,
+    mut each: impl FnMut(Item<'_>) + Send,
+) -> Result<SnapshotDigest, SnapshotError> {
     let mut prints = Fingerprints::default();
-    let Contents { meta, state_size } = for_each_item(input, |item| prints.add(item))?;
+    let Contents { meta, state_size } = for_each_item(input, |item| {
+        each(item);
+        prints.add(item);
+    })?;
     Ok(SnapshotDigest { meta, state_size, digest: digest_of(prints) })
+}
+
+/// What a restore of a snapshot would load and leave out.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Verification {
+    /// The archive's metadata, and the digest of the loaded state.
+    pub loaded: SnapshotDigest,
+    /// The number of records that are left out, by type.
+    pub skipped: BTreeMap<TypeName, u64>,
+    /// The objects that are left out, or that behave differently afterwards.
+    pub warnings: Vec<String>,
 }
 
 /// Loads an archive into an empty store, as a restore does, and returns the digest of the result.
 ///
 /// # Errors
-/// If the archive is invalid, can't be read or can't be loaded, or if the loaded state differs from the archive's.
+/// As [`verify`].
 pub fn verify_restore(input: impl Read) -> Result<SnapshotDigest, SnapshotError> {
-    let (contents, loaded) = unpack(input, load);
+    verify(input).map(|verification| verification.loaded)
+}
+
+/// Verifies an archive with the code of a restore, and loads it into an empty store.
+///
+/// # Errors
+/// If the archive can't be read, or a restore would reject it.
+pub fn verify(input: impl Read) -> Result<Verification, SnapshotError> {
+    verify_with(input, |_| {})
+}
+
+/// Like [`verify`], and calls `each` with every object.
+pub(crate) fn verify_with(
+    input: impl Read,
+    each: impl FnMut(Item<'_>) + Send,
+) -> Result<Verification, SnapshotError> {
+    let (contents, loaded) = unpack(input, |state| load(state, each));
     let Contents { meta, state_size } = contents?;
     meta.check_restorable(state_size).map_err(|error| SnapshotError::State(error.to_string()))?;
-    let Loaded { received, digest } = loaded.map_err(SnapshotError::State)?;
-    if received != digest {
-        return Err(SnapshotError::DigestMismatch { received, digest });
-    }
-    Ok(SnapshotDigest { meta, state_size, digest })
+    let (verified, digest) = loaded.map_err(|error| SnapshotError::State(error.to_string()))?;
+    let skipped = verified.skipped.into_iter().map(|(kind, stats)| (TypeName(kind), stats.count));
+    Ok(Verification {
+        loaded: SnapshotDigest { meta, state_size, digest },
+        skipped: skipped.collect(),
+        warnings: verified.warnings,
+    })
 }
 
-/// The digests of the archive's records and of the store that loaded them.
-struct Loaded {
-    received: Digest,
-    digest: Digest,
-}
-
-fn load(state: &mut PipeReader) -> Result<Loaded, String> {
-    let mut reader = RecordReader::open(state).map_err(|error| error.to_string())?;
+/// Returns the result of the verification, and the digest of the store that loaded the records.
+fn load(
+    state: &mut PipeReader,
+    mut each: impl FnMut(Item<'_>),
+) -> Result<(Verified, Digest), StateError> {
     // The digest doesn't depend on the index that the catalog gets.
     let mut loader = Loader::new(1);
     let mut visitor = ItemVisitor::default();
     let mut received = Fingerprints::default();
-    let mut filter = RecordFilter::default();
-    while let Some(record) = reader.next_record().map_err(|error| error.to_string())? {
-        if filter.keeps(&record).map_err(|error| error.to_string())? {
-            loader
-                .add_with(record.kind, record.bytes, |record| {
-                    visitor.visit_record(record, &mut |item| received.add(item));
-                })
-                .map_err(|error| error.to_string())?;
-        }
-    }
+    let mut verified = verify_each(state, UnknownRecords::Skip, None, |kind, object| {
+        loader.add_with(kind, object, |record| {
+            visitor.visit_record(record, &mut |item| {
+                each(item);
+                received.add(item);
+            });
+        })
+    })?;
     let received = digest_of(received);
     let mut sum = DigestBuilder::default();
     visitor.visit_view(&loader.into_view(), &mut |item| sum.add(item));
-    Ok(Loaded { received, digest: sum.finish() })
+    let digest = sum.finish();
+    // A restore accepts such a snapshot: for example, a critical check ends a session that precedes it.
+    if digest != received {
+        verified.warnings.push(format!(
+            "a restore loads another state than the records describe (digest {digest} instead of {received})"
+        ));
+    }
+    Ok((verified, digest))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::sound;
+    use crate::fixtures::{archive_of_state, snapshot, sound};
+
+    /// Returns why a restore rejects an archive, after checking that `inspect` and `verify` agree.
+    fn fault(archive: &[u8]) -> Option<String> {
+        let inspected = match crate::inspect(archive, &crate::Options::default()) {
+            Ok(report) => report.fault.map(SnapshotError::State),
+            Err(error) => Some(error.into()),
+        };
+        let inspected = inspected.map(|error| error.to_string());
+        assert_eq!(verify(archive).err().map(|error| error.to_string()), inspected);
+        inspected
+    }
+
+    #[test]
+    fn verify_and_inspect_have_one_verdict() {
+        let observed: serde_json::Value =
+            serde_json::from_slice(&snapshot("edge/observed-0.7.1.json")).unwrap();
+        for name in observed.as_object().unwrap().keys() {
+            let fault = fault(&snapshot(&format!("edge/{name}.snap")));
+            assert!(fault.is_some() || !name.starts_with("crash-"), "{name}");
+        }
+        let key = b"\x02\x81\xa3Key\xa1a";
+        let with_key = |record: &[u8]| archive_of_state(&[record, key].concat());
+        let defaults = with_key(b"\x41\xab\x0a\x07default\x30\x0a\x45\xa9\x0a\x07default");
+        assert_eq!(fault(&defaults), None);
+        let Verification { loaded, skipped, .. } = verify(&defaults[..]).unwrap();
+        assert_eq!(skipped, [(TypeName(65), 1), (TypeName(69), 1)].into());
+        assert_eq!(loaded.digest.counts, [("keys", 1)].into());
+        for (record, cause) in [
+            (&b"\x41\xa6\x0a\x04team"[..], "Namespace \"team\" needs Consul Enterprise"),
+            (b"\x41\xaa\x0a\x08default2", "Namespace \"default2\""),
+            (b"\x41\xa4\x0a\x07de", "Namespace \"\""),
+            (b"\x45\xa4\x0a\x02eu", "Partition \"eu\""),
+            (b"\x02\x82\xa3Key\xa1b\xa9Namespace\xa4team", "Namespace \"team\""),
+            (b"\x40\x80", "Unrecognized msg type: [64]"),
+            (b"\x01\x80", "Unrecognized msg type: [1]"),
+        ] {
+            let fault = fault(&with_key(record)).unwrap();
+            assert!(fault.contains(cause), "{fault}");
+        }
+    }
 
     #[test]
     fn loaded_and_received_digests_match() {

@@ -34,11 +34,24 @@ pub(crate) fn sound() -> Vec<(String, Vec<u8>)> {
 /// Creates an archive with these records.
 pub(crate) fn archive_of(records: &[Record<'_>]) -> Vec<u8> {
     let mut state = Vec::new();
-    Encoder::new(&mut state).map_len(1).raw(b"LastIndex").uint(9);
     for record in records {
         record.encode(&mut state);
     }
-    let meta = Meta { version: 1, size: i64::try_from(state.len()).unwrap(), ..Meta::default() };
+    archive_of_state(&state)
+}
+
+/// Creates an archive with these encoded records.
+pub(crate) fn archive_of_state(records: &[u8]) -> Vec<u8> {
+    archive_at(9, records)
+}
+
+/// Creates an archive with these encoded records, at this index.
+pub(crate) fn archive_at(index: u64, records: &[u8]) -> Vec<u8> {
+    let mut state = Vec::new();
+    Encoder::new(&mut state).map_len(1).raw(b"LastIndex").uint(index);
+    state.extend(records);
+    let size = i64::try_from(state.len()).unwrap();
+    let meta = Meta { version: 1, index, size, ..Meta::default() };
     let mut writer = Writer::new(Vec::new(), &meta, 0, Compression::default()).unwrap();
     writer.write_all(&state).unwrap();
     writer.finish().unwrap()

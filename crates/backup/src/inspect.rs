@@ -38,7 +38,7 @@ pub struct Report {
     pub meta: Meta,
     /// The actual size of the state, in bytes.
     pub state_size: u64,
-    /// The first reason why a restore would reject the state; unknown types of other releases don't count.
+    /// The first reason why a restore would reject the snapshot.
     /// The counts then cover the records before the first one that can't be parsed.
     pub fault: Option<String>,
     /// The records that this release supports, by type, largest total first.
@@ -81,10 +81,11 @@ pub fn inspect(input: impl Read, options: &Options) -> Result<Report, ArchiveErr
             .kinds
             .into_iter()
             .partition::<Vec<_>, _>(|(byte, _, _)| RecordKind::from_byte(*byte).is_some());
+        let fault = meta.check_restorable(state_size).err().map(|error| error.to_string());
         Ok(Report {
             meta,
             state_size,
-            fault: verdict.as_ref().err().cloned(),
+            fault: fault.or_else(|| verdict.as_ref().err().cloned()),
             warnings: verdict.unwrap_or_default(),
             types: sorted(types.into_iter().map(named)),
             skipped: sorted(skipped.into_iter().map(named)),
@@ -390,7 +391,7 @@ mod tests {
             };
             assert_eq!(
                 report.fault.is_some(),
-                name.starts_with("crash-"),
+                name.starts_with("crash-") || name.starts_with("reject-"),
                 "{name}: {:?}",
                 report.fault
             );

@@ -6,7 +6,6 @@ use store::archive::{InvalidRecord, Item, ItemReader, RecordFilter, RecordPositi
 use wire::archive::{ArchiveError, Contents};
 use wire::msgpack::{Record, RecordReader};
 
-use crate::digest::Digest;
 use crate::pipe::{PipeReader, unpack};
 
 /// Why a snapshot can't be read or restored.
@@ -21,16 +20,6 @@ pub enum SnapshotError {
     /// The current state would reject a restore of the selected part.
     #[error("the restore would be rejected: {0}")]
     RestoreRejected(String),
-    /// A restore would succeed, but load a different state.
-    #[error(
-        "the archive is intact, but a restore would load a different state (digest {digest} instead of {received})"
-    )]
-    DigestMismatch {
-        /// The digest of the archive.
-        received: Digest,
-        /// The digest of the loaded state.
-        digest: Digest,
-    },
 }
 
 /// Verifies an archive and calls `each` with every object in it. Records of unknown types, from later releases, are skipped.

@@ -40,7 +40,7 @@ pub mod stores;
 pub use convert::{ConvertError, Release, convert};
 pub use decode::{DecodeError, decode};
 pub use diff::diff;
-pub use digest::{Digest, SnapshotDigest, digest, verify_restore};
+pub use digest::{Digest, SnapshotDigest, Verification, digest, verify, verify_restore};
 pub use expiry::{Expiry, predict_expiry};
 pub use inspect::{KeyDetails, Options, Report, Usage, inspect};
 pub use items::SnapshotError;

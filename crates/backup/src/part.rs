@@ -1,9 +1,10 @@
 //! Computes what restoring a part of a snapshot would change.
 
+use std::fmt::Display;
 use std::io::Read;
 
 use model::RestorePart;
-use store::archive::{Loader, UnknownRecords, load};
+use store::archive::{Loader, UnknownRecords, load, resolve_source, resolve_target};
 use store::diff::{Difference, diff_views};
 
 use crate::items::SnapshotError;
@@ -15,17 +16,27 @@ use crate::pipe::unpack;
 /// node or checks, and rejections. Memory use is that of `current` and the part.
 /// Lock delays aren't part of a snapshot, so they are ignored.
 ///
+/// `snapshot` is called for each pass over the archive.
+///
 /// # Errors
 /// If one of the snapshots is invalid or can't be read, and [`SnapshotError::RestoreRejected`] if the restore would be rejected.
-pub fn diff_part(
+pub fn diff_part<R: Read>(
     current: impl Read,
-    snapshot: impl Read,
+    snapshot: impl Fn() -> Result<R, SnapshotError>,
     part: &RestorePart,
 ) -> Result<Difference, SnapshotError> {
     let before = load_archive(current, None)?.into_view();
-    let after = load_archive(snapshot, Some(part))?.restore_onto(&before, part);
-    let after = after.map_err(|error| SnapshotError::RestoreRejected(error.to_string()))?;
+    let part = resolve_target(&before, part).map_err(rejection)?;
+    let (contents, part) = unpack(snapshot()?, |state| resolve_source(state, &part));
+    contents?;
+    let part = part.map_err(rejection)?;
+    let after = load_archive(snapshot()?, Some(&part))?.restore_onto(&before, &part);
+    let after = after.map_err(rejection)?;
     Ok(diff_views(&before, &after))
+}
+
+fn rejection(error: impl Display) -> SnapshotError {
+    SnapshotError::RestoreRejected(error.to_string())
 }
 
 fn load_archive(input: impl Read, part: Option<&RestorePart>) -> Result<Loader, SnapshotError> {
@@ -74,10 +85,14 @@ mod tests {
                         Section::Kv => &[ItemKind::Key],
                         Section::Queries => &[ItemKind::Query],
                     };
-                    let found = match diff_part(&present[..], &wanted[..], &only) {
+                    let found = match diff_part(&present[..], || Ok(&wanted[..]), &only) {
                         Ok(found) => found,
                         Err(SnapshotError::RestoreRejected(error)) => {
-                            assert_eq!(section, Section::Sessions, "{name} {other}: {error}");
+                            let is_empty = error.contains("nothing in the selected parts");
+                            assert!(
+                                is_empty || section == Section::Sessions,
+                                "{name} {other}: {error}"
+                            );
                             continue;
                         }
                         Err(error) => panic!("{name} {other} {section}: {error}"),
@@ -108,8 +123,11 @@ mod tests {
                     if section == Section::Kv || section == Section::Acl {
                         assert!(found.changes.keys().all(|it| subjects.contains(it)));
                     }
-                    let merged =
-                        diff_part(&present[..], &wanted[..], &part(&[section], RestoreMode::Merge));
+                    let merged = diff_part(
+                        &present[..],
+                        || Ok(&wanted[..]),
+                        &part(&[section], RestoreMode::Merge),
+                    );
                     if let Ok(merged) = merged
                         && section != Section::Catalog
                     {
@@ -136,7 +154,7 @@ mod tests {
             archive_of(&[key("a/1", "x"), key("a/2", "x"), key("b/1", "x"), key("c", "x")]);
         let wanted = archive_of(&[key("a/1", "y"), key("a/3", "y"), key("c", "y")]);
         let changes_of = |part: RestorePart| {
-            let found = diff_part(&present[..], &wanted[..], &part).unwrap();
+            let found = diff_part(&present[..], || Ok(&wanted[..]), &part).unwrap();
             keys(&found)
                 .into_iter()
                 .map(|(name, change)| format!("{name} {change:?}"))
@@ -155,9 +173,24 @@ mod tests {
             ["b/1 Changed", "b/3 Added"]
         );
         assert_eq!(changes_of(of_keys("a/", Some(""), RestoreMode::Merge)), ["1 Added", "3 Added"]);
-        assert_eq!(changes_of(of_keys("none", None, RestoreMode::Replace)), [""; 0]);
+        assert_eq!(
+            changes_of(of_keys("/a/", Some("/b//"), RestoreMode::Replace)),
+            ["b/1 Changed", "b/3 Added"]
+        );
+        let missing = of_keys("b/", None, RestoreMode::Replace);
+        let reason = diff_part(&present[..], || Ok(&wanted[..]), &missing).unwrap_err();
+        assert!(reason.to_string().contains("no key with the prefix \"b/\""), "{reason}");
         let broken = &wanted[..wanted.len() - 1];
-        diff_part(&present[..], broken, &of_keys("a/", None, RestoreMode::Merge)).unwrap_err();
+        diff_part(&present[..], || Ok(broken), &of_keys("a/", None, RestoreMode::Merge))
+            .unwrap_err();
+    }
+
+    #[test]
+    fn a_prefix_keeps_its_slash_if_keys_have_it() {
+        let (present, wanted) = (archive_of(&[]), archive_of(&[key("/a/1", "x"), key("a/2", "x")]));
+        let part = of_keys("/a/", None, RestoreMode::Replace);
+        let found = diff_part(&present[..], || Ok(&wanted[..]), &part).unwrap();
+        assert_eq!(keys(&found), [("/a/1", Change::Added)]);
     }
 
     #[test]
@@ -169,7 +202,7 @@ mod tests {
         });
         let (present, wanted) = (archive_of(&[]), archive_of(&[session]));
         let only = part(&[Section::Sessions], RestoreMode::Merge);
-        let reason = diff_part(&present[..], &wanted[..], &only).unwrap_err();
+        let reason = diff_part(&present[..], || Ok(&wanted[..]), &only).unwrap_err();
         assert_eq!(
             reason.to_string(),
             "the restore would be rejected: session 00000000-0000-0000-0000-000000000001 on node \"nowhere\" can't be \

@@ -12,7 +12,10 @@ use model::{
     TokenCheck,
 };
 use rpc::{ByteStream, CallError, Hop, RestoreOptions, RestoreSummary, ServerError};
-use store::archive::{Chunks, TypeName, UnknownRecords, Verified, verify_part};
+use store::archive::{
+    Chunks, SelectionError, TypeName, UnknownRecords, Verified, resolve_source, resolve_target,
+    verify_part,
+};
 use uuid::Uuid;
 use wire::archive;
 
@@ -130,7 +133,8 @@ pub(crate) async fn verify_upload(
 ) -> Result<VerifiedArchive, Error> {
     let scratch = core.config.scratch_dir.clone();
     let upload = UploadReader { archive, rest: Bytes::new() };
-    let part = options.part;
+    let part = options.part.map(|part| resolve_target(&core.state.view(), &part));
+    let part = part.transpose().map_err(refusal)?;
     match core.config.snapshot_execution {
         SnapshotExecution::OnAThread => {
             let checked = tokio::task::spawn_blocking(move || verify(&scratch, upload, part)).await;
@@ -282,13 +286,24 @@ fn verify(
         .map_err(|error| Error::Invalid(error.to_string()))?;
     state.rewind().map_err(failed)?;
     let reader = BufReader::with_capacity(READ_SIZE, &mut state);
-    let verified = verify_part(reader, UnknownRecords::Skip, part.as_ref()).map_err(|error| {
-        Error::Invalid(format!(
-            "Raft error when restoring snapshot: failed to restore snapshot: {error}"
-        ))
-    })?;
+    let part = part.map(|part| resolve_source(reader, &part)).transpose().map_err(refusal)?;
+    state.rewind().map_err(failed)?;
+    let reader = BufReader::with_capacity(READ_SIZE, &mut state);
+    let verified = verify_part(reader, UnknownRecords::Skip, part.as_ref()).map_err(refusal)?;
     state.rewind().map_err(failed)?;
     Ok(VerifiedArchive { state, snapshot_index: meta.index, verified, part })
+}
+
+/// Converts the reason why a state, or a part of it, can't be restored.
+fn refusal(error: impl Into<SelectionError>) -> Error {
+    Error::Invalid(match error.into() {
+        SelectionError::State(error) => {
+            format!("Raft error when restoring snapshot: failed to restore snapshot: {error}")
+        }
+        error @ (SelectionError::NoKeys(_) | SelectionError::Empty | SelectionError::Part(_)) => {
+            error.to_string()
+        }
+    })
 }
 
 /// Free disk space that an upload must leave. The Raft log shares the disk, and a server that

@@ -60,6 +60,33 @@ async fn a_kv_restore_keeps_other_tables() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn prefixes_are_read_like_paths_and_must_match() {
+    let server = SingleServer::start(config("one")).await;
+    let restore = async |kv_prefixes: &[&[u8]], into_prefix: Option<&[u8]>| {
+        let part = part_options(PartParams { kv_prefixes, into_prefix, ..PartParams::default() });
+        server.cluster.restore(part, stream(generation(7, 10, 3))).await
+    };
+    for prefix in ["/gen/", "gen//", "./gen", "x/../gen/", "/"] {
+        server.put("gen/000000", "old").await;
+        restore(&[prefix.as_bytes()], None).await.unwrap();
+        let restored = server.read(key("gen/000000")).await.response.unwrap();
+        assert_eq!(restored.value(), b"777", "{prefix}");
+    }
+    restore(&[b"/gen/"], Some(b"/old/")).await.unwrap();
+    assert!(server.read(key("old/000000")).await.response.is_some());
+
+    server.put("typo/a", "x").await;
+    let before = server.read(all()).await.response.len();
+    let why = restore(&[b"gen/", b"/typo/"], None).await.unwrap_err();
+    assert!(why.to_string().contains("has no key with the prefix \"/typo/\""), "{why}");
+    let why = restore(&[b"gen/"], Some(b"/")).await.unwrap_err();
+    assert!(why.to_string().contains("would delete all other keys"), "{why}");
+    let why = server.cluster.restore(only("queries"), stream(generation(7, 10, 3))).await;
+    assert!(why.unwrap_err().to_string().contains("nothing in the selected parts"));
+    assert_eq!(server.read(all()).await.response.len(), before);
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_queries_on_restored_keys_wake() {
     let server = SingleServer::start(config("one")).await;
     server.put("gen/000000", "old").await;

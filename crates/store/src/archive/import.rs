@@ -8,7 +8,7 @@ use model::{Privileges, Text};
 use wire::msgpack::{Decoder, Record as RawRecord};
 
 use super::verify::refused;
-use super::{InvalidRecord, Record, RecordKind, StateError, query};
+use super::{InvalidRecord, Record, RecordKind, StateError, enterprise, is_newer, query};
 use crate::rules::{self, SUPPORTED_TEMPLATES};
 
 /// The most messages that [`Warnings`] lists.
@@ -56,22 +56,36 @@ pub struct RecordFilter {
 }
 
 impl RecordFilter {
+    /// Returns the type of a record that a restore loads; `None` if it leaves the record out.
+    ///
+    /// # Errors
+    /// If a restore refuses the record's type, namespace or partition.
+    pub(super) fn restores(
+        &mut self,
+        record: &RawRecord<'_>,
+    ) -> Result<Option<RecordKind>, StateError> {
+        match RecordKind::from_byte(record.kind) {
+            Some(kind) => Ok(self.keeps(record)?.then_some(kind)),
+            None if is_newer(record.kind) => {
+                enterprise::check_definition(record.kind, record.bytes)
+                    .map(|()| None)
+                    .map_err(|refusal| refused(record, refusal))
+            }
+            None => Err(refused(record, InvalidRecord::Unrecognized(record.kind))),
+        }
+    }
+
     /// Returns whether the record is restored. Malformed records are kept, so that validation rejects them.
+    /// Unknown types are no error, so only [`verify`](super::verify()) says whether a snapshot can be restored.
     ///
     /// # Errors
     /// If it belongs to a namespace or partition, outside of which it could replace another object.
     pub fn keeps(&mut self, record: &RawRecord<'_>) -> Result<bool, StateError> {
         let Some(kind) = RecordKind::from_byte(record.kind) else { return Ok(false) };
         let object = record.bytes;
+        enterprise::check_scope(object).map_err(|refusal| refused(record, refusal))?;
         if !may_have_later_fields(kind, object) {
             return Ok(true);
-        }
-        for path in ["Namespace", "Partition", "Service.Namespace"] {
-            let scope = text(object, path);
-            if !scope.is_empty() && scope != "default" {
-                let cause = format!("{path} {scope:?} needs Consul Enterprise");
-                return Err(refused(record, InvalidRecord::Other(cause)));
-            }
         }
         Ok(match kind {
             RecordKind::Register => self.keeps_registration(object),
@@ -168,13 +182,11 @@ impl RecordFilter {
 
 /// Avoids searching most records: Consul writes all fields, so a later release writes more than this program.
 fn may_have_later_fields(kind: RecordKind, object: &[u8]) -> bool {
-    let own_fields = match kind {
-        RecordKind::Register => 10,
-        RecordKind::Kvs => 7,
-        RecordKind::Session => 9,
-        _ => return kind == RecordKind::Query,
-    };
-    matches!(Decoder::new(object).map(), Ok(Some(fields)) if fields > own_fields)
+    const OWN_FIELDS: u32 = 10;
+    if kind != RecordKind::Register {
+        return kind == RecordKind::Query;
+    }
+    matches!(Decoder::new(object).map(), Ok(Some(fields)) if fields > OWN_FIELDS)
 }
 
 /// Returns a decoder at the value of a nested field, such as `Service.Kind`.
@@ -190,7 +202,7 @@ fn field<'a>(object: &'a [u8], path: &str) -> Option<Decoder<'a>> {
     })
 }
 
-fn text(object: &[u8], path: &str) -> Text {
+pub(super) fn text(object: &[u8], path: &str) -> Text {
     field(object, path).and_then(|mut value| value.raw().ok()).map(Text::from).unwrap_or_default()
 }
 

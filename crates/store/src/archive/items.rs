@@ -84,6 +84,16 @@ pub struct Item<'a> {
     pub content: &'a [u8],
 }
 
+impl<'a> Item<'a> {
+    /// Returns the value if the item is this key.
+    pub fn value_of(&self, key: &[u8]) -> Option<&'a [u8]> {
+        // The flags, the lock index and the session precede the value.
+        const VALUE_OFFSET: usize = 8 + 8 + 16;
+        let is_key = self.kind == ItemKind::Key && self.identity == key;
+        self.content.get(VALUE_OFFSET..).filter(|_| is_key)
+    }
+}
+
 /// Reads the items of records, which it validates like a restore.
 #[derive(Debug, Default)]
 pub struct ItemReader {

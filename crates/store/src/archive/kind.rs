@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use super::enterprise::{NAMESPACE, PARTITION};
+
 /// The type of a record that this program can restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RecordKind {
@@ -134,6 +136,8 @@ pub const fn type_name(byte: u8) -> Option<&'static str> {
         43 => "UpdateVirtualIP",
         44 => "Census",
         45 => "FeatureGate",
+        NAMESPACE => "Namespace",
+        PARTITION => "Partition",
         100 => "ReplicatedKey",
         _ => return None,
     })
@@ -159,7 +163,7 @@ mod tests {
                     assert_eq!(kind.to_string(), type_name(byte).unwrap());
                     assert!(!is_newer(byte));
                 }
-                None => assert_eq!(is_newer(byte), (9..=45).contains(&byte), "{byte}"),
+                None => assert_eq!(is_newer(byte), matches!(byte, 9..=45 | 65 | 69), "{byte}"),
             }
         }
         assert_eq!(TypeName(99).to_string(), "Unknown(99)");

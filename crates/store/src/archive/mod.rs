@@ -6,7 +6,7 @@
 //!
 //! To save a snapshot, call [`size`], then [`write()`], with the same view.
 //! To restore one, call [`verify`] on the file, then split it into [`Chunks`], which a [`Loader`] on every server reads.
-//! For a partial restore these are [`verify_part`] and [`Chunks::of_part`], and the loaded part is merged into the current state.
+//! For a partial restore these are [`resolve_target`], [`resolve_source`], [`verify_part`] and [`Chunks::of_part`], and the loaded part is merged into the current state.
 //! A new type of record is a file here with `encode` and `decode`, and a variant of [`RecordKind`]; the compiler then reports what else it needs.
 
 use std::io::{self, Write};
@@ -25,6 +25,7 @@ mod acl_token;
 mod catalog;
 mod catalog_details;
 mod coordinate;
+mod enterprise;
 mod error;
 mod fields;
 mod health;
@@ -37,6 +38,7 @@ mod kv_replication;
 mod loader;
 mod part;
 mod query;
+mod selection;
 mod session;
 mod validator;
 mod verify;
@@ -48,9 +50,12 @@ pub use invalid_record::{InvalidRecord, RowError, UuidError};
 pub use items::{Item, ItemKind, ItemReader, ItemVisitor, is_known};
 pub use kind::{RecordKind, TypeName, is_newer, type_name};
 pub use loader::Loader;
+pub use selection::{SelectionError, resolve_source, resolve_target};
 pub(crate) use validator::INDEX_MAX;
 pub use validator::{Record, RecordValidator};
-pub use verify::{Chunks, RecordStats, UnknownRecords, Verified, load, verify, verify_part};
+pub use verify::{
+    Chunks, RecordStats, UnknownRecords, Verified, load, verify, verify_each, verify_part,
+};
 
 /// The size at which the write buffer is flushed, in bytes.
 const WRITE_SIZE: usize = 64 << 10;

@@ -8,7 +8,7 @@ use super::{kv, query};
 
 /// Returns the section of a record type. Tombstones belong to none: a partial restore creates its own, and those of the
 /// snapshot don't apply to the current state. Nor do the records of replicated keys.
-fn section(kind: RecordKind) -> Option<Section> {
+pub(super) fn section(kind: RecordKind) -> Option<Section> {
     match kind {
         RecordKind::Register | RecordKind::Coordinates => Some(Section::Catalog),
         RecordKind::Session => Some(Section::Sessions),

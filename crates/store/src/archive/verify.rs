@@ -11,7 +11,7 @@ use super::decode_header;
 use super::error::{RecordPosition, StateError};
 use super::import::RecordFilter;
 use super::invalid_record::{InvalidRecord, RowError};
-use super::kind::{RecordKind, is_newer};
+use super::kind::RecordKind;
 use super::loader::Loader;
 use super::part::convert_record;
 use super::validator::{INDEX_MAX, RecordValidator};
@@ -99,6 +99,19 @@ pub fn verify_part(
     unknown: UnknownRecords,
     part: Option<&RestorePart>,
 ) -> Result<Verified, StateError> {
+    verify_each(state, unknown, part, |_, _| Ok(()))
+}
+
+/// Like [`verify_part`], and calls `each` with the type byte and the object of every record that the chunks will contain.
+///
+/// # Errors
+/// As [`verify`], and the errors of `each`.
+pub fn verify_each(
+    state: impl Read,
+    unknown: UnknownRecords,
+    part: Option<&RestorePart>,
+    mut each: impl FnMut(u8, &[u8]) -> Result<(), StateError>,
+) -> Result<Verified, StateError> {
     let mut reader = RecordReader::open(state)?;
     let header = reader.header();
     let mut verified = Verified {
@@ -139,6 +152,7 @@ pub fn verify_part(
         if len > RESTORE_RECORD_MAX {
             return Err(refused(&record, InvalidRecord::TooLarge(len)));
         }
+        each(record.kind, object)?;
         verified.note_feature(kind, &validated);
         filter.review(&validated);
         verified.records.entry(kind).or_default().add(len);
@@ -190,11 +204,10 @@ fn kind_if_kept(
     unknown: UnknownRecords,
     filter: &mut RecordFilter,
 ) -> Result<Option<RecordKind>, StateError> {
-    match RecordKind::from_byte(record.kind) {
-        Some(kind) => Ok(filter.keeps(record)?.then_some(kind)),
-        None if unknown == UnknownRecords::Skip && is_newer(record.kind) => Ok(None),
-        None => Err(refused(record, InvalidRecord::Unrecognized(record.kind))),
+    if unknown == UnknownRecords::Refuse && RecordKind::from_byte(record.kind).is_none() {
+        return Err(refused(record, InvalidRecord::Unrecognized(record.kind)));
     }
+    filter.restores(record)
 }
 
 pub(super) fn refused(record: &Record<'_>, refusal: InvalidRecord) -> StateError {

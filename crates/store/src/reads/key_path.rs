@@ -43,7 +43,7 @@ impl View {
 
 /// Removes empty, `.` and `..` segments from a path, but keeps a trailing slash. Returns `None` if the path is clean, or if
 /// it leads out of the key space.
-fn clean(path: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn clean(path: &[u8]) -> Option<Vec<u8>> {
     let is_clean = |segment: &[u8]| !matches!(segment, b"" | b"." | b"..");
     let inner = path.strip_suffix(b"/").unwrap_or(path);
     if path.is_empty() || inner.split(|byte| *byte == b'/').all(is_clean) {

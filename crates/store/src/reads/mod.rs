@@ -16,7 +16,7 @@ mod catalog;
 mod catalog_filter;
 mod coordinate;
 mod health;
-mod key_path;
+pub(crate) mod key_path;
 mod kv;
 mod kv_replication;
 mod lookup;

@@ -51,6 +51,7 @@ fn what_is_not_supported_is_named() {
         (19, json!({"ID": ID, "Name": "p", "Rules": "identity {}"}), true, Some("without effect")),
         (23, json!({"ID": ID, "Name": "r", "TemplatedPolicies": templates}), true, Some("/other")),
         (42, json!({}), false, None),
+        (65, json!({"Name": "default"}), false, None),
     ] {
         let Verified { records, skipped, warnings, .. } = restore(kind, record.clone()).unwrap();
         assert_eq!((records.is_empty(), skipped.is_empty()), (!is_kept, is_kept), "{record}");
@@ -92,6 +93,10 @@ fn namespaces_and_unknown_types_are_refused() {
         (2, json!({"Key": "k", "Namespace": "a"}), "Namespace \"a\" needs Consul Enterprise"),
         (3, json!({"ID": ID, "Partition": "a"}), "Partition \"a\""),
         (0, json!({"Node": "n", "Service": {"ID": "s", "Namespace": "a"}}), "Service.Namespace"),
+        (0, json!({"Node": "n", "Check": {"Node": "n", "Namespace": "a"}}), "Check.Namespace"),
+        (17, json!({"SecretID": "s", "Namespace": "a"}), "Namespace \"a\""),
+        (19, json!({"ID": ID, "Name": "p", "Partition": "a"}), "Partition \"a\""),
+        (65, json!({"Name": "a"}), "Namespace \"a\""),
         (64, json!({}), "Unrecognized msg type: [64]"),
     ] {
         let error = restore(kind, record).unwrap_err().to_string();

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::fs::File;
 
 use backup::seal::Identities;
-use backup::{Change, Difference, ItemKind, SnapshotDigest, SnapshotError};
+use backup::{Change, Difference, ItemKind, SnapshotError, Verification};
 use client::{Client, QueryOptions};
 use model::RestorePart;
 use serde_json::json;
@@ -97,9 +97,9 @@ pub(in crate::command) fn verify(parsed: &Parsed, console: &mut Console<'_>) -> 
         let identities = source::identities(parsed)?;
         let location = source::location(file, console)?;
         let Source { reader, .. } = Source::open(&location, identities.as_ref(), console)?;
-        let loaded = backup::verify_restore(reader)
-            .map_err(|why| format!("Error verifying snapshot: {why}"))?;
-        Ok((loaded, as_json))
+        let verification =
+            backup::verify(reader).map_err(|why| format!("Error verifying snapshot: {why}"))?;
+        Ok((verification, as_json))
     })();
     match outcome {
         Ok((proof, true)) => console.println(proof_json(&proof)),
@@ -152,7 +152,8 @@ pub(super) fn dry_run(
         let would_fail =
             |reason: SnapshotError| format!("This snapshot can't be restored: {reason}");
         // A snapshot that can't be restored would change nothing.
-        (wanted.open(identities)).and_then(backup::verify_restore).map_err(would_fail)?;
+        let verification = wanted.open(identities).and_then(backup::verify).map_err(would_fail)?;
+        omissions(&verification).for_each(|line| console.eprintln(line));
         // Compare with the leader's state, which the restore would replace.
         let leader = QueryOptions {
             datacenter: parsed.text("datacenter").to_owned(),
@@ -161,12 +162,10 @@ pub(super) fn dry_run(
         let present = live_snapshot(&leader, parsed, console)?;
         let difference = match part {
             None => compare(&present, &wanted, identities)?,
-            Some(part) => {
-                let open = |held: &SnapshotCopy| held.open(identities);
-                let (present, wanted) = (open(&present), open(&wanted));
-                (present.and_then(|present| backup::diff_part(present, wanted?, part)))
-                    .map_err(would_fail)?
-            }
+            Some(part) => present
+                .open(identities)
+                .and_then(|present| backup::diff_part(present, || wanted.open(identities), part))
+                .map_err(would_fail)?,
         };
         Ok((difference, as_json))
     });
@@ -224,23 +223,40 @@ fn compare(
         .map_err(|error| format!("Error comparing snapshots: {error}"))
 }
 
-fn proof_text(proof: &SnapshotDigest) -> String {
+/// Returns the lines that say what a restore leaves out, in the words of the restore.
+fn omissions(verification: &Verification) -> impl Iterator<Item = String> {
+    let skipped = verification.skipped.iter();
+    let skipped = skipped.map(|(kind, count)| format!("Skipped {count} records of type {kind}"));
+    let warnings = verification.warnings.iter();
+    skipped.chain(warnings.map(|warning| format!("Warning: {}", printable(warning))))
+}
+
+fn proof_text(verification: &Verification) -> String {
+    let proof = &verification.loaded;
     let mut text =
         format!("Verified snapshot to index {}: it can be restored.\n\n", proof.meta.index);
     for (what, count) in &proof.digest.counts {
         let _ = writeln!(text, "{what:13}{count}");
     }
     let _ = write!(text, "{:13}{}", "Digest", proof.digest);
+    for line in omissions(verification) {
+        let _ = write!(text, "\n{line}");
+    }
     text
 }
 
-fn proof_json(proof: &SnapshotDigest) -> String {
+fn proof_json(verification: &Verification) -> String {
+    let proof = &verification.loaded;
+    let skipped = verification.skipped.iter();
+    let skipped = skipped.map(|(kind, count)| json!({"Type": kind.to_string(), "Count": count}));
     let value = json!({
         "ID": proof.meta.id,
         "Index": proof.meta.index,
         "Size": proof.state_size,
         "Counts": proof.digest.counts,
         "Digest": proof.digest.to_string(),
+        "Skipped": skipped.collect::<Vec<_>>(),
+        "Warnings": verification.warnings,
     });
     pretty_json(&value, b"   ")
 }

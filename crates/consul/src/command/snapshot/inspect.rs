@@ -115,9 +115,6 @@ fn as_text(report: &Report, options: &Options) -> String {
     for warning in &report.warnings {
         text.push_str(&format!("\nWarning: {}", printable(warning)));
     }
-    if let Err(error) = meta.check_restorable(report.state_size) {
-        text.push_str(&format!("\nThis snapshot can't be restored: {error}\n"));
-    }
     text.truncate(text.trim_end().len());
     text
 }

@@ -234,7 +234,9 @@ fn restores_a_part() {
     let (status, moved) = dry_run(&["-kv-prefix=tomb/", "-into-prefix=moved/"]);
     assert_eq!(status, 2);
     assert!(moved.contains("  + moved/") && !moved.contains("tomb/"), "{moved}");
-    assert_eq!(dry_run(&["-kv-prefix=no such prefix"]), (0, "No difference\n".to_owned()));
+    assert_eq!(dry_run(&["-kv-prefix=/tomb/", "-into-prefix=/moved/"]), (2, moved));
+    let (status, reason) = dry_run(&["-kv-prefix=none"]);
+    assert!(status == 1 && reason.contains("no key with the prefix \"none\""), "{reason}");
     let (status, reason) = dry_run(&["-only=sessions"]);
     assert_eq!(status, 1);
     assert!(reason.starts_with("This snapshot can't be restored: "), "{reason}");
@@ -337,18 +339,14 @@ fn inspecting_an_invalid_file_fails() {
     );
     let edge = fs::read(fixture("edge/reject-meta-version-2.snap")).unwrap();
     let printed = consul(&["snapshot", "inspect", "-"], &edge, &[]);
-    assert!(
-        printed
-            .stdout
-            .ends_with("\nThis snapshot can't be restored: Raft error when restoring snapshot: unsupported snapshot version 2\n"),
-        "{}",
-        printed.stdout
-    );
+    assert!(printed.stdout.ends_with(": unsupported snapshot version 2\n"), "{}", printed.stdout);
     for file in fs::read_dir(fixture("edge")).unwrap() {
         let path = file.unwrap().path();
         let printed = consul(&["snapshot", "inspect", path.to_str().unwrap()], b"", &[]);
         let refused = printed.stdout.contains("Error verifying snapshot: ");
         assert_eq!(printed.status == 1, refused, "{path:?}: {}", printed.stdout);
+        let verified = consul(&["snapshot", "verify", path.to_str().unwrap()], b"", &[]);
+        assert_eq!(verified.status, printed.status, "{path:?}: {}", verified.stdout);
     }
 }
 
