@@ -83,6 +83,24 @@ impl Location {
         })))
     }
 
+    /// Returns the location of a snapshot in a store.
+    pub fn stored(store: &StoreSettings, name: Name) -> Self {
+        let key = |prefix: &str| {
+            format!("{}/{name}", prefix.trim_matches('/')).trim_start_matches('/').to_owned()
+        };
+        let (scheme, bucket, key) = match store {
+            StoreSettings::Local(folder) => return Self::File(folder.join(name.to_string())),
+            StoreSettings::S3(s3) if !s3.static_snapshot_name.is_empty() => {
+                ("s3", &s3.bucket, s3.static_snapshot_name.clone())
+            }
+            StoreSettings::S3(s3) => ("s3", &s3.bucket, key(&s3.key_prefix)),
+            StoreSettings::Gcs(gcs) => ("gs", &gcs.bucket, key(&gcs.prefix)),
+            StoreSettings::Azure(azure) => ("az", &azure.container_name, key(&azure.prefix)),
+        };
+        let url = format!("{scheme}://{bucket}/{key}");
+        Self::Object(Box::new(Object { url, destination: store.clone(), key }))
+    }
+
     /// Replaces the file name, which is the last component of the path or key, by the result of `change`.
     #[must_use]
     pub fn map_file_name(self, change: impl FnOnce(&str) -> String) -> Self {
@@ -251,6 +269,16 @@ fn azure_cloud(domain: &str) -> AzureCloud {
 const ANY_NAME: Name = Name { id: 0, encrypted: false };
 
 impl Object {
+    /// Returns the settings of the object's bucket.
+    pub fn store_settings(&self) -> &StoreSettings {
+        &self.destination
+    }
+
+    /// Replaces the settings of the object's bucket.
+    pub fn set_store(&mut self, settings: StoreSettings) {
+        self.destination = settings;
+    }
+
     fn store(&self, environment: EnvLookup<'_>) -> Result<Box<dyn stores::Store>, StoreError> {
         stores::open_object(&self.destination, &self.key, environment)
     }

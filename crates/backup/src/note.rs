@@ -3,21 +3,25 @@
 //! `docs/snapshot-agent.md` describes the format for other programs.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use model::GoDuration;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{Retention, SnapshotDigest};
+use crate::stores::StoredSnapshot;
+use crate::{Hold, HoldReason, Retention, SnapshotDigest};
 
 /// The metadata of a stored snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Note {
     /// The snapshot's id.
     pub id: u64,
-    /// A summary of the snapshot as it was received from the servers.
-    pub summary: Summary,
+    /// A summary of the snapshot as it was received from the servers; `None` if its content is unknown.
+    pub summary: Option<Summary>,
+    /// The identity of the cluster, if the snapshot contains one.
+    pub cluster: Option<ClusterId>,
     /// The size of the stored file, in bytes.
     pub size: u64,
     /// When the stored snapshot was verified.
@@ -26,6 +30,27 @@ pub struct Note {
     pub failure: Option<String>,
     /// The agent's interval and retention for this store, if known.
     pub rules: Option<Rules>,
+    /// Whether the snapshot is held from rotation, or was released.
+    pub hold: Option<Hold>,
+}
+
+/// The identity of a cluster, which its snapshot agent stores in a key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterId {
+    /// A random id.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// Snapshots with a lower id and without an identity are of another cluster.
+    #[serde(rename = "Since", serialize_with = "write_id", deserialize_with = "read_id")]
+    pub since: u64,
+}
+
+fn write_id<S: Serializer>(id: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(id)
+}
+
+fn read_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
 }
 
 /// How often an agent saves to a store, and which snapshots it keeps there.
@@ -38,7 +63,7 @@ pub struct Rules {
 }
 
 /// A summary of a snapshot's contents.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Summary {
     /// The Raft index of the snapshot.
@@ -65,8 +90,11 @@ struct NoteJson {
     /// A string, since many JSON parsers can't represent such large numbers.
     #[serde(rename = "ID")]
     id: String,
+    /// Empty if the content is unknown, since earlier releases require the fields.
     #[serde(flatten)]
     summary: Summary,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cluster: Option<ClusterId>,
     size: u64,
     checked_at: String,
     verified: bool,
@@ -74,6 +102,10 @@ struct NoteJson {
     failure: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rules: Option<RulesJson>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    held: Option<HoldReason>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    released: bool,
 }
 
 /// The rules, named like the agent's settings.
@@ -140,17 +172,37 @@ impl Summary {
 }
 
 impl Note {
+    /// Returns the note of a snapshot whose content is unknown.
+    pub fn unverified(stored: &StoredSnapshot, now: Timestamp) -> Self {
+        Self {
+            id: stored.name.id,
+            summary: None,
+            cluster: None,
+            size: stored.size,
+            checked_at: now,
+            failure: Some("the snapshot was not verified".to_owned()),
+            rules: None,
+            hold: None,
+        }
+    }
+
     /// Encodes the note as JSON.
     pub fn encode(&self) -> Vec<u8> {
         let written = NoteJson {
             version: VERSION,
             id: self.id.to_string(),
-            summary: self.summary.clone(),
+            summary: self.summary.clone().unwrap_or_default(),
+            cluster: self.cluster.clone(),
             size: self.size,
             checked_at: self.checked_at.to_string(),
             verified: self.failure.is_none(),
             failure: self.failure.clone().unwrap_or_default(),
             rules: self.rules.map(RulesJson::from),
+            held: match self.hold {
+                Some(Hold::Held(reason)) => Some(reason),
+                Some(Hold::Released) | None => None,
+            },
+            released: self.hold == Some(Hold::Released),
         };
         let mut text = serde_json::to_vec_pretty(&written)
             .expect("numbers, texts, and a map whose keys are texts are always JSON");
@@ -169,11 +221,13 @@ impl Note {
         let no_time = |_| ParseNoteError(format!("invalid time {:?}", read.checked_at));
         Ok(Self {
             id: read.id.parse().map_err(no_number)?,
-            summary: read.summary,
+            summary: Some(read.summary).filter(|summary| *summary != Summary::default()),
+            cluster: read.cluster,
             size: read.size,
             checked_at: read.checked_at.parse().map_err(no_time)?,
             failure: (!read.verified).then_some(read.failure),
             rules: read.rules.map(Rules::try_from).transpose()?,
+            hold: if read.released { Some(Hold::Released) } else { read.held.map(Hold::Held) },
         })
     }
 }
@@ -189,13 +243,15 @@ mod tests {
     fn a_note_round_trips() {
         let note = Note {
             id: u64::MAX,
-            summary: Summary {
+            summary: Some(Summary {
                 index: 68,
                 term: 2,
                 state_size: 9,
                 digest: "00".repeat(16),
                 counts: [("keys".to_owned(), 3)].into(),
-            },
+            }),
+            cluster: Some(ClusterId { id: "a".to_owned(), since: u64::MAX }),
+            hold: Some(Hold::Held(HoldReason::StateLoss)),
             size: 7,
             checked_at: Timestamp::from_second(1_479_474_972).unwrap(),
             failure: None,
@@ -208,6 +264,8 @@ mod tests {
                 retention: Retention { newest: 30, monthly: 12, ..Retention::default() },
                 interval: Duration::from_secs(3600),
             }),
+            summary: None,
+            hold: Some(Hold::Released),
             ..note
         };
         assert_eq!(Note::decode(&wrong.encode()).unwrap(), wrong);

@@ -5,18 +5,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::{CheckStatus, Client, HeldLock, KvPut, PutCondition, QueryOptions, WriteOptions};
 use model::GoDuration;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::leader_lock::LeaderLock;
 use super::rng::SeededRng;
-use super::save::{Saver, timestamp};
+use super::save::Saver;
 use super::service::{CheckKind, CheckReports};
 use super::status::{self, Failure, Status, truncate};
 use super::take::TakeError;
+use super::takeover::Takeover;
 use super::{Saved, Settings, StopSignal, metrics, schedule};
 
 /// The timeout for reading and writing the status entry, which isn't essential.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long the destinations may take to respond to a new leader before its check says so.
+const SLOW_TAKEOVER: Duration = Duration::from_secs(5);
 
 /// Why leadership ended.
 #[derive(Debug, PartialEq, Eq)]
@@ -41,6 +45,16 @@ pub(super) struct Leader<'a> {
     failures: u32,
     /// The earliest time for the next attempt after a failure.
     retry_at: Option<Instant>,
+}
+
+/// A snapshot for the destinations that have none of the last interval, while the others have one.
+struct CatchUp {
+    /// The positions of those destinations.
+    lagging: Vec<usize>,
+    /// When the next snapshot for all destinations is due.
+    until: Instant,
+    /// The report of the check "Verified Restore" for the other destinations, unless it passes.
+    unverified: Option<(CheckStatus, String)>,
 }
 
 /// The result of a snapshot.
@@ -79,9 +93,10 @@ impl<'a> Leader<'a> {
         let (client, key) = (self.client, &self.settings.lock_key);
         let lock = LeaderLock::Held { client, key, held };
         metrics::set_flag(&metrics::LEADING, true);
+        self.reports.remove(&[CheckKind::Destinations]);
         let end = self.save_while_leading(&lock, stop).await.unwrap_or_else(|end| end);
         metrics::set_flag(&metrics::LEADING, false);
-        self.reports.remove(&[CheckKind::Saving, CheckKind::Verified]);
+        self.reports.remove(&[CheckKind::Saving, CheckKind::Verified, CheckKind::Held]);
         end
     }
 
@@ -90,13 +105,15 @@ impl<'a> Leader<'a> {
         lock: &LeaderLock<'_>,
         stop: StopSignal<'_>,
     ) -> Result<LeadershipEnd, LeadershipEnd> {
-        let mut due = run_while_leading(lock, &stop, self.first_due()).await?;
+        let (mut due, mut catch_up) = run_while_leading(lock, &stop, self.take_over()).await?;
         let mut failures = 0;
         loop {
             run_while_leading(lock, &stop, sleep_until(due)).await?;
+            run_while_leading(lock, &stop, self.saver.ensure_identity()).await?;
             let began = Instant::now();
-            let next = began + self.settings.interval;
-            match self.save_once(lock, &stop, next).await? {
+            catch_up = catch_up.filter(|catch_up| began < catch_up.until);
+            let next = catch_up.as_ref().map_or(began + self.settings.interval, |it| it.until);
+            match self.save_once(lock, &stop, next, catch_up.as_ref()).await? {
                 SaveResult::Complete => {
                     failures = 0;
                     due = next;
@@ -106,10 +123,11 @@ impl<'a> Leader<'a> {
                     failures += 1;
                     due = next;
                 }
+                // This failure must not delay the snapshot of the other destinations.
+                SaveResult::Failed if catch_up.is_some() => due = self.retry_time().min(next),
                 SaveResult::Failed => {
                     failures += 1;
-                    let pause = schedule::retry_delay(self.failures, self.settings.interval);
-                    due = Instant::now() + self.rng.jitter(pause);
+                    due = self.retry_time();
                     self.retry_at = Some(due);
                 }
             }
@@ -119,32 +137,49 @@ impl<'a> Leader<'a> {
         }
     }
 
-    /// Returns when the first snapshot is due: now, or an interval after the newest one of any instance.
-    async fn first_due(&mut self) -> Instant {
-        let heard = self.status.read().await;
-        let newest = self.saver.find_newest(heard).await;
-        self.report_last_verified(newest);
-        let mut due = Instant::now() + self.saver.initial_delay();
-        due = self.retry_at.map_or(due, |earliest| due.max(earliest));
-        let text = match newest {
-            Some(id) => format!(
-                "this instance is now the leader; the newest snapshot is {id} from {}",
-                timestamp(id)
-            ),
-            None => "this instance is now the leader; there is no snapshot yet".to_owned(),
-        };
-        self.reports.set(CheckKind::Saving, CheckStatus::Passing, &text);
-        due
+    fn retry_time(&self) -> Instant {
+        let pause = schedule::retry_delay(self.failures, self.settings.interval);
+        Instant::now() + self.rng.jitter(pause)
     }
 
-    /// Reports the verification by the previous leader, so that a failover doesn't make the check critical.
-    fn report_last_verified(&self, newest: Option<u64>) {
-        let Some(proved) = &self.status.status.last_verified else {
-            return;
+    /// Reports what the destinations have, and returns when the first snapshot is due and whether only some of them get it.
+    async fn take_over(&mut self) -> (Instant, Option<CatchUp>) {
+        let heard = self.status.read().await;
+        let reports = self.reports;
+        let slow = async {
+            sleep(SLOW_TAKEOVER).await;
+            let text = "this instance is now the leader, and waits for its destinations to respond";
+            tracing::warn!("The destinations have not responded within {SLOW_TAKEOVER:?}");
+            reports.set(CheckKind::Saving, CheckStatus::Warning, text);
+            std::future::pending().await
         };
-        if newest.is_some_and(|id| proved.id == id.to_string()) {
-            let text = format!("snapshot {} was verified at {}", proved.id, proved.at);
-            self.reports.set(CheckKind::Verified, CheckStatus::Passing, &text);
+        let Takeover { delay, lagging, saving, verified } = tokio::select! {
+            biased;
+            takeover = self.saver.take_over(heard) => takeover,
+            never = slow => never,
+        };
+        reports.set(CheckKind::Saving, saving.0, &saving.1);
+        self.report_held();
+        let now = Instant::now();
+        let earliest = self.retry_at.map_or(now, |retry_at| retry_at.max(now));
+        let until = earliest.max(now + delay);
+        if delay.is_zero() {
+            return (until, None);
+        }
+        if lagging.is_empty() {
+            verified
+                .iter()
+                .for_each(|(status, text)| reports.set(CheckKind::Verified, *status, text));
+            return (until, None);
+        }
+        let unverified = verified.filter(|(status, _)| *status != CheckStatus::Passing);
+        (earliest, Some(CatchUp { lagging, until, unverified }))
+    }
+
+    fn report_held(&self) {
+        match self.saver.held() {
+            Some(text) => self.reports.set(CheckKind::Held, CheckStatus::Warning, &text),
+            None => self.reports.remove(&[CheckKind::Held]),
         }
     }
 
@@ -154,8 +189,11 @@ impl<'a> Leader<'a> {
         lock: &LeaderLock<'_>,
         stop: &StopSignal<'_>,
         next: Instant,
+        catch_up: Option<&CatchUp>,
     ) -> Result<SaveResult, LeadershipEnd> {
-        let mut fresh = match self.saver.take(lock, stop.clone()).await {
+        let all = || (0..self.settings.destinations.len()).collect();
+        let positions = catch_up.map_or_else(all, |catch_up| catch_up.lagging.clone());
+        let mut fresh = match self.saver.take(positions, lock, stop.clone()).await {
             Ok(fresh) => fresh,
             Err(TakeError::Stopped) => return Err(LeadershipEnd::Stopped),
             Err(TakeError::LockLost(reason)) => return Err(LeadershipEnd::Lost(reason)),
@@ -191,7 +229,12 @@ impl<'a> Leader<'a> {
         run_while_leading(lock, stop, self.saver.verify(&mut fresh)).await?;
         let (status, text) = match fresh.saved.unverified_reason() {
             None => {
-                (CheckStatus::Passing, format!("snapshot {id} was read back, loaded and verified"))
+                catch_up.and_then(|catch_up| catch_up.unverified.clone()).unwrap_or_else(|| {
+                    (
+                        CheckStatus::Passing,
+                        format!("snapshot {id} was read back, loaded and verified"),
+                    )
+                })
             }
             Some(reason) => (CheckStatus::Critical, reason),
         };
@@ -211,6 +254,7 @@ impl<'a> Leader<'a> {
         self.status.record_saved(&fresh.saved, &self.saver);
         run_while_leading(lock, stop, self.write_status(Some(next))).await?;
         run_while_leading(lock, stop, self.saver.rotate(&fresh, lock)).await?;
+        self.report_held();
         Ok(save_result)
     }
 

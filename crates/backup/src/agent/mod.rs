@@ -10,9 +10,9 @@
 //! as soon as it has the lock, and then one per interval, measured from the start of the last snapshot.
 //!
 //! There is one exception: if any instance started a snapshot less than an interval ago, the new leader waits for the rest of that
-//! interval, so that a failover doesn't cause a second snapshot. It finds that snapshot by the names in the destinations and in
-//! the status entry, whichever is newer. So there is never a second snapshot in an interval. After a failover the next one is late
-//! by the time until the lock is free, or by an interval if the old leader failed while it was saving.
+//! interval, so that a failover doesn't cause a second snapshot. It looks for that snapshot at each destination. Those where it
+//! doesn't see one get a snapshot of their own at once, and the next one together with the others. After a failover the next
+//! snapshot is late by the time until the lock is free.
 //!
 //! The interval is measured with the new leader's clock. If that clock is behind the old leader's by less than an interval, the
 //! snapshot counts as just started. If it is behind by more, one of the clocks is wrong, so the leader saves immediately.
@@ -29,7 +29,7 @@
 //! takes longer than the lock-delay of 15 s, it can publish a snapshot while the next leader is already saving. Both snapshots
 //! are then complete and have different names. Nothing is overwritten, unless a store uses one key for all snapshots.
 //! Only the leader removes old snapshots. It checks the lock before each removal, and removes none that is newer than the one it
-//! has just saved.
+//! has just saved, and none that is [held](crate::find_holds).
 //!
 //! Ids increase. If the clock was set back, a snapshot gets the id of the newest one plus a random step of at most a second, since
 //! another instance may continue from the same id.
@@ -46,12 +46,15 @@
 //!
 //! # Modules
 //!
-//! `leader` has the schedule, `save` takes one snapshot and removes old ones, `take` uploads it to the destinations, `verify`
-//! verifies it there, and `service` registers the agent with its health checks.
+//! `leader` has the schedule, which `observe` and `takeover` start. `save` takes one snapshot, `take` uploads it to the
+//! destinations, `verify` verifies it there, and `rotate` removes old ones. `identity` tells clusters apart, and `service`
+//! registers the agent with its health checks.
 
+mod identity;
 mod leader;
 mod leader_lock;
 mod metrics;
+mod observe;
 mod rng;
 mod rotate;
 mod save;
@@ -60,6 +63,7 @@ mod service;
 mod settings;
 mod status;
 mod take;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod verifier;
@@ -74,6 +78,7 @@ use tokio::time::{sleep, timeout};
 
 use leader::{Leader, LeadershipEnd, StatusEntry};
 use leader_lock::LeaderLock;
+use observe::StandbyProbe;
 use rng::SeededRng;
 use save::Saver;
 use service::{CheckReports, ServiceRegistration};
@@ -232,10 +237,12 @@ pub async fn once(
     let mut status = StatusEntry::new(&client, &settings, "");
     let look = async {
         let heard = status.read().await;
-        saver.find_newest(heard).await;
+        saver.find(heard).await;
+        saver.ensure_identity().await;
     };
     unless_stopped(&stop, look).await.ok_or(AgentError::Stopped)?;
-    let mut fresh = match saver.take(&LeaderLock::NotRequired, stop.clone()).await {
+    let all = (0..settings.destinations.len()).collect();
+    let mut fresh = match saver.take(all, &LeaderLock::NotRequired, stop.clone()).await {
         Ok(fresh) => fresh,
         Err(TakeError::Stopped) => return Err(AgentError::Stopped),
         Err(
@@ -307,6 +314,7 @@ async fn contend(
             ..LockOptions::new(&settings.lock_key)
         },
     );
+    let mut probe = StandbyProbe::new(settings, leader.reports);
     let mut is_waiting = false;
     let mut failures = 0_u32;
     let mut last_warning = String::new();
@@ -314,7 +322,12 @@ async fn contend(
         if !std::mem::replace(&mut is_waiting, true) {
             tracing::info!("Waiting to obtain leadership...");
         }
-        let pause = match lock.acquire_unless(stop.clone(), None).await {
+        let acquired = tokio::select! {
+            biased;
+            acquired = lock.acquire_unless(stop.clone(), None) => acquired,
+            never = probe.run() => match never {},
+        };
+        let pause = match acquired {
             Ok(None) => return Ok(()),
             Ok(Some(held)) => {
                 is_waiting = false;

@@ -31,6 +31,11 @@ impl SeededRng {
         self.with(RngExt::random)
     }
 
+    /// Returns a unique id for a cluster.
+    pub(super) fn cluster_id(&self) -> u128 {
+        self.with(RngExt::random)
+    }
+
     /// Returns a random increment for an id, so that two instances don't choose the same one.
     pub(super) fn id_step(&self) -> u64 {
         self.with(|rng| rng.random_range(1..=ID_STEP_MAX))

@@ -1,6 +1,7 @@
 //! Takes one snapshot: chooses its id, saves and verifies it, writes its note, and removes old snapshots.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use client::Client;
@@ -9,17 +10,20 @@ use jiff::{SignedDuration, Timestamp};
 use tokio::time::Instant;
 
 use super::leader_lock::LeaderLock;
+use super::observe::{self, Found};
 use super::rng::SeededRng;
-use super::rotate::rotate;
+use super::rotate::{Rotated, Rotation, describe_holds};
 use super::take::{STORE_TIMEOUT, SnapshotRequest, TakeError, TakenSnapshot, with_timeout};
+use super::takeover::{self, Observation, Takeover};
 use super::verify::{Expected, verify};
 use super::{
     Clock, Destination, DestinationOutcome, Outcome, Saved, Settings, StopSignal, VerifyMode,
-    metrics, schedule,
+    identity, metrics, schedule,
 };
-use crate::Name;
 use crate::note::{Note, Rules, Summary};
 use crate::seal::Identities;
+use crate::stores::{StoreError, StoredSnapshot};
+use crate::{ClusterId, HoldReason, Listed, Name, NoteState};
 
 /// Takes snapshots.
 pub(super) struct Saver<'a> {
@@ -32,12 +36,20 @@ pub(super) struct Saver<'a> {
     newest: Option<u64>,
     /// The id of the last snapshot that this instance started.
     last_started: Option<u64>,
+    /// The id of the last snapshot that this instance published, by the position of the destination.
+    published: BTreeMap<usize, u64>,
+    /// The description of the held snapshots, by the position of the destination.
+    held: BTreeMap<usize, String>,
     has_warned_about_clock: bool,
+    has_warned_about_identity: bool,
 }
 
 /// A snapshot that was just published, and the key that decrypts it.
 pub(super) struct NewSnapshot {
     pub(super) saved: Saved,
+    /// The positions of its destinations in the settings.
+    positions: Vec<usize>,
+    cluster: Option<ClusterId>,
     /// A temporary identity for this snapshot only, since the agent needs no permanent one. It is discarded after verification.
     identities: Option<Identities>,
 }
@@ -58,45 +70,135 @@ impl<'a> Saver<'a> {
             rng,
             newest: None,
             last_started: None,
+            published: BTreeMap::new(),
+            held: BTreeMap::new(),
             has_warned_about_clock: false,
+            has_warned_about_identity: false,
         }
     }
 
-    /// Finds the newest snapshot in all destinations, and compares it with the one in the status entry. Destinations that can't be
-    /// listed are skipped.
-    pub(super) async fn find_newest(&mut self, reported: Option<u64>) -> Option<u64> {
+    /// Finds the snapshots at each destination. Later ids exceed theirs, and `reported`, the one in the status entry.
+    pub(super) async fn find(&mut self, reported: Option<u64>) -> Vec<Result<Found, StoreError>> {
         let (now, interval) = (self.clock.now(), self.settings.interval);
         // Any client can write the status entry, and after the greatest possible id there is no next one.
-        if let Some(id) = reported
-            && !schedule::is_far_ahead(id, now, interval)
-        {
-            self.update_newest(id);
+        let reported = reported.filter(|id| !schedule::is_far_ahead(*id, now, interval));
+        self.update_newest(reported);
+        let encrypted = !self.settings.recipients.is_empty();
+        let expected = reported.map(|id| Name { id, encrypted });
+        let places = &self.settings.destinations;
+        let found = join_all(places.iter().map(|place| observe::find(place, expected))).await;
+        for (place, found) in places.iter().zip(&found) {
+            let description = place.store.describe();
+            match found {
+                Ok(found) => self.update_newest(found.newest.map(|name| name.id)),
+                Err(error) if observe::needs_listing(place) => {
+                    tracing::warn!("Cannot list the snapshots: {description}: {error}");
+                }
+                Err(error) => tracing::debug!("cannot list the snapshots: {description}: {error}"),
+            }
         }
-        let newest = join_all(self.settings.destinations.iter().map(newest_at)).await;
-        for newest in newest.into_iter().flatten() {
-            self.update_newest(newest);
+        found
+    }
+
+    /// Examines the destinations for a new leader.
+    pub(super) async fn take_over(&mut self, reported: Option<u64>) -> Takeover {
+        let cluster = identity::read(self.client, self.settings).await.ok();
+        let found = self.find(reported).await;
+        let saver = &*self;
+        let observing = found.into_iter().enumerate();
+        let observing =
+            observing.map(|(position, found)| saver.observe(position, found, cluster.as_ref()));
+        let mut observed = Vec::new();
+        for (position, (observation, holds)) in join_all(observing).await.into_iter().enumerate() {
+            self.set_holds(position, &holds);
+            observed.push((self.settings.destinations[position].store.describe(), observation));
         }
-        self.newest
+        takeover::plan(&observed, self.clock.now(), self.settings.interval)
+    }
+
+    /// Examines the newest snapshot of a destination, and finds the held ones. `cluster` is `None` if the key of the identity
+    /// can't be read.
+    async fn observe(
+        &self,
+        position: usize,
+        found: Result<Found, StoreError>,
+        cluster: Option<&Option<ClusterId>>,
+    ) -> (Observation, BTreeMap<Name, HoldReason>) {
+        let place = &self.settings.destinations[position];
+        let without_holds = |observation| (observation, BTreeMap::new());
+        let found = match (found, self.published.get(&position)) {
+            (Ok(found), _) => found,
+            (Err(_), Some(&id)) => return without_holds(Observation::Snapshot { id, note: None }),
+            (Err(error), None) => {
+                let is_fault = observe::needs_listing(place);
+                return without_holds(Observation::Unknown { error: error.to_string(), is_fault });
+            }
+        };
+        let Some(name) = found.newest else {
+            return without_holds(Observation::Empty);
+        };
+        let note = observe::read_note(place, name).await;
+        if let Some(note) = &note {
+            if cluster.is_some_and(|cluster| note.cluster.is_some() && note.cluster != *cluster) {
+                return without_holds(Observation::Empty);
+            }
+            if observe::denies_writes(place, name, note).await {
+                let error = "the store denies writing".to_owned();
+                return without_holds(Observation::Unknown { error, is_fault: true });
+            }
+        }
+        let observation = Observation::Snapshot { id: name.id, note: note.map(Box::new) };
+        (observation, observe::holds(place, found).await)
+    }
+
+    fn set_holds(&mut self, position: usize, holds: &BTreeMap<Name, HoldReason>) {
+        let place = &self.settings.destinations[position];
+        self.held.remove(&position);
+        if let Some(text) = describe_holds(place, holds) {
+            tracing::warn!("{}: {text}", place.store.describe());
+            self.held.insert(position, text);
+        }
+    }
+
+    /// Describes the held snapshots of all destinations; `None` if there are none.
+    pub(super) fn held(&self) -> Option<String> {
+        let lines: Vec<&str> = self.held.values().map(String::as_str).collect();
+        (!lines.is_empty()).then(|| lines.join("\n"))
     }
 
     /// Returns whether the last snapshot that this instance started was saved although its destinations reported errors.
     pub(super) async fn was_published(&mut self) -> bool {
-        let newest = self.find_newest(None).await;
-        newest.is_some() && newest == self.last_started
+        self.find(None).await;
+        self.newest.is_some() && self.newest == self.last_started
     }
 
-    fn update_newest(&mut self, id: u64) {
-        self.newest = self.newest.max(Some(id));
+    fn update_newest(&mut self, id: Option<u64>) {
+        self.newest = self.newest.max(id);
     }
 
-    /// Returns how long a new leader waits before its first snapshot.
-    pub(super) fn initial_delay(&self) -> Duration {
-        schedule::initial_delay(self.newest, self.clock.now(), self.settings.interval)
+    /// Gives the cluster an identity unless it has one, so that the next snapshot contains it.
+    pub(super) async fn ensure_identity(&mut self) {
+        let after_newest = self.newest.map_or(0, |id| id.saturating_add(1));
+        let identity = ClusterId {
+            id: format!("{:032x}", self.rng.cluster_id()),
+            since: self.clock.now().max(after_newest),
+        };
+        let ensured = identity::ensure(self.client, self.settings, identity).await;
+        let has_warned = std::mem::replace(&mut self.has_warned_about_identity, ensured.is_err());
+        if let Err(error) = ensured
+            && !has_warned
+        {
+            tracing::warn!(
+                "Cannot read or create the key {}, which tells this cluster's snapshots from those of another one: {error}",
+                identity::key(self.settings)
+            );
+        }
     }
 
-    /// Takes a snapshot and publishes it at the destinations.
+    /// Takes a snapshot and publishes it at the destinations with these positions in the settings.
     pub(super) async fn take(
         &mut self,
+        positions: Vec<usize>,
         lock: &LeaderLock<'_>,
         stop: StopSignal<'_>,
     ) -> Result<NewSnapshot, TakeError> {
@@ -107,19 +209,25 @@ impl<'a> Saver<'a> {
         let identities = name.encrypted.then(Identities::generate);
         let mut recipients = self.settings.recipients.clone();
         recipients.extend(identities.iter().flat_map(Identities::recipients));
+        let places: Vec<&Destination> =
+            positions.iter().map(|position| &self.settings.destinations[*position]).collect();
         let order = SnapshotRequest {
             client: self.client,
             settings: self.settings,
             checking: self.checking,
             name,
+            destinations: &places,
             recipients: &recipients,
         };
-        let TakenSnapshot { size, received, destinations } = order.take(lock, stop).await?;
+        let TakenSnapshot { size, received, cluster, destinations } =
+            order.take(lock, stop).await?;
         metrics::record_since(&metrics::SAVE, began);
         #[expect(clippy::cast_precision_loss, reason = "a metric doesn't need full precision")]
         metrics::SIZE.set(size as f64);
-        self.update_newest(name.id);
+        self.update_newest(Some(name.id));
         tracing::info!("Saved snapshot {}", name.id);
+        let published = positions.iter().zip(&destinations).filter(|(_, result)| result.is_ok());
+        self.published.extend(published.map(|(position, _)| (*position, id)));
         let at_destination =
             |(destination, outcome): (&Destination, Result<(), String>)| DestinationOutcome {
                 destination: destination.store.describe(),
@@ -134,7 +242,7 @@ impl<'a> Saver<'a> {
                     }
                 },
             };
-        let destinations = self.settings.destinations.iter().zip(destinations);
+        let destinations = places.into_iter().zip(destinations);
         Ok(NewSnapshot {
             saved: Saved {
                 name,
@@ -142,6 +250,8 @@ impl<'a> Saver<'a> {
                 received,
                 destinations: destinations.map(at_destination).collect(),
             },
+            positions,
+            cluster,
             identities,
         })
     }
@@ -150,60 +260,90 @@ impl<'a> Saver<'a> {
     ///
     /// Destinations are verified one after the other, since each time the whole state is loaded into memory.
     pub(super) async fn verify(&self, fresh: &mut NewSnapshot) {
-        let NewSnapshot { saved, identities } = fresh;
-        let Saved { name, size, received, destinations } = saved;
-        let expected =
-            Expected { name: *name, size: *size, received, identities: identities.as_ref() };
-        for (destination, at) in self.settings.destinations.iter().zip(destinations) {
-            if matches!(at.outcome, Outcome::Failed(_)) {
+        for (ordinal, position) in fresh.positions.iter().enumerate() {
+            let destination = &self.settings.destinations[*position];
+            let Saved { name, size, ref received, ref destinations } = fresh.saved;
+            if matches!(destinations[ordinal].outcome, Outcome::Failed(_)) {
                 continue;
             }
+            let expected = Expected { name, size, received, identities: fresh.identities.as_ref() };
             let began = Instant::now();
-            at.outcome = verify(&destination.store, &expected, self.checking).await;
+            let outcome = verify(&destination.store, &expected, self.checking).await;
             metrics::record_since(&metrics::VERIFY, began);
-            let failure = match &at.outcome {
+            let failure = match &outcome {
                 Outcome::Verified | Outcome::Failed(_) => None,
                 Outcome::Unverified(error) => {
                     tracing::warn!("Cannot read back snapshot {} to verify it: {error}", name.id);
-                    Some(error.clone())
+                    Some(super::status::truncate(error))
                 }
                 Outcome::Invalid(error) => {
                     tracing::error!("Snapshot {} is invalid: {error}", name.id);
-                    Some(error.clone())
+                    Some(super::status::truncate(error))
                 }
             };
-            let note = Note {
-                id: name.id,
-                summary: Summary::from_digest(received),
-                size: *size,
-                checked_at: self.now(),
-                failure: failure.map(|error| super::status::truncate(&error)),
-                rules: Some(Rules {
-                    retention: destination.retention,
-                    interval: self.settings.interval,
-                }),
-            };
-            let written = destination.store.write_note(*name, Bytes::from(note.encode()));
+            fresh.saved.destinations[ordinal].outcome = outcome;
+            let note = Note { failure, ..self.note(fresh, destination) };
+            let written = destination.store.write_note(name, Bytes::from(note.encode()));
             if let Err(error) = with_timeout(STORE_TIMEOUT, &destination.store, written).await {
                 tracing::warn!("Cannot write the note of snapshot {}: {error}", name.id);
             }
         }
     }
 
+    fn note(&self, fresh: &NewSnapshot, destination: &Destination) -> Note {
+        Note {
+            id: fresh.saved.name.id,
+            summary: Some(Summary::from_digest(&fresh.saved.received)),
+            cluster: fresh.cluster.clone(),
+            size: fresh.saved.size,
+            checked_at: self.now(),
+            failure: None,
+            rules: Some(Rules {
+                retention: destination.retention,
+                interval: self.settings.interval,
+            }),
+            hold: None,
+        }
+    }
+
     /// Removes old snapshots at each destination where the new one isn't missing or invalid: otherwise the old ones may be the only
     /// valid ones.
     pub(super) async fn rotate(&mut self, fresh: &NewSnapshot, lock: &LeaderLock<'_>) {
-        let Saved { name, destinations, .. } = &fresh.saved;
-        for (destination, at) in self.settings.destinations.iter().zip(destinations) {
+        let Saved { name, size, ref destinations, .. } = fresh.saved;
+        let identity_key = &identity::key(self.settings);
+        for (&position, at) in fresh.positions.iter().zip(destinations) {
+            let place = &self.settings.destinations[position];
             let may_rotate = match at.outcome {
-                Outcome::Verified | Outcome::Unverified(_) => true,
+                Outcome::Verified | Outcome::Unverified(_) => !place.retention.keeps_all(),
                 Outcome::Invalid(_) | Outcome::Failed(_) => false,
             };
             if !may_rotate {
                 continue;
             }
-            if let Err(error) = rotate(destination, *name, lock, &mut self.newest).await {
-                tracing::warn!("Cannot remove old snapshots: {error}");
+            let now = self.now();
+            let saved = Listed {
+                stored: StoredSnapshot {
+                    name,
+                    size,
+                    modified_at: SystemTime::from(now),
+                    has_note: true,
+                },
+                note: NoteState::Present(Box::new(self.note(fresh, place))),
+            };
+            let rotation = Rotation { place, lock, identity_key, checking: self.checking, now };
+            let Rotated { newest, holds, failures } = rotation.run(saved).await;
+            // Another instance may have saved a newer snapshot; the next id must be greater.
+            self.update_newest(newest);
+            if let Some(holds) = holds {
+                self.set_holds(position, &holds);
+            }
+            match failures.as_slice() {
+                [] => {}
+                [error] => tracing::warn!("Cannot remove old snapshots: {error}"),
+                [error, others @ ..] => tracing::warn!(
+                    "Cannot remove old snapshots: {error}; {} more old snapshots could not be removed",
+                    others.len()
+                ),
             }
         }
     }
@@ -231,22 +371,6 @@ impl<'a> Saver<'a> {
                 u64::MAX
             ))
         })
-    }
-}
-
-/// Returns the id of the newest snapshot at a destination.
-async fn newest_at(destination: &Destination) -> Option<u64> {
-    match with_timeout(STORE_TIMEOUT, &destination.store, destination.store.list()).await {
-        Ok(stored) => stored.iter().map(|stored| stored.name.id).max(),
-        Err(error) => {
-            // Without retention rules, the credentials needn't permit listing.
-            if destination.retention.keeps_all() {
-                tracing::debug!("cannot list the snapshots: {error}");
-            } else {
-                tracing::warn!("Cannot list the snapshots: {error}");
-            }
-            None
-        }
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! "Alive" exists for every instance. "Saving Snapshots" and "Verified Restore" exist only for the leader, which distinguishes it from
 //! standbys. Their TTL is a bit longer than an interval, so a hanging snapshot makes them critical.
+//! "Held Snapshots" of the leader and "Destinations" of a standby exist only while they warn.
 //! Only "Alive" deregisters the service when it has been critical for too long: if failing snapshots did so, the alarm would
 //! disappear with the service.
 
@@ -37,9 +38,17 @@ pub(super) enum CheckKind {
     Alive,
     Saving,
     Verified,
+    Held,
+    Destinations,
 }
 
-const KINDS: [CheckKind; 3] = [CheckKind::Alive, CheckKind::Saving, CheckKind::Verified];
+const KINDS: [CheckKind; 5] = [
+    CheckKind::Alive,
+    CheckKind::Saving,
+    CheckKind::Verified,
+    CheckKind::Held,
+    CheckKind::Destinations,
+];
 
 impl CheckKind {
     fn id(self, service: &str) -> String {
@@ -47,6 +56,8 @@ impl CheckKind {
             Self::Alive => "alive",
             Self::Saving => "saving",
             Self::Verified => "verified",
+            Self::Held => "held",
+            Self::Destinations => "destinations",
         };
         format!("{service}:{end}")
     }
@@ -56,6 +67,8 @@ impl CheckKind {
             Self::Alive => "Consul Snapshot Agent Alive",
             Self::Saving => "Consul Snapshot Agent Saving Snapshots",
             Self::Verified => "Consul Snapshot Agent Verified Restore",
+            Self::Held => "Consul Snapshot Agent Held Snapshots",
+            Self::Destinations => "Consul Snapshot Agent Destinations",
         }
     }
 
@@ -68,6 +81,8 @@ impl CheckKind {
             Self::Verified => {
                 "Whether the last snapshot was read back from every destination, loaded and verified."
             }
+            Self::Held => "Rotation keeps these snapshots until an operator releases them.",
+            Self::Destinations => "This instance is a standby, and can't list these destinations.",
         }
     }
 }
@@ -235,7 +250,7 @@ impl<'a> ServiceRegistration<'a> {
     fn check(&self, kind: CheckKind, status: CheckStatus) -> NewTtlCheck {
         let (ttl, deregister_after) = match kind {
             CheckKind::Alive => (ALIVE_TTL, self.deregister_after),
-            CheckKind::Saving | CheckKind::Verified => {
+            CheckKind::Saving | CheckKind::Verified | CheckKind::Held | CheckKind::Destinations => {
                 let slack = self.interval.max(SAVING_MARGIN);
                 (self.interval.saturating_add(slack), None)
             }

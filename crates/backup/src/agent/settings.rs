@@ -40,6 +40,8 @@ pub struct Destination {
     pub store: Arc<dyn Store>,
     /// Which snapshots are kept there.
     pub retention: Retention,
+    /// The arguments that select the store on the command line, for messages that name a command.
+    pub arguments: String,
 }
 
 impl Default for Settings {

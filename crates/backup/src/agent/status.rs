@@ -71,12 +71,17 @@ pub(super) struct Verified {
 
 /// Returns the key of the entry: `status` beside the lock's key.
 pub(super) fn status_key(lock_key: &str) -> String {
+    sibling_key(lock_key, "status")
+}
+
+/// Returns the key with this name beside the lock's key.
+pub(super) fn sibling_key(lock_key: &str, name: &str) -> String {
     let key = match lock_key.rsplit_once('/') {
-        Some((folder, _)) => format!("{folder}/status"),
-        None => format!("{lock_key}-status"),
+        Some((folder, _)) => format!("{folder}/{name}"),
+        None => format!("{lock_key}-{name}"),
     };
-    // The lock's key itself may end with `status`.
-    if key == lock_key { format!("{lock_key}-status") } else { key }
+    // The lock's key itself may end with the name.
+    if key == lock_key { format!("{lock_key}-{name}") } else { key }
 }
 
 /// Truncates an error message to the maximum length.

@@ -1,6 +1,6 @@
 //! Takes one snapshot: streams it from the servers to all destinations, verifies it on the way, and publishes it at the end.
 
-use std::io;
+use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,10 +12,11 @@ use tokio::time::{sleep, timeout};
 
 use super::leader_lock::{LeaderLock, NotConfirmed};
 use super::verifier::StreamVerifier;
-use super::{Destination, Settings, StopSignal, VerifyMode};
+use super::{Destination, Settings, StopSignal, VerifyMode, identity};
+use crate::digest::digest_with;
 use crate::seal::{Recipient, encrypt};
 use crate::stores::{Content, Store, StoreError, Upload};
-use crate::{Name, SnapshotDigest, digest};
+use crate::{ClusterId, Name, SnapshotDigest};
 
 /// The timeout of a small request, and of a write for which other destinations wait.
 ///
@@ -48,6 +49,8 @@ pub(super) struct TakenSnapshot {
     pub(super) size: u64,
     /// The metadata and digest of what the servers sent.
     pub(super) received: SnapshotDigest,
+    /// The identity of the cluster, if the snapshot contains one.
+    pub(super) cluster: Option<ClusterId>,
     /// The result for each destination.
     pub(super) destinations: Vec<Result<(), String>>,
 }
@@ -65,6 +68,8 @@ pub(super) struct SnapshotRequest<'a> {
     pub(super) settings: &'a Settings,
     pub(super) checking: VerifyMode,
     pub(super) name: Name,
+    /// The destinations that get this snapshot.
+    pub(super) destinations: &'a [&'a Destination],
     /// The recipients; empty if the snapshot isn't encrypted.
     pub(super) recipients: &'a [Recipient],
 }
@@ -86,7 +91,7 @@ impl SnapshotRequest<'_> {
             loss = lock.lost() => Err(TakeError::LockLost(loss.to_string())),
             filled = self.transfer(lock, &mut uploads) => filled,
         };
-        let (size, received) = match filled {
+        let (size, received, cluster) = match filled {
             Ok(filled) => filled,
             Err(error) => {
                 abort_all(uploads).await;
@@ -104,7 +109,7 @@ impl SnapshotRequest<'_> {
         if places.iter().all(Result::is_err) {
             return Err(TakeError::MaybePublished(join_errors(&places)));
         }
-        Ok(TakenSnapshot { size, received, destinations: places })
+        Ok(TakenSnapshot { size, received, cluster, destinations: places })
     }
 
     /// Transfers and verifies the snapshot, up to its publication.
@@ -112,25 +117,30 @@ impl SnapshotRequest<'_> {
         &self,
         lock: &LeaderLock<'_>,
         uploads: &mut Vec<DestinationUpload>,
-    ) -> Result<(u64, SnapshotDigest), TakeError> {
+    ) -> Result<(u64, SnapshotDigest, Option<ClusterId>), TakeError> {
         let download = self.download().await.map_err(TakeError::Failed)?;
-        let begun = self.settings.destinations.iter().map(|to| begin_upload(to, self.name));
+        let begun = self.destinations.iter().map(|to| begin_upload(to, self.name));
         uploads.extend(join_all(begun).await);
 
+        let key = identity::key(self.settings);
+        let digest = move |input: Box<dyn Read + Send>| {
+            let mut cluster = None;
+            (digest_with(input, identity::finder(&key, &mut cluster)), cluster)
+        };
         let (verifier, archive) =
             StreamVerifier::tee(self.checking, digest, download_stream(download));
         let mut content =
             if self.recipients.is_empty() { archive } else { encrypt(archive, self.recipients) };
         let sent = upload_all(&mut content, uploads).await;
         drop(content);
-        let received = verifier.finish().await;
+        let (received, cluster) = verifier.finish().await;
         // A transfer error also makes the archive invalid, so it is reported first.
         let size = sent.map_err(TakeError::Failed)?;
         let received = received.map_err(|error| {
             TakeError::Failed(format!("the servers sent an invalid snapshot: {error}"))
         })?;
         match lock.confirm().await {
-            Ok(()) => Ok((size, received)),
+            Ok(()) => Ok((size, received, cluster)),
             Err(NotConfirmed::Lost(error)) => Err(TakeError::LockLost(error)),
             Err(NotConfirmed::Unknown(error)) => Err(TakeError::Failed(format!(
                 "the snapshot was not published, since the lock can't be confirmed: {error}"
@@ -241,14 +251,20 @@ pub(super) async fn with_timeout<T>(
     store: &Arc<dyn Store>,
     work: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, String> {
-    match timeout(time, work).await {
-        Ok(Ok(done)) => Ok(done),
-        Ok(Err(reason)) => Err(format!("{}: {reason}", store.describe())),
-        Err(_) => Err(format!(
-            "{}: no response within {time:?}; check whether the store is reachable",
-            store.describe()
-        )),
-    }
+    within(time, work).await.map_err(|error| format!("{}: {error}", store.describe()))
+}
+
+/// Runs an operation on a store with a timeout.
+pub(super) async fn within<T>(
+    time: Duration,
+    work: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, StoreError> {
+    timeout(time, work).await.unwrap_or_else(|_| {
+        Err(StoreError::Failed {
+            what: format!("no response within {time:?}"),
+            why: "check whether the store is reachable".to_owned(),
+        })
+    })
 }
 
 /// Joins all errors in one line.

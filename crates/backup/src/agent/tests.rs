@@ -1,6 +1,8 @@
 //! Runs of snapshot agents against a cluster and stores in memory, with paused time.
 
 mod cluster;
+mod destinations;
+mod holds;
 mod memory;
 
 use std::sync::Arc;
@@ -18,6 +20,7 @@ use self::memory::{Fault, Memory};
 use super::*;
 use crate::fixtures::snapshot;
 use crate::seal::{Identities, SnapshotReader};
+use crate::stores::Store;
 use crate::{Retention, digest};
 
 const KEY: &str = "consul-snapshot/lock";
@@ -99,6 +102,7 @@ fn place(store: &Memory) -> Destination {
     Destination {
         store: Arc::new(store.clone()),
         retention: Retention { newest: 3, ..Retention::default() },
+        arguments: store.describe(),
     }
 }
 
@@ -143,7 +147,7 @@ async fn full_lifecycle() {
     let note = store.note(first).unwrap();
     assert_eq!((note.id, note.failure), (first.id, None));
     let received = digest(&snapshot("full-0.7.1.snap")[..]).unwrap();
-    assert_eq!(note.summary, crate::Summary::from_digest(&received));
+    assert_eq!(note.summary, Some(crate::Summary::from_digest(&received)));
     let lines = [
         "INFO Snapshot agent running".to_owned(),
         "INFO Waiting to obtain leadership...".to_owned(),
@@ -169,7 +173,7 @@ async fn full_lifecycle() {
     assert_eq!(status["LastVerified"]["ID"], first.id.to_string());
     assert_eq!(status["LastSaved"]["Places"][0]["State"], "verified");
     assert_eq!((&status["Node"], &status["Interval"]), (&"a".into(), &"1h0m0s".into()));
-    assert_eq!(status["NextAt"], "2016-11-18T14:16:12.005Z");
+    assert_eq!(status["NextAt"], "2016-11-18T14:16:12.009Z");
 
     // One snapshot per hour, measured from start to start; three are kept.
     sleep(5 * HOUR).await;

@@ -11,16 +11,14 @@ use tokio::task::JoinHandle;
 use super::VerifyMode;
 use crate::pipe::pipe_to_thread;
 use crate::stores::Content;
-use crate::{SnapshotDigest, SnapshotError};
 
 /// Reads and verifies an archive.
-type VerifyFn =
-    Box<dyn FnOnce(Box<dyn Read + Send>) -> Result<SnapshotDigest, SnapshotError> + Send>;
+type VerifyFn<T> = Box<dyn FnOnce(Box<dyn Read + Send>) -> T + Send>;
 
 /// A running verification.
-pub(super) enum StreamVerifier {
-    Thread(JoinHandle<Result<SnapshotDigest, SnapshotError>>),
-    InPlace { archive: Arc<Mutex<BytesMut>>, work: VerifyFn },
+pub(super) enum StreamVerifier<T> {
+    Thread(JoinHandle<T>),
+    InPlace { archive: Arc<Mutex<BytesMut>>, work: VerifyFn<T> },
 }
 
 /// The input of a verification; dropping it ends the archive.
@@ -48,13 +46,11 @@ impl VerifierInput {
     }
 }
 
-impl StreamVerifier {
+impl<T: Send + 'static> StreamVerifier<T> {
     /// Starts a verification, and returns it with a stream that passes the archive through unchanged.
     pub(super) fn tee(
         checking: VerifyMode,
-        work: impl FnOnce(Box<dyn Read + Send>) -> Result<SnapshotDigest, SnapshotError>
-        + Send
-        + 'static,
+        work: impl FnOnce(Box<dyn Read + Send>) -> T + Send + 'static,
         archive: Content,
     ) -> (Self, Content) {
         let (verifier, entrance) = match checking {
@@ -83,7 +79,7 @@ impl StreamVerifier {
     }
 
     /// Returns the result. The stream must have been dropped, or the thread waits for more data.
-    pub(super) async fn finish(self) -> Result<SnapshotDigest, SnapshotError> {
+    pub(super) async fn finish(self) -> T {
         match self {
             Self::Thread(thread) => match thread.await {
                 Ok(verdict) => verdict,

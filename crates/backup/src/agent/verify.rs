@@ -4,15 +4,14 @@ use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::StreamExt;
 use tokio::time::timeout;
 
-use super::take::{STORE_TIMEOUT, with_timeout};
+use super::take::{STORE_TIMEOUT, within};
 use super::verifier::StreamVerifier;
 use super::{Outcome, VerifyMode};
 use crate::seal::{Identities, SnapshotReader};
-use crate::stores::Store;
+use crate::stores::{Content, Store, StoreError};
 use crate::{Name, SnapshotDigest, SnapshotError, verify_restore};
 
 /// The expected properties of a stored snapshot.
@@ -56,16 +55,12 @@ async fn check_stored(
     expected: &Expected<'_>,
     checking: VerifyMode,
 ) -> Result<(), VerifyError> {
-    let stored = with_timeout(STORE_TIMEOUT, store, store.get(expected.name));
-    let stored = stored.await.map_err(VerifyError::Unreadable)?;
     let identities = expected.identities.cloned();
     let work = move |read: Box<dyn Read + Send>| load(read, identities.as_ref());
-    let (verifier, mut content) = StreamVerifier::tee(checking, work, stored);
-    let arrived = drain(store, &mut content).await;
-    drop(content);
-    let verdict = verifier.finish().await;
     // If the download was interrupted, the snapshot may still be valid.
-    let size = arrived.map_err(VerifyError::Unreadable)?;
+    let (verdict, size) = read_stored(store, expected.name, checking, work)
+        .await
+        .map_err(|error| VerifyError::Unreadable(format!("{}: {error}", store.describe())))?;
     let loaded =
         verdict.map_err(|error| VerifyError::Mismatch(format!("can't be restored: {error}")))?;
     if let Some(text) = difference(expected.received, &loaded) {
@@ -79,17 +74,31 @@ async fn check_stored(
     Ok(())
 }
 
-/// Reads the whole stream and returns its length.
-async fn drain(
+/// Downloads a snapshot into `work`. Returns its result and the number of bytes.
+pub(super) async fn read_stored<T: Send + 'static>(
     store: &Arc<dyn Store>,
-    content: &mut crate::stores::Content,
-) -> Result<u64, String> {
+    name: Name,
+    checking: VerifyMode,
+    work: impl FnOnce(Box<dyn Read + Send>) -> T + Send + 'static,
+) -> Result<(T, u64), StoreError> {
+    let stored = within(STORE_TIMEOUT, store.get(name)).await?;
+    let (verifier, mut content) = StreamVerifier::tee(checking, work, stored);
+    let arrived = drain(&mut content).await;
+    drop(content);
+    let verdict = verifier.finish().await;
+    let size = arrived.map_err(|error| StoreError::Failed {
+        what: format!("cannot download {name}"),
+        why: error.to_string(),
+    })?;
+    Ok((verdict, size))
+}
+
+/// Reads the whole stream and returns its length.
+async fn drain(content: &mut Content) -> io::Result<u64> {
     let mut size = 0;
     loop {
-        let broken = |reason: io::Error| format!("{}: {reason}", store.describe());
-        let piece: Option<io::Result<Bytes>> = (timeout(STORE_TIMEOUT, content.next()).await)
-            .map_err(|_| broken(io::Error::other("the download of the snapshot stalled")))?;
-        match piece.transpose().map_err(broken)? {
+        let piece = timeout(STORE_TIMEOUT, content.next()).await;
+        match piece.map_err(|_| io::Error::other("the download stalled"))?.transpose()? {
             Some(piece) => size += piece.len() as u64,
             None => return Ok(size),
         }

@@ -92,6 +92,11 @@ pub trait Store: Send + Sync + fmt::Debug + 'static {
     /// Describes the kind and location of the store for users.
     fn describe(&self) -> String;
 
+    /// Returns whether all names refer to one object, which isn't listed.
+    fn has_static_name(&self) -> bool {
+        false
+    }
+
     /// Lists all snapshots, oldest first. Objects with other names are ignored.
     fn list(&self) -> BoxFuture<'_, Result<Vec<StoredSnapshot>, StoreError>>;
 

@@ -290,6 +290,10 @@ impl Store for Bucket {
         self.description.clone()
     }
 
+    fn has_static_name(&self) -> bool {
+        self.static_key.is_some()
+    }
+
     fn list(&self) -> BoxFuture<'_, Result<Vec<StoredSnapshot>, StoreError>> {
         Box::pin(self.list_all())
     }

@@ -155,6 +155,8 @@ pub enum Command {
     SnapshotList,
     /// `snapshot redact`
     SnapshotRedact,
+    /// `snapshot release`
+    SnapshotRelease,
     /// `snapshot restore`
     SnapshotRestore,
     /// `snapshot save`
@@ -245,6 +247,7 @@ impl Command {
         Self::SnapshotInspect,
         Self::SnapshotList,
         Self::SnapshotRedact,
+        Self::SnapshotRelease,
         Self::SnapshotRestore,
         Self::SnapshotSave,
         Self::SnapshotShow,
@@ -302,6 +305,7 @@ impl Command {
             Self::SnapshotInspect => &snapshot::INSPECT,
             Self::SnapshotList => &snapshot::LIST,
             Self::SnapshotRedact => &snapshot::REDACT,
+            Self::SnapshotRelease => &snapshot::RELEASE,
             Self::SnapshotRestore => &snapshot::RESTORE,
             Self::SnapshotSave => &snapshot::SAVE,
             Self::SnapshotShow => &snapshot::SHOW,
@@ -359,6 +363,7 @@ impl Command {
             Self::SnapshotInspect => snapshot::inspect(parsed, console),
             Self::SnapshotList => snapshot::list(parsed, console),
             Self::SnapshotRedact => snapshot::redact(parsed, console),
+            Self::SnapshotRelease => snapshot::release(parsed, console),
             Self::SnapshotRestore => snapshot::restore(parsed, console),
             Self::SnapshotSave => snapshot::save(parsed, console),
             Self::SnapshotShow => snapshot::show(parsed, console),
@@ -686,6 +691,7 @@ mod tests {
             (Command::SnapshotInspect, &["/nonexistent"]),
             (Command::SnapshotList, &["/nonexistent"]),
             (Command::SnapshotRedact, &["/nonexistent", "/nonexistent/r"]),
+            (Command::SnapshotRelease, &["/nonexistent"]),
             (Command::SnapshotRestore, &[&flag, "/nonexistent"]),
             (Command::SnapshotSave, &[&flag, "/nonexistent/s"]),
             (Command::SnapshotShow, &["/nonexistent/consul-1.snap"]),

@@ -9,15 +9,18 @@ mod inspect;
 mod list;
 mod progress;
 mod redact;
+mod release;
 mod restore;
 mod save;
 mod source;
+mod stores;
 
 pub(super) use compare::{DIFF, VERIFY, diff, verify};
 pub(super) use decode::{DECODE, decode};
 pub(super) use inspect::{INSPECT, inspect};
 pub(super) use list::{LIST, SHOW, list, show};
 pub(super) use redact::{REDACT, redact};
+pub(super) use release::{RELEASE, release};
 pub(super) use restore::{RESTORE, restore};
 pub(super) use save::{SAVE, save};
 

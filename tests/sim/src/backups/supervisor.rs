@@ -108,6 +108,7 @@ impl Supervisor {
                 .map(|(store, retention)| Destination {
                     store: store.open(&process),
                     retention: *retention,
+                    arguments: "STORE".to_owned(),
                 })
                 .collect(),
             ..Settings::default()

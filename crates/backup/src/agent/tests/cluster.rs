@@ -10,9 +10,13 @@ use client::{Body, Client, Config, Pieces, Request, Response, Transport};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use http::Method;
+use model::KvParts;
 use serde_json::{Value, json};
+use store::archive::Record;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
+
+use crate::fixtures::archive_at;
 
 const LOCK_DELAY: Duration = Duration::from_secs(15);
 
@@ -58,6 +62,8 @@ struct Node {
 #[derive(Debug, Clone)]
 pub(crate) enum Sent {
     Whole(Vec<u8>),
+    /// An archive of the current keys.
+    Keys,
     /// The transfer hangs halfway.
     Stuck(Vec<u8>),
     /// The connection is reset halfway.
@@ -76,6 +82,8 @@ struct State {
     /// The time between the chunks of a snapshot.
     pace: Duration,
     asked: Vec<String>,
+    /// The keys that the token may not write.
+    denied_keys: &'static [&'static str],
 }
 
 /// The simulated cluster.
@@ -104,6 +112,7 @@ impl Cluster {
             sent: Sent::Whole(snapshot),
             pace: Duration::from_secs(1),
             asked: Vec::new(),
+            denied_keys: &[],
         };
         Self { state: Arc::new(Mutex::new(state)), news: Arc::default() }
     }
@@ -157,6 +166,16 @@ impl Cluster {
         state.sessions.clear();
         state.index += 10;
         self.news.notify_waiters();
+    }
+
+    /// Replaces the servers by empty ones, whose index starts again.
+    pub(crate) fn rebuild(&self) {
+        self.restore();
+        self.state().index = 1;
+    }
+
+    pub(crate) fn deny_writes(&self, keys: &'static [&'static str]) {
+        self.state().denied_keys = keys;
     }
 
     pub(crate) fn delete(&self, key: &str) {
@@ -253,7 +272,11 @@ impl Cluster {
         }
         if path == "/v1/snapshot" {
             let state = self.state();
-            return Ok((200, 0, Answered::Snapshot(state.sent.clone(), state.pace)));
+            let sent = match &state.sent {
+                Sent::Keys => Sent::Whole(state.archive()),
+                sent => sent.clone(),
+            };
+            return Ok((200, 0, Answered::Snapshot(sent, state.pace)));
         }
         if let Some(key) = path.strip_prefix("/v1/kv/") {
             if *method == Method::GET {
@@ -306,6 +329,9 @@ impl Cluster {
     fn put(&self, key: &str, query: &BTreeMap<String, String>, body: &Bytes) -> (u16, String) {
         let mut state = self.state();
         state.expire();
+        if state.denied_keys.iter().any(|denied| *denied == key) {
+            return (403, "Permission denied".to_owned());
+        }
         let mut pair = state.keys.get(key).cloned().unwrap_or_default();
         let done = if let Some(session) = query.get("acquire") {
             if !state.sessions.contains_key(session) {
@@ -366,6 +392,15 @@ fn encoded(value: &[u8]) -> String {
 }
 
 impl State {
+    fn archive(&self) -> Vec<u8> {
+        let mut records = Vec::new();
+        for (key, pair) in &self.keys {
+            let entry = KvParts { key: key.as_bytes(), value: &pair.value, ..KvParts::default() };
+            Record::Kv(entry).encode(&mut records);
+        }
+        archive_at(self.index, &records)
+    }
+
     /// Removes expired sessions.
     fn expire(&mut self) {
         let now = Instant::now();
@@ -506,6 +541,7 @@ impl Transport for Line {
 fn in_pieces(sent: Sent, pace: Duration) -> Pieces {
     let (archive, end) = match sent {
         Sent::Whole(archive) => (archive, None),
+        Sent::Keys => panic!("the archive was not built"),
         Sent::Stuck(archive) => (archive, Some(false)),
         Sent::Broken(archive) => (archive, Some(true)),
     };

@@ -43,6 +43,11 @@ pub(crate) enum Fault {
     /// The oldest snapshot can't be removed.
     Hold,
     Note,
+    NoteRead,
+    /// The credentials don't permit listing.
+    ListDenied,
+    /// The credentials don't permit writing.
+    WriteDenied,
 }
 
 #[derive(Debug, Default)]
@@ -93,6 +98,10 @@ impl Memory {
         self.state().snapshots.insert(name, Vec::new());
     }
 
+    pub(crate) fn remove_notes(&self) {
+        self.state().notes.clear();
+    }
+
     pub(crate) fn names(&self) -> Vec<Name> {
         self.state().snapshots.keys().copied().collect()
     }
@@ -119,6 +128,12 @@ impl Memory {
     }
 
     fn check(&self, fault: Fault, what: &str) -> Result<(), StoreError> {
+        let is_denied = (fault == Fault::List && self.has(Fault::ListDenied))
+            || (matches!(fault, Fault::Begin | Fault::Note) && self.has(Fault::WriteDenied));
+        if is_denied {
+            let (action, reason) = (format!("cannot {what}"), "access denied".to_owned());
+            return Err(StoreError::AccessDenied { action, reason });
+        }
         if self.has(fault) {
             return Err(StoreError::Failed {
                 what: format!("cannot {what}"),
@@ -198,7 +213,10 @@ impl Store for Memory {
     }
 
     fn read_note(&self, name: Name) -> BoxFuture<'_, Result<Option<Bytes>, StoreError>> {
-        Box::pin(async move { Ok(self.state().notes.get(&name).cloned()) })
+        Box::pin(async move {
+            self.check(Fault::NoteRead, "read the note")?;
+            Ok(self.state().notes.get(&name).cloned())
+        })
     }
 
     fn remove(&self, name: Name) -> BoxFuture<'_, Result<(), StoreError>> {

@@ -14,6 +14,7 @@ use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 
 use settings::RawSettings;
+pub(super) use settings::lookup::{StorageSettings, store_arguments};
 
 pub(in crate::command) const SYNTAX: Syntax = Syntax {
     name: "snapshot agent",
@@ -33,8 +34,11 @@ pub(in crate::command) const SYNTAX: Syntax = Syntax {
     flags: &[FILES, &keys::FLAGS],
 };
 
+/// The flags of the destinations, which other commands accept too.
+pub(super) const STORAGE_FLAGS: &[Flag] = keys::FLAGS.split_at(keys::FIRST_STORAGE).1;
+
 /// Flags for configuration files.
-const FILES: &[Flag] = &[
+pub(super) const FILES: &[Flag] = &[
     Flag::new(
         "config-file",
         Value::List,

@@ -12,7 +12,8 @@ use serde_json::json;
 
 use super::progress::Progress;
 use super::source::{self, SnapshotCopy, Source};
-use super::{FORMAT, describe_with_file, file_argument, printable, wants_json};
+use super::stores::{self, Selection};
+use super::{FORMAT, agent, describe_with_file, printable, wants_json};
 use crate::command::kv::pretty_json;
 use crate::command::{OK, http, usage_error};
 use crate::console::Console;
@@ -30,16 +31,18 @@ const NAMES: &[Flag] = &[Flag::new(
 
 pub(in crate::command) const VERIFY: Syntax = Syntax {
     name: "snapshot verify",
-    arguments: "FILE",
+    arguments: "FILE | STORE latest",
     summary: "Verify that a snapshot can be restored",
     about: describe_with_file!(
-        "Load a snapshot into a temporary store, as a restore does, compare the result with the file, and print the \
-         number of entries. No agent is needed."
+        "Load a snapshot into a temporary store, as a restore does, and print the number of entries. No agent is \
+         needed.\n\n\
+         In place of FILE, name a store as for 'consul snapshot list', followed by latest or by the name of a snapshot. \
+         With the snapshot agent's configuration files or storage flags, the store may be omitted."
     ),
     example: "consul snapshot verify backup.snap\n\
               consul snapshot verify -identity=key.txt s3://backups/dc1.snap.age\n\
               consul snapshot save - | consul snapshot verify -",
-    flags: &[FORMAT, source::IDENTITY],
+    flags: &[FORMAT, source::IDENTITY, agent::FILES, agent::STORAGE_FLAGS],
 };
 
 pub(in crate::command) const DIFF: Syntax = Syntax {
@@ -88,14 +91,14 @@ pub(super) const DRY_RUN: &[Flag] = &[
 ];
 
 pub(in crate::command) fn verify(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let file = match file_argument(parsed) {
+    let file = match Selection::parse(parsed) {
         Ok(file) => file,
         Err(why) => return usage_error(console, &VERIFY, why),
     };
     let outcome = (|| -> Result<_, String> {
         let as_json = wants_json(parsed)?;
         let identities = source::identities(parsed)?;
-        let location = source::location(file, console)?;
+        let location = file.locate(parsed, console)?;
         let Source { reader, .. } = Source::open(&location, identities.as_ref(), console)?;
         let verification =
             backup::verify(reader).map_err(|why| format!("Error verifying snapshot: {why}"))?;
@@ -130,7 +133,11 @@ pub(in crate::command) fn diff(parsed: &Parsed, console: &mut Console<'_>) -> u8
         let one = SnapshotCopy::fetch(&source::location(first, console)?, console)?;
         let other = match second {
             Some(second) => SnapshotCopy::fetch(&source::location(second, console)?, console)?,
-            None => live_snapshot(&http::query_options(parsed), parsed, console)?,
+            None => {
+                let client = http::client(parsed, console);
+                let client = client.map_err(|error| http::connect_error(&error))?;
+                live_snapshot(&client, &http::query_options(parsed), console)?
+            }
         };
         let difference = compare(&one, &other, identities.as_ref())?;
         Ok((difference, as_json))
@@ -140,7 +147,7 @@ pub(in crate::command) fn diff(parsed: &Parsed, console: &mut Console<'_>) -> u8
 
 /// Prints what a restore of this snapshot, or of a part of it, would change.
 pub(super) fn dry_run(
-    file: &str,
+    file: Selection<'_>,
     part: Option<&RestorePart>,
     parsed: &Parsed,
     console: &mut Console<'_>,
@@ -148,18 +155,16 @@ pub(super) fn dry_run(
     let outcome = wants_json(parsed).and_then(|as_json| {
         let identities = source::identities(parsed)?;
         let identities = identities.as_ref();
-        let wanted = SnapshotCopy::fetch(&source::location(file, console)?, console)?;
+        let wanted = SnapshotCopy::fetch(&file.locate(parsed, console)?, console)?;
         let would_fail =
             |reason: SnapshotError| format!("This snapshot can't be restored: {reason}");
         // A snapshot that can't be restored would change nothing.
         let verification = wanted.open(identities).and_then(backup::verify).map_err(would_fail)?;
         omissions(&verification).for_each(|line| console.eprintln(line));
         // Compare with the leader's state, which the restore would replace.
-        let leader = QueryOptions {
-            datacenter: parsed.text("datacenter").to_owned(),
-            ..QueryOptions::default()
-        };
-        let present = live_snapshot(&leader, parsed, console)?;
+        let (client, datacenter) = stores::connect(parsed, console)?;
+        let leader = QueryOptions { datacenter, ..QueryOptions::default() };
+        let present = live_snapshot(&client, &leader, console)?;
         let difference = match part {
             None => compare(&present, &wanted, identities)?,
             Some(part) => present
@@ -192,13 +197,12 @@ fn print_difference(
 
 /// Saves the current state of the cluster to an unnamed temporary file.
 fn live_snapshot(
+    client: &Client,
     options: &QueryOptions,
-    parsed: &Parsed,
-    console: &mut Console<'_>,
+    console: &Console<'_>,
 ) -> Result<SnapshotCopy, String> {
-    let client = http::client(parsed, console).map_err(|error| http::connect_error(&error))?;
     let progress = Progress::new("Saving", None, console);
-    let saved = http::block_on(download(&client, options, progress))?;
+    let saved = http::block_on(download(client, options, progress))?;
     Ok(SnapshotCopy::from_file(saved))
 }
 

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use backup::stores::{self, Store, StoreError, StoreSettings, StoredSnapshot, Timeouts};
-use backup::{Expiry, Note, Retention, location};
-use futures::{StreamExt, stream};
+use backup::stores::StoredSnapshot;
+use backup::{Expiry, HoldReason, Listed, NoteState, Retention, find_holds, location};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value as Json, json};
 
-use super::{FORMAT, human_size, printable, wants_json};
+use super::agent::{FILES, STORAGE_FLAGS, store_arguments};
+use super::{FORMAT, human_size, printable, stores, wants_json};
 use crate::command::kv::pretty_json;
 use crate::command::table::Table;
 use crate::command::{OK, http, usage_error};
@@ -72,17 +72,19 @@ macro_rules! describe_with_store {
 
 pub(in crate::command) const LIST: Syntax = Syntax {
     name: "snapshot list",
-    arguments: "STORE",
+    arguments: "[STORE]",
     summary: "List the snapshots in a store",
     about: describe_with_store!(
         "List the snapshots that the snapshot agent keeps in a store, newest first, with age, size, time of verification \
          and expected expiry. Verification and retention rules are read from the notes that the agent writes next to \
-         each snapshot. Files with other names than the agent's are ignored."
+         each snapshot. Files with other names than the agent's are ignored.\n\n\
+         With the snapshot agent's configuration files or storage flags, STORE may be omitted. A bucket without a \
+         prefix, and without snapshots at its top, stands for the agent's prefix."
     ),
     example: "consul snapshot list /var/backups/consul\n\
               consul snapshot list -retain=30 -retain-monthly=12 -interval=1h s3://backups/consul-snapshot\n\
               consul snapshot list -format=json gs://backups/consul-snapshot",
-    flags: &[FORMAT, RULES],
+    flags: &[FORMAT, RULES, FILES, STORAGE_FLAGS],
 };
 
 pub(in crate::command) const SHOW: Syntax = Syntax {
@@ -99,22 +101,34 @@ pub(in crate::command) const SHOW: Syntax = Syntax {
 };
 
 pub(in crate::command) fn list(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let store = match required_argument(parsed, "STORE") {
-        Ok("-") => {
-            let message = "STORE must be a directory or a URL, not standard input";
-            return usage_error(console, &LIST, message);
-        }
+    let store = match stores::argument(parsed) {
         Ok(store) => store,
         Err(why) => return usage_error(console, &LIST, why),
     };
     let outcome = (|| {
         let as_json = wants_json(parsed)?;
-        let destination = location::parse_store(store, &console.env_lookup())
-            .map_err(|why| format!("Error: {why}"))?;
-        let known = http::block_on(read_store(&destination, console, |_| true))?;
-        let now = Timestamp::now();
-        let rows = rows(known, &RetentionOverrides::read(parsed), now);
-        Ok(if as_json { list_json(&rows, now) } else { list_text(&rows, now) })
+        let listings = stores::list(store, parsed, console)?;
+        let (now, has_several) = (Timestamp::now(), listings.len() > 1);
+        let (mut texts, mut values) = (Vec::new(), Vec::new());
+        for listing in listings {
+            let store = store_arguments(&listing.settings);
+            let rows = rows(listing.snapshots, &RetentionOverrides::read(parsed), now);
+            let title = if has_several { format!("{store}:\n") } else { String::new() };
+            let mut text = format!("{title}{}", list_text(&rows, now));
+            if rows.iter().any(|row| row.held.is_some()) {
+                let _ = write!(
+                    text,
+                    "\n\nTo let held snapshots expire, run 'consul snapshot release {store}'"
+                );
+            }
+            texts.push(text);
+            for row in &rows {
+                let mut value = row_json(row, now, false);
+                value["Store"] = json!(store);
+                values.push(value);
+            }
+        }
+        Ok(if as_json { pretty_json(&values, b"   ") } else { texts.join("\n\n") })
     })();
     print_outcome(outcome, console)
 }
@@ -126,10 +140,11 @@ pub(in crate::command) fn show(parsed: &Parsed, console: &mut Console<'_>) -> u8
     };
     let outcome = (|| {
         let as_json = wants_json(parsed)?;
-        let (destination, name) = location::parse_stored_snapshot(text, &console.env_lookup())
+        let (_, name) = location::parse_stored_snapshot(text, &console.env_lookup())
             .map_err(|why| format!("Error: {why}"))?;
-        let known =
-            http::block_on(read_store(&destination, console, |stored| stored.name == name))?;
+        let store = text.strip_suffix(&name.to_string()).filter(|store| !store.is_empty());
+        let listings = stores::list(store.or(Some(".")), parsed, console)?;
+        let known = listings.into_iter().flat_map(|listing| listing.snapshots).collect();
         let now = Timestamp::now();
         let rows = rows(known, &RetentionOverrides::read(parsed), now);
         let row = rows.into_iter().find(|row| row.stored.name == name);
@@ -156,62 +171,6 @@ fn required_argument<'a>(parsed: &'a Parsed, what: &str) -> Result<&'a str, Stri
         [text] if !text.is_empty() => Ok(text),
         [] | [_] => Err(format!("Missing {what} argument")),
         more => Err(format!("Too many arguments (expected 1, got {})", more.len())),
-    }
-}
-
-/// The agent's note on a snapshot, which has the result of the verification.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum NoteState {
-    /// There is no note.
-    Missing,
-    /// The decoded note.
-    Present(Box<Note>),
-    /// The note can't be read or decoded; contains the error.
-    Unreadable(String),
-}
-
-/// Number of notes to read concurrently.
-const READS: usize = 8;
-
-/// Lists the snapshots of a store, oldest first, and reads the notes of the newest one and of those that are `wanted`.
-async fn read_store(
-    destination: &StoreSettings,
-    console: &Console<'_>,
-    wanted: impl Fn(&StoredSnapshot) -> bool,
-) -> Result<Vec<(StoredSnapshot, NoteState)>, String> {
-    let failed = |reason: StoreError| format!("Error: {reason}");
-    let store = stores::open_with(destination, &console.env_lookup(), Timeouts::default());
-    let store = store.map_err(failed)?;
-    if let StoreSettings::Local(folder) = destination {
-        // The store treats a missing directory as empty, but here it is probably a typo.
-        std::fs::read_dir(folder).map_err(|reason| {
-            let reason = daemon::config::reason(&reason);
-            format!("Error: cannot list the snapshots in {}: {reason}", folder.display())
-        })?;
-    }
-    let all = store.list().await.map_err(failed)?;
-    let newest = all.last().map(|stored| stored.name);
-    let reading = all.into_iter().map(|stored| {
-        let is_newest = newest == Some(stored.name);
-        let reads = stored.has_note && (is_newest || wanted(&stored));
-        let store = &store;
-        async move {
-            let note = if reads { read_note(&**store, &stored).await } else { NoteState::Missing };
-            (stored, note)
-        }
-    });
-    Ok(stream::iter(reading).buffered(READS).collect().await)
-}
-
-async fn read_note(store: &dyn Store, stored: &StoredSnapshot) -> NoteState {
-    match store.read_note(stored.name).await {
-        Ok(Some(text)) => match Note::decode(&text) {
-            Ok(note) => NoteState::Present(Box::new(note)),
-            Err(error) => NoteState::Unreadable(error.to_string()),
-        },
-        // Deleted by the agent in the meantime.
-        Ok(None) => NoteState::Missing,
-        Err(error) => NoteState::Unreadable(error.to_string()),
     }
 }
 
@@ -242,23 +201,20 @@ impl RetentionOverrides {
 struct Row {
     stored: StoredSnapshot,
     note: NoteState,
-    /// `None` if the retention rules are unknown.
+    /// `None` if the retention rules are unknown, or the snapshot is held.
     kept: Option<Expiry>,
+    held: Option<HoldReason>,
 }
 
 /// Computes the expiry of each snapshot; returns the newest first.
-fn rows(
-    known: Vec<(StoredSnapshot, NoteState)>,
-    overrides: &RetentionOverrides,
-    now: Timestamp,
-) -> Vec<Row> {
-    let names: Vec<backup::Name> = known.iter().map(|(stored, _)| stored.name).collect();
+fn rows(known: Vec<Listed>, overrides: &RetentionOverrides, now: Timestamp) -> Vec<Row> {
     // The newest note has the current rules. The newest snapshot may not have a note yet.
-    let noted = known.iter().rev().find_map(|(_, note)| match note {
-        NoteState::Present(note) => note.rules,
-        NoteState::Missing | NoteState::Unreadable(_) => None,
-    });
+    let noted = known.iter().rev().find_map(|snapshot| snapshot.note.present()?.rules);
     let retention = overrides.retention.or(noted.map(|rules| rules.retention));
+    let keeps_all = retention.is_some_and(|retention| retention.keeps_all());
+    let holds = if keeps_all { BTreeMap::new() } else { find_holds(&known) };
+    let names = known.iter().map(|snapshot| snapshot.stored.name);
+    let names: Vec<backup::Name> = names.filter(|name| !holds.contains_key(name)).collect();
     let kept = retention.map_or_else(BTreeMap::new, |retention| {
         let interval = overrides.interval.or(noted.map(|rules| rules.interval));
         // An interval of 0 means one-shot mode, where cron or a timer decides how often the agent runs.
@@ -266,7 +222,8 @@ fn rows(
         let interval = interval.unwrap_or_else(|| last_interval(&names));
         backup::predict_expiry(&retention, &names, interval, now)
     });
-    let rows = known.into_iter().rev().map(|(stored, note)| Row {
+    let rows = known.into_iter().rev().map(|Listed { stored, note }| Row {
+        held: holds.get(&stored.name).copied(),
         kept: kept.get(&stored.name).copied(),
         stored,
         note,
@@ -290,7 +247,7 @@ fn list_text(rows: &[Row], now: Timestamp) -> String {
     if rows.is_empty() {
         return "No snapshots".to_owned();
     }
-    let has_kept = rows.iter().any(|row| row.kept.is_some());
+    let has_kept = rows.iter().any(|row| row.kept.is_some() || row.held.is_some());
     let mut table = Table::new(["Name", "Age", "Size", "Verified", "Kept until"]);
     if !has_kept {
         table = Table::new(["Name", "Age", "Size", "Verified"]);
@@ -299,8 +256,9 @@ fn list_text(rows: &[Row], now: Timestamp) -> String {
         let name = row.stored.name.to_string();
         let age = age(start_time(&row.stored), now);
         let (size, verified) = (human_size(row.stored.size), verified(&row.note));
-        match row.kept {
-            Some(kept) => table.row([&name, &age, &size, &verified, &kept_until(kept)]),
+        let kept = row.held.map(held_until).or(row.kept.map(kept_until));
+        match kept.or(has_kept.then(String::new)) {
+            Some(kept) => table.row([&name, &age, &size, &verified, &kept]),
             None => table.row([&name, &age, &size, &verified]),
         }
     }
@@ -308,7 +266,7 @@ fn list_text(rows: &[Row], now: Timestamp) -> String {
 }
 
 fn show_text(row: &Row, now: Timestamp) -> String {
-    let Row { stored, note, kept } = row;
+    let Row { stored, note, kept, held } = row;
     let mut text = String::new();
     let mut line = |label: &str, value: &str| {
         let _ = writeln!(text, "{label:13}{value}");
@@ -323,12 +281,15 @@ fn show_text(row: &Row, now: Timestamp) -> String {
     if let Some(kept) = kept {
         line("Kept until", &kept_until(*kept));
     }
-    if let NoteState::Present(note) = note {
-        line("Index", &note.summary.index.to_string());
-        line("Term", &note.summary.term.to_string());
-        line("State size", &human_size(note.summary.state_size));
-        line("Digest", &printable(&note.summary.digest));
-        for (what, count) in &note.summary.counts {
+    if let Some(reason) = held {
+        line("Kept until", &held_until(*reason));
+    }
+    if let Some(summary) = note.present().and_then(|note| note.summary.as_ref()) {
+        line("Index", &summary.index.to_string());
+        line("Term", &summary.term.to_string());
+        line("State size", &human_size(summary.state_size));
+        line("Digest", &printable(&summary.digest));
+        for (what, count) in &summary.counts {
             line(&printable(what), &count.to_string());
         }
     }
@@ -340,12 +301,18 @@ fn show_text(row: &Row, now: Timestamp) -> String {
 fn verified(note: &NoteState) -> String {
     match note {
         NoteState::Missing => "no".to_owned(),
+        NoteState::Present(note) if note.summary.is_none() => "no".to_owned(),
         NoteState::Present(note) => match &note.failure {
             None => minute(note.checked_at),
             Some(reason) => format!("FAILED {}: {}", minute(note.checked_at), printable(reason)),
         },
-        NoteState::Unreadable(reason) => format!("unknown: {}", printable(reason)),
+        NoteState::Invalid(reason) => format!("unknown: {}", printable(&reason.to_string())),
+        NoteState::Unreadable(reason) => format!("unknown: {}", printable(&reason.to_string())),
     }
+}
+
+fn held_until(reason: HoldReason) -> String {
+    format!("held: {reason}")
 }
 
 fn kept_until(kept: Expiry) -> String {
@@ -379,13 +346,8 @@ fn age(then: Timestamp, now: Timestamp) -> String {
     }
 }
 
-fn list_json(rows: &[Row], now: Timestamp) -> String {
-    let rows: Vec<Json> = rows.iter().map(|row| row_json(row, now, false)).collect();
-    pretty_json(&rows, b"   ")
-}
-
 fn row_json(row: &Row, now: Timestamp, in_full: bool) -> Json {
-    let Row { stored, note, kept } = row;
+    let Row { stored, note, kept, held } = row;
     let started = start_time(stored);
     let written = Timestamp::try_from(stored.modified_at).map(|at| at.to_string());
     let mut value = json!({
@@ -407,15 +369,21 @@ fn row_json(row: &Row, now: Timestamp, in_full: bool) -> Json {
             if let Some(reason) = &note.failure {
                 value["Failure"] = json!(reason);
             }
-            value["Digest"] = json!(note.summary.digest);
-            if in_full {
-                value["Index"] = json!(note.summary.index);
-                value["Term"] = json!(note.summary.term);
-                value["StateSize"] = json!(note.summary.state_size);
-                value["Counts"] = json!(note.summary.counts);
+            if let Some(summary) = &note.summary {
+                value["Digest"] = json!(summary.digest);
+                if in_full {
+                    value["Index"] = json!(summary.index);
+                    value["Term"] = json!(summary.term);
+                    value["StateSize"] = json!(summary.state_size);
+                    value["Counts"] = json!(summary.counts);
+                }
             }
         }
-        NoteState::Unreadable(reason) => value["NoteUnreadable"] = json!(reason),
+        NoteState::Invalid(reason) => value["NoteUnreadable"] = json!(reason.to_string()),
+        NoteState::Unreadable(reason) => value["NoteUnreadable"] = json!(reason.to_string()),
+    }
+    if let Some(reason) = held {
+        value["Held"] = json!(reason);
     }
     match kept {
         None => {}

@@ -4,13 +4,14 @@ use std::io::{self, Read};
 use std::thread;
 
 use bytes::{Bytes, BytesMut};
-use client::{Client, RestoreOptions, RestoreReport, Skipped};
+use client::{Client, RestoreOptions, RestoreReport, Skipped, WriteOptions};
 use model::{PartError, PartParams, RestorePart};
 use tokio::sync::mpsc;
 
 use super::progress::Progress;
 use super::source::{self, Source};
-use super::{compare, describe_with_file, file_argument, printable};
+use super::stores::{self, Selection};
+use super::{agent, compare, describe_with_file, printable};
 use crate::command::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
@@ -87,15 +88,18 @@ fn summary(part: &RestorePart) -> String {
 
 pub(in crate::command) const RESTORE: Syntax = Syntax {
     name: "snapshot restore",
-    arguments: "FILE",
+    arguments: "FILE | STORE latest",
     summary: "Restore the state of a cluster from a snapshot",
     about: describe_with_file!(
         "Replace the state of the cluster with that of a snapshot: catalog, keys, sessions, ACL tokens and prepared \
          queries. The snapshot is verified before anything changes.\n\nWith -only, -skip or -kv-prefix, restore only a \
          part of the snapshot, in one atomic change. Locks are released if their sessions aren't restored too, and \
-         sessions need their nodes. Older servers reject partial restores."
+         sessions need their nodes. Older servers reject partial restores.\n\n\
+         In place of FILE, name a store as for 'consul snapshot list', followed by latest or by the name of a snapshot. \
+         With the snapshot agent's configuration files or storage flags, the store may be omitted."
     ),
     example: "consul snapshot restore backup.snap\n\
+              consul snapshot restore /var/backups/consul latest\n\
               consul snapshot restore -dry-run backup.snap\n\
               consul snapshot restore -only=kv,queries backup.snap\n\
               consul snapshot restore -kv-prefix=app/ -into-prefix=app-restored/ backup.snap\n\
@@ -111,11 +115,13 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
         source::IDENTITY,
         http::AGENT,
         http::DATACENTER,
+        agent::FILES,
+        agent::STORAGE_FLAGS,
     ],
 };
 
 pub(in crate::command) fn restore(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let (file, part) = match file_argument(parsed).and_then(|file| Ok((file, part(parsed)?))) {
+    let (file, part) = match Selection::parse(parsed).and_then(|file| Ok((file, part(parsed)?))) {
         Ok(selected) => selected,
         Err(why) => return usage_error(console, &RESTORE, why),
     };
@@ -128,10 +134,10 @@ pub(in crate::command) fn restore(parsed: &Parsed, console: &mut Console<'_>) ->
     };
     let outcome = (|| {
         let identities = source::identities(parsed)?;
-        let location = source::location(file, console)?;
-        let client = http::client(parsed, console).map_err(|why| http::connect_error(&why))?;
+        let location = file.locate(parsed, console)?;
+        let (client, datacenter) = stores::connect(parsed, console)?;
         let options = RestoreOptions {
-            write: http::write_options(parsed),
+            write: WriteOptions { datacenter, ..WriteOptions::default() },
             skip_unknown: parsed.switch("skip-unknown"),
             part,
         };

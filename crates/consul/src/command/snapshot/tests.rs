@@ -655,6 +655,19 @@ fn reads_and_writes_cloud_storage() {
     assert_eq!(listed.lines().count(), 2, "{listed}");
     assert!(listed.contains("consul-1479503772206993731.snap"), "{listed}");
 
+    objects.lock().unwrap().insert("/backups/consul-snapshot/consul-7.snap".to_owned(), archive);
+    assert!(with(None, &["list", "s3://backups"]).stdout.contains("consul-7.snap"));
+    for words in [
+        &["s3://backups"][..],
+        &["s3://backups", "latest"],
+        &["s3://backups/consul-snapshot"],
+        &["s3://backups/consul-snapshot/latest"],
+        &["-aws-s3-bucket=backups", "consul-7.snap"],
+    ] {
+        let printed = with(None, &[&["verify"], words].concat());
+        assert_eq!(printed.status, 0, "{words:?}: {}", printed.stdout);
+    }
+
     let printed = with(None, &["inspect", "s3://backups/nothing"]);
     assert_eq!(printed.status, 1);
     assert!(
@@ -689,7 +702,9 @@ fn kept_snapshots() -> tempfile::TempDir {
         fs::write(&file, vec![0; 2048]).unwrap();
         let note = backup::Note {
             id,
-            summary: backup::Summary::from_digest(&proof),
+            summary: Some(backup::Summary::from_digest(&proof)),
+            cluster: None,
+            hold: None,
             size: 2048,
             checked_at: jiff::Timestamp::from_second(1_704_067_260).unwrap(),
             failure: (hour == 1).then(|| "the object is cut off\u{1b}".to_owned()),
@@ -707,6 +722,33 @@ fn kept_snapshots() -> tempfile::TempDir {
     }
     fs::write(dir.path().join("other"), "").unwrap();
     dir
+}
+
+#[test]
+fn the_latest_snapshot_is_not_one_of_a_loss_until_the_older_ones_are_released() {
+    let mock = MockAgent::tcp(|_| MockResponse::ok(""));
+    let dir = tempfile::tempdir().unwrap();
+    let config = dir.path().join("agent.json");
+    let settings = json!({"http_addr": mock.address, "local_storage": {"path": dir.path()}});
+    fs::write(&config, json!({"snapshot_agent": settings}).to_string()).unwrap();
+    let config = format!("-config-file={}", config.display());
+    let with = |words: &[&str]| {
+        consul(&[&["snapshot", words[0], &config], &words[1..]].concat(), b"", &[])
+    };
+    let restores = |words: &[&str], name: &str| {
+        assert_eq!(with(words).stdout, "Restored snapshot\n");
+        assert_eq!(mock.requests()[0].body, fs::read(fixture(name)).unwrap());
+    };
+    fs::copy(fixture("large-10k.snap"), dir.path().join("consul-1.snap")).unwrap();
+    restores(&["restore", dir.path().to_str().unwrap()], "large-10k.snap");
+    fs::copy(fixture("empty.snap"), dir.path().join("consul-2.snap")).unwrap();
+    let printed = with(&["restore", "latest"]);
+    assert!(printed.status == 1 && printed.stdout.contains("consul-1.snap, which is from before"));
+    restores(&["restore", "consul-1.snap"], "large-10k.snap");
+    assert!(with(&["list"]).stdout.contains("  held: from before "));
+    assert!(with(&["release"]).stdout.starts_with("Released consul-1.snap, "));
+    assert_eq!(with(&["release"]).stdout, "No snapshots are held\n");
+    restores(&["restore", "latest"], "empty.snap");
 }
 
 #[test]

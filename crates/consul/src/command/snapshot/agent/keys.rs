@@ -173,6 +173,15 @@ pub(super) const FLAGS: [Flag; SETTINGS.len()] = {
     flags
 };
 
+/// The position of the first setting of a destination; all later ones are such too.
+pub(super) const FIRST_STORAGE: usize = {
+    let mut index = 0;
+    while !matches!(SETTINGS[index].key.as_bytes(), b"local_storage.path") {
+        index += 1;
+    }
+    index
+};
+
 /// The settings, by subject.
 pub(super) const SETTINGS: &[Setting] = &[
     // Consul agent

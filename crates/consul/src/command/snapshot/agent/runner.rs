@@ -50,8 +50,11 @@ impl PreparedAgent {
                 ensure_writable("local_storage.path", dir)?;
             }
             let store = stores::open(&storage.destination).map_err(|error| error.to_string())?;
-            destinations
-                .push(Destination { store: Arc::from(store), retention: storage.retention });
+            destinations.push(Destination {
+                store: Arc::from(store),
+                retention: storage.retention,
+                arguments: super::store_arguments(&storage.destination),
+            });
         }
         let agent = agent::Settings {
             interval: settings.interval.unwrap_or_default(),

@@ -2,6 +2,7 @@
 
 mod connection;
 mod layers;
+pub(super) mod lookup;
 mod storage;
 
 use std::fs;

@@ -42,7 +42,7 @@ impl Layers<'_> {
         Ok(Some(Storage { destination, retention: self.retention() }))
     }
 
-    fn s3(&self) -> S3 {
+    pub(super) fn s3(&self) -> S3 {
         let text = |name: &str| self.text(&format!("aws_storage.{name}"));
         let switch = |name: &str| self.switch(&format!("aws_storage.{name}"));
         S3 {
@@ -66,7 +66,7 @@ impl Layers<'_> {
         }
     }
 
-    fn azure(&self) -> Result<Azure, String> {
+    pub(super) fn azure(&self) -> Result<Azure, String> {
         let text = |name: &str| self.text(&format!("azure_blob_storage.{name}"));
         let cloud = text("environment");
         Ok(Azure {
@@ -87,7 +87,7 @@ impl Layers<'_> {
         })
     }
 
-    fn google(&self) -> Gcs {
+    pub(super) fn google(&self) -> Gcs {
         let text = |name: &str| self.text(&format!("google_storage.{name}"));
         Gcs { bucket: text("bucket"), prefix: text("key_prefix"), endpoint: text("endpoint") }
     }

@@ -1,0 +1,73 @@
+//! The snapshots of a store with their notes.
+
+use futures::{StreamExt, stream};
+
+use crate::stores::{Store, StoreError, StoredSnapshot};
+use crate::{Note, ParseNoteError, Summary};
+
+/// The number of notes to read concurrently.
+const READS: usize = 8;
+
+/// A stored snapshot and its note.
+#[derive(Debug)]
+pub struct Listed {
+    /// The snapshot.
+    pub stored: StoredSnapshot,
+    /// Its note.
+    pub note: NoteState,
+}
+
+/// The result of reading a note.
+#[derive(Debug)]
+pub enum NoteState {
+    /// There is no note.
+    Missing,
+    /// The decoded note.
+    Present(Box<Note>),
+    /// The note can't be decoded.
+    Invalid(ParseNoteError),
+    /// The note can't be read.
+    Unreadable(StoreError),
+}
+
+impl NoteState {
+    /// Reads the note of a snapshot.
+    pub async fn read(store: &dyn Store, name: crate::Name) -> Self {
+        match store.read_note(name).await {
+            Ok(Some(text)) => match Note::decode(&text) {
+                Ok(note) => Self::Present(Box::new(note)),
+                Err(error) => Self::Invalid(error),
+            },
+            Ok(None) => Self::Missing,
+            Err(error) => Self::Unreadable(error),
+        }
+    }
+
+    /// Returns the note, if it was read and decoded.
+    pub fn present(&self) -> Option<&Note> {
+        match self {
+            Self::Present(note) => Some(note),
+            Self::Missing | Self::Invalid(_) | Self::Unreadable(_) => None,
+        }
+    }
+}
+
+impl Listed {
+    /// Reads the notes of these snapshots, and keeps their order.
+    pub async fn read_all(store: &dyn Store, snapshots: Vec<StoredSnapshot>) -> Vec<Self> {
+        let read = |stored: StoredSnapshot| async move {
+            let note = if stored.has_note {
+                NoteState::read(store, stored.name).await
+            } else {
+                NoteState::Missing
+            };
+            Self { stored, note }
+        };
+        stream::iter(snapshots).map(read).buffered(READS).collect().await
+    }
+
+    /// Returns what the snapshot contains, if that is known.
+    pub fn summary(&self) -> Option<&Summary> {
+        self.note.present()?.summary.as_ref()
+    }
+}

@@ -1,0 +1,56 @@
+//! `consul snapshot release`: lets rotation remove the snapshots that it holds.
+
+use backup::{Hold, find_holds};
+use jiff::Timestamp;
+
+use super::agent::{FILES, STORAGE_FLAGS};
+use super::stores::{self, Listing};
+use crate::command::{OK, http, usage_error};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax};
+
+pub(in crate::command) const RELEASE: Syntax = Syntax {
+    name: "snapshot release",
+    arguments: "[STORE]",
+    summary: "Let rotation remove the snapshots that it holds",
+    about: "Release the snapshots that the snapshot agent holds because they are from another cluster, or from before the \
+            cluster lost most of its state. After its next snapshot, the agent removes those that its retention rules \
+            don't keep. Restore or copy what you need first.\n\n\
+            STORE is given as for 'consul snapshot list', which shows what is held.",
+    example: "consul snapshot release /var/backups/consul\n\
+              consul snapshot release -config-dir=/etc/consul-snapshot.d",
+    flags: &[FILES, STORAGE_FLAGS],
+};
+
+pub(in crate::command) fn release(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let store = match stores::argument(parsed) {
+        Ok(store) => store,
+        Err(why) => return usage_error(console, &RELEASE, why),
+    };
+    let listings = stores::list(store, parsed, console);
+    let released = listings.and_then(|all| all.iter().map(|it| release_in(it, console)).sum());
+    match released {
+        Ok(0_usize) => console.println("No snapshots are held"),
+        Ok(_) => {}
+        Err(why) => return http::fail(console, why),
+    }
+    OK
+}
+
+/// Records the release in the note of each held snapshot, and returns their number.
+fn release_in(listing: &Listing, console: &mut Console<'_>) -> Result<usize, String> {
+    let holds = find_holds(&listing.snapshots);
+    let store = stores::open(&listing.settings, console)?;
+    http::block_on(async {
+        for snapshot in &listing.snapshots {
+            let name = snapshot.stored.name;
+            let Some(reason) = holds.get(&name) else { continue };
+            let note = snapshot.note_with(Hold::Released, Timestamp::now());
+            let note = note.ok_or_else(|| format!("Error: the note of {name} can't be read"))?;
+            let written = store.write_note(name, note.encode().into()).await;
+            written.map_err(|why| format!("Error releasing {name}: {why}"))?;
+            console.println(format_args!("Released {name}, which is {reason}"));
+        }
+        Ok(holds.len())
+    })
+}

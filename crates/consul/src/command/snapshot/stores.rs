@@ -1,0 +1,204 @@
+//! Finds stores and their snapshots from the command line: a STORE argument, or the snapshot agent's files and storage flags.
+
+use std::path::Path;
+
+use backup::stores::{self, Store, StoreError, StoreSettings, Timeouts};
+use backup::{Listed, Location, Name, find_holds, location};
+use client::Client;
+
+use super::agent::{StorageSettings, store_arguments};
+use crate::command::http;
+use crate::console::Console;
+use crate::flags::Parsed;
+
+/// The name that stands for the newest snapshot of a store.
+const LATEST: &str = "latest";
+
+/// A store and its snapshots, oldest first.
+pub(super) struct Listing {
+    pub(super) settings: StoreSettings,
+    has_static_name: bool,
+    pub(super) snapshots: Vec<Listed>,
+}
+
+/// Lists the store of the argument, or else all configured ones. Of several stores, those that fail only cause a warning.
+pub(super) fn list(
+    argument: Option<&str>,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Vec<Listing>, String> {
+    let storage = StorageSettings::read(parsed, console)?;
+    if let Some(text) = argument {
+        let url = location::parse_store(text, &storage.env_lookup());
+        let url = url.map_err(|why| format!("Error: {why}"))?;
+        let (settings, fallback) = storage.complete(url)?;
+        let listing = read(settings, console);
+        let is_empty = !listing.as_ref().is_ok_and(|listing| !listing.snapshots.is_empty());
+        let fallback = fallback.filter(|_| is_empty).and_then(|it| read(it, console).ok());
+        return fallback
+            .filter(|it| !it.snapshots.is_empty())
+            .map_or(listing, Ok)
+            .map(|it| vec![it]);
+    }
+    let (mut listings, mut errors) = (Vec::new(), Vec::new());
+    for settings in storage.destinations()? {
+        match read(settings, console) {
+            Ok(listing) => listings.push(listing),
+            Err(error) => errors.push(error),
+        }
+    }
+    if listings.is_empty() {
+        return Err(errors.join("\n"));
+    }
+    errors.iter().for_each(|error| console.eprintln(format_args!("Skipping a store. {error}")));
+    Ok(listings)
+}
+
+/// Opens a store, for use within one runtime.
+pub(super) fn open(
+    settings: &StoreSettings,
+    console: &Console<'_>,
+) -> Result<Box<dyn Store>, String> {
+    let store = stores::open_with(settings, &console.env_lookup(), Timeouts::default());
+    store.map_err(|reason| format!("Error: {reason}"))
+}
+
+fn read(settings: StoreSettings, console: &Console<'_>) -> Result<Listing, String> {
+    let failed = |reason: StoreError| format!("Error: {reason}");
+    let store = open(&settings, console)?;
+    if let StoreSettings::Local(folder) = &settings {
+        // The store treats a missing directory as empty, but here it is probably a typo.
+        std::fs::read_dir(folder).map_err(|reason| {
+            let reason = daemon::config::reason(&reason);
+            format!("Error: cannot list the snapshots in {}: {reason}", folder.display())
+        })?;
+    }
+    let snapshots = http::block_on(async {
+        Ok(Listed::read_all(&*store, store.list().await.map_err(failed)?).await)
+    })?;
+    Ok(Listing { settings, has_static_name: store.has_static_name(), snapshots })
+}
+
+/// Returns the STORE argument; `None` if flags or files select the stores.
+pub(super) fn argument(parsed: &Parsed) -> Result<Option<&str>, String> {
+    match &parsed.arguments[..] {
+        [text] if text == "-" => {
+            Err("STORE must be a directory or a URL, not standard input".to_owned())
+        }
+        [text] if !text.is_empty() => Ok(Some(text)),
+        [] if StorageSettings::is_given(parsed) => Ok(None),
+        [] | [_] => Err("Missing STORE argument".to_owned()),
+        more => Err(format!("Too many arguments (expected 1, got {})", more.len())),
+    }
+}
+
+/// The snapshot that the arguments select.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Selection<'a> {
+    /// A file or an object, or else a store.
+    File(&'a str),
+    /// A snapshot of this store, or of the configured ones; without a name the latest.
+    Stored(Option<&'a str>, Option<Name>),
+}
+
+impl<'a> Selection<'a> {
+    pub(super) fn parse(parsed: &'a Parsed) -> Result<Self, String> {
+        let stored =
+            |text: &str| if text == LATEST { Some(None) } else { text.parse().ok().map(Some) };
+        let found = match &parsed.arguments[..] {
+            [store, name] => stored(name).map(|name| Self::Stored(Some(store), name)),
+            [name] if StorageSettings::is_given(parsed) => {
+                stored(name).map(|name| Self::Stored(None, name))
+            }
+            _ => None,
+        };
+        found.map_or_else(|| super::file_argument(parsed).map(Self::File), Ok)
+    }
+
+    /// Returns where the snapshot is.
+    pub(super) fn locate(
+        self,
+        parsed: &Parsed,
+        console: &mut Console<'_>,
+    ) -> Result<Location, String> {
+        let word = match self {
+            Self::Stored(store, name) => {
+                return choose(&list(store, parsed, console)?, name, console);
+            }
+            Self::File(word) => word,
+        };
+        let storage = StorageSettings::read(parsed, console)?;
+        let store = word.strip_suffix("/latest");
+        let Ok(mut location) = Location::parse(word, &storage.env_lookup()) else {
+            // The URL of a bucket or a prefix has no object name.
+            return Self::Stored(Some(word), None).locate(parsed, console);
+        };
+        let is_store = match &mut location {
+            Location::Standard => false,
+            Location::File(path) => path.is_dir() || (store.is_some() && !path.exists()),
+            Location::Object(object) => {
+                object.set_store(storage.complete(object.store_settings().clone())?.0);
+                let extension = Path::new(word).extension();
+                extension.is_none_or(|it| it != "snap" && it != "age")
+                    && matches!(object.reader(&console.env_lookup()), Err(StoreError::NotFound(_)))
+            }
+        };
+        if !is_store {
+            return Ok(location);
+        }
+        match list(Some(store.unwrap_or(word)), parsed, console) {
+            Ok(listings) if listings.iter().any(|it| !it.snapshots.is_empty()) => {
+                choose(&listings, None, console)
+            }
+            // Opening it says that it is missing, or a directory.
+            _ => Ok(location),
+        }
+    }
+}
+
+/// Finds a snapshot in the first store that has it; without a name, the newest one of all.
+fn choose(
+    listings: &[Listing],
+    name: Option<Name>,
+    console: &mut Console<'_>,
+) -> Result<Location, String> {
+    let all = listings.iter().rev().flat_map(|it| it.snapshots.iter().map(move |one| (it, one)));
+    let wanted = all.filter(|(_, one)| name.is_none_or(|name| one.stored.name == name));
+    let Some((listing, chosen)) = wanted.max_by_key(|(_, one)| one.stored.name) else {
+        let only = listings.iter().find(|it| name.is_none() && it.has_static_name);
+        return match (only, name) {
+            (Some(it), _) => Ok(Location::stored(&it.settings, Name { id: 0, encrypted: false })),
+            (None, Some(name)) => Err(format!("Error: snapshot {name} not found")),
+            (None, None) => Err("Error: the store has no snapshots".to_owned()),
+        };
+    };
+    let location = Location::stored(&listing.settings, chosen.stored.name);
+    if name.is_some() {
+        return Ok(location);
+    }
+    // After a disaster, the newest snapshot may be one of the damage.
+    let holds = find_holds(&listing.snapshots);
+    let mut larger = listing.snapshots.iter().rev().filter(|older| older.has_more_than(chosen));
+    if let Some((name, reason)) = larger.find_map(|older| holds.get_key_value(&older.stored.name)) {
+        return Err(format!(
+            "Error: the latest snapshot, {location}, has less data than {}, which is {reason}. \
+             Name the one that you want, or first run 'consul snapshot release {}'",
+            Location::stored(&listing.settings, *name),
+            store_arguments(&listing.settings)
+        ));
+    }
+    console.eprintln(format_args!("The latest snapshot is {location}"));
+    Ok(location)
+}
+
+/// Returns a client and the datacenter, from flags, the snapshot agent's files and the environment.
+pub(super) fn connect(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<(Client, String), String> {
+    if parsed.given("config-file") || parsed.given("config-dir") {
+        return StorageSettings::read(parsed, console)?.connect(console);
+    }
+    let client = http::client(parsed, console).map_err(|why| http::connect_error(&why))?;
+    Ok((client, parsed.text("datacenter").to_owned()))
+}
