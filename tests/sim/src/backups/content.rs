@@ -18,5 +18,6 @@ pub(super) fn inspect(store: Store, name: Name, content: &[u8]) -> SnapshotConte
     };
     let keys = report.map(|report| report.keys).unwrap_or_default();
     let keys = keys.iter().filter_map(|key| key.name.strip_prefix(KEY_PREFIX)?.parse().ok());
-    SnapshotContent { store, name, fault, keys: keys.collect() }
+    let key_count = verified.ok().and_then(|it| it.digest.counts.get("keys").copied()).unwrap_or(0);
+    SnapshotContent { store, name, fault, keys: keys.collect(), key_count }
 }

@@ -37,6 +37,8 @@ pub(super) enum ExternalFault {
     Store,
     /// A machine is partitioned from all servers.
     CutOff,
+    /// All of the workload's keys are deleted.
+    KeysDeleted,
 }
 
 pub(super) const EXTERNAL_FAULTS: &[ExternalFault] = &[
@@ -46,6 +48,7 @@ pub(super) const EXTERNAL_FAULTS: &[ExternalFault] = &[
     ExternalFault::RestoredUnrelated,
     ExternalFault::Store,
     ExternalFault::CutOff,
+    ExternalFault::KeysDeleted,
 ];
 
 /// Timeout of a request.
@@ -115,6 +118,14 @@ impl ExternalClient {
                 let client = self.client()?;
                 let delete = client.kv_delete(LOCK_KEY, DeleteCondition::Always, &options);
                 let _ = timeout(TIMEOUT, delete).await;
+            }
+            ExternalFault::KeysDeleted => {
+                let from = self.recorder.now();
+                // A deletion may take effect as late as a restore.
+                let to = from + u64::try_from(RESTORE_MAX.as_nanos()).unwrap_or(u64::MAX);
+                self.recorder.with(|history| history.deletions.push(Span { from, to }));
+                let (client, options) = (self.client()?, WriteOptions::default());
+                let _ = timeout(TIMEOUT, client.kv_delete_tree(super::KEY_PREFIX, &options)).await;
             }
             ExternalFault::SessionEnded => {
                 let client = self.client()?;

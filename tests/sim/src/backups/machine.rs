@@ -153,11 +153,11 @@ impl Loopback {
         for (name, value) in &head.headers {
             headers.push((name.as_str(), value.to_str().map_err(io::Error::other)?));
         }
-        let request = api::http::Request::new(&head.method, target, &headers, body)
+        let request = api::http::Request::new(&head.method, target, &headers, body.clone())
             .ok_or_else(|| io::Error::other("invalid request"))?;
         let recorder = self.recorder.as_ref();
         let call = recorder.map(|recorder| {
-            let call = recorder.called(&self.process, &head.method, target);
+            let call = recorder.called(&self.process, &head.method, target, &body);
             (recorder, call)
         });
         let violation = || io::Error::other("EOF");

@@ -121,7 +121,13 @@ impl Recorder {
     }
 
     /// Records an HTTP request to the Consul agent, if the checker needs it.
-    pub(super) fn called(&self, process: &Process, method: &Method, target: &str) -> Call {
+    pub(super) fn called(
+        &self,
+        process: &Process,
+        method: &Method,
+        target: &str,
+        body: &[u8],
+    ) -> Call {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let parameter = |name: &str| {
             let mut pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
@@ -140,6 +146,11 @@ impl Recorder {
             }
         } else if let Some(session) = path.strip_prefix("/v1/session/renew/") {
             EventKind::Renews { session: session.to_owned(), gone: false }
+        } else if path.starts_with("/v1/agent/check/update/")
+            && path.ends_with("saving")
+            && String::from_utf8_lossy(body).contains("\"passing\"")
+        {
+            EventKind::Passes
         } else {
             return Call(None);
         };
@@ -163,6 +174,7 @@ impl Recorder {
             | EventKind::Ended
             | EventKind::Saves
             | EventKind::GivesUp
+            | EventKind::Passes
             | EventKind::Releases
             | EventKind::Lists { .. }
             | EventKind::Publishes { .. }

@@ -18,6 +18,7 @@ use super::store::SimStore;
 use super::supervisor::{AgentSettings, ProcessFaults, Supervisor};
 use crate::agents::Machine;
 use crate::check::{Violation, check_backups};
+use crate::faults::Nemesis;
 use crate::history::backups::{BackupHistory, EventKind, Span};
 use crate::scenario::{self, Failure, Plan, RunSummary, Simulation};
 
@@ -67,6 +68,8 @@ struct Setup {
     settings: AgentSettings,
     process_faults: ProcessFaults,
     faults: Vec<ExternalFault>,
+    /// Whether all servers are lost halfway through the run, and rebuilt empty.
+    is_rebuilt: bool,
 }
 
 fn draw(rng: &mut ChaCha8Rng) -> Setup {
@@ -92,7 +95,7 @@ fn draw(rng: &mut ChaCha8Rng) -> Setup {
         clocks: may(0.3),
     };
     let faults = EXTERNAL_FAULTS.iter().copied().filter(|_| may(0.35)).collect();
-    Setup { settings, process_faults, faults }
+    Setup { settings, process_faults, faults, is_rebuilt: may(0.3) }
 }
 
 async fn run_scenario(mut sim: Simulation) -> Result<BackupsReport, Violation> {
@@ -105,7 +108,7 @@ async fn run_scenario(mut sim: Simulation) -> Result<BackupsReport, Violation> {
     let servers = sim.cluster.slots.len();
     let world = sim.world.clone();
     world.record("plan", || format!("{servers} servers, {drawn:?}, {kinds:?}"));
-    let Setup { settings, process_faults, faults } = drawn;
+    let Setup { settings, process_faults, faults, is_rebuilt } = drawn;
     sim.cluster.form().await?;
 
     let recorder = Recorder::new(&world);
@@ -165,6 +168,11 @@ async fn run_scenario(mut sim: Simulation) -> Result<BackupsReport, Violation> {
 
     let from = recorder.now();
     let faults_end = sim.started_at + sim.plan.length;
+    if is_rebuilt {
+        let halfway = sim.started_at + sim.plan.length / 2;
+        Nemesis::default().run(&mut sim.cluster, &kinds, halfway).await;
+        rebuild(&mut sim, &recorder).await?;
+    }
     sim.inject_faults(&kinds, faults_end).await?;
     if !kinds.is_empty() {
         recorder.record_fault(from);
@@ -187,6 +195,28 @@ async fn run_scenario(mut sim: Simulation) -> Result<BackupsReport, Violation> {
     let history = world.with(|state| std::mem::take(&mut state.backups));
     let recovered = check_backups(&history)?;
     Ok(report(summary, &history, recovered))
+}
+
+/// Replaces all servers by empty ones, while the snapshot agents and their machines keep running.
+async fn rebuild(sim: &mut Simulation, recorder: &Recorder) -> Result<(), Violation> {
+    let from = recorder.now();
+    sim.world.record("fault", || "all servers are lost".to_owned());
+    sim.cluster.heal().await;
+    for slot in 0..sim.cluster.slots.len() {
+        sim.cluster.crash(slot, true).await;
+    }
+    for slot in 0..sim.cluster.slots.len() {
+        sim.cluster.wipe(slot);
+    }
+    sleep(Duration::from_secs(sim.rng.random_range(15..40))).await;
+    sim.cluster.bootstrap().await;
+    sim.cluster.form().await?;
+    let to = recorder.now();
+    recorder.with(|history| history.rebuilds.push(Span { from, to }));
+    // The machines find the new servers by themselves, which takes up to this long.
+    let to = to + u64::try_from(RECOVERY.as_nanos()).unwrap_or(u64::MAX);
+    recorder.with(|history| history.faults.push(Span { from, to }));
+    Ok(())
 }
 
 fn report(summary: RunSummary, history: &BackupHistory, recovered: Duration) -> BackupsReport {

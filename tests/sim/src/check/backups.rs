@@ -41,8 +41,8 @@ struct Snapshot {
     start: Moment,
     /// When it became visible in each store.
     stores: BTreeMap<Store, Moment>,
-    /// Whether a store acknowledged the publication to the process.
-    is_known: bool,
+    /// The stores that acknowledged the publication to the process.
+    acknowledged: BTreeSet<Store>,
 }
 
 /// Checks a backup history. Returns the time from the last fault until every store had a new
@@ -56,6 +56,8 @@ pub fn check_backups(history: &BackupHistory) -> Result<Duration, Violation> {
     restorable(history)?;
     contains_acknowledged_writes(history, &snapshots)?;
     rotation_keeps_newest(history, &snapshots)?;
+    last_with_data_stays(history, &snapshots)?;
+    passes_only_after_observing(history)?;
     one_per_interval(history, &snapshots)?;
     none_missed(history, &snapshots)?;
     gives_up_only_after_failures(history)?;
@@ -94,7 +96,7 @@ fn snapshots(history: &BackupHistory) -> Result<Vec<Snapshot>, Violation> {
                     name: *name,
                     start,
                     stores: BTreeMap::new(),
-                    is_known: false,
+                    acknowledged: BTreeSet::new(),
                 });
                 if snapshot.process != event.process || snapshot.stores.contains_key(store) {
                     return Err(Violation::new(
@@ -106,7 +108,7 @@ fn snapshots(history: &BackupHistory) -> Result<Vec<Snapshot>, Violation> {
                     ));
                 }
                 snapshot.stores.insert(*store, *visible);
-                snapshot.is_known |= event.returned.is_some();
+                snapshot.acknowledged.extend(event.returned.map(|_| *store));
             }
             _ => {}
         }
@@ -218,8 +220,8 @@ fn restorable(history: &BackupHistory) -> Result<(), Violation> {
     }
 }
 
-/// Checks that a snapshot contains all writes acknowledged before its start, unless a restore
-/// intervened. Stale snapshots are exempt.
+/// Checks that a snapshot contains all writes acknowledged before its start, unless a restore,
+/// a rebuild or a deletion intervened. Stale snapshots are exempt.
 fn contains_acknowledged_writes(
     history: &BackupHistory,
     snapshots: &[Snapshot],
@@ -240,8 +242,9 @@ fn contains_acknowledged_writes(
         });
         let uploaded = uploaded.unwrap_or(Moment::MAX);
         let since = |called| {
-            let mut restores = history.restores.iter();
-            restores.any(|restore| restore.overlaps(called, uploaded))
+            let mut losses =
+                history.restores.iter().chain(&history.rebuilds).chain(&history.deletions);
+            losses.any(|loss| loss.overlaps(called, uploaded))
         };
         let mut writes = history.writes.iter();
         let missing = writes.find(|write| {
@@ -291,12 +294,12 @@ fn rotation_keeps_newest(history: &BackupHistory, snapshots: &[Snapshot]) -> Res
                 let older = kept.find(|kept| {
                     let was_there = kept.stores.get(store).copied().unwrap_or(Moment::MAX);
                     let acquired = last_acquired(history, removed.process, removed.start);
-                    let is_own = kept.process == removed.process && kept.is_known;
+                    let is_own = kept.process == removed.process && !kept.acknowledged.is_empty();
                     // A process that could not list the store, or saved concurrently, could not
                     // know the other id.
                     kept.start < removed.start
                         && was_there < removed.start
-                        && (is_own || has_seen(history, removed, kept, acquired))
+                        && (is_own || has_seen(history, removed, kept, acquired, None))
                 });
                 if let Some(older) = older {
                     return Err(Violation::new(
@@ -329,39 +332,125 @@ fn expired(retention: Retention, seen: &[Name]) -> BTreeSet<Name> {
     names.into_iter().collect()
 }
 
-/// Checks that two snapshots start at least an interval apart if the second process could know of
-/// the first snapshot: it published that one itself, or saw it in a listing since acquiring the
-/// lock.
+/// Checks that the last snapshot with data is never removed: a store keeps one with at least half of
+/// the keys, and one of a cluster that was lost and not restored. Nobody releases snapshots here.
+fn last_with_data_stays(history: &BackupHistory, snapshots: &[Snapshot]) -> Result<(), Violation> {
+    /// The smallest number of keys whose loss is checked.
+    const KEYS_MIN: u64 = 10;
+    let mut removals: Vec<(Moment, Store, Name)> = Vec::new();
+    for event in &history.events {
+        if let EventKind::Removes { store, name, gone: Some(gone) } = event.kind {
+            removals.push((gone, store, name));
+        }
+    }
+    removals.sort_unstable();
+    let mut removed = BTreeSet::new();
+    for (at, store, name) in removals {
+        let contents = history.contents.iter().filter(|content| content.store == store);
+        let is_first = removed.insert((store, name));
+        let Some(lost) = contents.clone().find(|content| is_first && content.name == name) else {
+            continue;
+        };
+        let is_left = |name: Name| {
+            let snapshot = snapshots.iter().find(|snapshot| snapshot.name == name);
+            let visible = snapshot.and_then(|snapshot| snapshot.stores.get(&store));
+            visible.is_some_and(|visible| *visible <= at) && !removed.contains(&(store, name))
+        };
+        let left: Vec<_> = contents.filter(|content| is_left(content.name)).collect();
+        let most = left.iter().map(|content| content.key_count).max().unwrap_or(0);
+        let is_last_of_lost_cluster = history.rebuilds.iter().any(|rebuild| {
+            let writes = history.writes.iter().filter(|write| write.returned < rebuild.from);
+            let before: BTreeSet<u64> = writes.map(|write| write.key).collect();
+            !history.restores.iter().any(|restore| restore.overlaps(rebuild.from, at))
+                && rebuild.to < at
+                && !lost.keys.is_disjoint(&before)
+                && !left.iter().any(|content| is_before(snapshots, content.name, rebuild.to))
+        });
+        if is_last_of_lost_cluster || (lost.key_count >= KEYS_MIN && most * 2 < lost.key_count) {
+            return Err(Violation::new(
+                "the last snapshot with data is never removed",
+                format!(
+                    "{name} with {} keys leaves store {store} at {:.3}; the others have at most {most}; rebuilds: {:?}",
+                    lost.key_count,
+                    seconds(at),
+                    history.rebuilds
+                ),
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn is_before(snapshots: &[Snapshot], name: Name, moment: Moment) -> bool {
+    snapshots.iter().any(|snapshot| snapshot.name == name && snapshot.start < moment)
+}
+
+/// Checks that a process reports that it saves only after it has listed or published a snapshot in
+/// every store.
+fn passes_only_after_observing(history: &BackupHistory) -> Result<(), Violation> {
+    for report in history.events.iter().filter(|event| event.kind == EventKind::Passes) {
+        let earlier = history.events.iter().filter(|event| {
+            event.process == report.process && event.returned.is_some_and(|at| at <= report.called)
+        });
+        let observed: BTreeSet<Store> = earlier
+            .filter_map(|event| match &event.kind {
+                EventKind::Lists { store, names } if !names.is_empty() => Some(*store),
+                EventKind::Publishes { store, .. } => Some(*store),
+                _ => None,
+            })
+            .collect();
+        if observed.len() < history.retentions.len() {
+            return Err(Violation::new(
+                "a check passes only for what was observed in each store",
+                format!(
+                    "process {} reports passing at {:.3}, and has seen snapshots only in {observed:?}",
+                    report.process,
+                    seconds(report.called)
+                ),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no snapshot starts while its process could know of one of the last interval in every
+/// store: it published that one itself, or saw it in a listing since acquiring the lock.
 ///
-/// With clock skew an id does not tell the time, so only a process's own snapshots count.
+/// With clock skew an id does not tell the time, so only a process's own snapshots count. After a
+/// restore or a rebuild, the earlier snapshot may be one of another cluster.
 fn one_per_interval(history: &BackupHistory, snapshots: &[Snapshot]) -> Result<(), Violation> {
     let least = ns(history.interval.saturating_sub(TOLERANCE));
     for (position, later) in snapshots.iter().enumerate() {
         let acquired = last_acquired(history, later.process, later.start);
-        for earlier in snapshots[..position].iter().rev() {
-            if later.start - earlier.start >= least {
-                break;
+        let is_known_in = |earlier: &Snapshot, store: Store| {
+            let is_own = earlier.process == later.process && earlier.acknowledged.contains(&store);
+            if is_own && acquired <= earlier.start {
+                return true;
             }
-            let is_own = earlier.process == later.process && earlier.is_known;
-            let knows = if history.has_clock_skew {
-                is_own && acquired <= earlier.start
-            } else {
-                is_own || has_seen(history, later, earlier, acquired)
-            };
-            if knows {
-                return Err(Violation::new(
-                    "there is one snapshot in an interval",
-                    format!(
-                        "{} of process {} was begun at {:.3}, {} of process {} at {:.3}",
-                        earlier.name,
-                        earlier.process,
-                        seconds(earlier.start),
-                        later.name,
-                        later.process,
-                        seconds(later.start)
-                    ),
-                ));
-            }
+            // A stale snapshot may have the state from before any earlier restore.
+            let from = if history.stale { 0 } else { earlier.start };
+            let mut replaced = history.restores.iter().chain(&history.rebuilds);
+            !history.has_clock_skew
+                && !replaced.any(|span| span.overlaps(from, later.start))
+                && (is_own || has_seen(history, later, earlier, acquired, Some(store)))
+        };
+        let recent = snapshots[..position].iter().filter(|it| later.start - it.start < least);
+        // A store that lagged behind gets its next snapshot together with the others.
+        let is_early = (0..history.retentions.len())
+            .all(|store| recent.clone().any(|earlier| is_known_in(earlier, store)));
+        if is_early && let Some(earlier) = recent.clone().next_back() {
+            return Err(Violation::new(
+                "there is one snapshot in an interval",
+                format!(
+                    "{} of process {} was begun at {:.3}, {} of process {} at {:.3}",
+                    earlier.name,
+                    earlier.process,
+                    seconds(earlier.start),
+                    later.name,
+                    later.process,
+                    seconds(later.start)
+                ),
+            ));
         }
     }
     Ok(())
@@ -382,12 +471,14 @@ fn has_seen(
     later: &Snapshot,
     earlier: &Snapshot,
     acquired: Moment,
+    only: Option<Store>,
 ) -> bool {
     history.events.iter().any(|event| {
-        let EventKind::Lists { names, .. } = &event.kind else {
+        let EventKind::Lists { names, store } = &event.kind else {
             return false;
         };
         event.process == later.process
+            && only.is_none_or(|only| only == *store)
             && event.called >= acquired
             && event.returned.is_some_and(|returned| returned <= later.start)
             && names.contains(&earlier.name)
@@ -658,6 +749,26 @@ mod tests {
             .lists(1, 182, &[1, 62, 122])
             .removes(1, 182, 1);
         assert_eq!(back.violation(), property);
+    }
+
+    #[test]
+    fn the_last_snapshot_with_data_must_stay() {
+        let violation = |counts: [u64; 3]| {
+            let mut history = HistoryBuilder::new();
+            history.acquires(1, 1);
+            for (id, key_count) in [2, 62, 122].into_iter().zip(counts) {
+                history.saves(1, id).0.contents.push(crate::history::backups::SnapshotContent {
+                    store: 0,
+                    name: name(id),
+                    fault: None,
+                    keys: BTreeSet::new(),
+                    key_count,
+                });
+            }
+            history.lists(1, 122, &[2, 62, 122]).removes(1, 122, 2).violation()
+        };
+        assert_eq!(violation([100, 50, 3]), None);
+        assert_eq!(violation([100, 49, 3]), Some("the last snapshot with data is never removed"));
     }
 
     #[test]

@@ -46,6 +46,8 @@ pub enum EventKind {
     Releases,
     /// The process logged that it gave up the lock after too many failed snapshots.
     GivesUp,
+    /// The process reported its check "Saving Snapshots" as passing.
+    Passes,
     /// The lock key was read.
     Reads {
         /// Whether the read used the `consistent` mode.
@@ -127,6 +129,8 @@ pub struct SnapshotContent {
     pub fault: Option<String>,
     /// The workload's keys in the snapshot.
     pub keys: BTreeSet<u64>,
+    /// The number of all keys in the snapshot.
+    pub key_count: u64,
 }
 
 /// The settings and observations of a backup run.
@@ -154,6 +158,10 @@ pub struct BackupHistory {
     pub writes: Vec<AcknowledgedWrite>,
     /// Periods in which a restore took effect, or may have.
     pub restores: Vec<Span>,
+    /// Periods in which all servers were replaced by empty ones.
+    pub rebuilds: Vec<Span>,
+    /// Periods in which the workload's keys were deleted, or may have been.
+    pub deletions: Vec<Span>,
     /// Periods with a fault that can keep an agent from saving.
     pub faults: Vec<Span>,
     /// Periods in which processes were suspended.
