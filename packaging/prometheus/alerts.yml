@@ -37,6 +37,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} knows no server"
           description: Run consul doctor on this agent.
+      - alert: ConsulStateMismatch
+        expr: consul_state_mismatches > 0 or consul_state_quarantined > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Servers of {{ $labels.job }} hold different data"
+          description: Run consul operator verify.
+      - alert: ConsulStateRebuilt
+        expr: increase(consul_state_rebuilds[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} held other data than the majority, and was rebuilt"
+          description: Read its log, and check its memory and disk.
       - alert: ConsulLeaderFlapping
         expr: sum by (job) (increase(consul_raft_state_leader[15m])) > 3.5
         labels: {severity: warning}

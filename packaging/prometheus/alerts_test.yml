@@ -9,6 +9,10 @@ tests:
       - {series: 'consul_raft_hasLeader{job="consul-faulty"}', values: 0x30}
       - {series: 'consul_raft_lastContact{job="consul-healthy"}', values: 50x30}
       - {series: 'consul_raft_lastContact{job="consul-faulty"}', values: 60000x30}
+      - {series: 'consul_state_mismatches{job="consul-healthy"}', values: 0x30}
+      - {series: 'consul_state_mismatches{job="consul-faulty"}', values: 1x30}
+      - {series: 'consul_state_rebuilds{job="consul-healthy"}', values: 0x30}
+      - {series: 'consul_state_rebuilds{job="consul-faulty"}', values: 0x20 1x9}
       - {series: 'consul_raft_isLeader{job="consul-healthy"}', values: 0x20 1x9}
       - {series: 'consul_raft_isLeader{job="consul-faulty"}', values: 1x30}
       - {series: 'consul_raft_state_leader{job="consul-healthy"}', values: 0x20 1 2 3x7}
@@ -54,6 +58,8 @@ tests:
           - {labels: '{alertname="ConsulLeaderSilent",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulLeaderUnreachable",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulNoServers",job="consul-faulty"}', value: 1}
+          - {labels: '{alertname="ConsulStateMismatch",job="consul-faulty"}', value: 1}
+          - {labels: '{alertname="ConsulStateRebuilt",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulLeaderFlapping",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulDiskFull",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulSlowDisk",job="consul-faulty"}', value: 1}

@@ -94,6 +94,7 @@ mod agent_self;
 mod agent_services;
 mod autopilot;
 mod catalog;
+mod comparison;
 mod coordinate;
 mod event;
 mod health;

@@ -23,9 +23,9 @@ use crate::query_string::QueryString;
 use crate::unsupported::{self, LoggedParameters};
 use crate::{
     acl, acl_replication, agent, agent_doctor, agent_health, agent_members, agent_metrics,
-    agent_profile, agent_self, agent_services, autopilot, catalog, coordinate, event, health, kv,
-    kv_replication, lanes, operator, query, restore_preview, session, snapshot, status, summary,
-    txn, ui, usage,
+    agent_profile, agent_self, agent_services, autopilot, catalog, comparison, coordinate, event,
+    health, kv, kv_replication, lanes, operator, query, restore_preview, session, snapshot, status,
+    summary, txn, ui, usage,
 };
 use Path::{Exact, Prefix};
 use Policy::{Read, Stream, Write};
@@ -182,6 +182,7 @@ const ROUTES: &[Route] = &[
     route(Get, Exact("/v1/operator/autopilot/state"), Read, autopilot::state),
     route(Get, Exact("/v1/operator/limits"), Read, lanes::limits),
     route(Put, Exact("/v1/operator/limits"), Write, lanes::set_limits),
+    route(Get, Exact("/v1/operator/verify"), Read, comparison::verify),
     route(Get, Exact("/v1/operator/usage"), Read, usage::usage),
     route(Get, Exact("/v1/operator/keyring"), Read, operator::keys),
     route(Post, Exact("/v1/operator/keyring"), Write, operator::install_key),

@@ -25,6 +25,34 @@ pub struct Agent {
     pub traffic: Option<Traffic>,
     /// The write lanes of the leader.
     pub lanes: Observed<Vec<Lane>>,
+    /// The leader's comparison of the servers' states.
+    pub states: Observed<Vec<ComparedState>>,
+}
+
+/// A server's result in the comparison of states.
+#[derive(Debug, Clone)]
+pub struct ComparedState {
+    /// Its node name.
+    pub server: String,
+    /// How its state relates to the others.
+    pub status: StateStatus,
+    /// The tables in which it differs.
+    pub tables: Vec<String>,
+}
+
+/// How a server's state relates to those of the others.
+#[derive(Debug, Clone, Copy)]
+pub enum StateStatus {
+    /// It is equal.
+    Equal,
+    /// It differs from the majority, and is not used until it is rebuilt.
+    InRepair,
+    /// It differs from the majority within an hour of a rebuild.
+    DiffersAgain,
+    /// States differ, and no majority of the voters has the same.
+    NoMajority,
+    /// It was not compared, for this reason.
+    NotCompared(&'static str),
 }
 
 /// A server as the examining agent sees it.

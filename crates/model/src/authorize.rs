@@ -257,6 +257,9 @@ impl Operation {
             Self::AutopilotConfig => "AutopilotConfig",
             Self::AutopilotHealth => "AutopilotHealth",
             Self::Limits => "Limits",
+            Self::CompareStates => "CompareStates",
+            Self::RequestDigests(_) => "RequestDigests",
+            Self::ReportDigests(_) => "ReportDigests",
             Self::KvReplication => "KvReplication",
         }
     }
@@ -282,6 +285,8 @@ impl Operation {
             | Self::AclVersion(_)
             | Self::AclReplication
             | Self::BootstrapPromise { .. }
+            | Self::RequestDigests(_)
+            | Self::ReportDigests(_)
             | Self::SessionRenew(_) => Ok(()),
             Self::AclReplicationAcceptLoss => permissions.require_management(),
             Self::FireEvent(event) => {
@@ -294,6 +299,7 @@ impl Operation {
             | Self::KvReplication
             | Self::AutopilotConfig
             | Self::Limits
+            | Self::CompareStates
             | Self::AutopilotHealth => permissions.require(Resource::Operator, b"", Access::Read),
             Self::RaftRemovePeer(_) | Self::TransferLeader(_) => {
                 permissions.require(Resource::Operator, b"", Access::Write)

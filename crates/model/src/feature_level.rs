@@ -274,7 +274,15 @@ impl Operation {
             | Self::AclReplication
             | Self::AclReplicationAcceptLoss => FeatureLevel::Three,
             Self::Limits => FeatureLevel::Four,
+            Self::CompareStates | Self::RequestDigests(_) | Self::ReportDigests(_) => {
+                FeatureLevel::Five
+            }
         }
+    }
+
+    /// Returns whether only the servers that receive it need its level, and not all of the datacenter.
+    pub fn tolerates_older_servers(&self) -> bool {
+        matches!(self, Self::CompareStates | Self::RequestDigests(_) | Self::ReportDigests(_))
     }
 }
 

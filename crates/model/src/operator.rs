@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    AclReplicationStatus, AclVersion, AutopilotConfig, ClusterHealth, DatacenterCoordinates, Index,
-    KvReplicationStatus, LaneUsage, NewEvent, NodeCoordinate, ResolvedToken, Session, Text,
-    TokenCheck,
+    AclReplicationStatus, AclVersion, AutopilotConfig, ClusterHealth, DatacenterCoordinates,
+    DigestReport, DigestRequest, Index, KvReplicationStatus, LaneUsage, NewEvent, NodeCoordinate,
+    ResolvedToken, Session, StateComparison, Text, TokenCheck, Verdict,
 };
 
 /// A request to a server that is neither a read of the state nor a [`Command`](crate::Command) of the caller's own.
@@ -76,6 +76,12 @@ pub enum Operation {
     AutopilotHealth,
     /// Returns the budgets and the load of the lanes, as [`OperationResponse::Limits`].
     Limits,
+    /// Compares the states of the servers now. Returns [`OperationResponse::StateComparison`].
+    CompareStates,
+    /// Asks a server to send [`Operation::ReportDigests`] to its leader. Returns [`OperationResponse::Nothing`].
+    RequestDigests(DigestRequest),
+    /// Reports a server's digests to the leader that asked for them. Returns [`OperationResponse::Verdict`].
+    ReportDigests(Box<DigestReport>),
 }
 
 /// The response to an [`Operation`].
@@ -113,6 +119,10 @@ pub enum OperationResponse {
     AutopilotHealth(ClusterHealth),
     /// The lanes, by priority.
     Limits(Vec<LaneUsage>),
+    /// The result of a comparison of the servers' states.
+    StateComparison(StateComparison),
+    /// What the comparison means for the server that has reported.
+    Verdict(Box<Verdict>),
 }
 
 impl Operation {
@@ -127,6 +137,8 @@ impl Operation {
             | Self::ResolveRules(_)
             | Self::BootstrapPromise { .. }
             | Self::AclVersion(_)
+            | Self::RequestDigests(_)
+            | Self::ReportDigests(_)
             | Self::AclReplication => TokenCheck::Skip,
             Self::AclReplicationAcceptLoss => TokenCheck::Management,
             Self::SessionRenew(_) | Self::UpdateCoordinate(_) => TokenCheck::ExistsIfVersion8,
@@ -137,6 +149,7 @@ impl Operation {
             | Self::AutopilotConfig
             | Self::AutopilotHealth
             | Self::Limits
+            | Self::CompareStates
             | Self::Keyring(_)
             | Self::PoolKeyring { .. }
             | Self::FireEvent(_) => TokenCheck::Exists,
@@ -153,6 +166,7 @@ impl Operation {
             | Self::AutopilotConfig
             | Self::AutopilotHealth
             | Self::Limits
+            | Self::CompareStates
             | Self::SessionRenew(_)
             | Self::AclVersion(_)
             | Self::AclReplication
@@ -167,6 +181,8 @@ impl Operation {
             | Self::ResolveRules(_)
             | Self::FireEvent(_)
             | Self::UpdateCoordinate(_)
+            | Self::RequestDigests(_)
+            | Self::ReportDigests(_)
             | Self::BootstrapPromise { .. } => false,
         }
     }

@@ -80,6 +80,11 @@ impl Request {
         }
     }
 
+    /// Whether only the servers that receive it need its [level](Self::level).
+    pub fn tolerates_older_servers(&self) -> bool {
+        matches!(self, Self::Operate(operation, _) if operation.tolerates_older_servers())
+    }
+
     /// The datacenter that it is for; empty for that of the receiving server.
     pub fn datacenter(&self) -> &[u8] {
         match self {
@@ -115,6 +120,8 @@ impl Request {
                 | Operation::AutopilotConfig
                 | Operation::AutopilotHealth
                 | Operation::Limits
+                | Operation::CompareStates
+                | Operation::RequestDigests(_)
                 | Operation::Keyring(_)
                 | Operation::PoolKeyring { .. }
                 | Operation::ResolveToken
@@ -127,6 +134,7 @@ impl Request {
                 | Operation::BootstrapPromise { .. } => true,
                 Operation::RaftRemovePeer(_)
                 | Operation::TransferLeader(_)
+                | Operation::ReportDigests(_)
                 | Operation::FireEvent(_) => false,
             },
             Self::Write(..) => false,

@@ -18,6 +18,7 @@ use crate::{
 };
 
 mod catalog;
+mod comparison;
 mod envelope;
 
 mod acl;
@@ -472,6 +473,9 @@ fn operations() -> Vec<Operation> {
         Operation::AutopilotConfig,
         Operation::AutopilotHealth,
         Operation::Limits,
+        Operation::CompareStates,
+        Operation::RequestDigests(comparison::REQUEST),
+        Operation::ReportDigests(Box::new(comparison::report())),
         Operation::RaftRemovePeer("10.0.0.3:8300".to_owned()),
         Operation::Keyring(KeyringVerb::Install("key".to_owned())),
         Operation::PoolKeyring { wan: true, verb: KeyringVerb::List },
@@ -544,6 +548,8 @@ fn operated() -> Vec<OperationResponse> {
         OperationResponse::Fired(id(39)),
         OperationResponse::AutopilotConfig(autopilot::CONFIG),
         OperationResponse::AutopilotHealth(autopilot::health()),
+        OperationResponse::StateComparison(comparison::result()),
+        OperationResponse::Verdict(Box::new(comparison::verdict())),
         OperationResponse::Limits(vec![model::LaneUsage {
             lane: model::Lane::Keys,
             limit: 1,
@@ -856,12 +862,13 @@ fn messages_match_the_first_release() {
             Datacenters, DatacenterCoordinates, Probe, KvReplication,
             AutopilotConfig, AutopilotHealth, Limits,
             AclVersion, AclReplication, AclReplicationAcceptLoss, ResolveRules,
+            CompareStates, RequestDigests, ReportDigests,
         } of operations())),
         encoded(each_variant!(OperationResponse {
             Nothing, Peers, RaftConfiguration, Keyring, Policy, Fired, Session,
             Datacenters, DatacenterCoordinates, Role, KvReplication,
             AutopilotConfig, AutopilotHealth, Limits,
-            AclVersion, AclReplication,
+            AclVersion, AclReplication, StateComparison, Verdict,
         } of operated())),
         parts().concat(),
         catalog::fields(),

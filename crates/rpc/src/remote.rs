@@ -104,6 +104,18 @@ impl RemoteBackend {
         self.servers().first_for(datacenter).cloned().ok_or(Error::NoServers)
     }
 
+    /// Returns the server to call. Fails unless the servers have the level that the request needs.
+    fn server_for(&self, request: &Request) -> Result<ServerAddress, Error> {
+        if request.tolerates_older_servers()
+            && let Some(server) = self.servers().first_with_level(request.level())
+        {
+            return Ok(server.clone());
+        }
+        let server = self.first(request.datacenter())?;
+        self.servers().require_level(request.level())?;
+        Ok(server)
+    }
+
     /// Converts the error of a snapshot request, and prefers another server if this one is at fault.
     fn snapshot_error(&self, server: &ServerAddress, datacenter: &[u8], error: CallError) -> Error {
         let is_foreign = server.is_outside(datacenter);
@@ -127,9 +139,8 @@ impl RemoteBackend {
             let attempt_start = Instant::now();
             let build = || request(begun.elapsed());
             let request = build();
-            let server = self.first(request.datacenter())?;
+            let server = self.server_for(&request)?;
             let is_foreign = server.is_outside(request.datacenter());
-            self.servers().require_level(request.level())?;
             let is_idempotent = request.is_idempotent();
             let level = self.servers().level_of(&server);
             let result =

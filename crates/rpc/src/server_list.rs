@@ -86,6 +86,13 @@ impl ServerList {
         self.list.first()
     }
 
+    /// The first server that has this level. Older servers before it move to the end.
+    pub(crate) fn first_with_level(&mut self, level: FeatureLevel) -> Option<&ServerAddress> {
+        let position = self.list.iter().position(|it| self.level_of(it) >= Some(level))?;
+        self.list.rotate_left(position);
+        self.first()
+    }
+
     /// The server to call for this datacenter. Servers of releases that reach no other datacenter move to the end, if there is a newer one.
     pub(crate) fn first_for(&mut self, datacenter: &[u8]) -> Option<&ServerAddress> {
         if self.first()?.is_outside(datacenter) {

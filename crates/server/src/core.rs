@@ -20,6 +20,7 @@ use uuid::Uuid;
 use crate::access::{Resolver, refresh_tokens};
 use crate::addresses::{Addresses, ResolvingTransport};
 use crate::bootstrap::BootstrapPromise;
+use crate::comparison::repair::{self, Repair};
 use crate::coordinates::CoordinateBuffer;
 use crate::datacenters::Datacenters;
 use crate::handlers::{LocalBackend, MemberHandler};
@@ -27,6 +28,7 @@ use crate::lanes::Lanes;
 use crate::leader::SessionTimers;
 use crate::leader::acl_replication::ReplicationToken;
 use crate::leader::autopilot::HealthChanges;
+use crate::leader::comparison::Comparisons;
 use crate::leader::kv_replication::ProgressTable;
 use crate::levels::{self, Levels};
 use crate::machine::Machine;
@@ -160,6 +162,8 @@ pub(crate) struct Core {
     pub(crate) lanes: Lanes,
     pub(crate) kv_replication: ProgressTable,
     pub(crate) health_changes: HealthChanges,
+    pub(crate) comparisons: Comparisons,
+    pub(crate) repair: Repair,
     pub(crate) resolver: Resolver,
     pub(crate) replication_token: ReplicationToken,
     pub(crate) acl_replication: leader::acl_replication::Progress,
@@ -378,6 +382,7 @@ async fn run_background(core: Arc<Core>, mut stop: watch::Receiver<bool>) {
         () = scheduler::profile::label("coordinates", coordinates::run(&core)) => {}
         () = timeline::run(&core) => {}
         () = state_age::run(&core) => {}
+        () = Box::pin(repair::run(&core)) => {}
         () = Box::pin(refresh_tokens(&core)) => {}
         () = bootstrapping => {}
         () = scheduler::profile::label("tombstones", crate::tombstones::run(&core)) => {}
@@ -423,6 +428,7 @@ impl Server {
             Arc::clone(&timers),
             Arc::clone(&lock_delays_pending),
         );
+        let repair = Repair::new(machine.history());
         let machine = Box::new(machine);
         let peer_config = log.clone();
         let levels_file = consensus::SideFile::new(Arc::clone(&disk), levels::FILE);
@@ -477,6 +483,8 @@ impl Server {
             lanes: Lanes::default(),
             kv_replication: ProgressTable::default(),
             health_changes: HealthChanges::default(),
+            comparisons: Comparisons::default(),
+            repair,
             resolver: Resolver::default(),
             acl_replication: leader::acl_replication::Progress::default(),
             timers,
@@ -518,6 +526,12 @@ impl Server {
             is_leader: self.core.leads(),
             longest_inline_read: self.core.reads.longest_inline(),
         }
+    }
+
+    /// Returns the index of the last applied log entry, and the digest of the state at that entry.
+    pub fn state_digest(&self) -> (u64, store::Digest) {
+        let view = self.core.state.view();
+        (view.log_index(), view.digest())
     }
 
     /// Returns the budget and the load of each lane. Only the leader has a load.

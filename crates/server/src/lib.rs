@@ -11,6 +11,7 @@ mod access;
 mod acl;
 mod addresses;
 mod bootstrap;
+mod comparison;
 mod config;
 mod coordinates;
 mod core;
@@ -55,6 +56,7 @@ pub use leader::acl_replication::ReplicationToken;
 pub use leader::kv_replication::KvReplication;
 pub use no_peers::NoPeers;
 pub use recovery::{GossipContext, RecoveryError, read_peers_file, recover, recover_with_gossip};
+pub use store::Digest as StateDigest;
 pub use transport::PoolTransport;
 
 /// Entry points for the fuzz targets.

@@ -17,6 +17,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::Instant;
 
+use crate::comparison::History;
 use crate::leader::SessionTimers;
 use crate::metrics;
 
@@ -39,6 +40,7 @@ pub(crate) struct Machine {
     timers: Arc<SessionTimers>,
     /// Notified when an invalidated session leaves lock-delays that have not started yet.
     lock_delays_pending: Arc<Notify>,
+    history: Arc<History>,
 }
 
 /// The entries that are applied but not published: the notifications to send once they are visible.
@@ -59,8 +61,23 @@ impl Machine {
         timers: Arc<SessionTimers>,
         lock_delays_pending: Arc<Notify>,
     ) -> Self {
-        let (slice, waking) = (Slice::default(), JoinSet::new());
-        Self { store, rows_max, step_rows: 0, slice, waking, replaced, timers, lock_delays_pending }
+        let (slice, waking, history) = (Slice::default(), JoinSet::new(), Arc::default());
+        Self {
+            store,
+            rows_max,
+            step_rows: 0,
+            slice,
+            waking,
+            replaced,
+            timers,
+            lock_delays_pending,
+            history,
+        }
+    }
+
+    /// Returns the digests of the entries that it applies.
+    pub(crate) fn history(&self) -> Arc<History> {
+        Arc::clone(&self.history)
     }
 
     async fn apply_batch(
@@ -81,6 +98,7 @@ impl Machine {
                     replies.push(Box::new(()));
                 }
             }
+            self.history.record(self.store.digest());
         }
         self.publish();
         Ok(replies)
@@ -183,21 +201,29 @@ impl StateMachine for Machine {
         if self.store.has_open_restore() {
             return None;
         }
-        Some(Box::new(Checkpoint(self.store.freeze())))
+        let (history, generation) = (self.history(), self.history.generation());
+        Some(Box::new(Checkpoint { view: self.store.freeze(), history, generation }))
     }
 
     fn install(&mut self, source: &mut dyn io::Read) -> Result<(), MachineError> {
         self.store.install(source).map_err(|error| MachineError::new(error.to_string()))?;
+        self.history.restart(self.store.digest());
         self.notify_replaced();
         Ok(())
     }
 }
 
-struct Checkpoint(View);
+struct Checkpoint {
+    view: View,
+    history: Arc<History>,
+    generation: u64,
+}
 
 impl StateView for Checkpoint {
     fn write_to(self: Box<Self>, out: &mut dyn io::Write) -> io::Result<()> {
-        store::checkpoint::write(&self.0, out)
+        // A mismatch is reported to the leader. Refusing the checkpoint would let the log fill the disk.
+        self.history.verify(&self.view, self.generation);
+        store::checkpoint::write(&self.view, out)
     }
 }
 

@@ -40,6 +40,14 @@ pub(crate) static MEMBER: Timing = LazyLock::new(|| histogram!("consul.leader.re
 /// Time to reap tombstones.
 pub(crate) static REAP: Timing = LazyLock::new(|| histogram!("consul.leader.reapTombstones"));
 
+/// The servers whose state differed in the last comparison; zero on followers.
+pub(crate) static MISMATCHES: LazyLock<Gauge> = LazyLock::new(|| gauge!("consul.state.mismatches"));
+/// 1 while this server doesn't use its state.
+pub(crate) static QUARANTINED: LazyLock<Gauge> =
+    LazyLock::new(|| gauge!("consul.state.quarantined"));
+/// Completed rebuilds of this server's state.
+pub(crate) static REBUILDS: Count = LazyLock::new(|| counter!("consul.state.rebuilds"));
+
 /// Time to renew a session.
 pub(crate) static RENEW: Timing = LazyLock::new(|| histogram!("consul.session.renew"));
 /// Time to invalidate an expired session.

@@ -4,7 +4,7 @@ use consensus::{MembershipError, NodeId, Peer};
 use gossip::EventError;
 use model::{
     Error, Index, NewEvent, Operation, OperationResponse, Peers, RaftConfiguration, RaftServer,
-    Uuid,
+    TokenCheck, Uuid,
 };
 use rpc::{Hop, OperateOptions, Request, Response, ServerError};
 
@@ -14,7 +14,7 @@ use crate::core::Core;
 use crate::datacenters;
 use crate::directory::{self, ServerInfo};
 use crate::keyring;
-use crate::leader::{self, acl_replication, autopilot};
+use crate::leader::{self, acl_replication, autopilot, comparison};
 use crate::route::{self, ForwardOutcome, LeaderRequest, Target};
 
 /// Executes an operation, on the leader if it needs one.
@@ -30,7 +30,8 @@ pub(crate) async fn operate(
     let needs_leader = operation.needs_leader() || source::is_remote_lookup(&operation, &options);
     // The members are in the log, not in the state, and help to find out why there is no leader.
     let can_answer = || core.has_state() || matches!(operation, Operation::RaftConfiguration);
-    if !needs_leader || (options.stale && can_answer()) {
+    let is_barred = core.repair.is_quarantined() && reads_tokens(&operation);
+    if !is_barred && (!needs_leader || (options.stale && can_answer())) {
         return match operate_local(core, hop, &operation, &options).await {
             // The token could not be resolved. Members try another server after this error.
             Err(Error::NoLeader) if !core.has_state() => Err(ServerError::NotLeader),
@@ -63,6 +64,12 @@ pub(crate) async fn operate(
         }
         routing.failed(&target);
     }
+}
+
+/// Whether an operation may look up a token in this server's state.
+fn reads_tokens(operation: &Operation) -> bool {
+    operation.token_check() != TokenCheck::Skip
+        || matches!(operation, Operation::ResolveToken | Operation::ResolveRules(_))
 }
 
 /// Executes an operation locally. [`Error::NoLeader`] means that it was not executed because this
@@ -98,6 +105,17 @@ async fn operate_local(
         Operation::AutopilotHealth if !core.leads() => Err(Error::NoLeader),
         Operation::AutopilotHealth => {
             Ok(OperationResponse::AutopilotHealth(autopilot::evaluate(core)))
+        }
+        Operation::CompareStates => {
+            comparison::compare_now(core).await.map(OperationResponse::StateComparison)
+        }
+        Operation::RequestDigests(request) => {
+            core.repair.request(request.clone());
+            Ok(OperationResponse::Nothing)
+        }
+        Operation::ReportDigests(report) => {
+            let verdict = core.comparisons.deliver((**report).clone()).await?;
+            Ok(OperationResponse::Verdict(Box::new(verdict)))
         }
         Operation::RaftRemovePeer(address) => remove_peer(core, &resolve_node_id(core, address))
             .await

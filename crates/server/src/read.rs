@@ -39,8 +39,11 @@ pub(crate) async fn read(
     let deadline = (options.index > 0).then(|| Instant::now() + options.wait);
     let is_stale = options.consistency == Consistency::Stale;
     if is_stale && core.has_state() {
-        let result = read_local(core, request, options, deadline).await;
-        return result.map_err(ServerError::Failed);
+        match read_local(core, request, options, deadline).await {
+            // The leader answers for a server that must not use its state.
+            Err(Error::NoLeader) if core.repair.is_quarantined() => {}
+            result => return result.map_err(ServerError::Failed),
+        }
     }
     if is_stale && !core.knows_leader() {
         // Members of all releases try another server after this error.
@@ -154,6 +157,7 @@ async fn read_local(
 /// Waits until a local read satisfies `consistency`.
 pub(crate) async fn ensure_consistency(core: &Core, consistency: Consistency) -> Result<(), Error> {
     match consistency {
+        _ if core.repair.is_quarantined() => Err(Error::NoLeader),
         Consistency::Stale => Ok(()),
         Consistency::Default if core.leads() && core.consensus.has_lease() => Ok(()),
         // Without a lease, the leader confirms its leadership with a quorum, as for a consistent

@@ -231,7 +231,7 @@ pub(crate) async fn forward_write(
     }
 }
 
-/// Sends a request to the leader, with this server's feature level. Fails unless all servers support the request.
+/// Sends a request to the leader, with this server's feature level. Fails unless the servers support the request.
 ///
 /// `build` runs a second time only if the leader is older than gossip says.
 pub(crate) fn call_leader<'a>(
@@ -240,8 +240,14 @@ pub(crate) fn call_leader<'a>(
     build: impl Fn() -> Request + Send + 'a,
 ) -> Result<impl Future<Output = Result<Response, CallError>> + Send + 'a, Error> {
     let (server, request) = (&leader.server, build());
-    directory::require_level(core, request.level())?;
     let level = directory::level_of(core, &server.node);
+    if !request.tolerates_older_servers() {
+        directory::require_level(core, request.level())?;
+    } else if level.is_some_and(|level| level < request.level()) {
+        let (release, name) = (request.level().release(), &server.node);
+        let text = format!("this needs the leader on release {release}; {name} is older");
+        return Err(Error::Unavailable(text));
+    }
     Ok(rpc::call_with_level(&*core.rpc, server, level, Hop::Forwarded, request, build))
 }
 

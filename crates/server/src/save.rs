@@ -32,11 +32,12 @@ pub(crate) async fn save(
     if !core.is_local(&options.datacenter) {
         return Box::pin(datacenters::save(core, hop, &options)).await;
     }
-    if options.stale && !core.has_state() && !core.knows_leader() {
+    let can_answer = core.has_state() && !core.repair.is_quarantined();
+    if options.stale && !can_answer && !core.knows_leader() {
         // Members try another server after this error.
         return Err(ServerError::NotLeader);
     }
-    if !options.stale || !core.has_state() {
+    if !options.stale || !can_answer {
         match route::target_without_hold(core, hop).await? {
             Target::Local => core.consensus.read_barrier().await.map_err(|_| match hop {
                 Hop::First | Hop::FirstFrom(_) | Hop::Wan | Hop::WanFrom(_) => {

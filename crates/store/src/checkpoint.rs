@@ -352,7 +352,7 @@ fn insert(
         kind::ACL_REPLICA => state.acl_replica = row(record)?,
         kind::ACL_RETAINED => {
             let (key, retention) = row(record)?;
-            state.acl_replica.retained.insert(key, retention);
+            state.acl_replica.retain(key, retention);
         }
         kind::COORDINATE => state.coordinates.insert(row::<NodeCoordinate>(record)?),
         kind::QUERY => state.queries.insert(row::<PreparedQuery>(record)?),

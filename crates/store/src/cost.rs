@@ -17,6 +17,9 @@ const KEY: usize = 2;
 /// The cost of writing a row with secondary indexes, such as a service instance or a session.
 const INDEXED_ROW: usize = 8;
 
+/// The bytes of a deleted value that are hashed for the digest in the time of reading a row.
+const HASHED_BYTES: usize = 8 << 10;
+
 /// Charges a command to a budget. The estimate itself visits no more rows than the budget has.
 pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
     let estimate = Estimate { state, budget };
@@ -83,7 +86,9 @@ impl Estimate<'_> {
     fn kv(&self, op: &KvOp) {
         self.add(KEY);
         if matches!(op.verb, KvVerb::DeleteTree | KvVerb::GetTree) {
-            self.each(self.state.kv.with_prefix(&op.key), KEY);
+            let mut costs =
+                self.state.kv.with_prefix(&op.key).map(|it| KEY + it.value().len() / HASHED_BYTES);
+            while costs.next().is_some_and(|cost| self.budget.spend(cost)) {}
         }
     }
 

@@ -20,7 +20,7 @@ use crate::tables::tombstone::Tombstones;
 
 /// The replicated state. A clone shares all tables, so it takes constant time.
 ///
-/// A checkpoint contains every field.
+/// A checkpoint contains every field, and [`crate::digest`] has a part for each table.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct State {
     /// The index of the last applied log entry.

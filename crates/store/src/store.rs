@@ -11,6 +11,7 @@ use crate::apply::{Applier, Effect};
 use crate::budget::RowBudget;
 use crate::checkpoint::{self, LoadError};
 use crate::cost;
+use crate::digest::Digest;
 use crate::restore::{OpenRestore, RestoredState};
 use crate::state::State;
 use crate::view::{StoreReader, View};
@@ -163,6 +164,11 @@ impl Store {
         self.version += 1;
         let view = View::new(self.version, self.state.clone());
         self.reader.publish(view, &mut self.changed)
+    }
+
+    /// Returns the index of the last applied log entry, published or not, and the digest at that entry.
+    pub fn digest(&self) -> (u64, Digest) {
+        (self.state.log_index, Digest::running(&self.state))
     }
 
     /// Returns the handle for readers.

@@ -69,6 +69,7 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
             let list = model::DatacenterCoordinates { datacenter: "dc1".into(), coordinates };
             return FakeResponse::Operate(OperationResponse::DatacenterCoordinates(vec![list]));
         }
+        "comparison" => return FakeResponse::Operate(comparison()),
         "limits" => return FakeResponse::Operate(limits()),
         "autopilot" => return FakeResponse::Operate(autopilot(rest)),
         "usage" => ReadResponse::CatalogUsage(model::Usage {
@@ -741,6 +742,20 @@ fn autopilot(servers: &str) -> OperationResponse {
     };
     let servers = (1..).zip(servers.split(' ')).map(server).collect();
     OperationResponse::AutopilotHealth(model::ClusterHealth { servers })
+}
+
+fn comparison() -> OperationResponse {
+    use model::{ComparedServer, NotCompared, RaftServer, StateComparison, StateStatus};
+    let server = |number: u8, status, tables| {
+        let (node, address) = (format!("s{number}"), format!("10.0.0.{number}:8300"));
+        let server = RaftServer { node, address, leader: false, voter: true };
+        ComparedServer { server, status, tables }
+    };
+    let servers = vec![
+        server(1, StateStatus::Quarantined, vec!["keys".to_owned()]),
+        server(2, StateStatus::NotCompared(NotCompared::OlderRelease), Vec::new()),
+    ];
+    OperationResponse::StateComparison(StateComparison { log_index: 40, servers })
 }
 
 fn limits() -> OperationResponse {

@@ -8,6 +8,7 @@ mod agent;
 mod autopilot;
 mod catalog;
 mod child;
+mod comparison;
 #[cfg(test)]
 mod compatibility;
 mod completion;
@@ -135,6 +136,8 @@ pub enum Command {
     OperatorRecover,
     /// `operator usage instances`
     OperatorUsage,
+    /// `operator verify`
+    OperatorVerify,
     /// `reload`
     Reload,
     /// `rtt`
@@ -237,6 +240,7 @@ impl Command {
         Self::OperatorRaft,
         Self::OperatorRecover,
         Self::OperatorUsage,
+        Self::OperatorVerify,
         Self::Reload,
         Self::Rtt,
         Self::ServicesDeregister,
@@ -295,6 +299,7 @@ impl Command {
             Self::OperatorRaft => &operator::RAFT,
             Self::OperatorRecover => &operator_recover::SYNTAX,
             Self::OperatorUsage => &operator_usage::INSTANCES,
+            Self::OperatorVerify => &comparison::VERIFY,
             Self::Reload => &reload::SYNTAX,
             Self::Rtt => &rtt::SYNTAX,
             Self::ServicesDeregister => &services::DEREGISTER,
@@ -353,6 +358,7 @@ impl Command {
             Self::OperatorRaft => operator::raft(parsed, console),
             Self::OperatorRecover => operator_recover::run(parsed, console),
             Self::OperatorUsage => autopilot::run(parsed, console, operator_usage::instances),
+            Self::OperatorVerify => comparison::verify(parsed, console),
             Self::Reload => reload::run(parsed, console),
             Self::Rtt => rtt::run(parsed, console),
             Self::ServicesDeregister => services::deregister(parsed, console),
@@ -678,6 +684,7 @@ mod tests {
             (Command::AutopilotSetConfig, &[&flag]),
             (Command::AutopilotState, &[&flag]),
             (Command::OperatorLimits, &[&flag]),
+            (Command::OperatorVerify, &[&flag]),
             (Command::OperatorRaft, &[&flag, "-list-peers"]),
             (Command::OperatorRecover, &["-data-dir=/nonexistent"]),
             (Command::OperatorUsage, &[&flag]),

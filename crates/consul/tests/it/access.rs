@@ -212,6 +212,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             | "/v1/operator/autopilot/state"
             | "/v1/operator/limits"
             | "/v1/operator/usage"
+            | "/v1/operator/verify"
             | "/v1/agent/configuration"
             | "/v1/agent/doctor"
             | "/v1/agent/version"

@@ -13,7 +13,7 @@ const MANUAL: &str = include_str!("../../../../docs/telemetry.md");
 const PACKAGING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging");
 
 /// Title, metric and Grafana unit of the panels, three to a row.
-const PANELS: [(&str, &str, &str); 30] = [
+const PANELS: [(&str, &str, &str); 33] = [
     ("Leader", "raft.isLeader", "none"),
     ("Last contact with the leader", "raft.lastContact", "ms"),
     ("Elections won", "raft.state.leader", "none"),
@@ -44,10 +44,13 @@ const PANELS: [(&str, &str, &str); 30] = [
     ("Key replication lag", "consul.kv_replication.lag", "s"),
     ("Failed forwards to the leader", "consul.rpc.forward_failed", "ops"),
     ("Servers known to client agents", "consul.client.known_servers", "none"),
+    ("Servers with other data", "consul.state.mismatches", "none"),
+    ("Quarantined servers", "consul.state.quarantined", "none"),
+    ("Rebuilds of the state", "consul.state.rebuilds", "none"),
 ];
 
 /// Counters of rare events, which are shown as totals. Most counters appear with the value 1, so a rate misses the first event.
-const RARE_EVENTS: [&str; 2] = ["raft.state.leader", "serf.member.failed"];
+const RARE_EVENTS: [&str; 3] = ["raft.state.leader", "serf.member.failed", "consul.state.rebuilds"];
 
 /// Returns the name, kind, labels and meaning of each metric.
 fn table() -> impl Iterator<Item = [&'static str; 4]> {

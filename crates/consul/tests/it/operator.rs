@@ -81,6 +81,10 @@ fn operator_commands() {
     let state = consul(&agent, "operator autopilot state");
     assert!(state.contains(&format!("one   {address}  leader  alive       true")), "{state}");
     assert_eq!(consul_json(&agent, "operator autopilot state")["Voters"], json!([address]));
+    let verified = consul(&agent, "operator verify");
+    assert!(verified.contains(&format!("one   {address}  leader  equal")), "{verified}");
+    assert!(verified.contains("\nCompared 1 of 1 servers at log index "), "{verified}");
+    assert_eq!(consul_json(&agent, "operator verify")["Mismatch"], false);
     assert_eq!(consul_json(&agent, "operator raft list-peers")[0]["ID"], address);
     let own = get(&agent, "/v1/agent/self");
     let id = own["Config"]["NodeID"].as_str().unwrap();

@@ -1,6 +1,7 @@
 //! Collects the facts for `consul doctor`. The crate `doctor` has the rules.
 
 mod catalog;
+mod comparison;
 mod data_dir;
 mod host;
 mod lanes;
@@ -77,13 +78,14 @@ impl Examiner {
     }
 
     async fn collect(&self, token: Text) -> facts::Agent {
-        let (traffic, (client, servers), catalog, lanes, load) = tokio::join!(
+        let (traffic, (client, servers), catalog, lanes, states, load) = tokio::join!(
             traffic::collect(&self.cluster, &token).boxed(),
             self.reporter.survey().boxed(),
             timeout::bounded(catalog::collect(&self.cluster, &self.agent, token.clone()).boxed()),
             lanes::collect(&self.cluster, token.clone()).boxed(),
+            comparison::collect(&self.cluster, token.clone()).boxed(),
             load::collect(self.agent.clone(), self.limits.clone()),
         );
-        facts::Agent { client, servers, catalog, load, traffic, lanes }
+        facts::Agent { client, servers, catalog, load, traffic, lanes, states }
     }
 }

@@ -1,5 +1,6 @@
 //! Applies all rules, and sorts their findings.
 
+mod comparison;
 mod datacenters;
 mod host;
 mod lanes;
@@ -28,6 +29,7 @@ pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
     findings.extend(pools::joins(facts));
     findings.extend(servers::availability(facts));
     findings.extend(servers::logs(facts));
+    findings.extend(comparison::check(&facts.states));
     findings.extend(network::ports(facts));
     findings.extend(datacenters::check(facts));
     findings.extend(network::clocks(facts));

@@ -39,6 +39,7 @@ fn healthy() -> Agent {
         load: Ok(Load::default()),
         traffic: None,
         lanes: Ok(Vec::new()),
+        states: Ok(Vec::new()),
     }
 }
 
@@ -135,6 +136,30 @@ fn assert_first(start: &Agent, cases: &[Case]) {
         assert!(findings[0].to_string().contains(expected), "{expected}: {findings:#?}");
         assert!(findings.iter().all(|it| it.severity == Severity::Info || !it.remedy.is_empty()));
     }
+}
+
+#[test]
+fn states_that_differ_are_named_with_their_tables() {
+    fn state(facts: &mut Agent, status: StateStatus) {
+        let tables = vec!["keys".into(), "sessions".into()];
+        facts.states = Ok(vec![ComparedState { server: "s1".into(), status, tables }]);
+    }
+    let cases: [Case; 4] = [
+        (
+            |it| state(it, StateStatus::InRepair),
+            "WARNING   state: the data of s1 differs in keys, sessions;",
+        ),
+        (
+            |it| state(it, StateStatus::DiffersAgain),
+            "CRITICAL  state: the data of s1 differs in keys",
+        ),
+        (|it| state(it, StateStatus::NoMajority), "no majority of the voters agrees"),
+        (
+            |it| state(it, StateStatus::NotCompared("older release")),
+            "s1 was not compared: older release",
+        ),
+    ];
+    assert_first(&healthy(), &cases);
 }
 
 #[test]

@@ -191,6 +191,7 @@ fn server_health(
         last_term: progress.term,
         last_index: progress.index,
         healthy: member.is_some_and(|member| member.status == Status::Alive)
+            && !core.comparisons.differs(peer.id)
             && is_responsive(progress.overdue, rules)
             && progress.term == status.term
             && status.commit_index.saturating_sub(progress.index) <= rules.max_trailing_logs,

@@ -3,6 +3,7 @@
 mod acl;
 pub(crate) mod acl_replication;
 pub(crate) mod autopilot;
+pub(crate) mod comparison;
 pub(crate) mod kv_replication;
 mod lock_delays;
 mod peers;
@@ -25,6 +26,7 @@ use self::reconcile::{CatalogMember, Sweep};
 pub(crate) use self::acl::ensure_tokens;
 pub(crate) use self::sessions::{SessionTimers, renew};
 
+use crate::comparison::repair;
 use crate::core::Core;
 use crate::metrics;
 use crate::restore;
@@ -79,6 +81,7 @@ async fn lead(core: &Core, term: u64) {
         let _ = leadership.wait_for(|now| !now.is_leader || now.term != term).await;
     };
     let work = async {
+        repair::step_down(core).await;
         let started = Instant::now();
         while let Err(error) = core.consensus.read_barrier().await {
             tracing::warn!("cannot catch up as the leader of term {term}: {error}");
@@ -104,6 +107,8 @@ async fn lead(core: &Core, term: u64) {
             () = label("sessions", sessions::run(core, term)) => {}
             () = label("lock delays", lock_delays::run(core)) => {}
             () = label("autopilot", autopilot::run(core)) => {}
+            // It ends, and with it all duties, when this server is quarantined.
+            () = label("comparison", comparison::run(core)) => {}
             () = run_restartable_duties(core) => {}
         }
     };

@@ -106,7 +106,9 @@ async fn a_server_at_a_reused_address_neither_executes_nor_forwards() {
 #[tokio::test(start_paused = true)]
 async fn requests_go_straight_to_the_leader_and_probes_stop_at_rest() {
     let (env, home, leader) = probed().await;
-    let calls = || [21, 22, 23].map(|id| env.rpc_network.reached(address(id)));
+    // The servers of that datacenter call each other to compare their states.
+    let remote = [21, 22, 23].map(address);
+    let calls = || remote.map(|server| env.rpc_network.reached_except(server, &remote));
     let before = calls();
     for _ in 0..10 {
         get(&home, reading("dc2")).await.unwrap();

@@ -5,6 +5,7 @@
 mod access;
 mod autopilot;
 mod catalog;
+mod comparison;
 mod datacenters;
 mod events;
 mod failover;

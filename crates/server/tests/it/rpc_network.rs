@@ -32,8 +32,8 @@ struct State {
     congestion: Duration,
     loss: f64,
     delay_max: Duration,
-    /// How many calls reached each server.
-    reached: BTreeMap<SocketAddr, u64>,
+    /// How many calls reached each server, by caller and server.
+    reached: BTreeMap<(SocketAddr, SocketAddr), u64>,
 }
 
 #[derive(Clone)]
@@ -110,8 +110,15 @@ impl RpcNetwork {
 
     /// How many calls have reached this server.
     pub(crate) fn reached(&self, address: SocketAddr) -> u64 {
+        self.reached_except(address, &[])
+    }
+
+    /// How many calls have reached this server from other callers than these.
+    pub(crate) fn reached_except(&self, address: SocketAddr, callers: &[SocketAddr]) -> u64 {
         let state = self.0.lock().unwrap();
-        state.reached.get(&address).copied().unwrap_or(0)
+        let counts = state.reached.iter();
+        let counted = counts.filter(|((from, to), _)| *to == address && !callers.contains(from));
+        counted.map(|(_, count)| count).sum()
     }
 
     /// Returns the delay of a message, or `None` if it is lost.
@@ -157,7 +164,7 @@ impl RpcNetwork {
         sleep(delay).await;
         let endpoint = {
             let mut state = self.0.lock().unwrap();
-            *state.reached.entry(to).or_default() += 1;
+            *state.reached.entry((from, to)).or_default() += 1;
             state.endpoints.get(&to).cloned()
         };
         let Some(Endpoint { handler, gone }) = endpoint else {

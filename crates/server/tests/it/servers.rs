@@ -40,6 +40,7 @@ pub(crate) struct TestServers {
     /// The RPC address of each server.
     at: BTreeMap<NodeId, SocketAddr>,
     listening: Listening,
+    falsified: Falsified,
     trace: Trace,
     pub(crate) disks: BTreeMap<NodeId, Storage>,
     pub(crate) servers: BTreeMap<NodeId, Server>,
@@ -48,14 +49,23 @@ pub(crate) struct TestServers {
 /// The ids of the servers that listen at each address.
 type Listening = Arc<Mutex<BTreeMap<String, NodeId>>>;
 
+/// The bytes that are replaced in the Raft messages to each server, and their replacement.
+type Falsified = Arc<Mutex<BTreeMap<NodeId, ([u8; 4], [u8; 4])>>>;
+
 /// Delivers Raft messages to whichever server listens at the peer's address.
 struct ByAddress {
     inner: SimTransport,
     listening: Listening,
+    falsified: Falsified,
 }
 
 impl Transport for ByAddress {
-    fn call(&self, peer: Peer, message: Bytes) -> TransportFuture {
+    fn call(&self, peer: Peer, mut message: Bytes) -> TransportFuture {
+        if let Some((right, wrong)) = self.falsified.lock().unwrap().get(&peer.id)
+            && let Some(at) = message.windows(4).position(|bytes| bytes == right)
+        {
+            message = [&message[..at], wrong, &message[at + 4..]].concat().into();
+        }
         let found = self.listening.lock().unwrap().get(&peer.address).copied();
         match found {
             Some(id) => self.inner.call(Peer { id, ..peer }, message),
@@ -120,6 +130,7 @@ impl TestServers {
             ids: BTreeMap::new(),
             at: BTreeMap::new(),
             listening: Listening::default(),
+            falsified: Falsified::default(),
             disks: BTreeMap::new(),
             servers: BTreeMap::new(),
         }
@@ -271,6 +282,7 @@ impl TestServers {
             transport: Arc::new(ByAddress {
                 inner: self.network.transport(raft_id),
                 listening: Arc::clone(&self.listening),
+                falsified: Arc::clone(&self.falsified),
             }),
             calls: Arc::new(self.rpc_network.client(at)),
             clock: Arc::new(SystemClock),
@@ -304,6 +316,13 @@ impl TestServers {
         self.disks[&id].crash(false);
         let server = self.servers.remove(&id).unwrap();
         server.shutdown().await;
+    }
+
+    /// Replaces bytes in the Raft messages to a server, or ends that.
+    pub(crate) fn falsify(&self, id: NodeId, change: Option<([u8; 4], [u8; 4])>) {
+        let mut falsified = self.falsified.lock().unwrap();
+        falsified.remove(&id);
+        falsified.extend(change.map(|change| (id, change)));
     }
 
     /// Cuts a server off from all others, without it or them noticing at once.

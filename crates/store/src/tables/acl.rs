@@ -11,6 +11,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::apply::Applier;
 use crate::changes::ChangeKind;
+use crate::digest::{RowSum, hash_row};
 use crate::restore::deletes_missing;
 use crate::tables::Table;
 use crate::tables::acl_accessor::accessor;
@@ -27,6 +28,8 @@ pub(crate) struct Acls {
     accessors: OrdSet<(Uuid, Digest)>,
     /// The tokens that expire, by whether they are local and by time.
     expiring: OrdMap<(bool, u64, Digest), Arc<AclToken>>,
+    /// The digest of the rows.
+    pub(crate) sum: RowSum,
 }
 
 /// The SHA-256 hash of a token's id.
@@ -40,6 +43,7 @@ impl Acls {
     /// Inserts or replaces a token.
     pub(crate) fn insert(&mut self, token: AclToken) {
         self.remove(&token.id);
+        self.sum.add(hash_row(&token));
         let (digest, token) = (digest(&token.id), Arc::new(token));
         self.by_digest.insert(digest, Arc::clone(&token));
         self.accessors.insert((accessor(&token), digest));
@@ -53,6 +57,7 @@ impl Acls {
     pub(crate) fn remove(&mut self, id: &[u8]) -> Option<Arc<AclToken>> {
         let digest = digest(id);
         let token = self.by_digest.remove(&digest)?;
+        self.sum.subtract(hash_row(&*token));
         self.accessors.remove(&(accessor(&token), digest));
         if let Some(at_ms) = token.expires_ms() {
             self.expiring.remove(&(token.is_local(), at_ms, digest));

@@ -7,8 +7,10 @@ use imbl::{OrdMap, OrdSet};
 use model::{
     AclLink, AclPolicy, AclRole, AclWritten, Error, Index, Privileges, RestoreMode, Text, Uuid,
 };
+use serde::Serialize;
 
 use crate::apply::Applier;
+use crate::digest::{RowSum, hash_row};
 use crate::restore::deletes_missing;
 
 /// The policies and roles. Each change allocates a new value, so its address identifies a version.
@@ -19,7 +21,7 @@ pub struct AclDefinitions {
 }
 
 /// A policy or a role.
-pub(crate) trait Definition: Clone + PartialEq + 'static {
+pub(crate) trait Definition: Clone + PartialEq + Serialize + 'static {
     /// The name of the kind in errors.
     const KIND: &str;
     fn id(&self) -> Uuid;
@@ -70,17 +72,21 @@ pub(crate) struct Definitions<T> {
     rows: OrdMap<Uuid, Arc<T>>,
     /// Lower-case names. A replica may have a name twice, while it catches up or retains rows.
     names: OrdSet<(Text, Uuid)>,
+    /// The digest of the rows.
+    pub(crate) sum: RowSum,
 }
 
 impl<T: Definition> Definitions<T> {
     fn insert(&mut self, row: T) {
         self.remove(row.id());
+        self.sum.add(hash_row(&row));
         self.names.insert((row.name().to_lowercase(), row.id()));
         self.rows.insert(row.id(), Arc::new(row));
     }
 
     fn remove(&mut self, id: Uuid) {
         if let Some(row) = self.rows.remove(&id) {
+            self.sum.subtract(hash_row(&*row));
             self.names.remove(&(row.name().to_lowercase(), id));
         }
     }

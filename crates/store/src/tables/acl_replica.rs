@@ -11,6 +11,7 @@ use model::{
 use serde::{Deserialize, Serialize};
 
 use crate::apply::Applier;
+use crate::digest::{RowSum, hash_row};
 use crate::state::State;
 use crate::tables::Table;
 use crate::view::View;
@@ -28,9 +29,23 @@ pub struct AclReplica {
     /// Checkpoints have a separate record for each of these.
     #[serde(skip)]
     pub(crate) retained: OrdMap<AclKey, Retention>,
+    /// The digest of `retained`.
+    #[serde(skip)]
+    pub(crate) retained_sum: RowSum,
 }
 
 impl AclReplica {
+    /// Records that an object is retained.
+    pub(crate) fn retain(&mut self, key: AclKey, retention: Retention) {
+        self.release(&key);
+        self.retained_sum.add(hash_row(&(&key, &retention)));
+        self.retained.insert(key, retention);
+    }
+
+    fn release(&mut self, key: &AclKey) {
+        self.retained_sum.subtract(self.retained.remove(key).map(|old| hash_row(&(key, &old))));
+    }
+
     /// Returns how an object is retained; `None` unless the source has lost it.
     pub fn retention(&self, key: &AclKey) -> Option<Retention> {
         self.retained.get(key).copied()
@@ -97,19 +112,20 @@ impl Applier<'_> {
     fn change_replica(&mut self, replica: &mut AclReplica, change: AclChange) {
         match change {
             AclChange::Put(object) => {
-                replica.retained.remove(&object.key());
+                replica.release(&object.key());
                 self.put_acl_object(&object);
             }
             AclChange::Delete(key) => {
-                replica.retained.remove(&key);
+                replica.release(&key);
                 self.delete_acl_object(&key);
             }
             AclChange::Retain(key, retention) => {
                 if self.has_acl_object(&key) {
-                    replica.retained.insert(key, retention);
+                    replica.retain(key, retention);
                 }
             }
             AclChange::DeleteRetained => {
+                replica.retained_sum = RowSum::default();
                 for (key, _) in std::mem::take(&mut replica.retained) {
                     self.delete_acl_object(&key);
                 }

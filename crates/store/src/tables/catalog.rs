@@ -6,6 +6,8 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use model::{Check, Index, Node, Service, Text};
 
+use crate::digest::{hash_check, hash_node};
+
 mod apply;
 mod derived;
 mod failing;
@@ -14,12 +16,14 @@ mod instances;
 mod names;
 mod part;
 mod rows;
+mod sums;
 mod txn;
 
 pub(crate) use healthy::{AddressKind, HealthyInstance, HealthyInstances};
 use instances::InstanceRow;
 use names::ServiceNames;
 pub(crate) use rows::CatalogRows;
+use sums::{CatalogSums, hash_service};
 
 /// The key of a service or a check: lower-case node name and lower-case id.
 type Key = (Text, Text);
@@ -33,6 +37,8 @@ pub(crate) struct Catalog {
     nodes: OrdMap<Text, Arc<Node>>,
     services: OrdMap<Key, Arc<Service>>,
     checks: OrdMap<Key, Arc<Check>>,
+    /// The digest of these three tables.
+    pub(crate) sums: CatalogSums,
     /// The instances by lower-case service name. They are replaced when the node, the service or a check changes.
     instances: OrdMap<IndexKey, InstanceRow>,
     /// The healthy instances by lower-case service name.
@@ -57,7 +63,9 @@ impl Catalog {
     fn insert_node(&mut self, node: Node) {
         let key = node.name.to_lowercase();
         let is_equal = self.has_equal_node(&node);
-        self.nodes.insert(key.clone(), Arc::new(node));
+        self.sums.nodes.add(hash_node(&node));
+        let before = self.nodes.insert(key.clone(), Arc::new(node));
+        self.sums.nodes.subtract(before.as_deref().map(hash_node));
         if !(is_equal && self.has_many_services(&key)) {
             self.outdated.insert((key, Text::default()));
         }
@@ -68,6 +76,8 @@ impl Catalog {
         let key = (node_lower.clone(), service.id.to_lowercase());
         let service = Arc::new(service);
         let before = self.services.insert(key.clone(), Arc::clone(&service));
+        self.sums.services.add(hash_service(node_lower, &service));
+        self.sums.services.subtract(before.as_ref().map(|it| hash_service(node_lower, it)));
         self.service_names.replace(before.as_deref(), &service);
         match before.map(|before| before.name.to_lowercase()) {
             Some(name) if name == service.name.to_lowercase() => {}
@@ -82,6 +92,8 @@ impl Catalog {
         let key = (check.node.to_lowercase(), check.check_id.to_lowercase());
         let check = Arc::new(check);
         let before = self.checks.insert(key.clone(), Arc::clone(&check));
+        self.sums.checks.add(hash_check(&check));
+        self.sums.checks.subtract(before.as_deref().map(hash_check));
         self.reindex_check(&key, before.as_deref(), Some(&check));
         self.track_status(&key, before.as_deref(), Some(&check));
         for check in before.iter().chain([&check]) {
@@ -91,7 +103,7 @@ impl Catalog {
 
     /// Removes a node. Its services and checks must have been removed before.
     pub(crate) fn remove_node(&mut self, node_lower: &Text) -> Option<Arc<Node>> {
-        self.nodes.remove(node_lower)
+        self.nodes.remove(node_lower).inspect(|node| self.sums.nodes.subtract(hash_node(node)))
     }
 
     /// Removes a service. Its checks must have been removed before.
@@ -101,6 +113,7 @@ impl Catalog {
         id_lower: &Text,
     ) -> Option<Arc<Service>> {
         let service = self.services.remove(&(node_lower.clone(), id_lower.clone()))?;
+        self.sums.services.subtract(hash_service(node_lower, &service));
         self.service_names.remove(&service);
         self.remove_instance(&(service.name.to_lowercase(), node_lower.clone(), id_lower.clone()));
         Some(service)
@@ -114,6 +127,7 @@ impl Catalog {
     ) -> Option<Arc<Check>> {
         let key = (node_lower.clone(), id_lower.clone());
         let check = self.checks.remove(&key)?;
+        self.sums.checks.subtract(hash_check(&check));
         self.reindex_check(&key, Some(&check), None);
         self.track_status(&key, Some(&check), None);
         self.outdated.insert((key.0, check.service_id.to_lowercase()));

@@ -4,6 +4,7 @@ use imbl::OrdMap;
 use model::{NodeCoordinate, RestoreMode, Text};
 
 use crate::apply::Applier;
+use crate::digest::{RowSum, hash_row};
 use crate::restore::deletes_missing;
 use crate::tables::Table;
 
@@ -11,17 +12,23 @@ use crate::tables::Table;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Coordinates {
     rows: OrdMap<Text, NodeCoordinate>,
+    /// The digest of the rows.
+    pub(crate) sum: RowSum,
 }
 
 impl Coordinates {
     /// Inserts or replaces a coordinate. The node must exist.
     pub(crate) fn insert(&mut self, row: NodeCoordinate) {
-        self.rows.insert(row.node.to_lowercase(), row);
+        self.sum.add(hash_row(&row));
+        let old = self.rows.insert(row.node.to_lowercase(), row);
+        self.sum.subtract(old.as_ref().map(hash_row));
     }
 
     /// Removes the coordinate of a node. Returns whether it existed.
     pub(crate) fn remove(&mut self, node_lower: &Text) -> bool {
-        self.rows.remove(node_lower).is_some()
+        let old = self.rows.remove(node_lower);
+        self.sum.subtract(old.as_ref().map(hash_row));
+        old.is_some()
     }
 
     /// Returns the coordinate of a node.

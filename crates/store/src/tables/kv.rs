@@ -8,6 +8,7 @@ use model::{
 
 use crate::apply::Applier;
 use crate::budget::RowBudget;
+use crate::digest::{RowSum, hash_entry};
 use crate::state::State;
 use crate::tables::Table;
 use crate::tables::rows::Rows;
@@ -24,6 +25,8 @@ pub(crate) struct Kv {
     rows: Rows<KvEntry>,
     /// The locked keys, as (session, key).
     locked: OrdSet<(Uuid, Text)>,
+    /// The digest of the rows.
+    pub(crate) sum: RowSum,
 }
 
 impl Kv {
@@ -31,7 +34,9 @@ impl Kv {
     pub(crate) fn insert(&mut self, entry: KvEntry) -> Option<KvEntry> {
         let session = entry.session();
         let locked = session.map(|id| (id, Text::from(entry.key())));
+        self.sum.add(hash_entry(&entry));
         let old = self.rows.insert(entry);
+        self.sum.subtract(old.as_ref().map(hash_entry));
         if let Some(before) = old.as_ref().and_then(KvEntry::session)
             && Some(before) != session
             && let Some(old) = &old
@@ -47,6 +52,7 @@ impl Kv {
     /// Removes an entry.
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<KvEntry> {
         let entry = self.rows.remove(key)?;
+        self.sum.subtract(hash_entry(&entry));
         if let Some(session) = entry.session() {
             self.locked.remove(&(session, Text::from(entry.key())));
         }
@@ -56,6 +62,7 @@ impl Kv {
     /// Removes the entries with a key prefix, and passes each of their keys to `removed`.
     fn remove_prefix(&mut self, prefix: &[u8], mut removed: impl FnMut(&[u8])) {
         self.rows.remove_prefix(prefix, |entry| {
+            self.sum.subtract(hash_entry(entry));
             if let Some(session) = entry.session() {
                 self.locked.remove(&(session, Text::from(entry.key())));
             }

@@ -8,6 +8,7 @@ use model::{
 use serde::{Deserialize, Serialize};
 
 use crate::apply::Applier;
+use crate::digest::{RowSum, hash_row};
 use crate::state::State;
 
 /// The record of one copied key, as checkpoints and snapshots contain it.
@@ -34,6 +35,36 @@ pub(crate) struct Replica {
     pub(crate) copies: OrdMap<Text, Index>,
     /// The suffixes of the copies whose deletion is held.
     pub(crate) held: OrdSet<Text>,
+    /// The digest of the copies.
+    pub(crate) sum: RowSum,
+}
+
+impl Replica {
+    /// Sets or removes the record of a copy.
+    fn set_copy(&mut self, suffix: Text, index: Option<Index>, is_held: bool) {
+        self.sum.subtract(self.hash_copy(&suffix));
+        if is_held {
+            self.held.insert(suffix.clone());
+        } else {
+            self.held.remove(&suffix);
+        }
+        match index {
+            Some(index) => {
+                self.sum.add(hash_row(&(&suffix, index, is_held)));
+                self.copies.insert(suffix, index);
+            }
+            None => drop(self.copies.remove(&suffix)),
+        }
+    }
+
+    fn hash_copy(&self, suffix: &Text) -> Option<u64> {
+        Some(hash_row(&(suffix, *self.copies.get(suffix)?, self.held.contains(suffix))))
+    }
+
+    /// Hashes all copies.
+    pub(crate) fn sum_copies(&self) -> RowSum {
+        self.copies.keys().filter_map(|suffix| self.hash_copy(suffix)).collect()
+    }
 }
 
 /// The replicas of a datacenter.
@@ -50,10 +81,8 @@ impl Replicas {
 
     pub(crate) fn insert_key(&mut self, key: ReplicatedKey) {
         let replica = self.entry(key.target_prefix);
-        if key.is_held {
-            replica.held.insert(key.suffix.clone());
-        }
-        replica.copies.insert(key.suffix, key.index);
+        let is_held = key.is_held || replica.held.contains(&key.suffix);
+        replica.set_copy(key.suffix, Some(key.index), is_held);
     }
 
     /// Returns the records of all copies, sorted.
@@ -115,7 +144,7 @@ impl Applier<'_> {
             KvReplicationOp::AcceptDeletions(prefix) => {
                 let replica = replicas.get_mut(&prefix).ok_or_else(|| not_found(&prefix))?;
                 replica.revision = self.index;
-                for suffix in std::mem::take(&mut replica.held) {
+                for suffix in replica.held.clone() {
                     self.delete_copy(&prefix, &suffix);
                 }
             }
@@ -133,15 +162,17 @@ impl Applier<'_> {
             let op = KvOp { verb: KvVerb::Set, key: join(&prefix, &suffix), value, flags };
             if self.kv(&op).is_ok() {
                 let replica = self.state.kv_replicas.entry(prefix.clone());
-                replica.held.remove(&suffix);
-                replica.copies.insert(suffix, self.index);
+                replica.set_copy(suffix, Some(self.index), false);
             }
         }
         for suffix in &batch.delete {
             self.delete_copy(&prefix, suffix);
         }
         let replica = self.state.kv_replicas.entry(prefix);
-        replica.held.extend(batch.hold);
+        for suffix in batch.hold {
+            let index = replica.copies.get(&suffix).copied();
+            replica.set_copy(suffix, index, true);
+        }
         replica.cursor = Some(batch.cursor);
         replica.revision = self.index;
     }
@@ -151,9 +182,7 @@ impl Applier<'_> {
         if self.state.intact_copy(prefix, suffix).is_some() {
             self.delete_key(&join(prefix, suffix));
         }
-        let replica = self.state.kv_replicas.entry(prefix.clone());
-        replica.copies.remove(suffix);
-        replica.held.remove(suffix);
+        self.state.kv_replicas.entry(prefix.clone()).set_copy(suffix.clone(), None, false);
     }
 }
 

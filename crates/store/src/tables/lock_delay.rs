@@ -8,6 +8,8 @@
 use imbl::{OrdMap, OrdSet};
 use model::Text;
 
+use crate::digest::{RowSum, hash_row};
+
 /// The lock-delay of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Delay {
@@ -17,6 +19,16 @@ pub(crate) enum Delay {
     Until(u64),
 }
 
+impl Delay {
+    /// Returns the hash of its row, for the digest.
+    pub(crate) fn hash(self, key: &Text) -> u64 {
+        match self {
+            Self::Pending { log_index, duration_ms } => hash_row(&(key, log_index, duration_ms)),
+            Self::Until(until_ms) => hash_row(&(key, until_ms)),
+        }
+    }
+}
+
 /// The keys with a lock-delay.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LockDelays {
@@ -24,12 +36,17 @@ pub(crate) struct LockDelays {
     by_deadline: OrdSet<(u64, Text)>,
     /// The delays that haven't started, as (log index, key).
     pending: OrdSet<(u64, Text)>,
+    /// The digest of the rows.
+    pub(crate) sum: RowSum,
 }
 
 impl LockDelays {
     /// Inserts a delay, and replaces the key's previous one.
     pub(crate) fn insert(&mut self, key: Text, delay: Delay) {
-        match self.rows.insert(key.clone(), delay) {
+        let old = self.rows.insert(key.clone(), delay);
+        self.sum.add(delay.hash(&key));
+        self.sum.subtract(old.map(|old| old.hash(&key)));
+        match old {
             Some(Delay::Until(until_ms)) => {
                 self.by_deadline.remove(&(until_ms, key.clone()));
             }
@@ -74,7 +91,7 @@ impl LockDelays {
         while let Some((until, key)) = self.by_deadline.get_min().cloned()
             && until <= now_ms
         {
-            self.rows.remove(&key);
+            self.sum.subtract(self.rows.remove(&key).map(|old| old.hash(&key)));
             self.by_deadline.remove(&(until, key));
         }
     }

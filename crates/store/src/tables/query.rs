@@ -13,6 +13,7 @@ use model::{
 use crate::apply::Applier;
 use crate::budget::RowBudget;
 use crate::changes::ChangeKind;
+use crate::digest::{RowSum, hash_row};
 use crate::restore::deletes_missing;
 use crate::tables::Table;
 use crate::template::{Template, TemplateError, check_template};
@@ -27,6 +28,8 @@ pub(crate) struct Queries {
     templates: OrdMap<Text, Uuid>,
     /// The queries that are bound to a session, as (session, query).
     by_session: OrdSet<(Uuid, Uuid)>,
+    /// The digest of the rows.
+    pub(crate) sum: RowSum,
 }
 
 /// A query with its compiled template.
@@ -59,6 +62,7 @@ impl Queries {
     /// Inserts or replaces a query. Its name must be unused.
     pub(crate) fn insert(&mut self, query: PreparedQuery) {
         self.remove(query.id);
+        self.sum.add(hash_row(&query));
         if let Some(name) = name_lower(&query) {
             if is_template(&query) {
                 self.templates.insert(name.clone(), query.id);
@@ -75,6 +79,7 @@ impl Queries {
     /// Removes a query.
     pub(crate) fn remove(&mut self, id: Uuid) -> Option<Arc<PreparedQuery>> {
         let query = Arc::clone(&self.rows.remove(&id)?.query);
+        self.sum.subtract(hash_row(&*query));
         if let Some(name) = name_lower(&query)
             && self.by_name.get(&name) == Some(&id)
         {

@@ -10,6 +10,7 @@ use model::{
 
 use crate::apply::{Applier, Effect};
 use crate::changes::ChangeKind;
+use crate::digest::{RowSum, hash_row};
 use crate::restore::deletes_missing;
 use crate::tables::Table;
 use crate::tables::lock_delay::Delay;
@@ -22,6 +23,8 @@ pub(crate) struct Sessions {
     by_node: OrdSet<(Text, Uuid)>,
     /// The sessions by check, as (lower-case node name, lower-case check id, session).
     by_check: OrdSet<(Text, Text, Uuid)>,
+    /// The digest of the rows.
+    pub(crate) sum: RowSum,
 }
 
 impl Sessions {
@@ -33,12 +36,14 @@ impl Sessions {
             self.by_check.insert((node.clone(), check.to_lowercase(), session.id));
         }
         self.by_node.insert((node, session.id));
+        self.sum.add(hash_row(&session));
         self.rows.insert(session.id, Arc::new(session));
     }
 
     /// Removes a session.
     pub(crate) fn remove(&mut self, id: Uuid) -> Option<Arc<Session>> {
         let session = self.rows.remove(&id)?;
+        self.sum.subtract(hash_row(&*session));
         let node = session.node.to_lowercase();
         for check in &session.checks {
             self.by_check.remove(&(node.clone(), check.to_lowercase(), id));

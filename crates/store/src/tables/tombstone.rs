@@ -2,6 +2,7 @@
 
 use model::{Index, Text};
 
+use crate::digest::{RowSum, hash_tombstone};
 use crate::tables::rows::{Keyed, Rows};
 
 impl Keyed for (Text, Index) {
@@ -14,12 +15,16 @@ impl Keyed for (Text, Index) {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tombstones {
     rows: Rows<(Text, Index)>,
+    /// The digest of the rows.
+    pub(crate) sum: RowSum,
 }
 
 impl Tombstones {
     /// Records a deletion, and replaces an older one of the same key.
     pub(crate) fn insert(&mut self, key: Text, index: Index) {
-        self.rows.insert((key, index));
+        self.sum.add(hash_tombstone(&key, index));
+        let old = self.rows.insert((key, index));
+        self.sum.subtract(old.map(|(key, index)| hash_tombstone(&key, index)));
     }
 
     /// Returns the index of the key's last deletion, unless it was reaped.
@@ -58,12 +63,13 @@ impl Tombstones {
         let (count, newest) =
             expired().fold((0, 0), |(count, newest), (_, index)| (count + 1, index.max(newest)));
         if count > all.rows.len() / 2 {
-            self.rows = Rows::default();
+            *self = Self::default();
             for (key, index) in all.iter().filter(|(_, index)| *index > upto) {
                 self.insert(key.clone(), index);
             }
         } else {
-            for (key, _) in expired().take(count) {
+            for (key, index) in expired().take(count) {
+                self.sum.subtract(hash_tombstone(key, index));
                 self.rows.remove(key);
             }
         }

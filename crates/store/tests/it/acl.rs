@@ -187,3 +187,35 @@ fn a_legacy_token_in_a_later_record_needs_upgraded_servers() {
     wire::msgpack::Encoder::new(&mut state).map_len(1).raw(b"SecretID").raw(b"b");
     assert_eq!(feature(&state), Some("tokens of Consul 1.4 and later"));
 }
+
+#[test]
+fn the_digest_follows_a_replica() {
+    use model::AclChange::{Delete, DeleteRetained, Put, Retain, Suspend};
+    use model::{AclObject, AclReplicate, Retention};
+    let id = Uuid::from_u128(7);
+    let token = AclObject::Token(AclToken { id: "t".into(), ..AclToken::default() }.into());
+    let policy = AclObject::Policy(AclPolicy { id, ..AclPolicy::default() }.into());
+    let role = AclObject::Role(AclRole { id, ..AclRole::default() }.into());
+    let mut store = Store::new();
+    let steps = [
+        (Put(token.clone()), Some("tokens")),
+        (Put(policy.clone()), Some("policies")),
+        (Put(role.clone()), Some("roles")),
+        (Retain(token.key(), Retention::Active), None),
+        (Retain(token.key(), Retention::Inactive), None),
+        (Retain(policy.key(), Retention::Active), None),
+        (Retain(role.key(), Retention::Active), None),
+        (Put(token), Some("tokens")),
+        (Delete(role.key()), Some("roles")),
+        (DeleteRetained, Some("policies")),
+        (Suspend, None),
+    ];
+    for (log_index, (change, table)) in (1..).zip(steps) {
+        let before = store.digest().1;
+        let command = Command::AclReplicate(AclReplicate { compared_at: 0, changes: vec![change] });
+        store.apply(log_index, 1, LogEntry { at_ms: 0, command }).result.unwrap();
+        let expected: Vec<_> = table.into_iter().chain(["acl-replication"]).collect();
+        assert_eq!(store.digest().1.differing_tables(&before), expected, "{log_index}");
+        crate::checkpoint::checkpoint(&store.freeze());
+    }
+}

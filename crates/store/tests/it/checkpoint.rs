@@ -9,9 +9,12 @@ use store::{Store, View};
 
 use crate::archive::{fixture, restored};
 
+/// Writes a checkpoint, and checks that the digest matches the rows, and that of a server that starts from it.
 pub(crate) fn checkpoint(view: &View) -> Vec<u8> {
     let mut bytes = Vec::new();
     checkpoint::write(view, &mut bytes).unwrap();
+    assert_eq!(view.damaged_tables(), [""; 0]);
+    assert_eq!(installed(&bytes).unwrap().digest(), (view.log_index(), view.digest()));
     bytes
 }
 

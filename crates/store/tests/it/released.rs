@@ -6,7 +6,7 @@ use model::{
     LogEntry, Node, NodeCoordinate, PreparedQuery, QueryService, QuerySet, Registration, Service,
     Session, Text, TokenId, Uuid,
 };
-use store::Store;
+use store::{Digest, Store};
 use testkit::assert_recorded;
 use wire::compact;
 
@@ -127,4 +127,21 @@ fn the_same_log_gives_the_state_of_the_first_release() {
         recorded.push((state.to_owned(), checkpoint(&store.freeze())));
     }
     assert_recorded(include_str!("released.txt"), &recorded);
+}
+
+/// Servers of different releases compare digests of one version. Other values need a new [`Digest::VERSION`].
+#[test]
+fn the_digest_keeps_its_values() {
+    let mut store = Store::new();
+    for (log_index, command) in (2..).zip(filling()) {
+        store.apply(log_index, 1, LogEntry { at_ms: log_index, command });
+    }
+    let (_, digest) = store.digest();
+    let empty = Store::new().digest().1;
+    let filled =
+        ["nodes", "services", "checks", "coordinates", "keys", "sessions", "queries", "tokens"];
+    let differing = digest.differing_tables(&empty);
+    assert!(filled.iter().all(|table| differing.contains(table)), "{differing:?}");
+    let folded = digest.sums().iter().fold(0_u64, |all, sum| all.rotate_left(1) ^ sum);
+    assert_eq!((Digest::VERSION, folded), (1, 0x86b57fc4ece14d2a));
 }

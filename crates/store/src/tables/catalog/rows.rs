@@ -85,6 +85,7 @@ impl CatalogRows {
         catalog.nodes = self.nodes.into_iter().collect();
         catalog.services = self.services.into_iter().collect();
         catalog.checks = self.checks.into_iter().collect();
+        catalog.sums = catalog.sum_rows();
         catalog
     }
 }

@@ -1,0 +1,69 @@
+//! `consul operator verify`.
+
+use client::{QueryOptions, StateComparison};
+
+use super::table::Table;
+use super::{autopilot, http, output};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax};
+
+/// The exit status if states differ.
+const MISMATCH: u8 = 2;
+
+pub(super) const VERIFY: Syntax = Syntax {
+    name: "operator verify",
+    arguments: "",
+    summary: "Check that all servers hold the same data",
+    about: "Compare the states of the servers at the same log index, and name the tables that differ. Servers that \
+            don't respond or run an older release are not compared. The exit status is 2 if states differ, and 1 if \
+            none could be compared.",
+    example: "consul operator verify",
+    flags: &[output::FORMAT, http::DATACENTER, http::AGENT],
+};
+
+pub(super) fn verify(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let mut has_mismatch = false;
+    let status = autopilot::run(parsed, console, async |client, parsed, console| {
+        let wants_json = output::wants_json(parsed)?;
+        let datacenter = http::write_options(parsed).datacenter;
+        let options = QueryOptions { datacenter, ..QueryOptions::default() };
+        let comparison = client.verify_states(&options).await;
+        let comparison = comparison.map_err(|error| format!("Error comparing servers: {error}"))?;
+        has_mismatch = comparison.mismatch;
+        let compared = comparison.servers.iter().filter(|it| it.reason.is_empty()).count();
+        if wants_json {
+            output::print_json(console, &comparison);
+        } else {
+            print(&comparison, compared, console);
+        }
+        if compared == 0 {
+            Err("Error: no two servers could be compared".to_owned())
+        } else {
+            Ok(())
+        }
+    });
+    if has_mismatch { MISMATCH } else { status }
+}
+
+fn print(comparison: &StateComparison, compared: usize, console: &mut Console<'_>) {
+    let StateComparison { mismatch, log_index, servers } = comparison;
+    let mut table = Table::new(["Node", "Address", "Role", "State", "Details"]);
+    for server in servers {
+        let role = match (server.leader, server.voter) {
+            (true, _) => "leader",
+            (false, true) => "voter",
+            (false, false) => "non-voter",
+        };
+        let details = server.tables.join(", ") + &server.reason;
+        table.row([&server.name, &server.address, role, &server.status, &details]);
+    }
+    table.print(console);
+    if *mismatch {
+        console.println(format_args!("\nThe states differ at log index {log_index}."));
+    } else if compared > 0 {
+        let all = servers.len();
+        console.println(format_args!(
+            "\nCompared {compared} of {all} servers at log index {log_index}: no difference."
+        ));
+    }
+}

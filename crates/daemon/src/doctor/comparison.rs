@@ -1,0 +1,31 @@
+//! Asks the leader to compare the states of the servers, with the caller's token.
+
+use std::time::Duration;
+
+use doctor::facts::{ComparedState, Observed, StateStatus};
+use model::{ComparedServer, Operation, OperationResponse, Text};
+use rpc::{Cluster, OperateOptions};
+
+use super::timeout::within;
+
+/// A little longer than the leader waits for a silent server.
+const TIMEOUT: Duration = Duration::from_millis(2500);
+
+pub(super) async fn collect(cluster: &Cluster, token: Text) -> Observed<Vec<ComparedState>> {
+    let options = OperateOptions { token, ..OperateOptions::default() };
+    match within(TIMEOUT, cluster.operate(Operation::CompareStates, options)).await? {
+        OperationResponse::StateComparison(it) => Ok(it.servers.into_iter().map(to_fact).collect()),
+        _ => Err("unexpected response type".to_owned()),
+    }
+}
+
+fn to_fact(ComparedServer { server, status, tables }: ComparedServer) -> ComparedState {
+    let status = match status {
+        model::StateStatus::Equal => StateStatus::Equal,
+        model::StateStatus::Quarantined | model::StateStatus::Rebuilding => StateStatus::InRepair,
+        model::StateStatus::DiffersAgain => StateStatus::DiffersAgain,
+        model::StateStatus::NoMajority => StateStatus::NoMajority,
+        model::StateStatus::NotCompared(cause) => StateStatus::NotCompared(cause.reason()),
+    };
+    ComparedState { server: server.node, status, tables }
+}

@@ -1,0 +1,38 @@
+//! The running comparison of the servers' states, and the repair of a server that differs.
+//!
+//! 1. Each server remembers its digests at recent log indexes (`history.rs`).
+//! 2. The leader asks the servers for their digests at the same indexes (`leader/comparison.rs`). It writes nothing to
+//!    the log, so older releases can still read it.
+//! 3. A server sends its report to the leader that it knows (`repair.rs`). Members that merely reach its RPC port thus
+//!    learn no digest and can't take it out of service.
+//! 4. The leader applies the majority rule (`judge.rs`), and responds to each report with a verdict.
+
+mod history;
+pub(crate) mod judge;
+pub(crate) mod repair;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use consensus::NodeId;
+use model::FeatureLevel;
+use rpc::ServerAddress;
+
+pub(crate) use self::history::History;
+use crate::core::Core;
+use crate::directory::{self, ServerInfo};
+
+/// Returns the address and level of a server, if gossip knows it.
+pub(crate) fn locate(core: &Core, id: NodeId) -> Option<(ServerAddress, FeatureLevel)> {
+    let members = directory::server_members(core.gossip.as_ref()?);
+    let servers = members.iter().filter_map(|it| Some((ServerInfo::from_member(it)?, it)));
+    // A renamed server is known under both names for a while.
+    let (server, member) =
+        servers.filter(|(it, _)| it.id == Some(id)).max_by_key(|(it, _)| it.is_alive())?;
+    let level = member.tags.get(FeatureLevel::TAG).map(String::as_str);
+    Some((server.address(), FeatureLevel::from_tag(level)))
+}
+
+/// Locks a value that stays valid if a holder panics.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

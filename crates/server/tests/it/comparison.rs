@@ -1,0 +1,165 @@
+//! The comparison of the servers' states, and the repair of one that differs.
+
+use std::time::Duration;
+
+use consensus::NodeId;
+use model::{
+    DigestReport, DigestRequest, FeatureLevel, KvGet, NotCompared, Operation, OperationResponse,
+    StateComparison, StateStatus, Uuid,
+};
+use rpc::Consistency;
+use testkit::Log;
+use tokio::time::sleep;
+
+use crate::servers::{TestServers, peer};
+use crate::setup::set;
+
+/// Writes `blue`, which the network changes on its way to some followers.
+async fn diverge(env: &TestServers, key: &str, changes: &[(NodeId, &[u8; 4])]) {
+    for (id, wrong) in changes {
+        env.falsify(*id, Some((*b"blue", **wrong)));
+    }
+    let leader = env.leader().await;
+    env.write(leader, set(key, "blue")).await.unwrap();
+    let index = env.servers[&leader].state_digest().0;
+    let has_applied = || env.servers.values().all(|it| it.state_digest().0 >= index);
+    env.wait_until("all have applied the write", has_applied).await;
+    // A rebuild sends the value again.
+    changes.iter().for_each(|(id, _)| env.falsify(*id, None));
+}
+
+async fn followers(env: &TestServers) -> Vec<NodeId> {
+    let leader = env.leader().await;
+    env.servers.keys().copied().filter(|id| *id != leader).collect()
+}
+
+async fn compare(env: &TestServers, through: NodeId) -> StateComparison {
+    match env.operate(through, Operation::CompareStates, false).await {
+        Ok(OperationResponse::StateComparison(comparison)) => comparison,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn result(comparison: &StateComparison, id: NodeId) -> (StateStatus, String) {
+    let found = comparison.servers.iter().find(|it| it.server.node == peer(id).name).unwrap();
+    (found.status, found.tables.join(" "))
+}
+
+async fn stale_value(env: &TestServers, id: NodeId, key: &str) -> String {
+    let found = env.read(id, KvGet { key: key.into() }, Consistency::Stale).await.unwrap();
+    String::from_utf8(found.response.unwrap().value().to_vec()).unwrap()
+}
+
+async fn unhealthy(env: &TestServers) -> Vec<String> {
+    let result = env.operate(env.leader().await, Operation::AutopilotHealth, false).await;
+    let Ok(OperationResponse::AutopilotHealth(health)) = result else { panic!("{result:?}") };
+    health.servers.into_iter().filter(|it| !it.healthy).map(|it| it.server.node).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn equal_servers_are_compared_under_writes_and_without_log_entries() {
+    let log = Log::begin("server");
+    let env = TestServers::expecting(3).await;
+    let (leader, follower) = (env.leader().await, env.follower().await);
+    let writing = async {
+        for number in 0..200 {
+            env.write(leader, set(&format!("k{}", number % 7), "v")).await.unwrap();
+        }
+    };
+    let comparing = async {
+        for _ in 0..20 {
+            let comparison = compare(&env, follower).await;
+            let are_equal = comparison.servers.iter().all(|it| it.status == StateStatus::Equal);
+            assert!(are_equal && comparison.servers.len() == 3, "{comparison:?}");
+        }
+    };
+    tokio::join!(writing, comparing);
+    let last = env.servers[&leader].status().log.last_log_index;
+    assert_eq!(compare(&env, leader).await.log_index, last);
+    assert_eq!(env.servers[&leader].status().log.last_log_index, last);
+    assert_eq!(log.count("don't match their digest"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_differs_steps_down() {
+    let env = TestServers::expecting(3).await;
+    let (leader, odd) = (env.leader().await, env.follower().await);
+    sleep(Duration::from_secs(5)).await;
+    diverge(&env, "color", &[(odd, b"pink")]).await;
+    env.servers[&leader].consensus().transfer_leadership(odd).await.unwrap();
+    assert_eq!(env.leader().await, odd);
+    assert_eq!(result(&compare(&env, odd).await, odd), (StateStatus::Quarantined, "keys".into()));
+
+    // Its own state is still wrong, so the response is another server's.
+    assert_eq!(stale_value(&env, odd, "color").await, "blue");
+    assert_ne!(env.servers[&odd].state_digest().1, env.servers[&leader].state_digest().1);
+    assert_ne!(env.leader().await, odd);
+    env.write(odd, set("other", "v")).await.unwrap();
+    assert_eq!(stale_value(&env, odd, "color").await, "blue");
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_majority_there_is_only_an_alarm() {
+    let log = Log::begin("server");
+    let env = TestServers::expecting(3).await;
+    let odd = followers(&env).await;
+    diverge(&env, "color", &[(odd[0], b"pink"), (odd[1], b"gray")]).await;
+    sleep(Duration::from_secs(70)).await;
+    assert_eq!(log.count("no majority of the voters agrees"), 2);
+    let comparison = compare(&env, odd[0]).await;
+    assert_eq!(result(&comparison, odd[1]), (StateStatus::NoMajority, "keys".into()));
+    assert_eq!(stale_value(&env, odd[0], "color").await, "pink");
+    assert_eq!(stale_value(&env, odd[1], "color").await, "gray");
+    assert_eq!(unhealthy(&env).await.len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn older_and_silent_servers_are_not_compared() {
+    let mut env = TestServers::expecting(3).await;
+    let (leader, others) = (env.leader().await, followers(&env).await);
+    let announce_older = |env: &TestServers, id: NodeId| {
+        let mut tags = env.pool[&id].local().tags;
+        tags.insert(FeatureLevel::TAG.to_owned(), "4".to_owned());
+        env.pool[&id].set_tags(tags).unwrap();
+    };
+    announce_older(&env, others[0]);
+    sleep(Duration::from_secs(5)).await;
+    let calls = env.rpc_network.reached(crate::servers::address(others[0]));
+    let comparison = compare(&env, others[1]).await;
+    let older = StateStatus::NotCompared(NotCompared::OlderRelease);
+    assert_eq!(
+        others.iter().map(|id| result(&comparison, *id).0).collect::<Vec<_>>(),
+        [older, StateStatus::Equal]
+    );
+    assert_eq!(env.rpc_network.reached(crate::servers::address(others[0])), calls);
+
+    env.kill(others[0]).await;
+    env.run(others[0]).await;
+    env.join(others[0]).await;
+    sleep(Duration::from_secs(5)).await;
+    env.kill(others[0]).await;
+    let silent = StateStatus::NotCompared(NotCompared::NoResponse);
+    assert_eq!(result(&compare(&env, leader).await, others[0]).0, silent);
+
+    announce_older(&env, leader);
+    sleep(Duration::from_secs(5)).await;
+    let error = env.operate(others[1], Operation::CompareStates, false).await.unwrap_err();
+    let name = peer(leader).name;
+    assert_eq!(
+        error.to_string(),
+        format!("this needs the leader on release 0.4.0; {name} is older")
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_is_not_the_leader_learns_no_digest_and_cannot_report() {
+    let env = TestServers::expecting(3).await;
+    let (leader, follower) = (env.leader().await, env.follower().await);
+    let (nonce, index) = (Uuid::from_u128(1), env.servers[&follower].state_digest().0);
+    let request = Operation::RequestDigests(DigestRequest { nonce, indexes: [index; 3] });
+    assert_eq!(env.operate(follower, request, false).await, Ok(OperationResponse::Nothing));
+    let report = Operation::ReportDigests(Box::new(DigestReport { nonce, ..Default::default() }));
+    let error = env.operate(leader, report, false).await.unwrap_err();
+    assert_eq!(error.to_string(), "no comparison waits for this report");
+    assert!(!compare(&env, leader).await.has_mismatch());
+}
