@@ -20,6 +20,20 @@ use crate::tasks::{self, Stop};
 /// Request for a checkpoint now, with the channel for the result.
 pub(crate) type Request = oneshot::Sender<io::Result<()>>;
 
+/// Handle on the task that makes checkpoints.
+#[derive(Clone, Debug)]
+pub(crate) struct Checkpoints(pub(crate) mpsc::Sender<Request>);
+
+impl Checkpoints {
+    /// Makes a checkpoint now, unless the state machine declines.
+    pub(crate) async fn make(&self) -> io::Result<()> {
+        let stopped = || io::Error::other("the log has stopped");
+        let (request, made) = oneshot::channel();
+        self.0.send(request).await.map_err(|_| stopped())?;
+        made.await.unwrap_or_else(|_| Err(stopped()))
+    }
+}
+
 /// Name of a checkpoint while it is being written.
 const TEMPORARY_FILE: &str = "checkpoint.tmp";
 
@@ -90,13 +104,16 @@ impl Checkpointer {
     }
 
     async fn make(&self) -> io::Result<()> {
+        let _exclusive = self.tracker.exclusive.lock().await;
         let pending =
             self.raft.with_state_machine(|machine| Box::pin(std::future::ready(machine.freeze())));
         let pending = pending.await.map_err(io::Error::other)?;
         let Some(PendingCheckpoint { view, meta }) = pending else {
             return Ok(());
         };
-        if self.tracker.checkpoint() == meta.last_log_id.map(from_log_id) {
+        if self.tracker.checkpoint() == meta.last_log_id.map(from_log_id)
+            && !self.tracker.is_damaged()
+        {
             return Ok(());
         }
         let began = Instant::now();
@@ -112,13 +129,7 @@ impl Checkpointer {
                 return Err(error);
             }
         };
-        self.tracker.set_built(meta.clone(), file);
-        self.raft.trigger().snapshot().await.map_err(io::Error::other)?;
-        let last = meta.last_log_id;
-        let wait = self.raft.wait(Some(NOTICE_TIMEOUT));
-        wait.metrics(|metrics| metrics.snapshot >= last, "checkpoint")
-            .await
-            .map_err(io::Error::other)?;
+        announce(&self.raft, &self.tracker, &meta, file).await?;
         metrics::record(&metrics::SNAPSHOT, began);
         let began = Instant::now();
         let dropped = self.drop_log(&meta).await;
@@ -198,6 +209,21 @@ impl Checkpointer {
         let start = self.log.first_within(newest + 1, self.trailing_bytes);
         start.saturating_sub(1).max(newest.saturating_sub(self.trailing_entries))
     }
+}
+
+/// Makes a checkpoint that is on disk the current one, and returns when the library knows it.
+pub(crate) async fn announce(
+    raft: &Raft,
+    tracker: &CheckpointTracker,
+    meta: &SnapshotMeta,
+    file: CheckpointFile,
+) -> io::Result<()> {
+    tracker.set_built(meta.clone(), file);
+    raft.trigger().snapshot().await.map_err(io::Error::other)?;
+    let last = meta.last_log_id;
+    let wait = raft.wait(Some(NOTICE_TIMEOUT));
+    let noticed = wait.metrics(|metrics| metrics.snapshot >= last, "checkpoint").await;
+    noticed.map(drop).map_err(io::Error::other)
 }
 
 /// Divides the entries from `first` to `last` into steps, and returns the last index of each step but the final one.

@@ -17,6 +17,7 @@ use openraft::errors::{
     ClientWriteError, Fatal, ForwardReason, ForwardToLeader, InitializeError,
     LinearizableReadError, RaftError,
 };
+use openraft::raft::VoteRequest;
 use openraft::{Instant, ServerState};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
@@ -25,9 +26,10 @@ use local_state::LocalState;
 pub(crate) use local_state::recover_log;
 pub use status::{State, Status};
 
-use crate::checkpointer::{self, Checkpointer};
+use crate::checkpointer::{Checkpointer, Checkpoints};
 use crate::config::{Config, ConfigError};
 use crate::disk::Disk;
+use crate::fence::Fence;
 use crate::known_state::KnownState;
 use crate::last_contact::LastContact;
 use crate::leader_health::{LeaderHealth, Watchdog};
@@ -36,12 +38,16 @@ use crate::lost_tail::LostTail;
 use crate::machine::{ApplyResponse, StateMachine};
 use crate::metrics;
 use crate::peer::{NodeId, Peer};
+use crate::raft::codec::{Request, Response};
+use crate::raft::failures::Failures;
 use crate::raft::machine::CheckpointTracker;
 use crate::raft::network::{Addresses, Network, to_peer};
 use crate::raft::storage::Storage;
 use crate::raft::{Command, Membership, Node, Raft, Types, Vote, runtime};
+use crate::rebuild::{RebuildError, Rebuilds};
 use crate::recovery::{DirectoryInfo, RecoveredMembership};
-use crate::request_handler::RequestHandler;
+use crate::request_handler::{Receiving, RequestHandler};
+use crate::scrubber::Scrubber;
 use crate::space::Keeper;
 use crate::suspension::Suspension;
 use crate::tasks::{Stop, Tasks};
@@ -101,7 +107,9 @@ struct Member {
     barriers: mpsc::Sender<barrier::Waiter>,
     barrier_rounds: Arc<AtomicU64>,
     last_contact: Arc<LastContact>,
-    checkpoints: mpsc::Sender<checkpointer::Request>,
+    checkpoints: Checkpoints,
+    fence: Fence,
+    rebuilds: Arc<Rebuilds>,
     leadership: watch::Receiver<Leadership>,
     health: LeaderHealth,
     suspension: Suspension,
@@ -151,6 +159,7 @@ impl Consensus {
             !is_tail_lost && log.bounds() == (None, None) && identity.is_first_vote();
         let vote = if is_bootstrap_incomplete { identity.no_vote() } else { identity.vote };
         let health = LeaderHealth::default();
+        let fence = Fence::default();
         let network = Network {
             health: health.clone(),
             transport,
@@ -158,12 +167,18 @@ impl Consensus {
             local: config.peer(identity.id),
             addresses: Addresses::default(),
             timeout: config.election_timeout_min,
+            log: log.clone(),
+            fence: fence.clone(),
+            suspicion: Arc::default(),
+            failures: Failures::default(),
         };
+        let storage =
+            Storage::new(log.clone(), Some(vote), recovered_members.clone(), fence.clone());
         let raft = Raft::new(
             identity.id,
             Arc::new(raft_config(&config, !is_tail_lost)?),
             network.clone(),
-            Storage::new(log.clone(), Some(vote), recovered_members.clone()),
+            storage.clone(),
             machine,
         )
         .await
@@ -191,6 +206,7 @@ impl Consensus {
         );
         let last_contact = Arc::new(LastContact::default());
         let (checkpoints, requests) = mpsc::channel(REQUESTS_MAX);
+        let checkpoints = Checkpoints(checkpoints);
         let checkpointer = Checkpointer {
             raft: raft.clone(),
             disk: log.space().checkpoint_disk(),
@@ -219,18 +235,45 @@ impl Consensus {
             log.clone(),
             network.clone(),
         ));
-        let handler = RequestHandler::new(
-            identity.id,
-            raft.clone(),
-            log.clone(),
+        let scrubber = Scrubber {
+            id: identity.id,
+            config: config.clone(),
+            raft: raft.clone(),
+            disk: Arc::clone(&disk),
+            log: log.clone(),
+            storage,
+            tracker: Arc::clone(&tracker),
+            checkpoints: checkpoints.clone(),
+            suspicion: Arc::clone(&network.suspicion),
+        };
+        tasks.spawn(scrubber.run(stop.clone()));
+        tasks.spawn(fence.clone().enforce(raft.clone(), Arc::clone(&disk), stop.clone()));
+        let rebuilds = Arc::new(Rebuilds {
+            raft: raft.clone(),
+            network,
+            disk: Arc::clone(&disk),
+            log: log.clone(),
+            tracker: Arc::clone(&tracker),
+            checkpoints: checkpoints.clone(),
+            waiting: std::sync::Mutex::default(),
+        });
+        let handler = RequestHandler {
+            id: identity.id,
+            raft: raft.clone(),
+            log: log.clone(),
             known_state,
-            log.space().checkpoint_disk(),
-            Arc::clone(&lost_tail),
-            Arc::clone(&last_contact),
-            Arc::clone(&tracker),
-            initial_vote_delay(&config, identity.vote),
-            is_bootstrap_incomplete.then_some(identity.vote),
-        );
+            disk: log.space().checkpoint_disk(),
+            lost_tail: Arc::clone(&lost_tail),
+            last_contact: Arc::clone(&last_contact),
+            tracker: Arc::clone(&tracker),
+            fence: fence.clone(),
+            rebuilds: Arc::clone(&rebuilds),
+            votes_allowed_from: tokio::time::Instant::now()
+                + initial_vote_delay(&config, identity.vote),
+            last_vote: is_bootstrap_incomplete.then_some(identity.vote),
+            has_restarted: identity.vote.leader_id.term > 0,
+            receiving: Receiving::default(),
+        };
         let member = Member {
             id: identity.id,
             permits: Semaphore::new(config.proposals_in_flight_max),
@@ -244,6 +287,8 @@ impl Consensus {
             barrier_rounds,
             last_contact,
             checkpoints,
+            fence,
+            rebuilds,
             leadership,
             health,
             suspension: Suspension::default(),
@@ -487,6 +532,15 @@ impl Consensus {
         }
     }
 
+    /// Returns how long ago this server's state was that of the leader: like [`last_contact`](Self::last_contact), but only
+    /// messages count whose commit index this server has applied.
+    pub fn state_age(&self) -> Option<Duration> {
+        if self.member.leadership.borrow().is_leader || self.member.health.lacks_quorum() {
+            return self.last_contact();
+        }
+        self.member.last_contact.age_of(self.member.tracker.applied()?.index)
+    }
+
     /// Returns the server that this member voted for in its current term, and the age of its oldest unfinished write.
     pub fn vote_and_stall(&self) -> (Option<NodeId>, Duration) {
         let metrics = self.member.raft.metrics();
@@ -535,21 +589,26 @@ impl Consensus {
             syncs: counts.syncs,
             entries_written: counts.entries,
             barrier_rounds: member.barrier_rounds.load(Ordering::Relaxed),
-            failure: match &metrics.running_state {
+            failure: member.fence.failure().or_else(|| match &metrics.running_state {
                 Ok(()) | Err(Fatal::Stopped) => None,
                 Err(fatal @ (Fatal::StorageError(_) | Fatal::Panicked)) => Some(fatal.to_string()),
-            },
+            }),
         }
     }
 
-    /// Returns the reason when this member has stopped because its log or its state machine failed. The failure is final,
-    /// so the process should exit. An orderly [`shutdown`](Self::shutdown) is no failure: the future stays pending.
+    /// Returns the reason when this member has stopped because its log or its state machine failed, or it was fenced off.
+    /// The failure is final, so the process should exit. An orderly [`shutdown`](Self::shutdown) is no failure: the future stays pending.
     pub async fn failed(&self) -> String {
-        tokio::select! {
+        let fence = &self.member.fence;
+        let reason = tokio::select! {
             biased;
+            () = fence.enforced() => String::new(),
             reason = self.member.log.failed() => reason,
             reason = self.raft_failed() => reason,
-        }
+        };
+        let Some(fenced) = fence.failure() else { return reason };
+        fence.enforced().await;
+        fenced
     }
 
     async fn raft_failed(&self) -> String {
@@ -582,10 +641,34 @@ impl Consensus {
 
     /// Writes a checkpoint, and returns when it is on disk. Returns at once if the state machine declines to provide one.
     pub async fn checkpoint(&self) -> io::Result<()> {
-        let stopped = || io::Error::other("the log has stopped");
-        let (request, made) = oneshot::channel();
-        self.member.checkpoints.send(request).await.map_err(|_| stopped())?;
-        made.await.unwrap_or_else(|_| Err(stopped()))
+        self.member.checkpoints.make().await
+    }
+
+    /// Replaces the state of this follower by a new checkpoint of its leader. It keeps its vote and its entries after the
+    /// checkpoint, and a copy of its state as `checkpoint.diverged`.
+    pub async fn rebuild_state(&self) -> Result<(), RebuildError> {
+        let leader = self.member.leadership.borrow().leader.clone();
+        let leader =
+            leader.filter(|leader| leader.id != self.id()).ok_or(RebuildError::NoLeader)?;
+        Box::pin(self.member.rebuilds.run(&leader)).await
+    }
+
+    /// Returns whether a server has a log from before a recovery of this cluster; `None` if it doesn't answer.
+    ///
+    /// Servers of releases before 0.4.0 don't notice that themselves, so a leader must not add them.
+    pub async fn predates_recovery(&self, peer: &Peer) -> Option<bool> {
+        let term = self.member.leadership.borrow().term;
+        if !recovery::is_across_recovery(0, term) {
+            return Some(false);
+        }
+        // A pre-vote changes nothing, and this one is granted by no server with a log.
+        let probe = Request::PreVote(VoteRequest::new(Vote::new(0, self.id()), None));
+        let network = &self.member.rebuilds.network;
+        let Ok(Response::Vote(answer)) = network.call(peer, probe, network.timeout).await else {
+            return None;
+        };
+        let is_older = recovery::is_across_recovery(answer.vote.leader_id.term, term);
+        Some(is_older && answer.last_log_id.is_some())
     }
 
     /// Shuts the member down, and returns when all data is on disk and all tasks have ended.
@@ -618,6 +701,7 @@ async fn prepare_elections(
         })
         .await
         .map_err(|fatal| start_error(disk, &fatal))?;
+    let is_alone = is_alone && !LostTail::needs_leader(disk)?;
     if is_tail_lost && is_alone {
         tracing::error!(
             directory = disk.location(),
@@ -714,7 +798,8 @@ fn raft_config(config: &Config, may_elect: bool) -> Result<openraft::Config, Sta
         state_machine_channel_size: Some(APPLY_QUEUE_MAX),
         enable_elect: may_elect,
         enable_pre_vote: Some(true),
-        allow_log_reversion: Some(false),
+        // Otherwise a follower whose disk went back in time would never be sent the lost entries again.
+        allow_log_reversion: Some(true),
         // By default a restarted leader goes on in its old term. It could write other entries at indexes for which its
         // followers already hold entries that it had not synced.
         enable_leader_restore: Some(false),

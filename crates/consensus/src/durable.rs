@@ -15,6 +15,10 @@ pub(crate) const RECOVERED_FILE: &str = "recovered";
 pub(crate) const MANIFEST_FILE: &str = "manifest";
 /// Marker that exists while this server doesn't vote, because the tail of its log was lost.
 pub(crate) const LOST_TAIL_FILE: &str = "lost-tail";
+/// Marker beside [`LOST_TAIL_FILE`]: this server has peers, whatever the rest of its log says about members.
+pub(crate) const NEEDS_LEADER_FILE: &str = "needs-leader";
+/// Marker of a server that has stopped because its cluster has given up its history.
+pub(crate) const FENCED_FILE: &str = "fenced";
 
 /// File type and format version.
 pub(crate) const MAGIC: &[u8; 8] = b"consfil1";

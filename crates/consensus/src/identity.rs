@@ -50,6 +50,7 @@ pub(crate) async fn open(disk: &dyn Disk, config: &Config) -> Result<Identity, S
     let has_log = has(|name| segment::sequence_of(name).is_some());
     let has_checkpoint = has(|name| checkpoint::entry_of(name).is_some());
     let has_manifest = has(|name| name == MANIFEST_FILE);
+    let is_in_repair = has(|name| name == durable::NEEDS_LEADER_FILE);
     // All of these are written after the identity and the empty vote.
     let has_raft_state = has_log || has_checkpoint || has_manifest;
     let vote = match durable::read(disk, VOTE_FILE)? {
@@ -73,7 +74,7 @@ pub(crate) async fn open(disk: &dyn Disk, config: &Config) -> Result<Identity, S
     };
     let id = decode(disk, &content, config)?;
     match vote {
-        Some(_) if has_voted && !has_log && !has_checkpoint => {
+        Some(_) if has_voted && !has_log && !has_checkpoint && !is_in_repair => {
             Err(manifest::log_missing(disk, manifest::read(disk)?))
         }
         Some(vote) => Ok(Identity { id, vote }),
@@ -90,11 +91,13 @@ pub(crate) async fn open(disk: &dyn Disk, config: &Config) -> Result<Identity, S
 async fn create(disk: &dyn Disk, id: NodeId, config: &Config) -> io::Result<Identity> {
     let identity = Identity { id, vote: Vote::new(0, id) };
     durable::write(disk, VOTE_FILE, &codec::encode_vote(&identity.vote)).await?;
-    let mut content = vec![VERSION];
-    content.extend_from_slice(&id.to_le_bytes());
-    content.extend_from_slice(config.cluster.as_bytes());
-    durable::replace(disk, IDENTITY_FILE, &content).await?;
+    durable::replace(disk, IDENTITY_FILE, &encode(id, config)).await?;
     Ok(identity)
+}
+
+/// Returns the content of the identity file.
+pub(crate) fn encode(id: NodeId, config: &Config) -> Vec<u8> {
+    [&[VERSION][..], &id.to_le_bytes(), config.cluster.as_bytes()].concat()
 }
 
 fn decode(disk: &dyn Disk, content: &[u8], config: &Config) -> Result<NodeId, StartError> {

@@ -23,12 +23,14 @@ mod transport;
 
 pub mod disk;
 
+mod aside;
 mod barrier;
 mod checkpoint;
 mod checkpoint_pacing;
 mod checkpoint_policy;
 mod checkpointer;
 mod durable;
+mod fence;
 mod format;
 mod identity;
 mod known_state;
@@ -39,8 +41,11 @@ mod lost_tail;
 mod manifest;
 mod metrics;
 mod raft;
+mod rebuild;
 mod recovery;
 mod request_handler;
+mod salvage;
+mod scrubber;
 mod side_file;
 mod space;
 mod suspension;
@@ -62,6 +67,7 @@ pub use machine::{
 };
 pub use peer::{NodeId, Peer};
 pub use progress::Progress;
+pub use rebuild::RebuildError;
 pub use recovery::DirectoryInfo;
 pub use side_file::SideFile;
 pub use space::{NoSpace, Space};

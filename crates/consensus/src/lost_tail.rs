@@ -1,4 +1,4 @@
-//! Behaviour of a server that has lost the tail of its log.
+//! Behaviour of a server that has lost the tail of its log: to a crash, to damage, or to a disk that went back in time.
 //!
 //! The server may have acknowledged entries that it no longer holds. It neither votes nor stands for election until it holds
 //! the leader's complete log again, since a vote compares logs. The leader still counts the lost entries as replicated. So
@@ -14,7 +14,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::oneshot;
 
 use crate::disk::Disk;
-use crate::durable::{self, LOST_TAIL_FILE};
+use crate::durable::{self, LOST_TAIL_FILE, NEEDS_LEADER_FILE};
 use crate::log::recover::Damage;
 use crate::log::{EntryId, Log};
 use crate::peer::{NodeId, Peer};
@@ -73,10 +73,48 @@ impl LostTail {
         durable::replace(disk, LOST_TAIL_FILE, content.as_bytes()).await
     }
 
-    /// Removes the marker file.
+    /// Writes the marker files of a server with peers. What is left of its log may name it as the only voter.
+    pub(crate) async fn mark_until_leader(disk: &dyn Disk, cause: &str) -> io::Result<()> {
+        durable::replace(disk, NEEDS_LEADER_FILE, &[]).await?;
+        durable::replace(disk, LOST_TAIL_FILE, cause.as_bytes()).await
+    }
+
+    /// Returns whether only a leader can end the wait.
+    pub(crate) fn needs_leader(disk: &dyn Disk) -> io::Result<bool> {
+        Ok(!matches!(durable::read(disk, NEEDS_LEADER_FILE)?, durable::Read::Missing))
+    }
+
+    /// Removes the second marker file if a crash or an older release has left it alone.
+    pub(crate) fn remove_leftover(disk: &dyn Disk) -> io::Result<()> {
+        if !Self::is_marked(disk)? && Self::needs_leader(disk)? {
+            durable::remove(disk, NEEDS_LEADER_FILE)?;
+        }
+        Ok(())
+    }
+
+    /// Stops voting, because the leader has shown that this server once acknowledged an entry that it doesn't hold.
+    pub(crate) fn begin(&self, acknowledged: EntryId) {
+        let mut state = self.state();
+        if *state != State::Complete {
+            return;
+        }
+        *state = State::Unadmitted;
+        self.raft.runtime_config().elect(false);
+        let cause =
+            format!("the log lacks entry {}, which it had acknowledged", acknowledged.index);
+        tracing::error!(
+            "{cause}: the disk went back in time or lost writes; this server does not vote until it has caught up"
+        );
+        // The markers are on disk before any later entry. If they can't be written, the log fails.
+        self.log.replace(NEEDS_LEADER_FILE, Vec::new(), Box::new(drop));
+        self.log.replace(LOST_TAIL_FILE, cause.into_bytes(), Box::new(drop));
+    }
+
+    /// Removes the marker files.
     pub(crate) async fn unmark(log: &Log) -> io::Result<()> {
         let (done, removed) = oneshot::channel();
-        log.remove(LOST_TAIL_FILE, Box::new(move |outcome| drop(done.send(outcome))));
+        log.remove(LOST_TAIL_FILE, Box::new(drop));
+        log.remove(NEEDS_LEADER_FILE, Box::new(move |outcome| drop(done.send(outcome))));
         removed.await.unwrap_or_else(|_| Err(io::Error::other("the log is closed")))
     }
 

@@ -350,6 +350,7 @@ pub(crate) async fn write_recovered_membership(
     recovered: RecoveredMembership,
     pause: Duration,
 ) {
+    let mut has_failed = false;
     loop {
         let seen = raft.with_raft_state(|state| {
             let effective = state.membership_state.effective();
@@ -368,7 +369,10 @@ pub(crate) async fn write_recovered_membership(
             let nodes = nodes.map(|(id, node)| (*id, node.clone())).collect();
             // The next iteration finds out whether it succeeded.
             let change = raft.change_membership(ChangeMembers::SetNodes(nodes), true);
-            let _ = timeout(pause * RENEWAL_HEARTBEATS, change).await;
+            let written = timeout(pause * RENEWAL_HEARTBEATS, change).await;
+            if !matches!(written, Ok(Ok(_))) && !std::mem::replace(&mut has_failed, true) {
+                tracing::warn!("the members of raft/peers.json are not in the log yet, retrying");
+            }
         }
         sleep(pause * RENEWAL_HEARTBEATS).await;
     }

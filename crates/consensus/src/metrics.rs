@@ -56,7 +56,10 @@ pub(crate) fn request_duration(request: &Request) -> Option<&'static Histogram> 
         Request::Vote(_) | Request::PreVote(_) => &VOTE,
         Request::Space { .. } => return None,
         Request::Snapshot(_) => &INSTALL,
-        Request::Transfer(_) | Request::Readmit { .. } | Request::Introduce(_) => return None,
+        Request::Transfer(_)
+        | Request::Readmit { .. }
+        | Request::Introduce(_)
+        | Request::Rebuild { .. } => return None,
     })
 }
 

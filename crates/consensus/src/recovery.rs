@@ -5,7 +5,8 @@
 //! those in the log, up to its current last entry, are replaced when they are read. A small file makes the change atomic.
 //!
 //! The term is raised far above the terms that the lost servers may have reached on their own. Otherwise two leaders could
-//! write different entries with the same term and index.
+//! write different entries with the same term and index. The gap also tells a lost server that returns from one that took
+//! part; see [`crate::fence`].
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -16,7 +17,9 @@ use crate::checkpoint;
 use crate::config::Config;
 use crate::consensus::{StartError, recover_log, to_node};
 use crate::disk::Disk;
-use crate::durable::{self, LOST_TAIL_FILE, RECOVERED_FILE, VOTE_FILE};
+use crate::durable::{
+    self, FENCED_FILE, LOST_TAIL_FILE, NEEDS_LEADER_FILE, RECOVERED_FILE, VOTE_FILE,
+};
 use crate::identity;
 use crate::log::{Body, EntryId, Log, Sizes};
 use crate::peer::{NodeId, Peer};
@@ -29,6 +32,11 @@ const VOTERS_MAX: usize = 64;
 /// Increase of the term. The lost servers can't have reached a higher one, since with pre-votes a server raises its term
 /// only if a majority would vote for it.
 const TERM_INCREASE: u64 = 1000;
+
+/// Returns whether a recovery lies between two terms. The lost servers may have been some terms ahead of the remaining ones.
+pub(crate) fn is_across_recovery(earlier: u64, later: u64) -> bool {
+    later.saturating_sub(earlier) >= TERM_INCREASE / 2
+}
 
 /// Name of a checkpoint while it is being rewritten.
 const TEMPORARY_FILE: &str = "checkpoint.tmp";
@@ -147,7 +155,9 @@ pub(crate) async fn recover(
     durable::replace(&**disk, VOTE_FILE, &codec::encode_vote(&vote)).await?;
     durable::replace(&**disk, RECOVERED_FILE, &recovered.encode()).await?;
     // No other server holds entries that the tail of this log may have lost, so there is nothing to catch up with.
-    durable::remove(&**disk, LOST_TAIL_FILE)?;
+    for marker in [FENCED_FILE, LOST_TAIL_FILE, NEEDS_LEADER_FILE] {
+        durable::remove(&**disk, marker)?;
+    }
     tracing::info!(
         index = recovered.through.index,
         term = recovered.through.term,
@@ -173,7 +183,7 @@ async fn open(config: &Config, disk: &Arc<dyn Disk>) -> Result<Directory, StartE
         segment: config.segment_bytes,
         cache: 0,
     };
-    let log = Log::new(Arc::clone(disk), sizes, recover_log(disk, sizes).await?);
+    let log = Log::new(Arc::clone(disk), sizes, recover_log(disk, &identity, sizes).await?);
     let mut last = log.bounds().1;
     let mut membership = None;
     for id in checkpoint::list(&**disk)? {

@@ -1,9 +1,8 @@
 //! Handles requests of peers: decodes and checks them, and passes them to the Raft library.
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
 use openraft::ServerState;
@@ -14,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::checkpoint::Fingerprint;
 use crate::disk::Disk;
+use crate::fence::{self, Fence, History, Verdict};
 use crate::known_state::KnownState;
 use crate::last_contact::LastContact;
 use crate::log::{EntryId, Log};
@@ -22,7 +22,8 @@ use crate::metrics;
 use crate::peer::NodeId;
 use crate::raft::codec::{Chunk, Envelope, Malformed, Request, Response};
 use crate::raft::machine::{AppendLock, CheckpointTracker, IncomingFile, check_incoming};
-use crate::raft::{Raft, Vote, from_log_id, to_log_id};
+use crate::raft::{Raft, Types, Vote, from_log_id, to_log_id};
+use crate::rebuild::{Rebuilds, Received};
 use crate::space::Space;
 use crate::tasks;
 
@@ -31,23 +32,36 @@ const CHUNK_MAX: usize = 4 << 20;
 
 #[derive(Debug)]
 pub(crate) struct RequestHandler {
-    id: NodeId,
-    raft: Raft,
-    log: Log,
+    pub(crate) id: NodeId,
+    pub(crate) raft: Raft,
+    pub(crate) log: Log,
     pub(crate) known_state: KnownState,
-    disk: Arc<dyn Disk>,
-    lost_tail: Arc<LostTail>,
-    last_contact: Arc<LastContact>,
-    tracker: Arc<CheckpointTracker>,
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) lost_tail: Arc<LostTail>,
+    pub(crate) last_contact: Arc<LastContact>,
+    pub(crate) tracker: Arc<CheckpointTracker>,
+    pub(crate) fence: Fence,
+    pub(crate) rebuilds: Arc<Rebuilds>,
     /// Start of voting after a restart. An earlier vote could break a lease that was granted before the restart.
-    votes_allowed_from: Instant,
+    pub(crate) votes_allowed_from: Instant,
     /// The vote of an interrupted bootstrap, which the library doesn't know. The server grants no other vote in that term.
-    last_vote: Option<Vote>,
+    pub(crate) last_vote: Option<Vote>,
+    /// Whether this server may have acknowledged entries before its start.
+    pub(crate) has_restarted: bool,
+    pub(crate) receiving: Receiving,
+}
+
+/// The state of the requests of leaders.
+#[derive(Debug, Default)]
+pub(crate) struct Receiving {
+    /// The last leader whose heartbeat has shown that this server still holds what it acknowledged.
+    confirmed_by: std::sync::Mutex<Option<Vote>>,
     /// The checkpoint that is being received, one at a time.
     incoming: Mutex<Option<Incoming>>,
     /// Number of transfers since the start.
     transfers: AtomicU64,
-    /// Shared by leaders' entries, and taken alone by a checkpoint until the machine has it; see [`Self::prepare_install`].
+    /// Shared by leaders' entries, and taken alone by a checkpoint until the machine has it; see
+    /// [`RequestHandler::prepare_install`].
     append_lock: Arc<RwLock<()>>,
 }
 
@@ -60,40 +74,6 @@ struct Incoming {
 }
 
 impl RequestHandler {
-    #[allow(
-        clippy::too_many_arguments,
-        reason = "each is a part of the member, made where the member is"
-    )]
-    pub(crate) fn new(
-        id: NodeId,
-        raft: Raft,
-        log: Log,
-        known_state: KnownState,
-        disk: Arc<dyn Disk>,
-        lost_tail: Arc<LostTail>,
-        last_contact: Arc<LastContact>,
-        tracker: Arc<CheckpointTracker>,
-        vote_delay: Duration,
-        last_vote: Option<Vote>,
-    ) -> Self {
-        let votes_from = Instant::now() + vote_delay;
-        Self {
-            id,
-            raft,
-            log,
-            known_state,
-            disk,
-            lost_tail,
-            last_contact,
-            tracker,
-            votes_allowed_from: votes_from,
-            last_vote,
-            incoming: Mutex::default(),
-            transfers: AtomicU64::new(0),
-            append_lock: Arc::default(),
-        }
-    }
-
     pub(crate) async fn handle(&self, message: Bytes) -> Bytes {
         let response = match Envelope::decode(&message) {
             Ok(envelope) if envelope.to == self.id => {
@@ -114,6 +94,24 @@ impl RequestHandler {
     }
 
     async fn respond(&self, request: Request) -> Response {
+        if self.fence.is_raised() {
+            return refuse("this server is fenced off");
+        }
+        let history = History {
+            committed: self.log.committed().max(self.tracker.applied()),
+            is_empty: self.log.bounds().1.is_none(),
+        };
+        match fence::judge(&self.raft, history, &request).await {
+            Verdict::Accept => {}
+            Verdict::Refuse => {
+                return refuse("this server is being recovered with raft/peers.json");
+            }
+            Verdict::FenceSender => return Response::Fenced,
+            Verdict::FenceSelf(cause) => {
+                self.fence.raise(cause);
+                return refuse("this server is fenced off");
+            }
+        }
         match request {
             Request::Space { node, space } => {
                 self.log.space().record_notice(node, space);
@@ -127,35 +125,7 @@ impl RequestHandler {
                 refuse("the disk is full")
             }
             Request::Append(request) => {
-                let arrived = Instant::now();
-                // A new leader has not yet learned all that its predecessors committed.
-                let term = request.vote.leader_id.term;
-                if let Some(commit) = request.leader_commit.filter(|it| it.leader_id.term == term) {
-                    self.known_state.record_commit(commit.index);
-                }
-                if !self.lost_tail.can_reach(request.vote) {
-                    return Response::Stranger;
-                }
-                if !self.lost_tail.may_append(request.vote).await {
-                    return refuse(
-                        "the log tail was lost and the leader has not been notified yet",
-                    );
-                }
-                let append_lock = self.append_lock.read().await;
-                let appended = self.raft.append_entries(request).await;
-                drop(append_lock);
-                match appended {
-                    Ok(response) => {
-                        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-                            self.last_contact.record(arrived);
-                        }
-                        match self.lost_tail.check_complete().await {
-                            Ok(()) => Response::Append(response),
-                            Err(error) => Response::Refused(error.to_string()),
-                        }
-                    }
-                    Err(error) => Response::Refused(error.to_string()),
-                }
+                self.append(request).await.unwrap_or_else(|error| refuse(&error.to_string()))
             }
             Request::Vote(_) | Request::PreVote(_) if self.lost_tail.is_incomplete() => {
                 refuse("the log tail was lost, so this server does not vote")
@@ -194,7 +164,77 @@ impl RequestHandler {
                 self.lost_tail.set_leader_address(leader);
                 Response::Introduced
             }
+            Request::Rebuild { node, at_least } => {
+                let served = Box::pin(self.rebuilds.serve(node, at_least)).await;
+                served.unwrap_or_else(|error| refuse(&error.to_string()))
+            }
         }
+    }
+
+    async fn append(&self, request: AppendEntriesRequest<Types>) -> io::Result<Response> {
+        let arrived = Instant::now();
+        // A new leader has not yet learned all that its predecessors committed.
+        let term = request.vote.leader_id.term;
+        let committed = request.leader_commit.filter(|it| it.leader_id.term == term);
+        let committed = committed.map(|committed| committed.index);
+        if let Some(committed) = committed {
+            self.known_state.record_commit(committed);
+        }
+        if !self.check_acknowledged(&request).await? {
+            return Ok(refuse("this server has restarted and waits for a heartbeat"));
+        }
+        if !self.lost_tail.can_reach(request.vote) {
+            return Ok(Response::Stranger);
+        }
+        if !self.lost_tail.may_append(request.vote).await {
+            return Ok(refuse("the log tail was lost and the leader has not been notified yet"));
+        }
+        let append_lock = self.receiving.append_lock.read().await;
+        let response = self.raft.append_entries(request).await.map_err(io::Error::other)?;
+        drop(append_lock);
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            self.last_contact.record(arrived, committed, self.applied_index());
+        }
+        self.lost_tail.check_complete().await?;
+        Ok(Response::Append(response))
+    }
+
+    fn applied_index(&self) -> u64 {
+        self.tracker.applied().map_or(0, |applied| applied.index)
+    }
+
+    /// Notices that this server has lost entries that it acknowledged. Returns whether the request may be answered.
+    ///
+    /// A heartbeat names the last entry that this server has acknowledged to that leader. A request with entries may as well
+    /// be a search for the end of the log, and a conflict would make the leader forget what was acknowledged. So after a
+    /// restart, conflicts wait for a heartbeat.
+    async fn check_acknowledged(&self, request: &AppendEntriesRequest<Types>) -> io::Result<bool> {
+        if self.lost_tail.is_incomplete() {
+            return Ok(true);
+        }
+        let confirmed_by =
+            || self.receiving.confirmed_by.lock().unwrap_or_else(PoisonError::into_inner);
+        let lacking = match request.prev_log_id.map(from_log_id) {
+            Some(previous) if previous.index > self.applied_index() => {
+                (self.log.id_at(previous.index)? != Some(previous)).then_some(previous)
+            }
+            Some(_) | None => None,
+        };
+        match (lacking, request.entries.is_empty()) {
+            (None, false) => {}
+            (None, true) => *confirmed_by() = Some(request.vote),
+            (Some(_), false) => {
+                return Ok(!self.has_restarted || *confirmed_by() == Some(request.vote));
+            }
+            (Some(acknowledged), true) => {
+                // A later leader may have replaced the entry.
+                let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await;
+                if request.vote >= vote.map_err(io::Error::other)? {
+                    self.lost_tail.begin(acknowledged);
+                }
+            }
+        }
+        Ok(true)
     }
 
     /// Handles the request of a follower that may have lost entries that it acknowledged.
@@ -229,18 +269,16 @@ impl RequestHandler {
             // heartbeats make this server a follower first.
             return Ok(refuse("this server is the leader"));
         }
-        self.last_contact.record(Instant::now());
+        self.last_contact.record(Instant::now(), None, 0);
         if chunk.bytes.len() > CHUNK_MAX {
             return Ok(refuse("the chunk is too large"));
         }
-        let applied = self.tracker.applied();
-        if applied.is_some_and(|applied| applied.index >= chunk.last.index)
-            && !self.lost_tail.is_incomplete()
-        {
+        let is_applied = || self.tracker.applied().is_some_and(|it| it.index >= chunk.last.index);
+        if is_applied() && !self.lost_tail.is_incomplete() && !self.rebuilds.is_waiting() {
             // The response to an earlier chunk was lost, or replication has passed the checkpoint.
             return Ok(Response::SnapshotDone { vote });
         }
-        let mut incoming = self.incoming.lock().await;
+        let mut incoming = self.receiving.incoming.lock().await;
         // A new leader may continue the transfer of the same file.
         let is_same = incoming.as_ref().is_some_and(|incoming| {
             incoming.last == chunk.last && incoming.fingerprint == chunk.fingerprint
@@ -251,7 +289,7 @@ impl RequestHandler {
             }
             // Removes the file of the previous transfer first.
             *incoming = None;
-            let number = self.transfers.fetch_add(1, Ordering::Relaxed);
+            let number = self.receiving.transfers.fetch_add(1, Ordering::Relaxed);
             let disk = Arc::clone(&self.disk);
             let create = move || IncomingFile::create(&disk, number);
             *incoming = Some(Incoming {
@@ -287,11 +325,15 @@ impl RequestHandler {
         let file = Arc::clone(&current.file);
         *incoming = None;
         crate::durable::simulate_delay(&*self.disk).await;
-        let (meta, file) = tasks::blocking(&self.disk, move || check_incoming(file)).await?;
+        let checked = tasks::blocking(&self.disk, move || check_incoming(file)).await;
+        let (meta, file) = checked
+            .inspect_err(|error| tracing::warn!(%error, "refusing a checkpoint of the leader"))?;
         if meta.last_log_id.map(from_log_id) != Some(chunk.last) {
             return Ok(refuse("the last entry of the checkpoint does not match"));
         }
-        let Some(append_lock) = self.prepare_install(chunk.vote, chunk.last).await? else {
+        let prepared = self.prepare_install(chunk.vote, chunk.last).await?;
+        let Some(append_lock) = prepared.filter(|_| !is_applied()) else {
+            self.rebuilds.deliver(Received::File(meta, file));
             self.lost_tail.check_complete().await?;
             return Ok(Response::SnapshotDone { vote: chunk.vote });
         };
@@ -301,6 +343,9 @@ impl RequestHandler {
         let installed =
             self.raft.install_full_snapshot(chunk.vote, Snapshot { meta, snapshot: file }).await;
         let response = installed.map_err(io::Error::other)?;
+        if self.tracker.checkpoint() == Some(chunk.last) {
+            self.rebuilds.deliver(Received::Installed);
+        }
         self.lost_tail.check_complete().await?;
         Ok(Response::SnapshotDone { vote: response.vote })
     }
@@ -315,14 +360,15 @@ impl RequestHandler {
     /// it doesn't find them and panics (openraft issue 2116). And if entries of the same leader after the checkpoint are in
     /// the log already, it treats them as not written.
     async fn prepare_install(&self, vote: Vote, last: EntryId) -> io::Result<Option<AppendLock>> {
-        let guard = Arc::clone(&self.append_lock).write_owned().await;
+        let guard = Arc::clone(&self.receiving.append_lock).write_owned().await;
         let nothing = |previous: Option<EntryId>| AppendEntriesRequest {
             vote,
             prev_log_id: previous.map(to_log_id),
             entries: Vec::new(),
             leader_commit: previous.map(to_log_id),
         };
-        // The response comes when all entries that were accepted before are on disk.
+        // In the pinned release of the library, the response comes when all entries that were accepted before are on disk.
+        // Release 0.10.2 waits only for `prev_log_id`, so it needs a barrier in the log's own queue here.
         let flushed = self.raft.append_entries(nothing(None)).await;
         flushed.map_err(io::Error::other)?;
         if self.log.id_at(last.index)? == Some(last) {

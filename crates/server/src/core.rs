@@ -258,15 +258,12 @@ impl Core {
         self.consensus.has_state()
     }
 
-    /// How long ago this server heard from a leader, also before a restart; zero if it is the leader itself.
+    /// How long ago this server had applied all that its leader had committed, also before a restart; zero if it is the leader itself.
     pub(crate) fn last_contact(&self) -> Duration {
         if self.is_elected() {
             Duration::ZERO
         } else {
-            self.consensus
-                .last_contact()
-                .or_else(|| state_age::since_last_run(self))
-                .unwrap_or(NEVER)
+            self.consensus.state_age().or_else(|| state_age::since_last_run(self)).unwrap_or(NEVER)
         }
     }
 

@@ -35,7 +35,7 @@ pub(crate) async fn run(core: &Core) {
 
 /// Saves the time of the last contact with a leader, and returns whether there was one to save.
 pub(crate) fn save(core: &Core) -> bool {
-    core.consensus.last_contact().is_some_and(|ago| {
+    core.consensus.state_age().is_some_and(|ago| {
         let ago = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
         core.consensus.save_current_at(core.clock.now_ms().saturating_sub(ago))
     })

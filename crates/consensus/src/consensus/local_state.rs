@@ -6,10 +6,11 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::{StartError, is_sole_voter};
+use crate::aside::Aside;
 use crate::checkpoint_policy::CheckpointPolicy;
 use crate::config::Config;
 use crate::disk::Disk;
-use crate::log::{Log, Sizes, recover, writer};
+use crate::log::{EntryId, Log, Sizes, recover, segment, writer};
 use crate::lost_tail::LostTail;
 use crate::machine::StateMachine;
 use crate::peer::NodeId;
@@ -17,7 +18,7 @@ use crate::raft::Vote;
 use crate::raft::machine::{CheckpointTracker, LoadError, Machine};
 use crate::recovery::RecoveredMembership;
 use crate::tasks::{self, Tasks};
-use crate::{durable, identity, manifest};
+use crate::{durable, fence, identity, manifest, salvage};
 
 /// The state that a member loads from its data directory before Raft starts.
 pub(super) struct LocalState {
@@ -44,30 +45,41 @@ impl LocalState {
             segment: config.segment_bytes,
             cache: config.cache_bytes,
         };
-        let known_newest = manifest::check(&**disk)?;
-        let recovered = recover_log(disk, sizes).await?;
-        let newest = recovered.segments.back().map_or(0, |newest| newest.header.sequence);
-        if known_newest != Some(newest) {
-            manifest::write(&**disk, newest).await;
-        }
+        LostTail::remove_leftover(&**disk)?;
+        fence::give_up_history(&**disk).await?;
+        let known_newest = match manifest::check(&**disk) {
+            Ok(known_newest) => known_newest,
+            Err(problem) => salvage::begin(&**disk, &identity, problem).await.map(|()| None)?,
+        };
+        let mut recovered = recover_log(disk, &identity, sizes).await?;
         let last_term = recovered.last.map_or(0, |last| last.term);
         if last_term > identity.vote.leader_id.term {
             return Err(stale_vote(&**disk, identity.vote, last_term));
         }
         let recovered_members = RecoveredMembership::read(&**disk)?;
-        let mut is_tail_lost = recovered.lost_tail.is_some() || LostTail::is_marked(&**disk)?;
         let tracker = Arc::new(CheckpointTracker::new(CheckpointPolicy::new(config, &**disk)));
         let mut machine = Machine::new(machine, Arc::clone(disk), Arc::clone(&tracker));
-        let is_log_whole = recovered.dropped.is_none();
         // A large checkpoint takes seconds, in which the agent has to answer gossip and signals.
-        let load = move || Ok((machine.load(is_log_whole), machine));
+        let load = move || Ok((machine.load(), machine));
         let (loaded, mut machine) = tasks::blocking(disk, load).await?;
         loaded.map_err(|error| load_error(&**disk, error))?;
+        if let Some(problem) = gap_before_log(disk, &machine, recovered.dropped) {
+            salvage::begin(&**disk, &identity, problem).await?;
+            Aside::Damaged.segments_from(&**disk, 0)?;
+            recovered = recover_log(disk, &identity, sizes).await?;
+        }
+        let newest = recovered.segments.back().map_or(0, |newest| newest.header.sequence);
 
         let tasks = Tasks::default();
         let log = Log::new(Arc::clone(disk), sizes, recovered);
         writer::start(&log, &tasks)?;
-        machine.check_replaced(&log).map_err(|error| load_error(&**disk, error))?;
+        if let Err(problem) = machine.check_replaced(&log) {
+            salvage::begin(&**disk, &identity, load_error(&**disk, problem)).await?;
+        }
+        let mut is_tail_lost = LostTail::is_marked(&**disk)?;
+        if known_newest != Some(newest) || is_tail_lost {
+            manifest::write(&**disk, newest).await;
+        }
         if known_newest.is_none()
             && !is_tail_lost
             && let Some(damage) = ends_before_checkpoint(&log, &machine, newest)
@@ -78,7 +90,7 @@ impl LocalState {
             mark_tail_missing(&**disk, &machine, identity.id, damage).await?;
             is_tail_lost = true;
         }
-        align_log_with_checkpoint(disk, &log, &machine).await?;
+        align_log_with_checkpoint(&log, &machine).await?;
         machine.set_damaged_aside()?;
 
         Ok(Self { identity, log, machine, tracker, tasks, recovered_members, is_tail_lost })
@@ -107,25 +119,37 @@ async fn mark_tail_missing(
 
 /// Reads the log. If its tail is lost, the marker file is written before the tail is truncated: in the other order, a crash
 /// in between would leave no trace of the loss.
+///
+/// A server with peers gives up its log from the first damaged or missing record on.
 pub(crate) async fn recover_log(
     disk: &Arc<dyn Disk>,
+    identity: &identity::Identity,
     sizes: Sizes,
 ) -> Result<recover::RecoveredLog, StartError> {
-    let source = Arc::clone(disk);
-    let read = tasks::blocking(disk, move || Ok(recover::recover(&*source, sizes))).await?;
-    let mut recovered = read.map_err(|error| match error {
-        recover::RecoverError::Damaged(damage) => StartError::Damaged {
-            directory: disk.location(),
-            file: damage.file,
-            offset: damage.offset,
-            reason: damage.reason,
-        },
-        recover::RecoverError::Missing(file) => {
-            let reason = String::from("the segments before and after it exist");
-            manifest::missing(&**disk, file, reason)
-        }
-        recover::RecoverError::Io(error) => StartError::Io(error),
-    })?;
+    let mut read: fn(&dyn Disk, Sizes) -> _ = recover::recover;
+    // Each round after the first sets a segment aside.
+    let mut recovered = loop {
+        let source = Arc::clone(disk);
+        let (problem, file, is_partly_valid) =
+            match tasks::blocking(disk, move || Ok(read(&*source, sizes))).await? {
+                Ok(recovered) => break recovered,
+                Err(recover::RecoverError::Io(error)) => return Err(error.into()),
+                Err(recover::RecoverError::Missing(file)) => {
+                    let reason = String::from("the segments before and after it exist");
+                    (manifest::missing(&**disk, file.clone(), reason), file, false)
+                }
+                Err(recover::RecoverError::Damaged(recover::Damage { file, offset, reason })) => {
+                    let directory = disk.location();
+                    let problem =
+                        StartError::Damaged { directory, file: file.clone(), offset, reason };
+                    (problem, file, offset >= segment::SEGMENT_HEADER as u64)
+                }
+            };
+        salvage::begin(&**disk, identity, problem).await?;
+        let first = segment::sequence_of(&file).unwrap_or(0) + u64::from(is_partly_valid);
+        Aside::Damaged.segments_from(&**disk, first)?;
+        read = recover::recover_until_damage;
+    };
     durable::simulate_delay(&**disk).await;
     recover::resync(&**disk, &recovered)?;
     if let Some(damage) = &recovered.lost_tail {
@@ -166,7 +190,7 @@ fn ends_before_checkpoint(log: &Log, machine: &Machine, newest: u64) -> Option<r
     let checkpoint = machine.applied()?;
     let last = log.bounds().1.map_or(0, |last| last.index);
     (last < checkpoint.index).then(|| recover::Damage {
-        file: crate::log::segment::file_name(newest + 1),
+        file: segment::file_name(newest + 1),
         offset: 0,
         reason: format!(
             "the log ends at entry {last}, before the checkpoint at entry {}",
@@ -175,24 +199,26 @@ fn ends_before_checkpoint(log: &Log, machine: &Machine, newest: u64) -> Option<r
     })
 }
 
-/// Makes the log continue where the checkpoint ends.
-async fn align_log_with_checkpoint(
+/// Returns the error for a log that begins behind the state that was loaded.
+fn gap_before_log(
     disk: &Arc<dyn Disk>,
-    log: &Log,
     machine: &Machine,
-) -> Result<(), StartError> {
+    dropped: Option<EntryId>,
+) -> Option<StartError> {
+    let first = machine.applied().map_or(0, |applied| applied.index + 1);
+    let last = dropped.filter(|dropped| dropped.index >= first)?.index;
+    Some(match machine.newest_damage() {
+        Some(damage) => load_error(&**disk, damage),
+        None => entries_missing(disk, first, last),
+    })
+}
+
+/// Makes the log continue where the checkpoint ends.
+async fn align_log_with_checkpoint(log: &Log, machine: &Machine) -> Result<(), StartError> {
     let (dropped, last) = log.bounds();
     let Some(checkpoint) = machine.applied() else {
-        return match dropped {
-            None => Ok(()),
-            Some(dropped) => Err(entries_missing(disk, 0, dropped.index)),
-        };
+        return Ok(());
     };
-    if let Some(dropped) = dropped
-        && dropped.index > checkpoint.index
-    {
-        return Err(entries_missing(disk, checkpoint.index + 1, dropped.index));
-    }
     let continues = match log.id_at(checkpoint.index)? {
         Some(id) => id == checkpoint,
         None => false,
@@ -216,11 +242,11 @@ async fn align_log_with_checkpoint(
 /// Returns the error for a log whose first entries were dropped, and that no checkpoint covers.
 fn entries_missing(disk: &Arc<dyn Disk>, first: u64, last: u64) -> StartError {
     let names = disk.list().unwrap_or_default();
-    let mut segments = names.iter().filter_map(|name| crate::log::segment::sequence_of(name));
+    let mut segments = names.iter().filter_map(|name| segment::sequence_of(name));
     let before = segments.next().map_or(0, |oldest| oldest.saturating_sub(1));
     manifest::missing(
         &**disk,
-        format!("{} or the checkpoint that replaced it", crate::log::segment::file_name(before)),
+        format!("{} or the checkpoint that replaced it", segment::file_name(before)),
         format!("entries {first} to {last} are in neither a good checkpoint nor the log"),
     )
 }

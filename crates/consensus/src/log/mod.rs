@@ -5,6 +5,7 @@
 //! [`recover`] validates the files at a start.
 //! The format is described in `docs/data-directory.md`.
 
+pub(crate) mod damage;
 pub(crate) mod record;
 pub(crate) mod recover;
 pub(crate) mod segment;
@@ -91,6 +92,8 @@ struct Shared {
     wake_task: Notify,
     /// Notified once, when the writer has failed.
     failed: Notify,
+    /// Notified when a segment can't be read.
+    damaged: Notify,
 }
 
 #[derive(Default)]
@@ -114,6 +117,8 @@ struct State {
     /// Whether a full disk is a failure, because the member is shutting down.
     is_stopping: bool,
     failure: Option<String>,
+    /// The number of the newest segment that couldn't be read, and why.
+    damage: Option<(u64, String)>,
     counts: Counts,
 }
 
@@ -152,6 +157,7 @@ impl Log {
             wake_thread: Condvar::new(),
             wake_task: Notify::new(),
             failed: Notify::new(),
+            damaged: Notify::new(),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -316,10 +322,11 @@ impl Log {
             };
             let Some(span) = span else { break };
             next += span.offsets.len() as u64;
-            span.read(|entry| {
+            let read = span.read(|entry| {
                 bytes += entry.body.bytes().len() + ENTRY_OVERHEAD;
                 entries.push(entry);
-            })?;
+            });
+            read.inspect_err(|error| self.report_damage(span.sequence, error))?;
         }
         Ok(entries)
     }

@@ -63,6 +63,18 @@ struct SegmentFile {
 
 /// Reads the log, or creates one if there is none. If its tail was lost, [`seal`] must be called before it is written.
 pub(crate) fn recover(disk: &dyn Disk, sizes: Sizes) -> Result<RecoveredLog, RecoverError> {
+    read(disk, sizes, false)
+}
+
+/// Like [`recover`], but any damaged record of the newest segment begins a lost tail.
+pub(crate) fn recover_until_damage(
+    disk: &dyn Disk,
+    sizes: Sizes,
+) -> Result<RecoveredLog, RecoverError> {
+    read(disk, sizes, true)
+}
+
+fn read(disk: &dyn Disk, sizes: Sizes, ends_at_damage: bool) -> Result<RecoveredLog, RecoverError> {
     let mut candidates: Vec<SegmentFile> = Vec::new();
     for name in disk.list()? {
         let Some(sequence) = segment::sequence_of(&name) else {
@@ -93,7 +105,7 @@ pub(crate) fn recover(disk: &dyn Disk, sizes: Sizes) -> Result<RecoveredLog, Rec
     // The ids of all entries, needed only while reading.
     let mut ids: VecDeque<EntryId> = VecDeque::new();
     for (candidate, limit) in candidates.into_iter().zip(limits) {
-        add_segment(&mut recovered, &mut ids, candidate, limit)?;
+        add_segment(&mut recovered, &mut ids, candidate, limit, ends_at_damage)?;
     }
     recovered.last = ids.back().copied().or(recovered.dropped);
     // A commit mark may be beyond the last entry if the tail was lost.
@@ -118,6 +130,7 @@ fn add_segment(
     ids: &mut VecDeque<EntryId>,
     candidate: SegmentFile,
     limit: Option<u64>,
+    ends_at_damage: bool,
 ) -> Result<(), RecoverError> {
     let SegmentFile { name, header, file } = candidate;
     let next = ids.back().or(recovered.dropped.as_ref()).map_or(0, |last| last.index + 1);
@@ -144,7 +157,11 @@ fn add_segment(
     let mut bytes = vec![0; length];
     file.read_at(0, &mut bytes)?;
     let scan = segment::scan(&Bytes::from(bytes), &header, limit);
-    match scan.outcome {
+    let outcome = match scan.outcome {
+        Outcome::Damaged(reason) if ends_at_damage => Outcome::Torn(reason),
+        outcome => outcome,
+    };
+    match outcome {
         Outcome::Clean => {}
         Outcome::Torn(reason) if limit.is_none() => {
             recovered.lost_tail =

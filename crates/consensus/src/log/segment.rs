@@ -210,7 +210,39 @@ pub(crate) fn scan(bytes: &Bytes, header: &Header, limit: Option<u64>) -> Scan {
     scan
 }
 
-/// Bytes that [`later_group_follows`] may checksum for each byte of the segment. Real damage needs less than one; crafted
+/// Returns the entries of a segment that are intact, also those behind damage.
+pub(crate) fn readable_entries(bytes: &Bytes, sequence: u64) -> Vec<Entry> {
+    let mut entries = Vec::new();
+    let mut effort = SEARCH_EFFORT_MAX * bytes.len() as u64;
+    let mut at = SEGMENT_HEADER;
+    while at < bytes.len() && effort > 0 {
+        let decoded = apparent_length(bytes, at).map(|length| {
+            effort = effort.saturating_sub(length as u64);
+            record::decode(&bytes.slice(at..), sequence)
+        });
+        at += match decoded {
+            Some(Decoded::Record { record, len, .. }) => {
+                if let Record::Entry(entry) = record {
+                    entries.push(entry);
+                }
+                len
+            }
+            Some(Decoded::Empty | Decoded::Invalid(_)) | None => 8,
+        };
+    }
+    entries
+}
+
+/// Returns the length of the payload if a record may begin at `at`, by cheap checks: the type, the zeros after it, and the
+/// length.
+fn apparent_length(bytes: &[u8], at: usize) -> Option<usize> {
+    let header = bytes.get(at..at + record::RECORD_HEADER)?;
+    let length = u32::from_le_bytes([header[4], header[5], header[6], header[7]]) as usize;
+    let room = bytes.len() - at - record::RECORD_HEADER;
+    (matches!(header[12], 1..=4) && header[13..16] == [0, 0, 0] && length <= room).then_some(length)
+}
+
+/// Bytes that a search behind damage may checksum for each byte of the segment. Real damage needs less than one; crafted
 /// input that looks like many records must not take quadratic time.
 const SEARCH_EFFORT_MAX: u64 = 16;
 
@@ -222,13 +254,8 @@ const SEARCH_EFFORT_MAX: u64 = 16;
 fn later_group_follows(bytes: &Bytes, bad: usize, sequence: u64) -> bool {
     let mut effort = SEARCH_EFFORT_MAX * bytes.len() as u64;
     let mut at = bad.next_multiple_of(8);
-    while let Some(header) = bytes.get(at..at + record::RECORD_HEADER) {
-        // Cheap checks first: the type, the zeros after it, and the length.
-        let length = u32::from_le_bytes([header[4], header[5], header[6], header[7]]) as usize;
-        let room = bytes.len() - at - record::RECORD_HEADER;
-        let may_be_record =
-            matches!(header[12], 1..=4) && header[13..16] == [0, 0, 0] && length <= room;
-        if may_be_record {
+    while at < bytes.len() {
+        if let Some(length) = apparent_length(bytes, at) {
             effort = effort.saturating_sub(length as u64);
             if effort == 0 {
                 // No disk fault looks like this, so it counts as damage.

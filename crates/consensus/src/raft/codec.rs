@@ -47,6 +47,12 @@ pub(crate) enum Request {
     },
     /// From a leader, with its address, to a server that responded with [`Response::Stranger`].
     Introduce(Peer),
+    /// To the leader, from a member that needs a checkpoint at this index or later in place of its state. Releases before
+    /// 0.4.0 refuse it.
+    Rebuild {
+        node: NodeId,
+        at_least: u64,
+    },
 }
 
 /// A chunk of a checkpoint file.
@@ -90,6 +96,8 @@ pub(crate) enum Response {
     Stranger,
     /// The address from [`Request::Introduce`] was accepted.
     Introduced,
+    /// The cluster was recovered without the sender. Releases before 0.4.0 take it for a broken response.
+    Fenced,
     /// The request was refused, for this reason.
     Refused(String),
 }
@@ -162,6 +170,11 @@ impl Envelope {
                 out.bytes(peer.address.as_bytes());
                 out.bytes(peer.name.as_bytes());
             }
+            Request::Rebuild { node, at_least } => {
+                out.u8(8);
+                out.u64(*node);
+                out.u64(*at_least);
+            }
         }
         out.0.into()
     }
@@ -220,6 +233,7 @@ impl Envelope {
                 address: input.text()?,
                 name: input.text()?,
             }),
+            8 => Request::Rebuild { node: input.u64()?, at_least: input.u64()? },
             _ => return Err(Malformed("unknown message type")),
         };
         input.end()?;
@@ -268,6 +282,7 @@ impl Response {
             }
             Self::Stranger => out.u8(11),
             Self::Introduced => out.u8(12),
+            Self::Fenced => out.u8(13),
             Self::Refused(reason) => {
                 out.u8(10);
                 out.bytes(reason.as_bytes());
@@ -299,6 +314,7 @@ impl Response {
             10 => Self::Refused(String::from_utf8_lossy(&input.bytes()?).into_owned()),
             11 => Self::Stranger,
             12 => Self::Introduced,
+            13 => Self::Fenced,
             _ => return Err(Malformed("unknown response type")),
         };
         input.end()?;
@@ -608,6 +624,7 @@ mod tests {
                 address: String::from("10.0.0.3:8300"),
                 name: String::from("three"),
             }),
+            Request::Rebuild { node: 3, at_least: 9 },
         ]
     }
 
@@ -627,6 +644,7 @@ mod tests {
             Response::Readmit { vote, last: Some(id(1, 2)) },
             Response::Stranger,
             Response::Introduced,
+            Response::Fenced,
             Response::Refused(String::from("no")),
         ]
     }
@@ -673,11 +691,11 @@ mod tests {
     #[test]
     fn messages_match_the_first_release() {
         let requests = each_variant!(Request {
-            Append, Vote, PreVote, Snapshot, Space, Transfer, Readmit, Introduce,
+            Append, Vote, PreVote, Snapshot, Transfer, Readmit, Introduce, Rebuild, Space,
         } of requests());
         let responses = each_variant!(Response {
             Append, Vote, SnapshotNext, SnapshotDone, Transfer, Readmit, Stranger, Introduced,
-            Refused, Space,
+            Fenced, Refused, Space,
         } of responses());
         let mut messages: Vec<(String, Vec<u8>)> = (requests.into_iter())
             .map(|(name, request)| (name, Envelope { to: 42, request }.encode().to_vec()))

@@ -12,10 +12,11 @@ use tokio::time::Instant;
 use super::{
     CommandResponse, LogId, SnapshotMeta, StoredMembership, Types, codec, from_log_id, to_log_id,
 };
+use crate::aside::Aside;
 use crate::checkpoint;
 use crate::checkpoint_policy::{CheckpointPolicy, LogSize};
 use crate::disk::{Disk, File, Workers};
-use crate::log::{EntryId, Log};
+use crate::log::{Body, EntryId, Log};
 use crate::machine::{Committed, MachineError, Payload, StateMachine, StateView};
 use crate::metrics;
 use crate::tasks;
@@ -25,9 +26,6 @@ const BATCH_ENTRIES: usize = 1024;
 
 /// Maximum size of the commands in a batch, unless a single command is larger.
 const BATCH_BYTES: usize = 4 << 20;
-
-/// Name of the last damaged checkpoint. Only one is kept, so that they can't fill the disk.
-const DAMAGED_FILE: &str = "checkpoint.damaged";
 
 /// A checkpoint on disk.
 #[derive(Clone, Debug)]
@@ -98,6 +96,8 @@ pub(crate) struct CheckpointTracker {
     state: Mutex<TrackerState>,
     /// Notified when a checkpoint is due.
     pub(crate) due: Notify,
+    /// Held while the checkpoint files are being changed.
+    pub(crate) exclusive: tokio::sync::Mutex<()>,
     policy: CheckpointPolicy,
 }
 
@@ -106,6 +106,8 @@ struct TrackerState {
     current: Option<(SnapshotMeta, CheckpointFile)>,
     /// Size of the current checkpoint.
     current_bytes: u64,
+    /// Whether the file of the current checkpoint is damaged, so that the next one is due.
+    is_damaged: bool,
     /// A new checkpoint that the library hasn't fetched yet.
     built: Option<Snapshot<super::CommittedLeader, crate::NodeId, super::Node, CheckpointFile>>,
     applied: Option<LogId>,
@@ -120,12 +122,13 @@ impl TrackerState {
         // An unknown size only makes the next checkpoint due earlier.
         self.current_bytes = file.file.len().unwrap_or(0);
         self.current = Some((meta, file));
+        self.is_damaged = false;
     }
 }
 
 impl CheckpointTracker {
     pub(crate) fn new(policy: CheckpointPolicy) -> Self {
-        Self { state: Mutex::default(), due: Notify::new(), policy }
+        Self { state: Mutex::default(), due: Notify::new(), exclusive: Default::default(), policy }
     }
 
     fn state(&self) -> MutexGuard<'_, TrackerState> {
@@ -135,6 +138,22 @@ impl CheckpointTracker {
     /// Returns the last entry in the current checkpoint.
     pub(crate) fn checkpoint(&self) -> Option<EntryId> {
         self.state().current.as_ref().and_then(|(meta, _)| meta.last_log_id).map(from_log_id)
+    }
+
+    /// Returns the current checkpoint with its last entry.
+    pub(crate) fn current(&self) -> Option<(EntryId, CheckpointFile)> {
+        let (meta, file) = self.state().current.clone()?;
+        Some((from_log_id(meta.last_log_id?), file))
+    }
+
+    /// Makes the next checkpoint due, because the current one is damaged.
+    pub(crate) fn mark_damaged(&self) {
+        self.state().is_damaged = true;
+        self.due.notify_one();
+    }
+
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.state().is_damaged
     }
 
     pub(crate) fn applied(&self) -> Option<EntryId> {
@@ -169,7 +188,7 @@ impl CheckpointTracker {
     }
 
     fn exceeds_limits(&self, state: &TrackerState) -> bool {
-        self.policy.is_due(state.current_bytes, state.since_checkpoint)
+        state.is_damaged || self.policy.is_due(state.current_bytes, state.since_checkpoint)
     }
 
     /// Marks all entries that are applied so far as part of a checkpoint that is being written.
@@ -234,36 +253,30 @@ impl Machine {
         self.machine.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Restores the state machine from the newest valid checkpoint. None is needed if the log is complete from its first
-    /// entry on.
-    pub(crate) fn load(&mut self, is_log_whole: bool) -> Result<(), LoadError> {
-        let mut first_error = None;
+    /// Restores the state machine from the newest valid checkpoint, if there is one.
+    pub(crate) fn load(&mut self) -> Result<(), LoadError> {
         for id in checkpoint::list(&*self.disk)?.into_iter().rev() {
             let name = checkpoint::file_name(id);
-            let loaded = if is_log_whole {
-                // Verified first: after a partial restore the state machine couldn't replay the log from the start.
-                check(&*self.disk, &name).and_then(|()| self.load_one(&name))
-            } else {
-                self.load_one(&name)
-            };
-            match loaded {
-                Ok(()) => return Ok(()),
+            // Verified first: after a partial restore the state machine couldn't replay the log from the start.
+            match check(&*self.disk, &name).and_then(|()| self.load_one(&name)) {
                 Err(LoadError::Damaged { file, reason }) => {
                     tracing::error!(
                         file,
                         reason,
                         "a checkpoint is damaged, trying the one before it"
                     );
-                    self.damaged.push((id, reason.clone()));
-                    first_error.get_or_insert(LoadError::Damaged { file, reason });
+                    self.damaged.push((id, reason));
                 }
-                Err(error) => return Err(error),
+                loaded => return loaded,
             }
         }
-        match first_error {
-            Some(problem) if !is_log_whole => Err(problem),
-            Some(_) | None => Ok(()),
-        }
+        Ok(())
+    }
+
+    /// Returns the error of the newest checkpoint, if it was skipped.
+    pub(crate) fn newest_damage(&self) -> Option<LoadError> {
+        let (id, reason) = self.damaged.first()?;
+        Some(LoadError::Damaged { file: checkpoint::file_name(*id), reason: reason.clone() })
     }
 
     /// Returns an error if the log doesn't contain the entries of the damaged checkpoints. That is possible for a checkpoint
@@ -283,15 +296,12 @@ impl Machine {
     /// Renames the damaged checkpoints, so that they don't count as checkpoints to keep in place of valid ones. Called when
     /// the server is known not to need them. The last one stays for inspection.
     pub(crate) fn set_damaged_aside(&mut self) -> io::Result<()> {
-        if self.damaged.is_empty() {
-            return Ok(());
-        }
         for (id, _) in self.damaged.drain(..) {
-            let name = checkpoint::file_name(id);
-            tracing::error!(file = name, kept_as = DAMAGED_FILE, "renaming a damaged checkpoint");
-            self.disk.rename(&name, DAMAGED_FILE)?;
+            let file = checkpoint::file_name(id);
+            let kept_as = Aside::Damaged.checkpoint(&*self.disk, &file)?;
+            tracing::error!(file, kept_as, "renamed a damaged checkpoint");
         }
-        self.disk.sync_dir()
+        Ok(())
     }
 
     fn load_one(&mut self, name: &str) -> Result<(), LoadError> {
@@ -317,6 +327,55 @@ impl Machine {
     /// Returns the membership as of the last applied entry.
     pub(crate) fn membership(&self) -> &super::Membership {
         self.membership.membership()
+    }
+
+    /// Replaces the state by a verified checkpoint. After an error the state is lost, which stops the server.
+    async fn restore(&mut self, file: Arc<dyn File>, name: String) -> io::Result<()> {
+        let mut machine =
+            self.machine().take().ok_or_else(|| io::Error::other("the state is lost"))?;
+        let restore = move || match install(&mut *machine, file, &name) {
+            Ok(_) => Ok(machine),
+            Err(LoadError::Damaged { reason, .. }) => Err(io::Error::other(reason)),
+            Err(LoadError::Machine(error)) => Err(io::Error::other(error.reason)),
+            Err(LoadError::Io(error)) => Err(error),
+        };
+        let began = Instant::now();
+        *self.machine() = Some(tasks::blocking(&self.disk, restore).await?);
+        metrics::record(&metrics::FSM_RESTORE, began);
+        Ok(())
+    }
+
+    /// Replaces the state by a checkpoint at the applied entry `last`, and applies the entries after it again.
+    pub(crate) async fn rewind(
+        &mut self,
+        last: EntryId,
+        checkpoint: CheckpointFile,
+        log: &Log,
+    ) -> io::Result<()> {
+        if log.id_at(last.index)? != Some(last) {
+            return Err(io::Error::other("the log does not continue the checkpoint"));
+        }
+        self.restore(checkpoint.file, checkpoint.name).await?;
+        let mut machine =
+            self.machine().take().ok_or_else(|| io::Error::other("the state is lost"))?;
+        let end = self.applied.map_or(0, |applied| applied.index + 1);
+        let mut next = last.index + 1;
+        while next < end {
+            let entries = log.read(next, end, BATCH_BYTES)?;
+            next = entries.last().ok_or(io::ErrorKind::UnexpectedEof)?.id.index + 1;
+            let batch = entries.into_iter().map(|entry| Committed {
+                index: entry.id.index,
+                term: entry.id.term,
+                payload: match entry.body {
+                    Body::Blank => Payload::Blank,
+                    Body::Command(command) => Payload::Command(command),
+                    Body::Membership(_) => Payload::Membership,
+                },
+            });
+            machine.apply(batch.collect()).await.map_err(io::Error::other)?;
+        }
+        *self.machine() = Some(machine);
+        Ok(())
     }
 
     /// Returns a view for a checkpoint, unless the state machine declines.
@@ -522,24 +581,7 @@ impl RaftStateMachine<Types> for Machine {
             })
             .await?;
         }
-        let mut machine =
-            self.machine().take().ok_or_else(|| io::Error::other("the state is lost"))?;
-        let file = Arc::clone(&snapshot.file);
-        let title = name.clone();
-        let restore = move || {
-            let outcome = install(&mut *machine, file, &title);
-            Ok((machine, outcome))
-        };
-        let began = Instant::now();
-        let (machine, outcome) = tasks::blocking(&self.disk, restore).await?;
-        metrics::record(&metrics::FSM_RESTORE, began);
-        *self.machine() = Some(machine);
-        match outcome {
-            Ok(_) => {}
-            Err(LoadError::Damaged { reason, .. }) => return Err(io::Error::other(reason)),
-            Err(LoadError::Machine(error)) => return Err(io::Error::other(error.reason)),
-            Err(LoadError::Io(error)) => return Err(error),
-        }
+        self.restore(Arc::clone(&snapshot.file), name.clone()).await?;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         {

@@ -1,6 +1,7 @@
 //! Adapters for the Raft library (openraft): its type parameters, storage, network, and the encoding of its messages.
 
 pub(crate) mod codec;
+pub(crate) mod failures;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod runtime;

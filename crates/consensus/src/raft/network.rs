@@ -15,14 +15,18 @@ use openraft::raft::{
 };
 use openraft::storage::Snapshot;
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::codec::{Chunk, Envelope, Malformed, Request, Response};
+use super::failures::Failures;
 use super::machine::CheckpointFile;
 use super::{Membership, Node, Types, Vote, from_log_id};
 use crate::checkpoint;
 use crate::disk::Disk;
+use crate::fence::{Cause, Fence};
 use crate::leader_health::LeaderHealth;
+use crate::log::{EntryId, Log};
 use crate::metrics::{self, PeerMetrics};
 use crate::peer::{NodeId, Peer};
 use crate::tasks;
@@ -59,6 +63,12 @@ pub(crate) struct Network {
     pub(crate) addresses: Addresses,
     /// Timeout of append requests.
     pub(crate) timeout: Duration,
+    /// The log from which entries are sent.
+    pub(crate) log: Log,
+    pub(crate) fence: Fence,
+    /// Notified when a transfer fails in a way that a damaged checkpoint would explain.
+    pub(crate) suspicion: Arc<Notify>,
+    pub(crate) failures: Failures,
 }
 
 /// Current addresses of the members. The library keeps the connection of a member that changes its address.
@@ -102,11 +112,7 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Connection;
 
     async fn new_client(&mut self, target: NodeId, node: &Node) -> Connection {
-        Connection {
-            network: self.clone(),
-            metrics: PeerMetrics::new(&node.address),
-            peer: to_peer(target, node),
-        }
+        self.connect(to_peer(target, node))
     }
 }
 
@@ -127,9 +133,15 @@ pub(crate) enum CallError {
     Silent,
     #[error("malformed response: {0}")]
     Malformed(&'static str),
+    #[error("cannot read the local files: {0}")]
+    Unreadable(io::Error),
 }
 
 impl Network {
+    pub(crate) fn connect(&self, peer: Peer) -> Connection {
+        Connection { network: self.clone(), metrics: PeerMetrics::new(&peer.address), peer }
+    }
+
     /// Sends a request and waits for its response.
     pub(crate) async fn call(
         &self,
@@ -147,6 +159,10 @@ impl Network {
             .map_err(|_| CallError::Timeout(timeout))??;
         match Response::decode(&answer) {
             Ok(Response::Refused(reason)) => Err(CallError::Refused(reason)),
+            Ok(Response::Fenced) => {
+                self.fence.raise(Cause::Recovered);
+                Err(CallError::Refused(Cause::Recovered.to_string()))
+            }
             Ok(response) => Ok(response),
             Err(Malformed(reason)) => Err(CallError::Malformed(reason)),
         }
@@ -159,6 +175,7 @@ impl From<CallError> for RPCError<Types> {
             // The library pauses before it retries.
             CallError::Transport(TransportError::Unreachable(_))
             | CallError::Refused(_)
+            | CallError::Unreadable(_)
             | CallError::Silent => Self::Unreachable(Unreachable::from_string(error)),
             CallError::Transport(TransportError::Broken(_))
             | CallError::Timeout(_)
@@ -167,8 +184,10 @@ impl From<CallError> for RPCError<Types> {
     }
 }
 
+const UNEXPECTED: CallError = CallError::Malformed("the response does not match the request");
+
 fn unexpected() -> RPCError<Types> {
-    CallError::Malformed("the response does not match the request").into()
+    UNEXPECTED.into()
 }
 
 impl RaftNetworkV2<Types> for Connection {
@@ -185,12 +204,21 @@ impl RaftNetworkV2<Types> for Connection {
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let timeout = self.network.timeout;
         let (began, count) = (Instant::now(), rpc.entries.len());
+        let next = rpc.prev_log_id.map_or(0, |previous| previous.index + 1);
+        if count == 0 && self.network.log.may_be_unreadable(next) {
+            // The peer needs damaged entries. It gets a heartbeat, and the library an error, without which it would never
+            // let them be dropped.
+            let heartbeat = AppendEntriesRequest { prev_log_id: None, leader_commit: None, ..rpc };
+            self.network.call(&self.peer, Request::Append(heartbeat), timeout).await?;
+            return Err(CallError::Unreadable(io::ErrorKind::InvalidData.into()).into());
+        }
         let answer = self.network.call(&self.peer, Request::Append(rpc), timeout).await;
         if count == 0 {
             metrics::record(&self.metrics.heartbeat, began);
         } else {
             metrics::record(&self.metrics.append, began);
             self.metrics.entries.increment(count as u64);
+            self.network.failures.record(&self.peer, answer.as_ref().err());
         }
         match answer? {
             Response::Append(response) => Ok(response),
@@ -245,7 +273,8 @@ impl RaftNetworkV2<Types> for Connection {
             closed = cancel => Err(closed.into()),
             sent = send => {
                 metrics::record(&self.metrics.install, began);
-                sent
+                self.network.failures.record(&self.peer, sent.as_ref().err());
+                Ok(SnapshotResponse::new(sent.map_err(RPCError::from)?))
             }
         }
     }
@@ -267,16 +296,16 @@ impl RaftNetworkV2<Types> for Connection {
 }
 
 impl Connection {
-    async fn send_checkpoint(
+    /// Sends a checkpoint, and returns the receiver's vote.
+    pub(crate) async fn send_checkpoint(
         &self,
         vote: Vote,
-        last: crate::log::EntryId,
+        last: EntryId,
         checkpoint: CheckpointFile,
-    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+    ) -> Result<Vote, CallError> {
         let read_error = |error: io::Error| {
-            StreamingError::from(RPCError::from(CallError::Refused(format!(
-                "cannot read the local checkpoint: {error}"
-            ))))
+            self.network.suspicion.notify_one();
+            CallError::Unreadable(error)
         };
         let fingerprint = checkpoint::fingerprint(&*checkpoint.file).map_err(read_error)?;
         let length = fingerprint.length;
@@ -299,7 +328,7 @@ impl Connection {
             let timeout = if is_last { INSTALL_TIMEOUT } else { CHUNK_TIMEOUT };
             let answer = self.network.call(&self.peer, Request::Snapshot(chunk), timeout).await;
             offset = match answer {
-                Ok(Response::SnapshotDone { vote }) => return Ok(SnapshotResponse::new(vote)),
+                Ok(Response::SnapshotDone { vote }) => return Ok(vote),
                 Ok(Response::SnapshotNext { offset: wanted }) if wanted == next && !is_last => {
                     failures = 0;
                     next
@@ -310,7 +339,7 @@ impl Connection {
                     resumes += 1;
                     wanted
                 }
-                Ok(_) => return Err(unexpected().into()),
+                Ok(_) => return Err(UNEXPECTED),
                 // On an error the library would start over with the newest checkpoint, of which the receiver has nothing.
                 Err(CallError::Transport(_) | CallError::Timeout(_))
                     if !is_last && failures < FAILURES_MAX =>
@@ -319,7 +348,13 @@ impl Connection {
                     tokio::time::sleep(FAILURE_PAUSE * failures).await;
                     offset
                 }
-                Err(error) => return Err(RPCError::from(error).into()),
+                Err(error) => {
+                    // The receiver verifies the file when it has all of it.
+                    if is_last && matches!(error, CallError::Refused(_)) {
+                        self.network.suspicion.notify_one();
+                    }
+                    return Err(error);
+                }
             };
             let left = length - offset;
             size = usize::try_from(left).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));

@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use super::codec::{self, Malformed};
 use super::{Entry, LogId, Types, Vote, from_log_id, to_log_id};
 use crate::durable;
+use crate::fence::{Cause, Fence};
 use crate::log::{Callback, Log};
 use crate::recovery::RecoveredMembership;
 
@@ -28,6 +29,7 @@ pub(crate) struct Storage {
     vote: Arc<Mutex<Option<Vote>>>,
     /// Membership that replaces those in the log.
     recovered: Option<Arc<RecoveredMembership>>,
+    fence: Fence,
 }
 
 impl Storage {
@@ -35,8 +37,16 @@ impl Storage {
         log: Log,
         vote: Option<Vote>,
         recovered: Option<RecoveredMembership>,
+        fence: Fence,
     ) -> Self {
-        Self { recovered: recovered.map(Arc::new), log, vote: Arc::new(Mutex::new(vote)) }
+        Self { recovered: recovered.map(Arc::new), log, vote: Arc::new(Mutex::new(vote)), fence }
+    }
+
+    /// Writes the last vote again.
+    pub(crate) fn rewrite_vote(&self) {
+        if let Some(vote) = *self.vote.lock().unwrap_or_else(PoisonError::into_inner) {
+            self.log.replace(durable::VOTE_FILE, codec::encode_vote(&vote), Box::new(drop));
+        }
     }
 
     fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
@@ -123,7 +133,17 @@ impl RaftLogReader<Types> for Storage {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.read(start, end, BATCH_BYTES)
+        match self.read(start, end, BATCH_BYTES) {
+            // An error would stop the server. The library takes no entries for a heartbeat, which `Connection` makes fail
+            // until a checkpoint has replaced them.
+            Err(_)
+                if self.log.may_be_unreadable(start)
+                    && self.log.committed().is_some_and(|committed| start <= committed.index) =>
+            {
+                Ok(Vec::new())
+            }
+            read => read,
+        }
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -148,10 +168,10 @@ impl RaftLogStorage<Types> for Storage {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (done, saved) = completion();
-        self.log.replace(durable::VOTE_FILE, codec::encode_vote(vote), done);
-        saved.await?;
+        // Set first, so that `rewrite_vote` can't queue an older one behind it. The library reads it only at its start.
         *self.vote.lock().unwrap_or_else(PoisonError::into_inner) = Some(*vote);
-        Ok(())
+        self.log.replace(durable::VOTE_FILE, codec::encode_vote(vote), done);
+        saved.await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -176,6 +196,13 @@ impl RaftLogStorage<Types> for Storage {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        // The fence refuses the requests that lead here. This covers two of them that arrive at once.
+        if let Some(committed) = self.log.committed()
+            && last.is_none_or(|last| last.index < committed.index)
+        {
+            self.fence.raise(Cause::Contradicted(committed));
+            return Err(io::Error::other(Cause::Contradicted(committed)));
+        }
         let (done, cut) = completion();
         self.log.truncate_after(last.map(from_log_id), done);
         cut.await

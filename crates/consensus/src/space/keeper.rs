@@ -8,10 +8,12 @@ use std::time::Duration;
 use futures::future::join_all;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Space, SpaceState};
+use crate::checkpoint;
+use crate::checkpointer::Checkpoints;
 use crate::disk::is_out_of_space;
 use crate::leader_health::responsive_voters;
 use crate::log::Log;
@@ -20,7 +22,6 @@ use crate::raft::codec::Request;
 use crate::raft::machine::CheckpointTracker;
 use crate::raft::network::{Network, to_peer};
 use crate::tasks::{self, Stop};
-use crate::{checkpoint, checkpointer};
 
 /// Time between two checks of the reserve, and between two notices. Each new segment causes a check, too.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -36,7 +37,7 @@ pub(crate) struct Keeper {
     pub(crate) log: Log,
     pub(crate) network: Network,
     pub(crate) tracker: Arc<CheckpointTracker>,
-    pub(crate) checkpoints: mpsc::Sender<checkpointer::Request>,
+    pub(crate) checkpoints: Checkpoints,
     /// Maximum time since the last response of a peer that may become the leader.
     pub(crate) response_timeout: Duration,
 }
@@ -192,13 +193,8 @@ impl Keeper {
 
     /// Makes a checkpoint, and drops all that it replaces, also what is otherwise kept against damage and for slow followers.
     async fn compact(&self) -> io::Result<()> {
-        let (request, made) = oneshot::channel();
-        self.checkpoints
-            .send(request)
-            .await
-            .map_err(|_| io::Error::other("the log has stopped"))?;
         // The checkpointer logs a failure. What the last checkpoint replaces is dropped in any case.
-        let _ = made.await;
+        let _ = self.checkpoints.make().await;
         let Some(newest) = self.tracker.checkpoint() else { return Ok(()) };
         let disk = Arc::clone(&self.state().disk);
         let remove_older = move || {

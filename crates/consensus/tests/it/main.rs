@@ -10,5 +10,6 @@ mod formats;
 mod members;
 mod missing;
 mod recovery;
+mod repair;
 mod simulation;
 mod transfer;

@@ -159,6 +159,12 @@ impl PeerReconciler {
 /// Why a step was not completed.
 #[derive(Debug, thiserror::Error)]
 enum StepError {
+    #[error(
+        "its data is from before the recovery with raft/peers.json; to join it needs an empty data directory"
+    )]
+    BeforeRecovery,
+    #[error("it does not say whether its data is from before the recovery with raft/peers.json")]
+    UnknownHistory,
     #[error(transparent)]
     Membership(#[from] MembershipError),
     #[error(transparent)]
@@ -183,7 +189,11 @@ impl StepError {
     fn pause(&self) -> Duration {
         match self {
             Self::Membership(_) | Self::Promotion(_) | Self::FormerName(_) => SOON,
-            Self::Call(_) | Self::UnexpectedResponse | Self::OtherCluster(_) => RETRY,
+            Self::Call(_)
+            | Self::UnknownHistory
+            | Self::UnexpectedResponse
+            | Self::OtherCluster(_)
+            | Self::BeforeRecovery => RETRY,
             Self::Refused(_) => INTERVAL,
         }
     }
@@ -461,10 +471,18 @@ async fn check_same_cluster(
     let Response::Operate(OperationResponse::Peers(peers)) = response else {
         return Err(StepError::UnexpectedResponse);
     };
-    if is_same_cluster(members, &peers) {
-        Ok(())
-    } else {
-        Err(StepError::OtherCluster(peers.servers))
+    if !is_same_cluster(members, &peers) {
+        return Err(StepError::OtherCluster(peers.servers));
+    }
+    // Servers of later releases notice themselves that their history was given up.
+    let is_older = directory::level_of(core, &server.name) < Some(model::FeatureLevel::Five);
+    let Some(peer) = server.peer().filter(|_| is_older && !peers.ids.is_empty()) else {
+        return Ok(());
+    };
+    match core.consensus.predates_recovery(&peer).await {
+        Some(false) => Ok(()),
+        Some(true) => Err(StepError::BeforeRecovery),
+        None => Err(StepError::UnknownHistory),
     }
 }
 

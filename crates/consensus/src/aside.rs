@@ -1,0 +1,57 @@
+//! Files that a server no longer uses, and keeps under another name for its operator.
+//!
+//! Only the files of the latest incident of each kind are kept, so that they can't fill the disk.
+
+use std::io;
+
+use crate::disk::Disk;
+use crate::log::segment;
+
+/// Why files were set aside. It decides the ending of their names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Aside {
+    /// They are damaged, or follow a damaged segment.
+    Damaged,
+    /// They hold a history that the cluster has given up.
+    Superseded,
+    /// They hold a state that differed from that of the other servers.
+    Diverged,
+}
+
+impl Aside {
+    fn suffix(self) -> &'static str {
+        match self {
+            Self::Damaged => ".damaged",
+            Self::Superseded => ".superseded",
+            Self::Diverged => ".diverged",
+        }
+    }
+
+    /// Removes the files of an earlier incident.
+    pub(crate) fn clear(self, disk: &dyn Disk) -> io::Result<()> {
+        let names = disk.list()?;
+        let mut earlier = names.iter().filter(|name| name.ends_with(self.suffix()));
+        earlier.try_for_each(|name| disk.retire(name))
+    }
+
+    /// Sets a file aside, durably.
+    pub(crate) fn file(self, disk: &dyn Disk, name: &str) -> io::Result<()> {
+        disk.rename(name, &format!("{name}{}", self.suffix()))?;
+        disk.sync_dir()
+    }
+
+    /// Sets a checkpoint aside, durably, in place of the one before it. Returns its new name.
+    pub(crate) fn checkpoint(self, disk: &dyn Disk, name: &str) -> io::Result<String> {
+        let kept = format!("checkpoint{}", self.suffix());
+        disk.rename(name, &kept)?;
+        disk.sync_dir()?;
+        Ok(kept)
+    }
+
+    /// Sets the segments from this number on aside. The newest goes first, so that a crash leaves no gap.
+    pub(crate) fn segments_from(self, disk: &dyn Disk, first: u64) -> io::Result<()> {
+        let names = disk.list()?;
+        let is_later = |name: &&String| segment::sequence_of(name).is_some_and(|it| it >= first);
+        names.iter().rev().filter(is_later).try_for_each(|name| self.file(disk, name))
+    }
+}

@@ -1,0 +1,269 @@
+//! Keeps a server out of its cluster whose history the cluster has given up.
+//!
+//! Raft assumes that a committed entry stays committed. That is false after a [recovery](crate::recovery), and after the
+//! disks of a majority have gone back in time. The library would then cut the log of a server that holds such entries, while
+//! its state keeps their effects. So each request is checked before the library sees it:
+//!
+//! - A server stops if its leader contradicts an entry that it knows to be committed.
+//! - A server stops if it learns of a recovery in which it took no part, from a leader or from the response to its own
+//!   request. It never adopts the raised term, with which a majority of the old members could depose the new leader.
+//!
+//! The server leaves a marker. Its next start sets log and checkpoints aside, and gets the leader's state in their place.
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use openraft::async_runtime::WatchReceiver;
+
+use crate::aside::Aside;
+use crate::checkpoint;
+use crate::disk::Disk;
+use crate::durable::{self, FENCED_FILE, RECOVERED_FILE};
+use crate::log::EntryId;
+use crate::lost_tail::LostTail;
+use crate::manifest;
+use crate::peer::NodeId;
+use crate::raft::codec::Request;
+use crate::raft::{Raft, Vote, from_log_id};
+use crate::recovery::is_across_recovery;
+use crate::tasks::Stop;
+
+/// Why a server must give up its history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Cause {
+    #[error("the cluster was recovered with raft/peers.json without this server")]
+    Recovered,
+    #[error(
+        "the leader's log lacks entry {} of term {}, which this server has applied, as happens after a recovery with \
+         raft/peers.json or when other servers' disks went back in time",
+        .0.index, .0.term
+    )]
+    Contradicted(EntryId),
+}
+
+/// Whether this server is fenced off. Clones share the state.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Fence {
+    cause: Arc<OnceLock<Cause>>,
+    raised: Stop,
+    /// Sent when the marker is written and the library has stopped.
+    enforced: Stop,
+}
+
+impl Fence {
+    /// Fences this server off. The first cause counts.
+    pub(crate) fn raise(&self, cause: Cause) {
+        self.cause.get_or_init(|| cause);
+        self.raised.stop();
+    }
+
+    pub(crate) fn is_raised(&self) -> bool {
+        self.raised.is_stopped()
+    }
+
+    /// Returns the cause and the remedy, if this server is fenced off.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.cause.get().map(|cause| {
+            format!(
+                "{cause}; start this server again to take the leader's state, which keeps its own as raft/*.superseded"
+            )
+        })
+    }
+
+    /// Returns when a fenced server has stopped.
+    pub(crate) async fn enforced(&self) {
+        self.enforced.stopped().await;
+    }
+
+    /// Waits until the fence is raised, then writes the marker and stops the library.
+    pub(crate) async fn enforce(self, raft: Raft, disk: Arc<dyn Disk>, stop: Stop) {
+        tokio::select! {
+            biased;
+            () = self.raised.stopped() => {}
+            () = stop.stopped() => return,
+        }
+        let cause = self.cause.get().map(Cause::to_string).unwrap_or_default();
+        let mark = async {
+            Aside::Superseded.clear(&*disk)?;
+            durable::replace(&*disk, FENCED_FILE, cause.as_bytes()).await
+        };
+        let (_, marked) = tokio::join!(raft.shutdown(), mark);
+        if let Err(error) = marked {
+            // The next start is fenced off again.
+            tracing::error!(%error, file = FENCED_FILE, "failed to write the marker of a fenced server");
+        }
+        self.enforced.stop();
+    }
+}
+
+/// Sets the log and the checkpoints aside at the start of a server that was fenced off. It keeps its id and its vote.
+pub(crate) async fn give_up_history(disk: &dyn Disk) -> io::Result<()> {
+    let cause = match durable::read(disk, FENCED_FILE)? {
+        durable::Read::Missing => return Ok(()),
+        durable::Read::Content(cause) => String::from_utf8_lossy(&cause).into_owned(),
+        durable::Read::Damaged(_) => String::from("this server was fenced off"),
+    };
+    tracing::warn!(
+        directory = disk.location(),
+        "{cause}; keeping its log and checkpoints as *.superseded, and waiting for the leader's state"
+    );
+    LostTail::mark_until_leader(disk, &cause).await?;
+    manifest::remove(disk)?;
+    for name in disk.list()? {
+        if checkpoint::entry_of(&name).is_some() || name == RECOVERED_FILE {
+            Aside::Superseded.file(disk, &name)?;
+        }
+    }
+    Aside::Superseded.segments_from(disk, 0)?;
+    durable::remove(disk, FENCED_FILE)
+}
+
+/// What to do with a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Accept,
+    /// The sender is from before a recovery that hasn't committed anything yet, and may never.
+    Refuse,
+    /// The sender is from before a recovery.
+    FenceSender,
+    FenceSelf(Cause),
+}
+
+/// What this server holds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct History {
+    /// The last entry that it knows to be committed.
+    pub(crate) committed: Option<EntryId>,
+    pub(crate) is_empty: bool,
+}
+
+/// Decides about a request of a peer.
+pub(crate) async fn judge(raft: &Raft, history: History, request: &Request) -> Verdict {
+    let Some(claim) = Claim::of(request, history.committed) else {
+        return Verdict::Accept;
+    };
+    let sender: NodeId = claim.vote.leader_id.voted_for;
+    let reported = raft.metrics().borrow_watched().vote;
+    if verdict(claim, history, reported, false) == Verdict::Accept {
+        return Verdict::Accept;
+    }
+    // The metrics may lag behind the library's state.
+    let exact = raft.with_raft_state(move |state| {
+        let membership = state.membership_state.effective().membership();
+        (*state.vote_ref(), membership.voter_ids().any(|voter| voter == sender))
+    });
+    exact.await.map_or(Verdict::Refuse, |(vote, votes)| verdict(claim, history, vote, votes))
+}
+
+/// What a request says about its sender.
+#[derive(Clone, Copy, Debug)]
+struct Claim {
+    vote: Vote,
+    /// Whether it sends entries or a checkpoint.
+    replicates: bool,
+    /// The entry that this server has committed, if the sender's log can't contain it.
+    contradicted: Option<EntryId>,
+}
+
+impl Claim {
+    fn of(request: &Request, committed: Option<EntryId>) -> Option<Self> {
+        let (vote, replicates, contradicted) = match request {
+            Request::Append(append) => {
+                let entries = append.entries.iter().map(|entry| entry.log_id);
+                let ids = entries.chain(append.prev_log_id).chain(append.leader_commit);
+                let mut ids = ids.map(from_log_id);
+                (append.vote, true, committed.filter(|ours| ids.any(|id| exclude(*ours, id))))
+            }
+            Request::Snapshot(chunk) => {
+                (chunk.vote, true, committed.filter(|ours| exclude(*ours, chunk.last)))
+            }
+            Request::Vote(request) | Request::PreVote(request) => (request.vote, false, None),
+            Request::Transfer(request) => (*request.from_leader(), false, None),
+            Request::Readmit { .. }
+            | Request::Introduce(_)
+            | Request::Rebuild { .. }
+            | Request::Space { .. } => {
+                return None;
+            }
+        };
+        Some(Self { vote, replicates, contradicted })
+    }
+}
+
+/// Returns whether no log can contain both entries. Terms never decrease along a log.
+///
+/// This needs no look into the log: a leader that lacks an entry sends one of its own term before that index, or the one at
+/// that index.
+fn exclude(one: EntryId, other: EntryId) -> bool {
+    match one.index.cmp(&other.index) {
+        std::cmp::Ordering::Less => one.term > other.term,
+        std::cmp::Ordering::Equal => one.term != other.term,
+        std::cmp::Ordering::Greater => one.term < other.term,
+    }
+}
+
+fn verdict(claim: Claim, history: History, vote: Vote, does_sender_vote: bool) -> Verdict {
+    let (ours, theirs) = (vote.leader_id.term, claim.vote.leader_id.term);
+    // A voter may be that far behind because it was listed in the recovery without getting the file.
+    // Term 0 is a leader's question about this server's log.
+    if theirs > 0 && is_across_recovery(theirs, ours) && !does_sender_vote {
+        let has_recovered = history.committed.is_some_and(|id| is_across_recovery(theirs, id.term));
+        return if has_recovered { Verdict::FenceSender } else { Verdict::Refuse };
+    }
+    if claim.replicates && is_across_recovery(ours, theirs) && !history.is_empty {
+        return Verdict::FenceSelf(Cause::Recovered);
+    }
+    match claim.contradicted {
+        // A deposed leader may lack committed entries. The library rejects it.
+        Some(entry) if claim.vote >= vote => Verdict::FenceSelf(Cause::Contradicted(entry)),
+        Some(_) | None => Verdict::Accept,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(term: u64, index: u64) -> EntryId {
+        EntryId { term, index }
+    }
+
+    #[test]
+    fn entries_whose_terms_fall_along_the_log_exclude_each_other() {
+        for (other, excludes) in [
+            (id(5, 50), false),
+            (id(5, 40), false),
+            (id(4, 49), false),
+            (id(6, 51), false),
+            (id(6, 50), true),
+            (id(4, 50), true),
+            (id(6, 49), true),
+            (id(4, 51), true),
+        ] {
+            assert_eq!(exclude(id(5, 50), other), excludes, "{other:?}");
+        }
+    }
+
+    #[test]
+    fn the_server_from_before_a_recovery_yields() {
+        use Verdict::{Accept, FenceSelf, FenceSender, Refuse};
+        let lacks = Some(id(5, 50));
+        // Our term and committed term; the sender's term, whether it replicates, what it lacks, whether it votes.
+        for (ours, committed, theirs, replicates, contradicted, votes, expected) in [
+            (5, 5, 6, true, None, true, Accept),
+            (5, 5, 6, true, lacks, true, FenceSelf(Cause::Contradicted(id(5, 50)))),
+            (5, 5, 4, true, lacks, true, Accept),
+            (5, 5, 1006, true, None, true, FenceSelf(Cause::Recovered)),
+            (5, 5, 1006, false, None, true, Accept),
+            (1006, 1006, 7, true, lacks, false, FenceSender),
+            (1006, 1006, 7, false, None, false, FenceSender),
+            (1006, 1006, 7, false, None, true, Accept),
+            (1005, 5, 7, true, None, false, Refuse),
+        ] {
+            let claim = Claim { vote: Vote::new_committed(theirs, 2), replicates, contradicted };
+            let history = History { committed: Some(id(committed, 50)), is_empty: false };
+            let found = verdict(claim, history, Vote::new_committed(ours, 1), votes);
+            assert_eq!(found, expected, "term {ours}: {claim:?}");
+        }
+    }
+}
