@@ -43,7 +43,7 @@ pub(crate) fn without_foreign_jwt(
 fn needs_bearer(request: &Request) -> bool {
     !request.path().starts_with(b"/ui/")
         && request.header("X-Consul-Token").is_none_or(<[u8]>::is_empty)
-        && QueryString::parse(request.query()).is_some_and(|it| it.non_empty("token").is_none())
+        && QueryString::parse(request.query()).is_ok_and(|it| it.non_empty("token").is_none())
 }
 
 /// Whether the value has the three or five base64url parts of RFC 7519, of which the first encodes a JSON object.
