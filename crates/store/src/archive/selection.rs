@@ -4,7 +4,7 @@
 
 use std::io::Read;
 
-use model::{PartError, RestorePart, Section, Text, go_quoted};
+use model::{PartError, Permissions, RestorePart, Section, Text, go_quoted};
 use wire::msgpack::RecordReader;
 
 use super::error::StateError;
@@ -37,7 +37,9 @@ pub enum SelectionError {
 /// # Errors
 /// [`SelectionError::Part`] if that prefix is empty, and the part isn't merged.
 pub fn resolve_target(live: &View, part: &RestorePart) -> Result<RestorePart, SelectionError> {
-    let into = part.into_prefix().map(|into| live.resolve_prefix(into).into_owned());
+    // A restore requires a management token.
+    let permissions = Permissions::unlimited();
+    let into = part.into_prefix().map(|into| live.resolve_prefix(into, &permissions).into_owned());
     Ok(RestorePart::new(part.sections().clone(), part.prefixes().to_vec(), into, part.mode())?)
 }
 
