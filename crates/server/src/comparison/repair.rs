@@ -150,7 +150,7 @@ async fn send_report(core: &Core, request: &DigestRequest) -> Option<Verdict> {
 
 async fn rebuild(core: &Core) {
     tracing::warn!("rebuilding this server's state from the leader");
-    let result = Err(model::Error::Unavailable("the log cannot replace a state yet".to_owned()));
+    let result = core.consensus.rebuild_state().await;
     let mut state = lock(&core.repair.state);
     match result {
         Ok(()) => {

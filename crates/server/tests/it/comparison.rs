@@ -9,7 +9,7 @@ use model::{
 };
 use rpc::Consistency;
 use testkit::Log;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::servers::{TestServers, peer};
 use crate::setup::set;
@@ -56,6 +56,12 @@ async fn unhealthy(env: &TestServers) -> Vec<String> {
     health.servers.into_iter().filter(|it| !it.healthy).map(|it| it.server.node).collect()
 }
 
+async fn wait_until_equal(env: &TestServers) {
+    let digests = || env.servers.values().map(server::Server::state_digest);
+    env.wait_until("the states are equal", || digests().all(|it| Some(it) == digests().next()))
+        .await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn equal_servers_are_compared_under_writes_and_without_log_entries() {
     let log = Log::begin("server");
@@ -81,7 +87,31 @@ async fn equal_servers_are_compared_under_writes_and_without_log_entries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_differs_steps_down() {
+async fn a_follower_is_rebuilt_within_a_minute_but_only_once_an_hour() {
+    let log = Log::begin("server");
+    let env = TestServers::expecting(3).await;
+    let odd = env.follower().await;
+    sleep(Duration::from_secs(5)).await;
+    diverge(&env, "first", &[(odd, b"pink")]).await;
+    assert_eq!(stale_value(&env, odd, "first").await, "pink");
+    let diverged = Instant::now();
+    wait_until_equal(&env).await;
+    assert!(diverged.elapsed() < Duration::from_secs(60));
+    assert_eq!(stale_value(&env, odd, "first").await, "blue");
+    assert_eq!(log.count(&format!("server '{}' differs in keys", peer(odd).name)), 1);
+    env.wait_until("the rebuild has ended", || log.count("rebuilt this server's") == 1).await;
+    assert!(!compare(&env, odd).await.has_mismatch());
+
+    diverge(&env, "second", &[(odd, b"pink")]).await;
+    sleep(Duration::from_secs(70)).await;
+    let expected = (StateStatus::DiffersAgain, "keys".to_owned());
+    assert_eq!(result(&compare(&env, odd).await, odd), expected);
+    assert_eq!(stale_value(&env, odd, "second").await, "pink");
+    assert_eq!(unhealthy(&env).await, [peer(odd).name]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_differs_steps_down_and_is_rebuilt() {
     let env = TestServers::expecting(3).await;
     let (leader, odd) = (env.leader().await, env.follower().await);
     sleep(Duration::from_secs(5)).await;
@@ -95,7 +125,27 @@ async fn a_leader_that_differs_steps_down() {
     assert_ne!(env.servers[&odd].state_digest().1, env.servers[&leader].state_digest().1);
     assert_ne!(env.leader().await, odd);
     env.write(odd, set("other", "v")).await.unwrap();
+    wait_until_equal(&env).await;
     assert_eq!(stale_value(&env, odd, "color").await, "blue");
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_of_five_are_rebuilt_one_after_the_other() {
+    let log = Log::begin("server");
+    let env = TestServers::expecting(5).await;
+    let odd = followers(&env).await;
+    sleep(Duration::from_secs(5)).await;
+    diverge(&env, "color", &[(odd[0], b"pink"), (odd[1], b"pink")]).await;
+    let comparison = compare(&env, odd[2]).await;
+    let statuses = [odd[0], odd[1]].map(|id| result(&comparison, id).0);
+    assert_eq!(statuses, [StateStatus::Rebuilding, StateStatus::Quarantined]);
+    assert_eq!(unhealthy(&env).await, [peer(odd[0]).name, peer(odd[1]).name]);
+    wait_until_equal(&env).await;
+    env.wait_until("both have ended", || log.count("rebuilt this server's") == 2).await;
+    let lines = log.lines();
+    let steps = lines.iter().filter(|it| it.ends_with("this server's state from the leader"));
+    let are_starts: Vec<bool> = steps.map(|it| it.contains("rebuilding")).collect();
+    assert_eq!(are_starts, [true, false, true, false]);
 }
 
 #[tokio::test(start_paused = true)]
