@@ -49,6 +49,11 @@ impl KnownState {
         Ok(Self { has_state: AtomicBool::new(!is_marked), current_at_start, ..Self::default() })
     }
 
+    /// Records that this server lacks the state, before it gives up files. What they leave may be a mere beginning.
+    pub(crate) async fn forget(disk: &dyn Disk) -> io::Result<()> {
+        durable::replace(disk, FILE, &[]).await
+    }
+
     /// Records the commit index in a message of a leader.
     pub(crate) fn record_commit(&self, index: u64) {
         self.first_commit.get_or_init(|| index);

@@ -13,6 +13,7 @@ use crate::checkpoint;
 use crate::consensus::StartError;
 use crate::disk::Disk;
 use crate::identity::Identity;
+use crate::known_state::KnownState;
 use crate::log::{Body, EntryId, segment};
 use crate::lost_tail::LostTail;
 use crate::manifest;
@@ -43,6 +44,7 @@ pub(crate) async fn begin(
         Aside::Damaged.clear(disk)?;
     }
     tracing::error!(directory = disk.location(), "{cause}; fetching what is lost from the leader");
+    KnownState::forget(disk).await?;
     LostTail::mark_until_leader(disk, &cause).await?;
     Ok(manifest::remove(disk)?)
 }

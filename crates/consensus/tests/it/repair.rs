@@ -257,6 +257,9 @@ fn damage_at_a_start_is_repaired_from_the_leader() {
                 // A restart in the middle of the repair changes nothing.
                 let one = lab.start(1, lab.stop(one).await).await;
                 assert_eq!(one.consensus.status().tail_lost, is_damaged);
+                if number < 2 {
+                    assert!(!one.consensus.has_state(), "little is left before early damage");
+                }
                 let leader = leader(&[&one, &two, &three]).await;
                 leader.write(2, 1).await;
                 one.catches_up_with(leader).await;
