@@ -24,6 +24,21 @@ use crate::world::{ServerHandle, within};
 /// How long the servers may take to repair themselves. Gossip looks for lost members every 30 s.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
 
+/// The offset of the first record in a segment.
+const FIRST_RECORD: u64 = 64;
+
+/// Whether the manual allows this refusal after a flipped bit: it looks like a later release, or
+/// it hides whether the server has peers.
+fn needs_empty_disk(error: &StartError) -> bool {
+    match error {
+        StartError::Log(LogError::NewerFormat { .. }) => true,
+        StartError::Log(LogError::Damaged { file, offset, .. }) => {
+            file == "log-0000000000000001" && *offset == FIRST_RECORD
+        }
+        _ => false,
+    }
+}
+
 /// Causes disasters, and does what the manual asks of an operator.
 pub(super) struct Operator<'a> {
     pub(super) cluster: &'a mut Cluster,
@@ -103,8 +118,7 @@ impl<'a> Operator<'a> {
         let failed =
             |error| Violation::new("a server can start", format!("server {slot}: {error}"));
         if let Err(error) = Box::pin(self.cluster.try_start(slot)).await {
-            // A flipped bit in a format's version looks like a later release.
-            if !matches!(error, StartError::Log(LogError::NewerFormat { .. })) {
+            if !needs_empty_disk(&error) {
                 return Err(failed(error));
             }
             self.note(format!("server {slot} refuses to start: {error}"));
