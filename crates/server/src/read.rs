@@ -84,7 +84,7 @@ pub(crate) async fn read_in_process(
     request: &ReadRequest,
     options: &ReadOptions,
 ) -> Result<WithMeta<ReadResponse>, ServerError> {
-    let can_answer = || core.has_state() || core.knows_leader();
+    let can_answer = || (core.has_state() && !core.repair.is_quarantined()) || core.knows_leader();
     if options.consistency == Consistency::Stale
         && core.is_local(&options.datacenter)
         && !can_answer()

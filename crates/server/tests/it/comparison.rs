@@ -103,8 +103,9 @@ async fn a_follower_is_rebuilt_within_a_minute_but_only_once_an_hour() {
     assert!(!compare(&env, odd).await.has_mismatch());
 
     diverge(&env, "second", &[(odd, b"pink")]).await;
-    sleep(Duration::from_secs(70)).await;
     let expected = (StateStatus::DiffersAgain, "keys".to_owned());
+    assert_eq!(result(&compare(&env, odd).await, odd), expected);
+    sleep(Duration::from_secs(1)).await;
     assert_eq!(result(&compare(&env, odd).await, odd), expected);
     assert_eq!(stale_value(&env, odd, "second").await, "pink");
     assert_eq!(unhealthy(&env).await, [peer(odd).name]);
@@ -154,9 +155,10 @@ async fn without_a_majority_there_is_only_an_alarm() {
     let env = TestServers::expecting(3).await;
     let odd = followers(&env).await;
     diverge(&env, "color", &[(odd[0], b"pink"), (odd[1], b"gray")]).await;
-    sleep(Duration::from_secs(70)).await;
-    assert_eq!(log.count("no majority of the voters agrees"), 2);
+    compare(&env, odd[0]).await;
+    sleep(Duration::from_secs(1)).await;
     let comparison = compare(&env, odd[0]).await;
+    assert_eq!(log.count("no majority of the voters agrees"), 2);
     assert_eq!(result(&comparison, odd[1]), (StateStatus::NoMajority, "keys".into()));
     assert_eq!(stale_value(&env, odd[0], "color").await, "pink");
     assert_eq!(stale_value(&env, odd[1], "color").await, "gray");
