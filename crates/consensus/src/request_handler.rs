@@ -171,7 +171,7 @@ impl RequestHandler {
         }
     }
 
-    async fn append(&self, request: AppendEntriesRequest<Types>) -> io::Result<Response> {
+    async fn append(&self, mut request: AppendEntriesRequest<Types>) -> io::Result<Response> {
         let arrived = Instant::now();
         // A new leader has not yet learned all that its predecessors committed.
         let term = request.vote.leader_id.term;
@@ -189,6 +189,9 @@ impl RequestHandler {
         if !self.lost_tail.may_append(request.vote).await {
             return Ok(refuse("the log tail was lost and the leader has not been notified yet"));
         }
+        if committed.is_none() && !self.holds_committed(&request) {
+            request.leader_commit = None;
+        }
         let append_lock = self.receiving.append_lock.read().await;
         let response = self.raft.append_entries(request).await.map_err(io::Error::other)?;
         drop(append_lock);
@@ -197,6 +200,17 @@ impl RequestHandler {
         }
         self.lost_tail.check_complete().await?;
         Ok(Response::Append(response))
+    }
+
+    /// Returns whether the entry that a request names as committed is in that request or in this server's log.
+    ///
+    /// After disks went back in time, a new leader may pass on a commit of its predecessor whose entry is lost. The library
+    /// would take it for applied, and skip the entries that get the same indexes.
+    fn holds_committed(&self, request: &AppendEntriesRequest<Types>) -> bool {
+        request.leader_commit.map(from_log_id).is_some_and(|id| {
+            request.entries.iter().any(|entry| from_log_id(entry.log_id) == id)
+                || self.log.id_at(id.index).is_ok_and(|held| held == Some(id))
+        })
     }
 
     fn applied_index(&self) -> u64 {
