@@ -54,12 +54,12 @@ pub(crate) fn request_duration(request: &Request) -> Option<&'static Histogram> 
         Request::Append(append) if append.entries.is_empty() => &HEARTBEAT,
         Request::Append(_) => &APPEND,
         Request::Vote(_) | Request::PreVote(_) => &VOTE,
-        Request::Space { .. } => return None,
         Request::Snapshot(_) => &INSTALL,
         Request::Transfer(_)
         | Request::Readmit { .. }
         | Request::Introduce(_)
-        | Request::Rebuild { .. } => return None,
+        | Request::Rebuild { .. }
+        | Request::Space { .. } => return None,
     })
 }
 

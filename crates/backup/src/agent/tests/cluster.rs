@@ -329,7 +329,7 @@ impl Cluster {
     fn put(&self, key: &str, query: &BTreeMap<String, String>, body: &Bytes) -> (u16, String) {
         let mut state = self.state();
         state.expire();
-        if state.denied_keys.iter().any(|denied| *denied == key) {
+        if state.denied_keys.contains(&key) {
             return (403, "Permission denied".to_owned());
         }
         let mut pair = state.keys.get(key).cloned().unwrap_or_default();
