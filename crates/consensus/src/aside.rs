@@ -1,6 +1,7 @@
 //! Files that a server no longer uses, and keeps under another name for its operator.
 //!
-//! Only the files of the latest incident of each kind are kept, so that they can't fill the disk.
+//! Only the files of the latest incident of each kind are kept, so that they can't fill the disk. Superseded files are the
+//! exception: no other server has their entries.
 
 use std::io;
 
@@ -27,11 +28,17 @@ impl Aside {
         }
     }
 
-    /// Removes the files of an earlier incident.
+    /// Removes the files of an earlier incident, or numbers them if they must be kept.
     pub(crate) fn clear(self, disk: &dyn Disk) -> io::Result<()> {
         let names = disk.list()?;
         let mut earlier = names.iter().filter(|name| name.ends_with(self.suffix()));
-        earlier.try_for_each(|name| disk.retire(name))
+        if self != Self::Superseded {
+            return earlier.try_for_each(|name| disk.retire(name));
+        }
+        let number = |name: &String| name.rsplit_once(".superseded.")?.1.parse::<u32>().ok();
+        let next = names.iter().filter_map(number).max().unwrap_or(0).saturating_add(1);
+        earlier.try_for_each(|name| disk.rename(name, &format!("{name}.{next}")))?;
+        disk.sync_dir()
     }
 
     /// Sets a file aside, durably.
@@ -53,5 +60,25 @@ impl Aside {
         let names = disk.list()?;
         let is_later = |name: &&String| segment::sequence_of(name).is_some_and(|it| it >= first);
         names.iter().rev().filter(is_later).try_for_each(|name| self.file(disk, name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::MemoryDisk;
+
+    #[test]
+    fn only_superseded_files_outlast_the_next_incident() {
+        let disk = MemoryDisk::new();
+        for kind in [Aside::Damaged, Aside::Superseded] {
+            for name in ["a", "b", "c"] {
+                kind.clear(&disk).unwrap();
+                disk.create(name).unwrap();
+                kind.file(&disk, name).unwrap();
+            }
+        }
+        let kept = ["a.superseded.1", "b.superseded.2", "c.damaged", "c.superseded"];
+        assert_eq!(disk.list().unwrap(), kept);
     }
 }

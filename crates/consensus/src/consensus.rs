@@ -713,7 +713,7 @@ async fn prepare_elections(
     }
     if is_tail_lost {
         tracing::warn!(
-            "this server does not vote until it has received the lost tail of its log from a leader; if no leader can be elected without it, list the remaining servers in raft/peers.json"
+            "this server does not vote until it has received the lost tail of its log from a leader; only if the other servers have no leader and can elect none, list the remaining servers in raft/peers.json"
         );
     }
     if is_alone {

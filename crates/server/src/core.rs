@@ -162,6 +162,8 @@ pub(crate) struct Core {
     pub(crate) lanes: Lanes,
     pub(crate) kv_replication: ProgressTable,
     pub(crate) health_changes: HealthChanges,
+    /// The servers that were found in another cluster, by Raft id.
+    pub(crate) foreign_servers: std::sync::Mutex<std::collections::BTreeSet<consensus::NodeId>>,
     pub(crate) comparisons: Comparisons,
     pub(crate) repair: Repair,
     pub(crate) resolver: Resolver,
@@ -480,6 +482,7 @@ impl Server {
             lanes: Lanes::default(),
             kv_replication: ProgressTable::default(),
             health_changes: HealthChanges::default(),
+            foreign_servers: std::sync::Mutex::default(),
             comparisons: Comparisons::default(),
             repair,
             resolver: Resolver::default(),

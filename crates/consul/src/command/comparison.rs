@@ -36,7 +36,7 @@ pub(super) fn verify(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         } else {
             print(&comparison, compared, console);
         }
-        if compared == 0 {
+        if compared < comparison.servers.len().clamp(1, 2) {
             Err("Error: no two servers could be compared".to_owned())
         } else {
             Ok(())

@@ -9,6 +9,7 @@
 //! `consensus` executes it and refuses changes that would leave no responsive quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use consensus::{MembershipError, NodeId, Peer};
@@ -471,7 +472,7 @@ async fn check_same_cluster(
     let Response::Operate(OperationResponse::Peers(peers)) = response else {
         return Err(StepError::UnexpectedResponse);
     };
-    if !is_same_cluster(members, &peers) {
+    if !peers.ids.is_empty() && is_foreign(core, server, !is_same_cluster(members, &peers)) {
         return Err(StepError::OtherCluster(peers.servers));
     }
     // Servers of later releases notice themselves that their history was given up.
@@ -484,6 +485,15 @@ async fn check_same_cluster(
         Some(true) => Err(StepError::BeforeRecovery),
         None => Err(StepError::UnknownHistory),
     }
+}
+
+/// Whether a server is, or ever was, found in another cluster.
+///
+/// Both clusters may add the same new server, and then look like one.
+fn is_foreign(core: &Core, server: &ServerInfo, seems_foreign: bool) -> bool {
+    let mut foreign = core.foreign_servers.lock().unwrap_or_else(PoisonError::into_inner);
+    foreign.extend(server.id.filter(|_| seems_foreign));
+    seems_foreign || server.id.is_some_and(|id| foreign.contains(&id))
 }
 
 /// Whether a server with these peers has no cluster or belongs to this one.
