@@ -9,11 +9,10 @@ use crate::http::{Request, ServiceResponse};
 use crate::query_string::QueryString;
 use crate::routes::{self, Api};
 
-const HEADER: &str = "Authorization";
-
 /// Returns the bearer value of a request (RFC 6750, section 2.1). Other schemes are meant for proxies.
 pub(crate) fn value(request: &Request) -> Option<&[u8]> {
-    let (scheme, token) = request.header(HEADER)?.trim_ascii().split_at_checked("Bearer ".len())?;
+    let (scheme, token) =
+        request.header("Authorization")?.trim_ascii().split_at_checked("Bearer ".len())?;
     scheme.eq_ignore_ascii_case(b"Bearer ").then(|| token.trim_ascii())
 }
 
@@ -29,7 +28,7 @@ pub(crate) fn without_foreign_jwt(
     let (api, jwt, is_read) = (Arc::clone(api), Text::from(jwt), routes::is_read(&request));
     let response = async move {
         if !is_acl_token(&api, jwt).await {
-            request.hide_header(HEADER);
+            request.hide_header("Authorization");
         }
         match dispatch(&api, request) {
             ServiceResponse::Ready(response) => response,

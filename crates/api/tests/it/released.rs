@@ -123,7 +123,12 @@ fn quoted(text: &str) -> Option<&str> {
 
 /// The module of a file, such as `catalog` for `catalog.rs`. It is the first word of each line in the lists.
 fn subject(file: &str) -> &str {
-    file.split(['/', '.']).next().unwrap_or_default()
+    match file.split(['/', '.']).next().unwrap_or_default() {
+        // These were split off, and their released names stay under the module that had them.
+        "bearer" => "options",
+        "force_leave" => "agent",
+        module => module,
+    }
 }
 
 /// The fields that the decoders match. They are in lower case, since their case doesn't matter.
