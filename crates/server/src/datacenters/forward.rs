@@ -17,11 +17,15 @@ use tokio::time::{Instant, timeout_at};
 use super::path::{DemandGuard, Health, Path, Rank};
 use super::table::{Datacenter, Table};
 use crate::core::Core;
+use crate::directory;
 use crate::metrics;
 use crate::route::unexpected_response;
 
 /// How long a request waits for the first probes of a datacenter, connecting included.
 const FIRST_PROBE_WAIT: Duration = Duration::from_secs(2);
+
+/// Time between two checks whether gossip has accepted the certificate of a server.
+const PROOF_POLL: Duration = Duration::from_millis(10);
 
 /// Reads in the datacenter of the options.
 pub(crate) async fn read(
@@ -72,6 +76,25 @@ pub(crate) async fn operate(
         Response::Operate(outcome) => Ok(outcome),
         _ => Err(unexpected_response()),
     }
+}
+
+/// Waits for a datacenter whose members have not shown a server's certificate yet, or says what is wrong with it.
+async fn await_certificate(core: &Core, datacenter: &[u8]) -> Result<(), Error> {
+    let (Some(wan), Ok(name)) = (&core.wan, std::str::from_utf8(datacenter)) else { return Ok(()) };
+    let claimed = directory::claimed_servers(wan, name);
+    let is_unproven = || directory::servers(wan, name).is_empty();
+    let Some(server) = claimed.iter().find(|it| it.is_alive() && is_unproven()) else {
+        return Ok(());
+    };
+    if let Err(CallError::NotSent(reason)) =
+        core.rpc.call(&server.address(), Hop::First, Request::Ping).await
+    {
+        return Err(Error::Unavailable(reason));
+    }
+    while is_unproven() {
+        tokio::time::sleep(PROOF_POLL).await;
+    }
+    Ok(())
 }
 
 /// The routing state of a request to another datacenter. It tries each server at most once.
@@ -156,7 +179,12 @@ impl<'a> WanRequest<'a> {
         &mut self,
         level: FeatureLevel,
     ) -> Result<(Arc<Path>, DemandGuard), Error> {
-        let table = Table::current(self.core);
+        let mut table = Table::current(self.core);
+        if !table.by_name.contains_key(self.datacenter) {
+            let shown = Box::pin(await_certificate(self.core, self.datacenter));
+            tokio::time::timeout(FIRST_PROBE_WAIT, shown).await.unwrap_or(Ok(()))?;
+            table = Table::current(self.core);
+        }
         let datacenter = table.by_name.get(self.datacenter).ok_or(Error::NoPath)?;
         datacenter.require_level(level)?;
         let demand = datacenter.demand.begin();
