@@ -159,6 +159,13 @@ async fn run_seed(seed: u64) -> Result<(), String> {
             _ => {
                 let from = rng.random_range(0..leader.log.len());
                 let to = rng.random_range(from..=leader.log.len());
+                // Without entries, a leader names only an entry that the follower has acknowledged.
+                let acknowledged = usize::try_from(machine.applied()).unwrap();
+                let (from, to) = match acknowledged {
+                    _ if from < to => (from, to),
+                    0 => (0, 0),
+                    applied => (applied + 1, applied + 1),
+                };
                 leader.append(from, to)
             }
         };

@@ -279,7 +279,7 @@ mod tests {
         let cases: &[(&[&str], &[&str])] = &[
             (&["sn"], &["snapshot"]),
             (&["kv", ""], &["delete", "export", "get", "import", "put"]),
-            (&["snapshot", "re"], &["redact", "restore"]),
+            (&["snapshot", "re"], &["redact", "release", "restore"]),
             (&["acl", "token", "c"], &["clone", "create"]),
             (&["acl", "token", "read", "-se"], &["-self"]),
             (&["kv", "get", "-det"], &["-detailed"]),
