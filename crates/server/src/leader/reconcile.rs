@@ -242,10 +242,6 @@ fn plan(subject: &CatalogMember, view: &View) -> Option<Command> {
     let address = Text::from(subject.address.to_string());
     let (row, health) = stored(&subject.name, view);
     let has_address = row.as_ref().is_some_and(|row| row.node.address == address);
-    if subject.state != State::Alive && row.is_some() && !has_address && health.is_none() {
-        // The name has been registered anew, for an external node.
-        return None;
-    }
     let (status, output, service) = match subject.state {
         State::Gone => {
             row?;
@@ -651,8 +647,6 @@ mod tests {
             found.response.unwrap().node
         };
         for (status, in_gossip, expected) in [
-            // An external node has the name of a former member.
-            (Status::Left, "10.0.0.7:8301", "10.0.0.1"),
             (Status::Alive, "10.0.0.1:8301", "10.0.0.1"),
             (Status::Failed, "10.0.0.7:8301", "10.0.0.1"),
             (Status::Alive, "10.0.0.2:8301", "10.0.0.2"),
