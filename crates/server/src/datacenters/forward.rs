@@ -89,7 +89,7 @@ async fn await_certificate(core: &Core, datacenter: &[u8]) -> Result<(), Error> 
     if let Err(CallError::NotSent(reason)) =
         core.rpc.call(&server.address(), Hop::First, Request::Ping).await
     {
-        return Err(Error::Unavailable(reason));
+        return Err(Error::Unavailable(reason).into_remote());
     }
     while is_unproven() {
         tokio::time::sleep(PROOF_POLL).await;
