@@ -582,6 +582,10 @@ fn row_of(world: &World, entry: &KvEntry) -> Row {
 pub(crate) async fn sample(world: &World, handle: &ServerHandle) -> Option<Vec<u64>> {
     let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
     let query = KvList { prefix: Text::default() };
+    // A server without the cluster's state forwards the read, so the result wouldn't be its own.
+    if !handle.server.consensus().has_state() {
+        return None;
+    }
     // The sample counts only if the applied index is the same before and after the read.
     let before = handle.server.status().index;
     let found = handle.cluster.read(query, options).await.ok()?;
