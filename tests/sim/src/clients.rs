@@ -391,8 +391,6 @@ impl Client {
             let Some(handle) = self.world.handle(slot) else {
                 continue;
             };
-            // A server without the cluster's state has no stale reads of its own: it forwards them.
-            let is_stale = is_stale && handle.server.consensus().has_state();
             let consistency = if is_stale { Consistency::Stale } else { Consistency::Default };
             let query = KvGet { key: Text::from(key_name(key)) };
             let options = ReadOptions { consistency, ..ReadOptions::default() };
