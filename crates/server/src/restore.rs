@@ -195,7 +195,8 @@ async fn abort_open_restore(core: &Core) -> bool {
     let nothing = RestoreCommit { id: Uuid::nil(), chunks: 0, hash: [0; 32] };
     // The state machine is expected to reject this commit.
     let refused = propose(core, Command::RestoreCommit(nothing)).await;
-    !matches!(refused, Err(Error::NoLeader | Error::OutcomeUnknown))
+    // While a majority lacks disk space, the entry is not written.
+    !matches!(refused, Err(Error::NoLeader | Error::OutcomeUnknown | Error::Unavailable(_)))
 }
 
 /// Proposes a restore: begin, chunks, commit.
