@@ -82,7 +82,7 @@ const COMMANDS: &[Command] = &[
     Command {
         name: "planted",
         operands: "[NAME…] [--seeds N]",
-        about: "apply deliberate bugs one by one and check that each is caught",
+        about: "activate deliberate bugs one by one and check that each is caught",
         run: planted::planted,
     },
     Command {
@@ -128,6 +128,13 @@ const COMMANDS: &[Command] = &[
         operands: "[NAME…] [--cluster] [--runs N] [--quick] [--no-build] [--binary PATH] [--original PATH] [--list]",
         about: "run benchmarks and print a table of targets and measured values; --cluster: only those with several servers",
         run: bench::bench,
+    },
+    #[cfg(target_os = "linux")]
+    Command {
+        name: "soak",
+        operands: "[--minutes M] [--binary PATH]",
+        about: "run a cluster with churn of services, sessions, tokens and leaders (default 30 minutes), and check that memory and open files stop growing",
+        run: bench::soak::soak,
     },
 ];
 

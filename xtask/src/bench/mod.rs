@@ -32,6 +32,7 @@ pub(crate) mod roles;
 mod s3;
 mod services;
 mod snapshots;
+pub(crate) mod soak;
 mod table;
 mod wan;
 mod watchers;

@@ -225,6 +225,17 @@ impl Agent {
         self.status("VmRSS:")
     }
 
+    /// Returns the resident memory without mapped files, in bytes.
+    pub(super) fn private_memory(&self) -> Result<f64> {
+        self.status("RssAnon:")
+    }
+
+    /// Returns the number of open files and sockets.
+    pub(super) fn open_files(&self) -> Result<usize> {
+        let folder = format!("/proc/{}/fd", self.child.id());
+        Ok(std::fs::read_dir(&folder).with_context(|| format!("listing {folder}"))?.count())
+    }
+
     /// Returns the peak of the resident memory since [`Self::reset_peak`], in bytes.
     pub(crate) fn peak(&self) -> Result<f64> {
         self.status("VmHWM:")
