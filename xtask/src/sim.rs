@@ -223,7 +223,7 @@ fn batch(
 ) -> Result<Batch> {
     let twice = TWICE.to_string();
     let flags = [&["--twice", &twice], kind.flags()].concat();
-    let text = run_seeds(program, from, to, seconds, &flags)?;
+    let text = run_seeds(Command::new(program), from, to, seconds, &flags)?;
     let batch = read(&text)?;
     for line in text.lines().filter(|line| line.starts_with("FAILED")) {
         println!("commit {commit} {line}");
@@ -250,19 +250,19 @@ fn batch(
 
 /// Runs seeds and returns the output of the simulation.
 pub(crate) fn run_seeds(
-    program: &Path,
+    mut program: Command,
     from: u64,
     to: u64,
     seconds: u64,
     flags: &[&str],
 ) -> Result<String> {
-    let out = Command::new(program)
+    let out = program
         .args([from.to_string(), to.to_string()])
         .args(["--seconds", &seconds.to_string()])
         .args(flags)
         .stderr(Stdio::null())
         .output()
-        .with_context(|| format!("starting {}", program.display()))?;
+        .context("starting the simulation")?;
     String::from_utf8(out.stdout).context("reading the output of the simulation")
 }
 

@@ -4,18 +4,24 @@
 //! must catch it, as in `caught within 40 seeds`. If another kind of simulation than [`Kind::Keys`] catches it, the line
 //! ends with `of agents`, `of locks`, `of backups`, `of datacenters`, `of overload`, `of operators` or `of crowds`.
 //! If a unit test catches it instead, the line is `caught by test NAME of CRATE`.
-//! A patch is applied to a copy of the tree with its own build directory, so that the next one builds quickly.
+//! All patches are merged into one copy of the tree, which is built once; see [`switches`].
 
-use std::io::Write as _;
+mod switches;
+mod tree;
+
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 
+use self::switches::VARIABLE;
 use crate::arguments::{Arguments, parse_number, unknown_name};
-use crate::cargo::{cargo, output, root};
+use crate::cargo::{cargo, root};
 use crate::sim::{self, Kind};
 use crate::steps::Steps;
+
+/// The value of [`VARIABLE`] that selects no bug.
+const NO_BUG: &str = "";
 
 const FOLDER: &str = "tests/sim/planted";
 
@@ -27,8 +33,8 @@ const BATCH_MAX: u64 = 20;
 struct Planted {
     name: String,
     patch: PathBuf,
-    /// The first file that the patch changes.
-    file: String,
+    /// The files that the patch changes.
+    files: Vec<String>,
     detector: Detector,
 }
 
@@ -41,7 +47,7 @@ enum Detector {
     Test { name: String, package: String },
 }
 
-/// Applies the named bugs, or all, one after the other.
+/// Activates the named bugs, or all, one after the other.
 pub(crate) fn planted(mut arguments: Arguments) -> Result<()> {
     let seeds = arguments.number("--seeds")?;
     let named = arguments.operands()?;
@@ -50,16 +56,17 @@ pub(crate) fn planted(mut arguments: Arguments) -> Result<()> {
     if let Some(name) = named.iter().find(|name| !known.contains(&name.as_str())) {
         return Err(unknown_name(name, &known));
     }
-    let tree = Tree::prepare()?;
+    let tree = tree::prepare(&all)?;
+    let program = sim::build(&tree)?;
     let mut steps = Steps::default();
     for planted in &all {
         if named.is_empty() || named.contains(&planted.name) {
             steps.run(&planted.name, || match &planted.detector {
                 Detector::Simulation { kind, seeds: within } => {
-                    catch_by_simulation(&tree, &planted.patch, *kind, seeds.unwrap_or(*within))
+                    catch_by_simulation(&program, &planted.name, *kind, seeds.unwrap_or(*within))
                 }
                 Detector::Test { name, package } => {
-                    catch_by_test(&tree, &planted.patch, name, package)
+                    catch_by_test(&tree, &planted.name, name, package)
                 }
             });
         }
@@ -67,7 +74,7 @@ pub(crate) fn planted(mut arguments: Arguments) -> Result<()> {
     steps.finish()
 }
 
-/// Reads all bugs, sorted by file, so that consecutive builds differ in few crates.
+/// Reads all bugs, sorted by name.
 fn list() -> Result<Vec<Planted>> {
     let folder = root().join(FOLDER);
     let mut all = Vec::new();
@@ -82,11 +89,11 @@ fn list() -> Result<Vec<Planted>> {
             .with_context(|| format!("reading {}", patch.display()))?;
         let name = patch.file_stem().unwrap_or_default().to_string_lossy();
         let detector = detector_of(&text).with_context(|| format!("the heading of {name}"))?;
-        let file =
-            text.lines().find_map(|line| line.strip_prefix("--- ")).unwrap_or_default().to_owned();
-        all.push(Planted { name: name.into_owned(), patch, file, detector });
+        let files = text.lines().filter_map(|line| line.strip_prefix("--- a/"));
+        let files = files.map(str::to_owned).collect();
+        all.push(Planted { name: name.into_owned(), patch, files, detector });
     }
-    all.sort_by(|a, b| (&a.file, &a.name).cmp(&(&b.file, &b.name)));
+    all.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(all)
 }
 
@@ -124,141 +131,42 @@ fn seeds_of(patch: &str) -> Result<(u64, Kind)> {
     Ok((parse_number(number)?, kind))
 }
 
-/// A copy of the source tree, to which bugs are applied.
-struct Tree {
-    folder: PathBuf,
-}
-
-impl Tree {
-    /// Updates the copy from the source tree, uncommitted changes included. Unchanged files keep their modification time, so
-    /// that cargo doesn't rebuild them.
-    fn prepare() -> Result<Self> {
-        let folder = root().join("target/planted");
-        let mut listing = Command::new("git");
-        listing
-            .args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"])
-            .current_dir(root());
-        let files = output(&mut listing)?;
-        let wanted: std::collections::BTreeSet<&str> =
-            files.split('\0').filter(|file| !file.is_empty()).collect();
-        for file in &wanted {
-            let from = root().join(file);
-            // Files that are deleted but not committed are skipped.
-            if from.is_file() {
-                copy_if_changed(&from, &folder.join(file))?;
-            }
-        }
-        remove_stale(&folder, &folder, &wanted)?;
-        Ok(Self { folder })
-    }
-
-    fn patch(&self, patch: &Path, flags: &[&str]) -> Result<()> {
-        let text = std::fs::read(patch).with_context(|| format!("reading {}", patch.display()))?;
-        let mut child = Command::new("git")
-            // The copy is inside of the source tree, which git would otherwise patch.
-            .env("GIT_CEILING_DIRECTORIES", root().join("target"))
-            .args(["apply", "--whitespace=nowarn"])
-            .args(flags)
-            .arg("-")
-            .current_dir(&self.folder)
-            .stdin(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .context("starting git")?;
-        child
-            .stdin
-            .take()
-            .context("opening git's standard input")?
-            .write_all(&text)
-            .context("writing the patch to git")?;
-        let done = child.wait_with_output().context("waiting for git")?;
-        ensure!(
-            done.status.success(),
-            "the patch doesn't apply: {}",
-            String::from_utf8_lossy(&done.stderr).trim()
-        );
-        Ok(())
-    }
-}
-
-fn copy_if_changed(from: &Path, to: &Path) -> Result<()> {
-    let content = std::fs::read(from).with_context(|| format!("reading {}", from.display()))?;
-    if std::fs::read(to).is_ok_and(|there| there == content) {
-        return Ok(());
-    }
-    if let Some(parent) = to.parent() {
-        std::fs::create_dir_all(parent)
-            .with_context(|| format!("creating {}", parent.display()))?;
-    }
-    std::fs::write(to, content).with_context(|| format!("writing {}", to.display()))
-}
-
-/// Removes files from the copy that are not in the source tree.
-fn remove_stale(
-    top: &Path,
-    folder: &Path,
-    wanted: &std::collections::BTreeSet<&str>,
-) -> Result<()> {
-    for entry in
-        std::fs::read_dir(folder).with_context(|| format!("reading {}", folder.display()))?
-    {
-        let path = entry?.path();
-        let name = path.strip_prefix(top).unwrap_or(&path).to_string_lossy();
-        if name == "target" {
-            continue;
-        }
-        if path.is_dir() {
-            remove_stale(top, &path, wanted)?;
-        } else if !wanted.contains(&*name) {
-            std::fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
-        }
-    }
-    Ok(())
-}
-
-/// Applies a bug and runs seeds until one catches it.
-fn catch_by_simulation(tree: &Tree, patch: &Path, kind: Kind, seeds: u64) -> Result<()> {
-    tree.patch(patch, &[])?;
-    let caught = sim::build(&tree.folder).and_then(|program| first_failure(&program, kind, seeds));
-    tree.patch(patch, &["--reverse"])?;
-    match caught? {
-        Some((seed, property)) => {
-            println!("caught by seed {seed}: {property}");
-            Ok(())
-        }
-        None => bail!("not caught within {seeds} seeds"),
-    }
-}
-
-fn first_failure(program: &Path, kind: Kind, seeds: u64) -> Result<Option<(u64, String)>> {
+/// Runs seeds with a bug until one catches it, and checks that this seed passes without the bug.
+fn catch_by_simulation(program: &Path, bug: &str, kind: Kind, seeds: u64) -> Result<()> {
+    let first_failure = |bug: &str, from: u64, to: u64| {
+        let mut command = Command::new(program);
+        command.env(VARIABLE, bug);
+        Ok(sim::read(&sim::run_seeds(command, from, to, kind.seconds(), kind.flags())?)?.first)
+    };
     let mut from = 0;
     while from < seeds {
         let to = seeds.min(from + (from / 2).clamp(BATCH_MIN, BATCH_MAX));
-        let text = sim::run_seeds(program, from, to, kind.seconds(), kind.flags())?;
-        if let Some(first) = sim::read(&text)?.first {
-            return Ok(Some(first));
+        let failure: Result<_> = first_failure(bug, from, to);
+        if let Some((seed, property)) = failure? {
+            let without = first_failure(NO_BUG, seed, seed + 1)?;
+            ensure!(without.is_none(), "seed {seed} also fails without the bug");
+            println!("caught by seed {seed}: {property}");
+            return Ok(());
         }
         from = to;
     }
-    Ok(None)
+    bail!("not caught within {seeds} seeds")
 }
 
 /// Checks that a test passes without a bug and fails with it.
-fn catch_by_test(tree: &Tree, patch: &Path, name: &str, package: &str) -> Result<()> {
-    ensure!(test_passes(tree, name, package)?, "test {name} fails without the bug");
-    tree.patch(patch, &[])?;
-    let passes = test_passes(tree, name, package);
-    tree.patch(patch, &["--reverse"])?;
-    ensure!(!passes?, "not caught by test {name}");
+fn catch_by_test(tree: &Path, bug: &str, name: &str, package: &str) -> Result<()> {
+    ensure!(test_passes(tree, NO_BUG, name, package)?, "test {name} fails without the bug");
+    ensure!(!test_passes(tree, bug, name, package)?, "not caught by test {name}");
     println!("caught by test {name}");
     Ok(())
 }
 
 /// Builds and runs one unit test in the copy.
-fn test_passes(tree: &Tree, name: &str, package: &str) -> Result<bool> {
+fn test_passes(tree: &Path, bug: &str, name: &str, package: &str) -> Result<bool> {
     let done = cargo(&["test", "--quiet", "-p", package, "--lib", "--", "--color=never", name])
-        .current_dir(&tree.folder)
-        .env("CARGO_TARGET_DIR", tree.folder.join("target"))
+        .current_dir(tree)
+        .env("CARGO_TARGET_DIR", tree.join("target"))
+        .env(VARIABLE, bug)
         .stderr(Stdio::inherit())
         .output()
         .context("starting cargo test")?;
@@ -313,13 +221,12 @@ mod tests {
     }
 
     #[test]
-    fn every_planted_bug_has_a_heading_and_applies() {
-        for planted in list().unwrap() {
-            let mut check = Command::new("git");
-            check.args(["apply", "--check"]).arg(&planted.patch);
-            check.current_dir(root());
-            // Checked here because `cargo xtask planted` takes an hour.
-            output(&mut check).unwrap_or_else(|error| panic!("{}: {error:#}", planted.name));
+    fn every_planted_bug_has_a_heading_and_can_be_merged() {
+        let all = list().unwrap();
+        let merged = tree::merged_files(&all).unwrap();
+        for planted in &all {
+            let name = format!("{:?}", planted.name);
+            assert!(merged.values().any(|text| text.contains(&name)), "{name} changes nothing");
         }
     }
 }
