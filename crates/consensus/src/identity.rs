@@ -73,10 +73,10 @@ pub(crate) async fn open(disk: &dyn Disk, config: &Config) -> Result<Identity, S
         durable::Read::Missing => return Ok(create(disk, config.id, config).await?),
     };
     let id = decode(disk, &content, config)?;
+    // The manifest's check reports a missing log, and a follower then gets it from its leader.
+    let is_log_checked = has_log || has_checkpoint || has_manifest || is_in_repair;
     match vote {
-        Some(_) if has_voted && !has_log && !has_checkpoint && !is_in_repair => {
-            Err(manifest::log_missing(disk, manifest::read(disk)?))
-        }
+        Some(_) if has_voted && !is_log_checked => Err(manifest::log_missing(disk, None)),
         Some(vote) => Ok(Identity { id, vote }),
         None if has_raft_state => {
             let reason = "without it this server could vote twice in one term";

@@ -20,11 +20,11 @@ use crate::disk::Disk;
 use crate::durable::{
     self, FENCED_FILE, LOST_TAIL_FILE, NEEDS_LEADER_FILE, RECOVERED_FILE, VOTE_FILE,
 };
-use crate::identity;
-use crate::log::{Body, EntryId, Log, Sizes};
+use crate::log::{Body, EntryId, Log, Sizes, segment};
 use crate::peer::{NodeId, Peer};
 use crate::raft::network::to_peer;
 use crate::raft::{Membership, Vote, codec};
+use crate::{identity, manifest};
 
 /// Maximum number of voters.
 const VOTERS_MAX: usize = 64;
@@ -172,12 +172,20 @@ async fn open(config: &Config, disk: &Arc<dyn Disk>) -> Result<Directory, StartE
         io::ErrorKind::WouldBlock => StartError::InUse(disk.location()),
         _ => StartError::Io(error),
     })?;
-    let is_new = !disk.list()?.iter().any(|name| name == durable::IDENTITY_FILE);
+    let names = disk.list()?;
+    let is_new = !names.iter().any(|name| name == durable::IDENTITY_FILE);
     let nothing = || StartError::Members(String::from("this server has never been a member"));
     if is_new {
         return Err(nothing());
     }
     let identity = identity::open(&**disk, config).await?;
+    // Reading the log would create an empty one, and the next start wouldn't notice the loss.
+    let holds_entries = |name: &String| {
+        segment::sequence_of(name).is_some() || checkpoint::entry_of(name).is_some()
+    };
+    if !names.iter().any(holds_entries) {
+        return Err(manifest::log_missing(&**disk, manifest::read(&**disk)?));
+    }
     let sizes = Sizes {
         first_segment: config.first_segment_bytes,
         segment: config.segment_bytes,

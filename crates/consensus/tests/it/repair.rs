@@ -272,6 +272,20 @@ fn damage_at_a_start_is_repaired_from_the_leader() {
 }
 
 #[test]
+fn a_follower_without_any_segment_gets_the_log_from_its_leader() {
+    run(async |lab| {
+        let [one, two, _three] = lab.three().await;
+        one.write(1, 10).await;
+        let disk = lab.stop(two).await;
+        assert!(disk.segments().iter().all(|name| disk.remove_file(name)));
+        let two = lab.start(2, disk).await;
+        assert!(two.consensus.status().tail_lost);
+        two.catches_up_with(&one).await;
+        assert_eq!(two.machine.commands().len(), 13);
+    });
+}
+
+#[test]
 fn a_leader_replaces_damaged_files_that_a_follower_needs() {
     for is_checkpoint in [true, false] {
         run(async |lab| {
