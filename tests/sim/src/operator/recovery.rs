@@ -64,10 +64,13 @@ impl Operator<'_> {
     async fn recover(&mut self, listed: &[usize]) -> Result<(), Violation> {
         let prompt = if self.happens(0.6) { listed.len() / 2 + 1 } else { listed.len() };
         self.note(format!("peers.json lists {listed:?}, of which {prompt} start at once"));
+        // A majority of the list may elect a leader without the server that has applied the most.
+        if listed.len() > 2 {
+            self.may_stop.extend(listed);
+        }
         for (position, slot) in listed.iter().enumerate() {
             if position == prompt {
                 self.write_through(&listed[..prompt]).await?;
-                self.may_stop.extend(&listed[prompt..]);
             }
             Box::pin(self.apply_peers_file(*slot, listed)).await.map_err(|error| {
                 Violation::new("peers.json is accepted", format!("server {slot}: {error}"))
