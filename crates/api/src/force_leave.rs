@@ -44,14 +44,20 @@ pub(crate) fn force_leave(call: Call<'_>) -> Result<ResponseFuture, Response> {
         }
         if in_lan.as_ref().is_some_and(is_dead_server) {
             // The leader may have restarted since the failure, and know the server only from its log.
-            let _ = timeout(REMOVAL_WAIT, remove_peer(&cluster, &node, options)).await;
+            let remove = async {
+                let address = find_peer(&cluster, &node, &options).await.ok()??;
+                cluster.operate(Operation::RaftRemovePeer(address), options).await.ok()
+            };
+            let _ = timeout(REMOVAL_WAIT, remove).await;
         } else if !is_known {
-            let removed = if only_wan { Ok(false) } else { remove_peer(&cluster, &node, options).await };
-            if !removed.map_err(|error| lookup_failed(&node, &error))? {
+            let found = if only_wan { Ok(None) } else { find_peer(&cluster, &node, &options).await };
+            let Some(address) = found.map_err(|error| lookup_failed(&node, &error))? else {
                 return Err(not_found(format!(
                     "no member is named {node:?}; `consul members` lists the names, with -wan those of other datacenters"
                 )));
-            }
+            };
+            let removed = cluster.operate(Operation::RaftRemovePeer(address), options).await;
+            removed.map_err(|error| cluster_error(&error))?;
         }
         Ok(Response::new(StatusCode::OK))
     }))
@@ -73,31 +79,31 @@ fn is_dead_server(member: &Member) -> bool {
         && member.tags.get("role").is_some_and(|role| role == "consul")
 }
 
-/// Removes the Raft peer with this name, unless it leads. Returns whether there was one.
-async fn remove_peer(
+/// Returns the address of the Raft peer with this name, unless it leads.
+async fn find_peer(
     cluster: &Cluster,
     node: &str,
-    options: OperateOptions,
-) -> Result<bool, Error> {
+    options: &OperateOptions,
+) -> Result<Option<String>, Error> {
     let response = cluster.operate(Operation::RaftConfiguration, options.clone()).await?;
     let OperationResponse::RaftConfiguration(configuration) = response else {
         return Err(Error::Internal("a server sent a response of the wrong type".to_owned()));
     };
     let servers = &configuration.servers;
     let Some(peer) = servers.iter().find(|server| server.node == node && !server.leader) else {
-        return Ok(false);
+        return Ok(None);
     };
     // Peers are removed by address, which must not hit the successor.
     if servers.iter().filter(|server| server.address == peer.address).count() > 1 {
         return Err(Error::Unavailable(format!("another server has taken over {}", peer.address)));
     }
-    cluster.operate(Operation::RaftRemovePeer(peer.address.clone()), options).await.map(|_| true)
+    Ok(Some(peer.address.clone()))
 }
 
 fn lookup_failed(node: &str, error: &Error) -> Response {
     let text = format!(
         "no member is named {node:?}, and a Raft peer of that name cannot be removed: {error}; \
-         see `consul operator raft list-peers` and `consul operator raft remove-peer`"
+         removing one needs a leader, and operator write if ACLs are on"
     );
     match cluster_error(error).status {
         // The token may force members to leave, and there is none.

@@ -145,6 +145,15 @@ impl Client {
         self.send_ok(request).await.map(drop)
     }
 
+    /// Returns the Raft address of the leader, which is empty if there is none.
+    ///
+    /// # Errors
+    /// If the request fails, or the response is not the expected one.
+    pub async fn status_leader(&self) -> Result<String, Error> {
+        let response = self.send_ok(ApiRequest::new(Method::GET, "/v1/status/leader")).await?;
+        self.json(response).await
+    }
+
     /// Transfers leadership to the server with this id, or to the most suitable one if it is empty.
     ///
     /// # Errors

@@ -19,6 +19,10 @@ pub(super) const SYNTAX: Syntax = Syntax {
     ],
 };
 
+/// The member has left gossip, and a leader finishes the removal as soon as there is one.
+const NO_LEADER: &str = "Warning: the cluster has no leader, so the node stays in the catalog, and a server keeps its vote, \
+    until one is elected. If a majority of the servers is lost for good, see `consul operator recover -help`.";
+
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let [node] = &parsed.arguments[..] else {
         let message = "A single node name must be specified to force leave.";
@@ -34,10 +38,16 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         } else {
             client.agent_force_leave(node).await
         };
-        done.map_err(|error| format!("Error force leaving: {error}"))
+        done.map_err(|error| format!("Error force leaving: {error}"))?;
+        Ok(client.status_leader().await.is_ok_and(|leader| leader.is_empty()))
     });
     match done {
-        Ok(()) => OK,
+        Ok(lacks_leader) => {
+            if lacks_leader {
+                console.eprintln(NO_LEADER);
+            }
+            OK
+        }
         Err(error) => http::fail(console, error),
     }
 }
@@ -49,15 +59,26 @@ mod tests {
 
     #[test]
     fn success_prints_nothing() {
-        let mock = MockAgent::tcp(|_| MockResponse::ok(""));
+        let mock = MockAgent::tcp(|_| MockResponse::ok(r#""10.0.0.1:8300""#));
         let flag = format!("-http-addr={}", mock.address);
         let printed = consul(&["force-leave", &flag, "db 3"], b"", &[]);
-        assert_eq!((printed.status, printed.stdout.as_str()), (0, ""));
+        assert_eq!((printed.status, printed.stdout.as_str(), printed.stderr.as_str()), (0, "", ""));
         assert_eq!(consul(&["force-leave", &flag, "-prune", "a"], b"", &[]).status, 0);
+        let mut requests = mock.request_lines();
+        requests.retain(|line| line.starts_with("PUT"));
         assert_eq!(
-            mock.request_lines(),
+            requests,
             ["PUT /v1/agent/force-leave/db%203", "PUT /v1/agent/force-leave/a?prune=1"]
         );
         assert_eq!(consul(&["force-leave", &flag], b"", &[]).status, 1);
+    }
+
+    #[test]
+    fn without_a_leader_it_warns_that_a_server_keeps_its_vote() {
+        let mock = MockAgent::tcp(|_| MockResponse::ok(r#""""#));
+        let printed =
+            consul(&["force-leave", &format!("-http-addr={}", mock.address), "s3"], b"", &[]);
+        assert_eq!(printed.status, 0);
+        assert!(printed.stderr.contains("keeps its vote"), "{}", printed.stderr);
     }
 }

@@ -32,7 +32,7 @@ fn state(ComparedState { server, status, tables }: &ComparedState) -> Option<Fin
         StateStatus::NotCompared(reason) => (
             Unchecked,
             format!("the data of {server} was not compared: {reason}"),
-            "Run `consul operator verify` when all servers run this release",
+            "Run `consul operator verify` when all servers are up and run this release",
         ),
         StateStatus::InRepair => (
             Warning,

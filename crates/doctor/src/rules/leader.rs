@@ -145,7 +145,7 @@ fn election(facts: &Agent, voters: &[Peer]) -> Finding {
         }
         return finding.remedy(format!(
             "Bring back {} of these with the original data, or repair the network; only if they are lost for good, \
-             recover with raft/peers.json",
+             stop the others, and write raft/peers.json with `consul operator recover`",
             quorum - able.len()
         ));
     }

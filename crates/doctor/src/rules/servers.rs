@@ -53,16 +53,23 @@ pub(super) fn availability(facts: &Agent) -> Vec<Finding> {
         let (name, address) = (&server.peer.name, &server.peer.address);
         match (&server.membership, &server.report) {
             (Err(reason), _) if facts.refuses_rpc(server) => {
-                let message = format!("{name} at {address} runs, but accepts no requests: {reason}");
+                let message =
+                    format!("{name} at {address} runs, but accepts no requests: {reason}");
                 findings.push(Warning.finding("server", message).remedy(leader::CHECK_RPC));
             }
-            (Err(reason), _) if !facts.is_up(server) => findings.push(
-                Warning.finding("server", format!("{name} at {address} does not respond: {reason}")).remedy(
-                    "Start it, or check its RPC port and certificate; if it is gone for good, run `consul force-leave`",
-                ),
-            ),
+            (Err(reason), _) if !facts.is_up(server) => {
+                // Only a leader can remove a voter.
+                let if_gone = match leader::name(facts) {
+                    Some(_) => "if it is gone for good, run `consul force-leave`",
+                    None => "if a majority is gone for good, see `consul operator recover -help`",
+                };
+                let message = format!("{name} at {address} does not respond: {reason}");
+                let remedy = format!("Start it, or check its RPC port and certificate; {if_gone}");
+                findings.push(Warning.finding("server", message).remedy(remedy));
+            }
             (_, Err(reason)) => {
-                let message = format!("vote, log, disk, clock and certificates of {name}: {reason}");
+                let message =
+                    format!("vote, log, disk, clock and certificates of {name}: {reason}");
                 let remedy = format!("Run `consul doctor` on {name}, with release 0.2.0 or later");
                 findings.push(Unchecked.finding("server", message).remedy(remedy));
             }
