@@ -1,27 +1,34 @@
 //! A bounded cache with two generations.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// The maximum bytes of rule text per generation. A compiled policy is a few times larger.
 pub(super) const GENERATION_MAX: usize = 16 * 1024 * 1024;
+
+/// How long a generation takes new entries. Without this limit, deleted tokens would stay until the cache is full.
+const GENERATION_AGE_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// The bytes charged per entry in addition to its rule text.
 const ENTRY_OVERHEAD: usize = 256;
 
 /// Recently used values with their sizes.
 ///
-/// When the young generation is full, it replaces the old one. A hit in the old generation moves
+/// When the young generation is full or has reached its age, it replaces the old one. A hit in the old generation moves
 /// the entry to the young one. This approximates LRU without reordering on each request.
 pub(super) struct Generations<K, V> {
     pub(super) young: BTreeMap<K, (V, usize)>,
     pub(super) old: BTreeMap<K, (V, usize)>,
     /// The size of the young generation, in bytes.
     pub(super) size: usize,
+    young_since: Instant,
 }
 
 impl<K, V> Default for Generations<K, V> {
     fn default() -> Self {
-        Self { young: BTreeMap::new(), old: BTreeMap::new(), size: 0 }
+        Self { young: BTreeMap::new(), old: BTreeMap::new(), size: 0, young_since: Instant::now() }
     }
 }
 
@@ -38,11 +45,29 @@ impl<K: Ord, V> Generations<K, V> {
     }
 
     pub(super) fn insert(&mut self, key: K, value: V, size: usize) {
-        if self.size + size + ENTRY_OVERHEAD > GENERATION_MAX {
-            self.old = std::mem::take(&mut self.young);
-            self.size = 0;
+        if self.size + size + ENTRY_OVERHEAD > GENERATION_MAX
+            || self.young_since.elapsed() > GENERATION_AGE_MAX
+        {
+            *self = Self { old: std::mem::take(&mut self.young), ..Self::default() };
         }
         self.size += size + ENTRY_OVERHEAD;
         self.young.insert(key, (value, size));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn under_churn_only_used_and_recent_entries_stay() {
+        let mut cache = Generations::default();
+        cache.insert(0, (), 0);
+        for minute in 1..=60 {
+            tokio::time::advance(Duration::from_secs(60)).await;
+            cache.insert(minute, (), 0);
+            assert_eq!(cache.find(&0, |()| Some(())), Some(()), "minute {minute}");
+            assert!(cache.young.len() + cache.old.len() <= 14, "minute {minute}");
+        }
     }
 }
