@@ -56,14 +56,26 @@ impl Listed {
     /// Reads the notes of these snapshots, and keeps their order.
     pub async fn read_all(store: &dyn Store, snapshots: Vec<StoredSnapshot>) -> Vec<Self> {
         let read = |stored: StoredSnapshot| async move {
-            let note = if stored.has_note {
+            let mut note = if stored.has_note {
                 NoteState::read(store, stored.name).await
             } else {
                 NoteState::Missing
             };
+            if let NoteState::Present(note) = &mut note
+                && note.size != stored.size
+            {
+                let (saved, found) = (note.size, stored.size);
+                note.failure =
+                    Some(format!("it was saved with {saved} bytes, but has {found} now"));
+            }
             Self { stored, note }
         };
         stream::iter(snapshots).map(read).buffered(READS).collect().await
+    }
+
+    /// Returns whether the file has another size than when it was saved.
+    pub(crate) fn has_changed(&self) -> bool {
+        self.note.present().is_some_and(|note| note.size != self.stored.size)
     }
 
     /// Returns what the snapshot contains, if that is known.

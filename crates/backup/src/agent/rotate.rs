@@ -72,14 +72,21 @@ impl Rotation<'_> {
         };
         let newest = stored.iter().map(|stored| stored.name.id).max();
         stored.retain(|stored| stored.name < saved.stored.name);
-        let Examined { mut listed, damaged, failure } = self.examine(stored).await;
+        let Examined { mut listed, mut damaged, failure } = self.examine(stored).await;
         listed.push(saved);
         let holds = find_holds(&listed);
         let baseline = baseline(&listed, &holds);
-        let names = listed.iter().map(|snapshot| snapshot.stored.name).chain(damaged);
+        let names = listed.iter().map(|snapshot| snapshot.stored.name).chain(damaged.clone());
         let names: Vec<Name> = names.filter(|name| !holds.contains_key(name)).collect();
         let mut expired = self.place.retention.expired(&names);
-        expired.retain(|name| Some(*name) != baseline);
+        // A damaged file expires like the others, but takes no place from one that can be restored.
+        damaged.extend(listed.iter().filter(|it| it.has_changed()).map(|it| it.stored.name));
+        let intact: Vec<Name> = names.into_iter().filter(|name| !damaged.contains(name)).collect();
+        let superfluous: BTreeSet<Name> =
+            self.place.retention.expired(&intact).into_iter().collect();
+        expired.retain(|name| {
+            Some(*name) != baseline && (superfluous.contains(name) || damaged.contains(name))
+        });
         let is_complete = failure.is_none();
         let mut failures = Vec::from_iter(failure);
         // Until the holds are recorded, the snapshots that show the loss must stay too.

@@ -151,3 +151,18 @@ async fn nothing_is_removed_behind_a_note_that_cannot_be_read() {
     save(&fixture, &settings(&[&store]), 1).await;
     assert_eq!(store.names().len(), 3);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_truncated_snapshot_takes_no_place_from_an_intact_one() {
+    let (fixture, store) = (with_keys(), Memory::new("shelf"));
+    save(&fixture, &settings(&[&store]), 3).await;
+    let old = store.names();
+    store.truncate(old[2]);
+    let listed = Listed::read_all(&store, store.list().await.unwrap()).await;
+    let failure = listed[2].note.present().unwrap().failure.clone().unwrap();
+    assert!(failure.ends_with("but has 100 now"), "{failure}");
+    save(&fixture, &settings(&[&store]), 1).await;
+    assert_eq!(store.names()[..3], old);
+    save(&fixture, &settings(&[&store]), 2).await;
+    assert!(store.names().len() == 3 && store.names()[0] > old[2]);
+}

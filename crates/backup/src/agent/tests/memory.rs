@@ -98,6 +98,10 @@ impl Memory {
         self.state().snapshots.insert(name, Vec::new());
     }
 
+    pub(crate) fn truncate(&self, name: Name) {
+        self.state().snapshots.get_mut(&name).unwrap().truncate(100);
+    }
+
     pub(crate) fn remove_notes(&self) {
         self.state().notes.clear();
     }

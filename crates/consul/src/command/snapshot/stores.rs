@@ -6,7 +6,7 @@ use backup::stores::{self, Store, StoreError, StoreSettings, Timeouts};
 use backup::{Listed, Location, Name, find_holds, location};
 use client::Client;
 
-use super::agent::{StorageSettings, store_arguments};
+use super::agent::StorageSettings;
 use crate::command::http;
 use crate::console::Console;
 use crate::flags::Parsed;
@@ -182,9 +182,10 @@ fn choose(
     if let Some((name, reason)) = larger.find_map(|older| holds.get_key_value(&older.stored.name)) {
         return Err(format!(
             "Error: the latest snapshot, {location}, has less data than {}, which is {reason}. \
-             Name the one that you want, or first run 'consul snapshot release {}'",
+             After a loss of data you probably want that one: write {name} in place of latest. \
+             For the latest one, write {}",
             Location::stored(&listing.settings, *name),
-            store_arguments(&listing.settings)
+            chosen.stored.name
         ));
     }
     console.eprintln(format_args!("The latest snapshot is {location}"));
