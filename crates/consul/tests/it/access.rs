@@ -435,16 +435,26 @@ impl AclAgent {
         match kind {
             Read => {
                 let request = self.fill_placeholders(request);
-                let unfiltered = self.send("root", &request);
-                tokens
-                    .iter()
-                    .map(|&token| {
+                let content = |response: Response| (response.status, response.body);
+                let mut verdicts = Vec::new();
+                // Earlier writes, such as events, may still arrive. Some responses change all the time.
+                for _ in 0..3 {
+                    let unfiltered = content(self.send("root", &request));
+                    let compare = |&token: &&str| {
                         let response = self.send(token, &request);
-                        let is_filtered = (response.status, &response.body)
-                            != (unfiltered.status, &unfiltered.body);
-                        verdict(&response).unwrap_or(if is_filtered { "less" } else { "yes" })
-                    })
-                    .collect()
+                        let refusal = verdict(&response);
+                        refusal.unwrap_or(if content(response) == unfiltered {
+                            "yes"
+                        } else {
+                            "less"
+                        })
+                    };
+                    verdicts = tokens.iter().map(compare).collect();
+                    if content(self.send("root", &request)) == unfiltered {
+                        break;
+                    }
+                }
+                verdicts
             }
             Write => tokens
                 .iter()
