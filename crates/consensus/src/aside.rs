@@ -19,6 +19,12 @@ pub(crate) enum Aside {
     Diverged,
 }
 
+/// Returns whether a file in the directory of the log is one that no start reads: it was set aside, or is temporary.
+pub fn is_unread(name: &str) -> bool {
+    let kinds = [Aside::Damaged, Aside::Superseded, Aside::Diverged];
+    name.ends_with(".tmp") || kinds.into_iter().any(|kind| name.contains(kind.suffix()))
+}
+
 impl Aside {
     fn suffix(self) -> &'static str {
         match self {

@@ -14,7 +14,8 @@ use crate::durable;
 use crate::log::{EntryId, Log};
 use crate::space::Space;
 
-/// Empty while the server lacks the state. Otherwise an index, and a time at which the state at that index was current.
+/// Empty while the server lacks the state. Otherwise an index, a time at which the state at that index was current, and
+/// the number of voters then.
 const FILE: &str = "last-contact";
 
 #[derive(Debug, Default)]
@@ -54,6 +55,13 @@ impl KnownState {
         durable::replace(disk, FILE, &[]).await
     }
 
+    /// Returns whether other servers voted when the file was saved.
+    pub(crate) fn had_peers(disk: &dyn Disk) -> io::Result<bool> {
+        let durable::Read::Content(content) = durable::read(disk, FILE)? else { return Ok(false) };
+        let voters = content.as_chunks().0.get(2).copied().map(u64::from_le_bytes);
+        Ok(voters > Some(1))
+    }
+
     /// Records the commit index in a message of a leader.
     pub(crate) fn record_commit(&self, index: u64) {
         self.first_commit.get_or_init(|| index);
@@ -81,7 +89,8 @@ impl Consensus {
     pub fn save_current_at(&self, time: u64) -> bool {
         let applied = self.applied().filter(|_| self.has_state() && self.space() != Space::Full);
         let Some(applied) = applied else { return false };
-        let content = [applied.index.to_le_bytes(), time.to_le_bytes()].concat();
+        let voters = self.status().voters.len() as u64;
+        let content = [applied.index, time, voters].map(u64::to_le_bytes).concat();
         self.log().replace(FILE, content, Box::new(drop));
         true
     }

@@ -56,6 +56,7 @@ mod decode;
 #[cfg(feature = "sim")]
 pub mod sim;
 
+pub use aside::is_unread;
 pub use config::{Config, ConfigError};
 pub use consensus::{
     BarrierError, COMMAND_BYTES_MAX, Consensus, Leadership, MembershipError, ProposeError,

@@ -9,6 +9,7 @@
 //! part; see [`crate::fence`].
 
 use std::io::{self, Read, Write};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -96,12 +97,21 @@ pub struct DirectoryInfo {
     pub last_log_index: u64,
     /// The term of that entry.
     pub last_log_term: u64,
+    /// Why the server was fenced off, if it was. Its cluster has given up this log.
+    pub fenced: Option<String>,
+    /// Why the server has lost the end of its log, if an earlier start found that.
+    pub lost_tail: Option<String>,
+    /// The entries that are in neither a good checkpoint nor the log. Without them only a leader can restore its state.
+    pub gap: Option<RangeInclusive<u64>>,
 }
 
 struct Directory {
     identity: identity::Identity,
     membership: Membership,
     last: EntryId,
+    fenced: Option<String>,
+    lost_tail: Option<String>,
+    gap: Option<RangeInclusive<u64>>,
 }
 
 /// Reads the data directory of a stopped server, and locks it.
@@ -116,6 +126,9 @@ pub(crate) async fn inspect(
         members: nodes.map(|(id, node)| to_peer(*id, node)).collect(),
         last_log_index: directory.last.index,
         last_log_term: directory.last.term,
+        fenced: directory.fenced,
+        lost_tail: directory.lost_tail,
+        gap: directory.gap,
     })
 }
 
@@ -144,6 +157,9 @@ pub(crate) async fn recover(
     let directory = open(config, disk).await?;
     if membership.get_node(&directory.identity.id).is_none() {
         return Err(refused("this server is not in the list"));
+    }
+    if let Some(gap) = directory.gap.filter(|_| count == 1) {
+        return Err(unusable(&describe_gap(&gap)));
     }
     let recovered = RecoveredMembership { through: directory.last, membership };
     for id in checkpoint::list(&**disk)? {
@@ -186,6 +202,8 @@ async fn open(config: &Config, disk: &Arc<dyn Disk>) -> Result<Directory, StartE
     if !names.iter().any(holds_entries) {
         return Err(manifest::log_missing(&**disk, manifest::read(&**disk)?));
     }
+    let fenced = marker(&**disk, FENCED_FILE)?;
+    let lost_tail = marker(&**disk, LOST_TAIL_FILE)?;
     let sizes = Sizes {
         first_segment: config.first_segment_bytes,
         segment: config.segment_bytes,
@@ -213,14 +231,55 @@ async fn open(config: &Config, disk: &Arc<dyn Disk>) -> Result<Directory, StartE
             }
         }
     }
-    let (written, mut membership) = membership.ok_or_else(nothing)?;
+    let gap = find_gap(&**disk, &log)?;
+    let Some((written, mut membership)) = membership else {
+        let loss = gap.as_ref().map(describe_gap).or(marker(&**disk, LOST_TAIL_FILE)?);
+        return Err(loss.map_or_else(nothing, |loss| unusable(&loss)));
+    };
     // After an earlier recovery the log still has the old membership until a leader has written the new one.
     if let Some(recovered) = RecoveredMembership::read(&**disk)?
         && recovered.covers(written)
     {
         membership = recovered.membership;
     }
-    Ok(Directory { identity, membership, last: last.ok_or_else(nothing)? })
+    Ok(Directory { identity, membership, last: last.ok_or_else(nothing)?, fenced, lost_tail, gap })
+}
+
+/// Returns the cause that a marker file records, if it exists.
+fn marker(disk: &dyn Disk, name: &str) -> io::Result<Option<String>> {
+    Ok(match durable::read(disk, name)? {
+        durable::Read::Missing => None,
+        durable::Read::Content(cause) => Some(String::from_utf8_lossy(&cause).into_owned()),
+        durable::Read::Damaged(_) => Some(format!("the file {name} exists")),
+    })
+}
+
+/// Returns the entries after the newest good checkpoint that the log doesn't hold, although this server had them.
+fn find_gap(disk: &dyn Disk, log: &Log) -> io::Result<Option<RangeInclusive<u64>>> {
+    let mut first = 0;
+    let mut last = log.bounds().0.map(|dropped| dropped.index);
+    for id in checkpoint::list(disk)?.into_iter().rev() {
+        let reader = checkpoint::open(disk, &checkpoint::file_name(id));
+        if reader.and_then(checkpoint::Reader::check).is_ok() {
+            first = id.index + 1;
+            break;
+        }
+        if log.id_at(id.index)? != Some(id) {
+            last = last.max(Some(id.index));
+        }
+    }
+    Ok(last.filter(|last| *last >= first).map(|last| first..=last))
+}
+
+fn describe_gap(gap: &RangeInclusive<u64>) -> String {
+    format!("entries {} to {} are in neither a good checkpoint nor the log", gap.start(), gap.end())
+}
+
+/// Returns the error for a directory from which no state can be loaded.
+fn unusable(loss: &str) -> StartError {
+    StartError::Members(format!(
+        "this server has lost its state ({loss}); recover another server, or restore a snapshot into a new cluster"
+    ))
 }
 
 fn decode(bytes: Bytes) -> Result<Membership, StartError> {

@@ -52,7 +52,7 @@ pub(crate) async fn begin(
 /// Returns whether other servers vote in this server's cluster, as far as its files still tell.
 fn has_peers(disk: &dyn Disk, identity: &Identity) -> Result<bool, StartError> {
     let Some((written, mut membership)) = latest_membership(disk)? else {
-        return Ok(identity.vote.leader_id.voted_for != identity.id);
+        return Ok(identity.vote.leader_id.voted_for != identity.id || KnownState::had_peers(disk)?);
     };
     if let Some(recovered) = RecoveredMembership::read(disk)?
         && recovered.covers(written)

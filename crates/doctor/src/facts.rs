@@ -380,6 +380,14 @@ pub struct DataDir {
     pub members: Vec<Peer>,
     /// Term and index of its last entry.
     pub last_entry: (u64, u64),
+    /// Why the server was fenced off, if it was.
+    pub fenced: Option<String>,
+    /// Why it has lost the end of its log, if an earlier start found that.
+    pub lost_tail: Option<String>,
+    /// The entries that are in neither a good checkpoint nor the log.
+    pub gap: Option<std::ops::RangeInclusive<u64>>,
+    /// Whether `raft/peers.json` waits for the next start.
+    pub has_peers_file: bool,
 }
 
 /// What a stopped agent would find outside of its data directory at a start.

@@ -244,11 +244,14 @@ fn entries_missing(disk: &Arc<dyn Disk>, first: u64, last: u64) -> StartError {
     let names = disk.list().unwrap_or_default();
     let mut segments = names.iter().filter_map(|name| segment::sequence_of(name));
     let before = segments.next().map_or(0, |oldest| oldest.saturating_sub(1));
-    manifest::missing(
-        &**disk,
-        format!("{} or the checkpoint that replaced it", segment::file_name(before)),
-        format!("entries {first} to {last} are in neither a good checkpoint nor the log"),
-    )
+    StartError::Missing {
+        directory: disk.location(),
+        file: format!("{} or the checkpoint that replaced it", segment::file_name(before)),
+        reason: format!("entries {first} to {last} are in neither a good checkpoint nor the log"),
+        // No recovery can go on without the beginning of the history.
+        remedy: "put it back, or, to rejoin a cluster, move the data directory away and start this server empty as a \
+                 new member; if no server has the missing entries, restore a snapshot",
+    }
 }
 
 fn load_error(disk: &dyn Disk, error: LoadError) -> StartError {

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 pub use memory::MemoryDisk;
 pub use real::RealDisk;
+pub use reserve::RESERVE_FILE;
 
 /// One directory of flat files. File names are short and hold no `/`.
 pub trait Disk: fmt::Debug + Send + Sync + 'static {

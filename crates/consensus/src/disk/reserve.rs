@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::{Disk, File, Workers, is_out_of_space};
 
-/// Name of the file. Every release removes `*.tmp` at its start, which leaves room for the start itself.
-const FILE: &str = "reserve.tmp";
+/// Name of the file that holds space for the case of a full disk. Every release removes `*.tmp` at its start, which leaves room for the start itself.
+pub const RESERVE_FILE: &str = "reserve.tmp";
 
 /// Space that is released beyond the bytes of a write, for partial blocks and metadata.
 const MARGIN_BYTES: u64 = 16 << 10;
@@ -42,7 +42,7 @@ impl Reserve {
         let mut slot = self.file();
         let file = match &*slot {
             Some(file) => file,
-            None => slot.insert(self.disk.create(FILE)?),
+            None => slot.insert(self.disk.create(RESERVE_FILE)?),
         };
         if len > self.bytes() {
             file.reserve(len)?;

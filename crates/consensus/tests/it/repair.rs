@@ -285,6 +285,48 @@ fn a_follower_without_any_segment_gets_the_log_from_its_leader() {
     });
 }
 
+/// Returns the disk of a stopped leader whose log begins behind its checkpoints, and their names.
+async fn compacted_leader(lab: &Lab, leader: Server) -> (Storage, Vec<String>) {
+    let mut checkpoints = Vec::new();
+    for _ in 0..2 {
+        leader.write(1, 45).await;
+        leader.consensus.checkpoint().await.unwrap();
+        checkpoints.push(leader.checkpoint());
+    }
+    assert!(leader.consensus.save_current_at(1));
+    leader.write(1, 1).await;
+    (lab.stop(leader).await, checkpoints)
+}
+
+#[test]
+fn a_last_leader_without_any_list_of_members_remembers_that_it_has_peers() {
+    run(async |lab| {
+        let [one, two, three] = lab.three().await;
+        let (disk, checkpoints) = compacted_leader(&lab, one).await;
+        assert!(checkpoints.iter().all(|name| disk.remove_file(name)));
+        let one = lab.start(1, disk).await;
+        one.catches_up_with(leader(&[&two, &three]).await).await;
+    });
+}
+
+#[test]
+fn a_server_that_has_lost_its_state_is_not_recovered_alone() {
+    type Damage = fn(&Storage, &str) -> bool;
+    let damages: [Damage; 2] = [|disk, name| disk.damage(name, 300, 1), Storage::remove_file];
+    for damage in damages {
+        run(async |lab| {
+            let [one, _two, _three] = lab.three().await;
+            let (disk, checkpoints) = compacted_leader(&lab, one).await;
+            assert!(checkpoints.iter().all(|name| damage(&disk, name)));
+            let recovered =
+                Consensus::recover(&config(1), Arc::new(disk.attach()), vec![peer(1)]).await;
+            let error = recovered.unwrap_err().to_string();
+            assert!(error.contains("has lost its state (entries 0 to "), "{error}");
+            assert_eq!(disk.read("recovered"), None);
+        });
+    }
+}
+
 #[test]
 fn a_leader_replaces_damaged_files_that_a_follower_needs() {
     for is_checkpoint in [true, false] {

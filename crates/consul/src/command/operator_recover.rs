@@ -1,6 +1,7 @@
 //! `consul operator recover`.
 
 use std::fs::{self, File, Permissions};
+use std::io::ErrorKind::{QuotaExceeded, StorageFull};
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -55,12 +56,31 @@ fn recover(dir: &Path, servers: &[String], console: &mut Console<'_>) -> anyhow:
     for repair in &log.repairs {
         console.eprintln(format_args!("Warning: {repair}"));
     }
+    if let Some(cause) = &log.lost_tail {
+        console.eprintln(format_args!("Warning: this log has lost its end: {cause}"));
+    }
+    if let Some(cause) = &log.fenced {
+        console.eprintln(format_args!(
+            "Warning: the cluster went on without this log, so prefer one of its servers: {cause}"
+        ));
+    }
+    if let Some(gap) = &log.gap {
+        bail!(
+            "this server has lost its state: entries {} to {} are in neither a good checkpoint nor the log; \
+             recover another server, or restore a snapshot into a new cluster",
+            gap.start(),
+            gap.end()
+        );
+    }
     let own =
         own.context("this server was removed from the cluster; recover one of the members")?;
     let path = dir.join("raft/peers.json");
     if servers.is_empty() {
-        if path.exists() {
-            console.eprintln(format_args!("Warning: {} applies at the next start", path.display()));
+        if log.has_peers_file {
+            console.eprintln(format_args!(
+                "Warning: {} applies at the next start; to cancel, remove it",
+                path.display()
+            ));
         }
         console.println(format_args!(
             "\nNothing was changed. If a majority of these servers is lost for good:\n\
@@ -80,8 +100,10 @@ fn recover(dir: &Path, servers: &[String], console: &mut Console<'_>) -> anyhow:
     } else {
         "Run this command with the same names on the other listed servers, and then start them all."
     });
-    console
-        .println("Start all other servers with empty data directories; they join by themselves.");
+    console.println(
+        "When it leads, move raft/ away on all other servers and start them; they join by themselves.\n\
+         If the lost servers return before that, remove the file, or it undoes their writes.",
+    );
     Ok(())
 }
 
@@ -104,12 +126,22 @@ fn addresses<'a>(log: &'a DataDir, own: &Peer, servers: &[String]) -> anyhow::Re
 /// Writes the file atomically, in the form that all releases read.
 fn write(path: &Path, addresses: &[&str]) -> io::Result<()> {
     let temporary = path.with_extension("json.tmp");
-    let mut file = File::create(&temporary)?;
-    // The server may run as another user than the operator.
-    file.set_permissions(Permissions::from_mode(0o644))?;
-    writeln!(file, "{}", serde_json::to_string(addresses)?)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)
+    let write = || {
+        let mut file = File::create(&temporary)?;
+        // The server may run as another user than the operator.
+        file.set_permissions(Permissions::from_mode(0o644))?;
+        writeln!(file, "{}", serde_json::to_string(addresses)?)?;
+        file.sync_all()?;
+        fs::rename(&temporary, path)
+    };
+    let mut written = write();
+    // The server's reserve is there for a full disk, and its next start removes it anyway.
+    if written.as_ref().is_err_and(|it| matches!(it.kind(), StorageFull | QuotaExceeded))
+        && fs::remove_file(path.with_file_name(daemon::doctor::RESERVE_FILE)).is_ok()
+    {
+        written = write();
+    }
+    written.inspect_err(|_| drop(fs::remove_file(&temporary)))
 }
 
 #[cfg(test)]

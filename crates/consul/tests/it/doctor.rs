@@ -94,6 +94,31 @@ fn missing_servers_and_a_stopped_leader() {
 }
 
 #[test]
+fn operator_recover_makes_the_remaining_server_lead() {
+    let dirs = [(); 2].map(|()| tempdir().unwrap());
+    let flags = ["-bootstrap-expect=2", "-hcl=performance { raft_multiplier = 1 }"];
+    let a = Agent::start_without_leader(dirs[0].path(), "a", &flags);
+    let b = Agent::start_without_leader(dirs[1].path(), "b", &flags);
+    join(&b, &a);
+    wait_for(&[&at(&a)], 0, " is the leader");
+    a.request_ok("PUT", "/v1/kv/kept", b"yes");
+    b.kill();
+    wait_for(&[&at(&a)], 2, "with `consul operator recover`");
+
+    let data = format!("-data-dir={}", dirs[0].path().join("data").display());
+    let recover = || {
+        let mut program = Command::new(env!("CARGO_BIN_EXE_consul"));
+        program.args(["operator", "recover", &data, "a"]).output().unwrap().status.code()
+    };
+    assert_eq!(recover(), Some(1), "the server still runs");
+    a.kill();
+    assert_eq!(recover(), Some(0));
+    wait_for(&[&data], 1, "raft/peers.json replaces the members at the next start");
+    let a = Agent::start_without_leader(dirs[0].path(), "a", &flags);
+    a.wait_for_body("/v1/kv/kept?raw", "yes");
+}
+
+#[test]
 fn two_clusters_and_a_port_that_is_closed_one_way() {
     let dirs = [(); 2].map(|()| tempdir().unwrap());
     // Like a firewall that drops packets, this listener never responds.
@@ -110,6 +135,7 @@ fn two_clusters_and_a_port_that_is_closed_one_way() {
         output.contains("2 separate clusters have this datacenter's name: [a], [b]"),
         "{output}"
     );
+    assert!(output.contains("each cluster has its own leader: a (index "), "{output}");
 }
 
 #[test]

@@ -76,7 +76,7 @@ fn examine_log(dir: &Path) -> io::Result<DataDir> {
         capture(LevelFilter::ERROR, || runtime.block_on(trial_start(&disk)));
     repairs.extend(ignored);
     Ok(match started {
-        Ok(info) => stopped(info, repairs),
+        Ok(info) => stopped(&raft, info, repairs),
         Err(error) => refused(describe(&error, &*disk, &raft)),
     })
 }
@@ -95,10 +95,10 @@ pub fn read_log(dir: &Path) -> anyhow::Result<DataDir> {
     let inspect = || runtime.block_on(Consensus::inspect(&Config::default(), Arc::clone(&disk)));
     let (info, repairs) = capture(LevelFilter::ERROR, inspect);
     let info = info.map_err(|error| anyhow::anyhow!(describe(&error, &*disk, &raft)))?;
-    Ok(stopped(info, repairs))
+    Ok(stopped(&raft, info, repairs))
 }
 
-fn stopped(info: DirectoryInfo, repairs: Vec<String>) -> DataDir {
+fn stopped(raft: &Path, info: DirectoryInfo, repairs: Vec<String>) -> DataDir {
     DataDir {
         is_in_use: false,
         refusal: None,
@@ -106,6 +106,10 @@ fn stopped(info: DirectoryInfo, repairs: Vec<String>) -> DataDir {
         id: info.id,
         members: info.members.into_iter().map(to_peer).collect(),
         last_entry: (info.last_log_term, info.last_log_index),
+        fenced: info.fenced,
+        lost_tail: info.lost_tail,
+        gap: info.gap,
+        has_peers_file: raft.join("peers.json").exists(),
     }
 }
 
@@ -118,7 +122,9 @@ fn copy(entries: fs::ReadDir, bytes_max: u64) -> io::Result<Arc<dyn Disk>> {
     let mut files = Vec::new();
     for entry in entries {
         let entry = entry?;
-        if entry.file_type()?.is_file() {
+        if entry.file_type()?.is_file()
+            && !consensus::is_unread(&entry.file_name().to_string_lossy())
+        {
             files.push((entry.metadata()?.len(), entry));
         }
     }

@@ -26,6 +26,7 @@ use model::Text;
 use rpc::Cluster;
 use tokio::sync::Semaphore;
 
+pub use consensus::disk::RESERVE_FILE;
 pub use data_dir::read_log;
 pub(crate) use load::Limits;
 pub use message::diagnose_report;

@@ -123,6 +123,7 @@ pub(super) fn data_dir(node: Option<&str>, observed: &Observed<DataDir>) -> Vec<
             .remedy("Copy the directory before you start the server")
     };
     let mut findings: Vec<_> = dir.repairs.iter().map(repair).collect();
+    findings.extend(pending_changes(dir));
     let owner = dir.members.iter().find(|it| it.id == dir.id && !it.name.is_empty());
     if let Some((owner, node)) = owner.zip(node).filter(|(owner, node)| owner.name != *node) {
         let message = format!("it belongs to server {}, but this node is {node}", owner.name);
@@ -141,4 +142,23 @@ pub(super) fn data_dir(node: Option<&str>, observed: &Observed<DataDir>) -> Vec<
     };
     findings.push(Info.finding("data-dir", message));
     findings
+}
+
+/// Reports what the next start does because of a file that an operator or an earlier run has left.
+fn pending_changes(dir: &DataDir) -> Option<Finding> {
+    let (message, remedy) = if dir.has_peers_file {
+        (
+            "raft/peers.json replaces the members at the next start, and the other servers give up their data".to_owned(),
+            "If the cluster has a leader again, remove the file",
+        )
+    } else if let Some(cause) = &dir.fenced {
+        (format!("the server was fenced off: {cause}"), "Start it; it takes the leader's state")
+    } else {
+        let cause = dir.lost_tail.as_ref()?;
+        (
+            format!("the server has lost the end of its log: {cause}"),
+            "Start it; it votes again once a leader has sent the rest",
+        )
+    };
+    Some(Warning.finding("data-dir", message).remedy(remedy))
 }

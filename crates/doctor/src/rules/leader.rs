@@ -13,6 +13,15 @@ pub(super) const CHECK_RPC: &str =
     "Compare the TLS settings and authorities of both sides, and open the RPC port";
 
 pub(super) fn explain(facts: &Agent) -> Finding {
+    let leaders: Vec<_> = facts.servers.iter().filter(|it| it.leads()).collect();
+    if leaders.len() > 1 && super::servers::clusters(facts).is_some() {
+        let describe = |it: &Server| match it.raft().map(|raft| raft.last_entry) {
+            Some((term, index)) => format!("{} (index {index} of term {term})", it.peer.name),
+            None => it.peer.name.clone(),
+        };
+        let leaders = list(leaders.into_iter().map(describe));
+        return Info.finding("leader", format!("each cluster has its own leader: {leaders}"));
+    }
     if let Some(leader) = name(facts) {
         return Info.finding("leader", format!("{leader} is the leader"));
     }

@@ -246,6 +246,22 @@ fn missing_facts_and_a_refused_start_have_a_remedy() {
 }
 
 #[test]
+fn a_directory_that_its_next_start_changes_is_a_warning() {
+    let cause = || Some("why".to_owned());
+    for (dir, expected) in [
+        (DataDir { fenced: cause(), ..DataDir::default() }, "was fenced off: why"),
+        (DataDir { lost_tail: cause(), ..DataDir::default() }, "lost the end of its log: why"),
+        (DataDir { has_peers_file: true, fenced: cause(), ..DataDir::default() }, "peers.json"),
+    ] {
+        let first = diagnose_files(None, &Host::default(), Some(&Ok(dir))).remove(0);
+        assert!(
+            first.severity == Severity::Warning && first.message.contains(expected),
+            "{first:?}"
+        );
+    }
+}
+
+#[test]
 fn reasons_for_a_missing_leader() {
     assert_first(
         &without_leader(),
