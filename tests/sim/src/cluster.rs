@@ -21,6 +21,9 @@ use crate::network::{Network, address, pool_address};
 use crate::site::Site;
 use crate::world::{ExitSignal, ServerHandle, World};
 
+/// The marker file of a server that gets lost files from its leader.
+const IN_REPAIR: &str = "needs-leader";
+
 /// Raft heartbeat interval. The bounds of the election timeout follow.
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(250);
 pub(crate) const ELECTION_MIN: Duration = Duration::from_millis(1000);
@@ -346,7 +349,15 @@ impl Cluster {
             self.world.report_violation(violation);
             return Ok(());
         }
+        let storage = host.storage.clone();
+        let is_marked = |name| storage.read(name).is_some();
+        let may_repair = host.is_degraded || is_marked("fenced") || is_marked(IN_REPAIR);
         let server = Server::start(config, log, dependencies, start).await?;
+        // A repair from the leader would hide a file that was never made durable.
+        if is_marked(IN_REPAIR) && !may_repair {
+            let what = format!("server {slot} has given up a part of its files");
+            self.world.report_violation(Violation::new("only damage needs a repair", what));
+        }
         self.started(slot, server);
         Ok(())
     }

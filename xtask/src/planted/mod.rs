@@ -9,6 +9,7 @@
 mod switches;
 mod tree;
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -133,24 +134,33 @@ fn seeds_of(patch: &str) -> Result<(u64, Kind)> {
 
 /// Runs seeds with a bug until one catches it, and checks that this seed passes without the bug.
 fn catch_by_simulation(program: &Path, bug: &str, kind: Kind, seeds: u64) -> Result<()> {
-    let first_failure = |bug: &str, from: u64, to: u64| {
+    let first_failure = |bug: &str, seeds: Range<u64>| -> Result<_> {
         let mut command = Command::new(program);
         command.env(VARIABLE, bug);
-        Ok(sim::read(&sim::run_seeds(command, from, to, kind.seconds(), kind.flags())?)?.first)
+        let text = sim::run_seeds(command, seeds.start, seeds.end, kind.seconds(), kind.flags())?;
+        Ok(sim::read(&text)?.first)
     };
-    let mut from = 0;
-    while from < seeds {
-        let to = seeds.min(from + (from / 2).clamp(BATCH_MIN, BATCH_MAX));
-        let failure: Result<_> = first_failure(bug, from, to);
-        if let Some((seed, property)) = failure? {
-            let without = first_failure(NO_BUG, seed, seed + 1)?;
+    // The seed of the last run usually still catches the bug, and spares the search.
+    let memo = program.with_file_name(format!("{bug}.seed"));
+    let last = std::fs::read_to_string(&memo).ok().and_then(|text| text.parse::<u64>().ok());
+    let last = last.filter(|seed| *seed < seeds).map(|seed| seed..seed + 1);
+    for batch in last.into_iter().chain(batches(seeds)) {
+        if let Some((seed, property)) = first_failure(bug, batch)? {
+            let without = first_failure(NO_BUG, seed..seed + 1)?;
             ensure!(without.is_none(), "seed {seed} also fails without the bug");
             println!("caught by seed {seed}: {property}");
-            return Ok(());
+            return std::fs::write(&memo, seed.to_string()).context("saving the seed");
         }
-        from = to;
     }
     bail!("not caught within {seeds} seeds")
+}
+
+/// Divides the first `seeds` seeds into growing batches.
+fn batches(seeds: u64) -> impl Iterator<Item = Range<u64>> {
+    let starting_at = move |from: u64| {
+        (from < seeds).then(|| from..seeds.min(from + (from / 2).clamp(BATCH_MIN, BATCH_MAX)))
+    };
+    std::iter::successors(starting_at(0), move |batch| starting_at(batch.end))
 }
 
 /// Checks that a test passes without a bug and fails with it.

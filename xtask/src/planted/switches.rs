@@ -35,7 +35,7 @@ pub(super) fn merge(original: &str, versions: &[Version]) -> Result<String> {
                 writeln!(
                     out,
                     "{{ use ::std::sync::LazyLock as Lazy; static ACTIVE: Lazy<bool> = Lazy::new(|| {is_named});\n\
-                     if *ACTIVE {{ return {{\n{body}}}; }} }}"
+                     #[allow(unreachable_code)] if *ACTIVE {{ return {{\n{body}}}; }} }}"
                 )?;
             }
         }

@@ -1,6 +1,6 @@
 //! Keys that are written once. Acknowledged ones must survive, and stale reads must not deny them.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -46,11 +46,14 @@ pub(super) struct Canaries {
     /// Servers from before a recovery that are a majority of their old cluster, and so may go on
     /// with it. Clients avoid them.
     pub(super) apart: RefCell<Vec<usize>>,
+    /// Whether the writers pause. New entries lead to new checkpoints, which would hide a missing repair.
+    pub(super) is_quiet: Cell<bool>,
 }
 
 impl Canaries {
     pub(super) fn new(world: &World) -> Self {
-        Self { world: world.clone(), all: RefCell::default(), apart: RefCell::default() }
+        let (all, apart, is_quiet) = Default::default();
+        Self { world: world.clone(), all, apart, is_quiet }
     }
 
     /// Waits a moment, and then picks a running server.
@@ -68,7 +71,8 @@ impl Canaries {
     /// Writes new canaries through random servers.
     pub(super) async fn write(&self, mut rng: ChaCha8Rng) -> Infallible {
         loop {
-            let Some(handle) = self.next_server(&mut rng).await else { continue };
+            let handle = self.next_server(&mut rng).await.filter(|_| !self.is_quiet.get());
+            let Some(handle) = handle else { continue };
             let number = self.all.borrow().len();
             self.all.borrow_mut().push(Canary::default());
             let outcome = self.put(&handle, number).await;

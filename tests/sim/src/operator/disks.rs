@@ -5,6 +5,7 @@ use std::time::Duration;
 use consensus::Disk;
 use consensus::sim::Storage;
 use model::KvVerb;
+use rand::RngExt;
 use rpc::WriteOptions;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -40,7 +41,7 @@ impl Operator<'_> {
         self.note(format!("server {slot} rolls back, seen by a leader: {is_seen}"));
         if is_seen {
             self.reset_disk(slot, copy).await?;
-            self.notices_loss(slot, status.log.last_log_index).await?;
+            self.meets_leader(slot).await?;
             if self.happens(0.3) {
                 self.cluster.network.heal();
                 return Ok(());
@@ -69,16 +70,14 @@ impl Operator<'_> {
         self.start(slot).await
     }
 
-    /// Returns as soon as a server reports that it has lost entries, or has them again.
-    async fn notices_loss(&self, slot: usize, last_index: u64) -> Result<(), Violation> {
+    /// Returns as soon as a server reports that it has lost entries, or has accepted a message of the leader.
+    async fn meets_leader(&self, slot: usize) -> Result<(), Violation> {
         let end = Instant::now() + Duration::from_secs(30);
         while let Some(handle) = self.cluster.world.handle(slot)
             && Instant::now() < end
         {
-            let status = handle.server.status().log;
-            if status.tail_lost
-                || status.last_checkpoint_index.max(status.applied_index) >= last_index
-            {
+            let consensus = handle.server.consensus();
+            if consensus.status().tail_lost || consensus.last_contact().is_some() {
                 return Ok(());
             }
             sleep(Duration::from_millis(2)).await;
@@ -90,10 +89,12 @@ impl Operator<'_> {
     pub(super) async fn fill_disks(&mut self) -> Result<(), Violation> {
         let order = self.shuffled();
         let (full, free) = order.split_at(1 + self.pick(&order) % order.len());
-        self.note(format!("the disks of {full:?} are full"));
+        // Another program may also take the space that a server releases from its reserve.
+        let stays_full = self.happens(0.3);
+        self.note(format!("the disks of {full:?} are full, also after a release: {stays_full}"));
         for slot in full {
             let storage = &self.cluster.slots[*slot].storage;
-            storage.set_capacity(Some(storage.used_bytes()));
+            storage.set_capacity(Some(if stays_full { 0 } else { storage.used_bytes() }));
         }
         // More writes than the segments have room for.
         let leader = self.roles().await?.0;
@@ -140,6 +141,7 @@ impl Operator<'_> {
             Some(_) | None => self.cluster.flip(leader.slot),
         }
         self.may_stop.push(leader.slot);
+        self.canaries.is_quiet.set(self.cluster.rng.random_bool(0.5));
         self.start(followers[0]).await?;
         self.settle().await?;
         // The damage must not wait for the next disaster.

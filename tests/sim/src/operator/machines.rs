@@ -224,6 +224,7 @@ impl<'a> Operator<'a> {
             self.supervise().await?;
         }
         self.canaries.apart.take();
+        self.canaries.is_quiet.set(false);
         self.write_through(&self.machines.clone()).await?;
         let property = "acknowledged writes survive";
         let (found, asked) = within(45, property, async || {
