@@ -35,7 +35,8 @@ pub(super) fn merge(original: &str, versions: &[Version]) -> Result<String> {
                 writeln!(
                     out,
                     "{{ use ::std::sync::LazyLock as Lazy; static ACTIVE: Lazy<bool> = Lazy::new(|| {is_named});\n\
-                     #[allow(unreachable_code)] if *ACTIVE {{ return {{\n{body}}}; }} }}"
+                     #[allow(unreachable_code, reason = \"a body may be an endless loop\")]\n\
+                     if *ACTIVE {{ return {{\n{body}}}; }} }}"
                 )?;
             }
         }
