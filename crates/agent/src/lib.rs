@@ -23,7 +23,7 @@
 //!
 //! To add a kind of check: add a variant to [`definition::CheckKind`], and its fields to
 //! [`definition::CheckFields`]; a file in `checks/` that runs the check once, and its line in
-//! `checks/mod.rs`; its fields in `local/files/`. `CONTRIBUTING.md` lists the other places.
+//! `checks.rs`; its fields in `local/files/`. `CONTRIBUTING.md` lists the other places.
 //! Thresholds, deferred updates, persistence and anti-entropy work for every kind.
 //!
 //! ```

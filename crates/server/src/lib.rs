@@ -5,7 +5,7 @@
 //! crate knows neither HTTP nor DNS.
 //!
 //! Start with [`Server`], then read `write.rs` and `read.rs`. A new read request is one line in
-//! `registry.rs`; a new leader duty is a file in `leader/` and a line in `leader/mod.rs`.
+//! `registry.rs`; a new leader duty is a file in `leader/` and a line in `leader.rs`.
 
 mod access;
 mod acl;
