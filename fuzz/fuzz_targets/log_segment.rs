@@ -1,7 +1,7 @@
 //! A Raft log segment with arbitrary corruption.
 #![no_main]
 
-/// The sizes of the segment and record headers in bytes; see `docs/data-directory.md`.
+/// The sizes of the segment and record headers in bytes; see `docs/internals/data-directory.md`.
 const SEGMENT_HEADER: usize = 64;
 const RECORD_HEADER: usize = 32;
 

@@ -2,7 +2,7 @@
 //!
 //! A file is a sequence of blocks, each with a checksum that also covers its number, and ends with a block that holds the
 //! total size. The first block holds the last entry and the membership; the others hold the state.
-//! `docs/data-directory.md` describes the format.
+//! `docs/internals/data-directory.md` describes the format.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! [`Log`] is the shared handle: it queues operations for the [`writer`] and returns at once, and reads recent entries from
 //! memory. The writer takes the queued operations as a group, and syncs each group once.
 //! [`recover`] validates the files at a start.
-//! The format is described in `docs/data-directory.md`.
+//! The format is described in `docs/internals/data-directory.md`.
 
 pub(crate) mod damage;
 pub(crate) mod record;

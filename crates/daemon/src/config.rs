@@ -4,7 +4,7 @@
 //! last, and the result is validated once into [`Settings`]. Other modules never look up a key by name.
 //!
 //! A new key needs a line in `keys.rs`, and a field with its lines in `read` and `compare` in its part's file under
-//! `settings/`. The tests in `key_tests.rs` then require a sample value and a row in `docs/configuration.md`.
+//! `settings/`. The tests in `key_tests.rs` then require a sample value and a row in `docs/reference/configuration.md`.
 
 mod definitions;
 pub mod document;

@@ -1,4 +1,4 @@
-//! The export of traces over OTLP/HTTP, on a thread of its own. `docs/tracing.md` describes the spans.
+//! The export of traces over OTLP/HTTP, on a thread of its own. `docs/reference/tracing.md` describes the spans.
 //!
 //! The `opentelemetry` crates would add an SDK and generated protocol types to every build and every agent, for a feature
 //! that is off by default. OTLP's JSON encoding needs only the JSON library and the HTTP client that the program has.

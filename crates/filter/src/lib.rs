@@ -1,4 +1,4 @@
-//! The expressions of `?filter=`, in the language of HashiCorp's go-bexpr. `docs/filtering.md` describes it.
+//! The expressions of `?filter=`, in the language of HashiCorp's go-bexpr. `docs/reference/filtering.md` describes it.
 //!
 //! [`compile`] resolves each selector once, against a [`Schema`], and returns a closure over typed rows. So errors don't
 //! depend on the rows, and evaluation looks up no field by name. A new selector is a line in a schema, as in [`catalog`].

@@ -9,7 +9,7 @@
 //! after a year in which a thousand members send twenty packets a second each. The caller must seed the
 //! generator from the operating system, and never give two members the same seed.
 //!
-//! `docs/data-directory.md` describes the file.
+//! `docs/internals/data-directory.md` describes the file.
 
 use std::fs;
 use std::io::{self, Read};

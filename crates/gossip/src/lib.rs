@@ -16,7 +16,7 @@
 //!
 //! To add a gossiped message: a variant of `Item` in `item.rs`, and its arm in `pool/receive.rs`.
 //!
-//! `docs/gossip.md` specifies the wire format.
+//! `docs/internals/gossip.md` specifies the wire format.
 
 mod config;
 mod connections;

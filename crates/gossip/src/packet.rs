@@ -169,7 +169,7 @@ pub(crate) fn put_core(header: &[u8], to: &mut Vec<u8>) {
 
 /// Decodes a datagram of an unencrypted pool and returns the number of its sections.
 ///
-/// For the fuzzer and for the test of `docs/gossip.md`.
+/// For the fuzzer and for the test of `docs/internals/gossip.md`.
 pub fn decode_packet(label: &str, bytes: &[u8]) -> Result<usize, DecodeError> {
     let envelope = Envelope::new(label.to_owned(), None);
     let content = envelope.unwrap(&Bytes::copy_from_slice(bytes))?;
@@ -190,7 +190,7 @@ pub fn decode_content(content: &[u8]) -> Result<usize, DecodeError> {
 
 /// Decodes a request or response of a connection, without its frame.
 ///
-/// For the fuzzer and for the test of `docs/gossip.md`.
+/// For the fuzzer and for the test of `docs/internals/gossip.md`.
 pub fn decode_stream(content: &[u8]) -> Result<(), DecodeError> {
     let request = Request::decode(content);
     let response = Response::decode(content);

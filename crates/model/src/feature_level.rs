@@ -3,7 +3,7 @@
 //! Messages between members and log entries have no field names, so a member can't skip fields that it doesn't know.
 //! Each server announces its level in a gossip tag. Messages of a newer level are sent, or written to the log, only once
 //! all servers of the datacenter have reached that level.
-//! `docs/upgrades.md` tells how to add a command, a read request or a field.
+//! `docs/internals/rpc.md` tells how to add a command, a read request or a field.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -16,11 +16,11 @@ pub enum FeatureLevel {
     One,
     /// [`Operation::TransferLeader`] and [`Registration::keeps_unchanged_node`](crate::Registration::keeps_unchanged_node).
     Two,
-    /// Several datacenters; `docs/upgrades.md` lists the features.
+    /// Several datacenters; `docs/guides/upgrades.md` lists the features.
     Three,
-    /// Write limits and traces; `docs/upgrades.md` lists the features.
+    /// Write limits and traces; `docs/guides/upgrades.md` lists the features.
     Four,
-    /// Comparison of the servers' states; `docs/upgrades.md` lists the features.
+    /// Comparison of the servers' states; `docs/guides/upgrades.md` lists the features.
     Five,
 }
 

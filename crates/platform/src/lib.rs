@@ -1,6 +1,6 @@
 //! Facts and services of the operating system that Linux and macOS provide in different ways.
 //!
-//! Both modules have the same functions. `docs/install.md` lists what macOS lacks.
+//! Both modules have the same functions. `docs/start/install.md` lists what macOS lacks.
 
 #[cfg(target_os = "linux")]
 mod linux;

@@ -3,7 +3,7 @@
 //! A frame is `[kind u8][id u32][length u32][payload]`, integers in little endian.
 //! A message is one frame, or several if it is longer than [`PAYLOAD_MAX`]: frames of a "part" kind and a last one of the plain kind, all with the id of the call.
 //! Frames of different messages may be interleaved, so that a long message doesn't delay short ones.
-//! `docs/rpc.md` has the whole protocol.
+//! `docs/internals/rpc.md` has the whole protocol.
 //!
 //! No memory is allocated from a received length: a payload is read when it has arrived, and [`Assembler`] bounds the memory of incomplete messages.
 

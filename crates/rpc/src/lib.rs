@@ -5,7 +5,7 @@
 //! This crate neither checks permissions nor elects leaders. [`RemoteBackend`] alone retries, and only requests that are safe to repeat.
 //!
 //! Below it are [`RpcClient`] and [`RpcHandler`], the two ends of a call to a certain member.
-//! [`Pool`] and [`Listener`] connect them over TCP, in the format of [`frame`] and `docs/rpc.md`; the simulator connects them in memory.
+//! [`Pool`] and [`Listener`] connect them over TCP, in the format of [`frame`] and `docs/internals/rpc.md`; the simulator connects them in memory.
 //!
 //! Start with [`Cluster`]; a further way to reach servers is one more [`Backend`], a further request a variant of [`Request`].
 

@@ -79,7 +79,7 @@ pub fn assert_recorded(recorded: &str, messages: &[(String, Vec<u8>)]) {
     }
     assert!(
         complaints.is_empty(),
-        "messages are incompatible with released versions; see docs/upgrades.md for how to change them\n{complaints}"
+        "messages are incompatible with released versions; see docs/internals/rpc.md for how to change them\n{complaints}"
     );
 }
 

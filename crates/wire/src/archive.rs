@@ -2,7 +2,7 @@
 //!
 //! This module verifies the integrity of the state, and doesn't interpret it.
 //! [`unpack`] reads an archive and verifies its checksums; [`Writer`] writes one as a stream.
-//! `docs/snapshot-format.md` describes the format and its invariants.
+//! `docs/internals/snapshot-format.md` describes the format and its invariants.
 
 mod gzip;
 mod meta;

@@ -1,6 +1,6 @@
 //! The two costs that the checkpoint interval trades: bytes written per put, and the start with the longest log.
 //!
-//! The file names are those of `docs/data-directory.md`.
+//! The file names are those of `docs/internals/data-directory.md`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Persists the latest check results from a clean shutdown to the next start.
 //!
 //! Otherwise a healthy service would be missing from DNS after each restart until its checks have
-//! run, which takes up to an interval. `docs/data-directory.md` describes the file. It is
+//! run, which takes up to an interval. `docs/internals/data-directory.md` describes the file. It is
 //! written once at shutdown and removed at the next startup, so it does not exist after a
 //! crash. Times are relative to the boot of the machine, because the wall clock may jump, and
 //! results expire with a reboot.
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn the_documented_example_is_read() {
-        let page = include_str!("../../../../docs/data-directory.md");
+        let page = include_str!("../../../../docs/internals/data-directory.md");
         let example = manual::example(page, "json results");
         let now = uptime("0b7ff1f3-3c5c-4b1e-9d0e-6a3f5f1c2d11", 86_400 * SECOND);
         let read = parse(example.as_bytes(), &now).unwrap();

@@ -1,4 +1,4 @@
-//! Generates the OpenAPI document and the endpoint tables of `docs/http-api.md`, and checks them against the code.
+//! Generates the OpenAPI document and the endpoint tables of `docs/reference/http-api.md`, and checks them against the code.
 
 mod document;
 mod page;
@@ -15,7 +15,7 @@ use testkit::FakeCluster;
 use crate::{fixtures, released};
 
 const DOCUMENT: &str = "openapi/openapi.json";
-const PAGE: &str = "../../docs/http-api.md";
+const PAGE: &str = "../../docs/reference/http-api.md";
 
 #[test]
 fn generated_files_are_current() {

@@ -1,4 +1,4 @@
-//! Log records, the encoding of entries in a segment. `docs/data-directory.md` has the layout and an example.
+//! Log records, the encoding of entries in a segment. `docs/internals/data-directory.md` has the layout and an example.
 
 use bytes::Bytes;
 

@@ -161,7 +161,7 @@ fn a_damaged_header_is_rejected() {
 
 #[test]
 fn the_documented_record_is_valid() {
-    let page = include_str!("../../../../docs/data-directory.md");
+    let page = include_str!("../../../../docs/internals/data-directory.md");
     let bytes = Bytes::from(manual::hex(page, "hex log-entry"));
     let expected = Entry {
         id: EntryId { term: 2, index: 17 },

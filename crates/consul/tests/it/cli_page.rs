@@ -1,4 +1,4 @@
-//! Checks that `docs/cli.md` matches the command table. `UPDATE_DOCS=1` regenerates it.
+//! Checks that `docs/reference/cli.md` matches the command table. `UPDATE_DOCS=1` regenerates it.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -76,7 +76,7 @@ fn page() -> String {
 
 #[test]
 fn the_cli_reference_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/cli.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/cli.md");
     let page = page();
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, &page).unwrap();

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-const MANUAL: &str = include_str!("../../../../docs/telemetry.md");
+const MANUAL: &str = include_str!("../../../../docs/reference/telemetry.md");
 const PACKAGING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging");
 
 /// Title, metric and Grafana unit of the panels, three to a row.

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 
 use crate::process::Agent;
 
-/// Opens an RPC connection and sends a ping (`docs/rpc.md`). Returns `None` if the agent closes the connection.
+/// Opens an RPC connection and sends a ping (`docs/internals/rpc.md`). Returns `None` if the agent closes the connection.
 fn call(address: SocketAddr) -> Option<TcpStream> {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.write_all(&[4, 1, 6, 0, 0, 0, 0, 0, 0, 0, 0]).ok()?;

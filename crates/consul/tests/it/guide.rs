@@ -171,12 +171,12 @@ impl Drop for Sandbox {
 
 #[test]
 fn the_commands_of_the_snapshot_guide_work() {
-    run_guide("docs/snapshots.md", 20);
+    run_guide("docs/guides/snapshots.md", 20);
 }
 
 #[test]
 fn the_commands_of_the_migration_guide_work() {
-    run_guide("docs/migrate.md", 8);
+    run_guide("docs/guides/migrate.md", 8);
 }
 
 fn run_guide(path: &str, steps_min: usize) {

@@ -406,7 +406,7 @@ fn shape_word(shape: Shape) -> &'static str {
 /// The manual has one row for each key, with its shape and its effect, and no others.
 #[test]
 fn the_manual_lists_every_key() {
-    const MANUAL: &str = include_str!("../../../../docs/configuration.md");
+    const MANUAL: &str = include_str!("../../../../docs/reference/configuration.md");
     let rows: BTreeMap<String, (String, String)> = MANUAL
         .lines()
         .filter_map(|line| {

@@ -175,7 +175,7 @@ fn gauges_go_up_and_down_and_counters_up() {
 /// The manual lists exactly the metrics in the source code, with their kinds and labels.
 #[test]
 fn the_manual_lists_every_name() {
-    const MANUAL: &str = include_str!("../../../../docs/telemetry.md");
+    const MANUAL: &str = include_str!("../../../../docs/reference/telemetry.md");
     /// Names that are not string literals at their call sites.
     const COMPUTED: [&str; 14] = [
         "consul.dns.domain_query.<node> sample –",

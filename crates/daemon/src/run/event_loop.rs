@@ -1,4 +1,4 @@
-//! The agent's event loop, with the metrics of its responsiveness; `docs/telemetry.md` defines them.
+//! The agent's event loop, with the metrics of its responsiveness; `docs/reference/telemetry.md` defines them.
 //!
 //! Stable tokio has no hook around the poll of a task. But it polls the future of `block_on` ahead of all queued tasks,
 //! each time that it has checked timers and sockets. A short timer in that future therefore divides the thread's CPU

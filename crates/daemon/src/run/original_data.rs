@@ -2,7 +2,7 @@
 //! empty data directory.
 //!
 //! An agent's local state has the original's format and is read as it is. Raft state has a
-//! different format and is migrated with a snapshot. See `docs/data-directory.md`.
+//! different format and is migrated with a snapshot. See `docs/internals/data-directory.md`.
 
 use std::fs;
 use std::io;

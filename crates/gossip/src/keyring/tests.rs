@@ -256,7 +256,7 @@ fn the_file_is_created_from_the_initial_key_and_then_overrides_it() {
 
 #[test]
 fn the_documented_example_is_parsed() {
-    let page = include_str!("../../../../docs/data-directory.md");
+    let page = include_str!("../../../../docs/internals/data-directory.md");
     let example = manual::example(page, "json keyring");
     assert_eq!(decode_keys(example.as_bytes()).unwrap(), [key(SECOND), key(FIRST)]);
 }

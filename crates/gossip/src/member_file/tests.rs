@@ -62,7 +62,7 @@ coordinate: {\"Vec\":[1,2,3,4,5,6,7,8],\"Error\":0.5,\"Adjustment\":-0.25,\"Heig
 
 #[test]
 fn the_documented_example_is_parsed() {
-    let page = include_str!("../../../../docs/data-directory.md");
+    let page = include_str!("../../../../docs/internals/data-directory.md");
     // Without its line end the last record would count as torn.
     let example = format!("{}\n", manual::example(page, "text known-members"));
     let forgets = decode(example.as_bytes(), RejoinAfterLeave::No);

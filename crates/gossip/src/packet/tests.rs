@@ -233,7 +233,7 @@ fn a_full_packet_fits_into_a_datagram() {
 
 #[test]
 fn the_documented_example_is_correct() {
-    let page = include_str!("../../../../docs/gossip.md");
+    let page = include_str!("../../../../docs/internals/gossip.md");
     let (datagram, request) =
         (&manual::hex(page, "hex datagram"), &manual::hex(page, "hex request"));
     let ping = Header {

@@ -1,4 +1,4 @@
-//! Checks the example bytes in `docs/rpc.md`.
+//! Checks the example bytes in `docs/internals/rpc.md`.
 
 use rpc::frame::{self, Kind};
 use rpc::{Hop, Request, Response, ServerError};
@@ -6,7 +6,7 @@ use wire::compact;
 
 /// The bytes of the page's line that begins with this word.
 fn example(word: &str) -> Vec<u8> {
-    let docs = include_str!("../../../../docs/rpc.md");
+    let docs = include_str!("../../../../docs/internals/rpc.md");
     let line = docs.lines().find(|line| line.starts_with(word)).unwrap();
     let bytes = line.split_whitespace().skip(1);
     bytes.map(|byte| u8::from_str_radix(byte, 16).unwrap()).collect()

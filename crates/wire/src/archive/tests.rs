@@ -710,7 +710,7 @@ proptest! {
 
 #[test]
 fn the_documented_example_is_correct() {
-    let page = include_str!("../../../../docs/snapshot-format.md");
+    let page = include_str!("../../../../docs/internals/snapshot-format.md");
     let (state, archive) = (&manual::hex(page, "hex state"), &manual::hex(page, "hex archive"));
     let (meta, unpacked_state) = unpacked(archive).unwrap();
     assert_eq!(unpacked_state, *state);

@@ -284,7 +284,7 @@ fn files_are_readable_only_by_their_owner() {
 
 #[test]
 fn documented_examples_match() {
-    let page = include_str!("../../../../../docs/data-directory.md");
+    let page = include_str!("../../../../../docs/internals/data-directory.md");
     let example = |kind: &str| manual::example(page, &format!("json {kind}"));
     let (_, (service, _)) = parse_service(example("service").as_bytes()).unwrap();
     let again = service_json(&service.service, &service.token, &[]);

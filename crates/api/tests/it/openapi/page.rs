@@ -1,4 +1,4 @@
-//! The generator of the endpoint tables in `docs/http-api.md`.
+//! The generator of the endpoint tables in `docs/reference/http-api.md`.
 
 use super::source::{self, ADDITION, Endpoint, Parameter};
 

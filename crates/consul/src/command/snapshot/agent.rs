@@ -1,6 +1,6 @@
 //! `consul snapshot agent`: reads settings from flags, files and the environment, and runs the agent.
 //!
-//! The agent itself is in `backup::agent`. A new setting is one line in `keys.rs`, one in `docs/snapshot-agent.md`, and a
+//! The agent itself is in `backup::agent`. A new setting is one line in `keys.rs`, one in `docs/reference/snapshot-agent.md`, and a
 //! field of the settings struct that uses it.
 
 mod banner;

@@ -1,6 +1,6 @@
 //! The table of all settings of the snapshot agent, each with its flag, its key in files and its environment variables.
 //!
-//! The parsers, the text of `-h` and the check of `docs/snapshot-agent.md` all use this table.
+//! The parsers, the text of `-h` and the check of `docs/reference/snapshot-agent.md` all use this table.
 
 use crate::flags::{Flag, Value as FlagValue};
 
@@ -624,10 +624,10 @@ mod tests {
         }
     }
 
-    /// `docs/snapshot-agent.md` has exactly one row per setting, with flag, environment variables and default.
+    /// `docs/reference/snapshot-agent.md` has exactly one row per setting, with flag, environment variables and default.
     #[test]
     fn the_manual_lists_every_setting() {
-        const MANUAL: &str = include_str!("../../../../../../docs/snapshot-agent.md");
+        const MANUAL: &str = include_str!("../../../../../../docs/reference/snapshot-agent.md");
         let (_, settings) = MANUAL.split_once("\n## Settings\n").unwrap();
         let (settings, _) = settings.split_once("\n## ").unwrap();
         let rows: Vec<Vec<&str>> = settings
@@ -664,7 +664,7 @@ mod tests {
     #[test]
     fn the_examples_of_the_manual_are_valid() {
         use super::super::settings::tests::resolve;
-        const MANUAL: &str = include_str!("../../../../../../docs/snapshot-agent.md");
+        const MANUAL: &str = include_str!("../../../../../../docs/reference/snapshot-agent.md");
         let examples: Vec<&str> = manual::examples(MANUAL, "json").collect();
         assert_eq!(examples.len(), 2);
         for (example, destinations) in examples.into_iter().zip([1, 3]) {
