@@ -5,14 +5,23 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use http_server::{Body, Request, Response, ResponseBody, StatusCode};
 use model::{Error, TypedRead};
 use rpc::{Meta, ReadOptions, WithMeta};
 
+use crate::call::query_string::QueryString;
 use crate::error;
-use crate::http::{Body, Request, Response, ResponseBody, StatusCode};
 use crate::json::{self, DecodeError, Encode, Envelope, Reader};
-use crate::query_string::QueryString;
-use crate::routes::Api;
+use crate::state::Api;
+
+mod authorization;
+pub(crate) mod blocking;
+mod near;
+pub(crate) mod options;
+pub(crate) mod query_string;
+pub(crate) mod selection;
+pub(crate) mod translate;
+pub(crate) mod unsupported;
 
 /// A request to the API, parsed as far as every handler needs it.
 pub(crate) struct Call<'a> {

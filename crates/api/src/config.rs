@@ -1,14 +1,17 @@
 //! The configuration of the API.
 
 use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use ::agent::SharedToken;
+use agent::SharedToken;
+use futures::future::BoxFuture;
 use model::Text;
 
-use crate::{Diagnose, Restrictions, UiFiles};
+use crate::restrictions::Restrictions;
 
-/// The configuration of the API. [`http::Config`](crate::http::Config) has the limits of connections.
+/// The configuration of the API. [`http_server::Config`] has the limits of connections.
 #[derive(Clone)]
 pub struct Config {
     /// The datacenter that is authoritative for ACLs. If it is empty, ACLs are disabled and `/v1/acl/` responds 401.
@@ -54,6 +57,23 @@ pub struct Config {
     pub seed: u64,
     /// Records the spans of requests. Default: none.
     pub tracer: Option<rpc::trace::Tracer>,
+}
+
+/// Returns the findings as JSON. The argument is the token with which to read the catalog.
+pub type Diagnose = Arc<dyn Fn(Text) -> BoxFuture<'static, String> + Send + Sync>;
+
+/// The source of the files below `/ui/`.
+#[derive(Debug, Clone)]
+pub enum UiFiles {
+    /// Files in the program.
+    Embedded {
+        /// A text that changes when any file does.
+        digest: &'static str,
+        /// Returns the gzip-compressed file with a relative path.
+        find: fn(&str) -> Option<&'static [u8]>,
+    },
+    /// A directory, which is read for each request.
+    Directory(PathBuf),
 }
 
 impl fmt::Debug for Config {

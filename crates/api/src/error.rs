@@ -1,8 +1,8 @@
 //! Error responses, and the status code of each error.
 
+use http_server::{BodyError, Response, StatusCode};
 use model::Error;
 
-use crate::http::{BodyError, Response, StatusCode};
 use crate::json::DecodeError;
 
 /// The response to an error of the cluster.
@@ -86,4 +86,10 @@ pub(crate) fn body_error(error: BodyError, too_long: impl FnOnce() -> String) ->
         BodyError::TimedOut => Response::text(StatusCode::REQUEST_TIMEOUT, error.to_string()),
         BodyError::Broken => bad_request(error.to_string()),
     }
+}
+
+/// The response to a request that the agent denies. The error is also logged.
+pub(crate) fn permission_denied(error: &Error) -> Response {
+    tracing::warn!("denied a request to the agent API: {error}");
+    cluster_error(error)
 }

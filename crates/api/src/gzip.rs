@@ -7,9 +7,8 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures::{StreamExt, TryStreamExt, stream};
+use http_server::{Request, Response, ResponseBody};
 use scheduler::Priority;
-
-use crate::http::{Request, Response, ResponseBody};
 
 /// Smaller bodies fit into TCP's initial window (RFC 6928), so compression would not make them faster.
 const BODY_BYTES_MIN: usize = 12 << 10;

@@ -2,12 +2,12 @@
 
 use std::net::SocketAddr;
 
+use http_server::{Method, Request, Response};
 use ipnet::IpNet;
 
 use crate::error::forbidden;
-use crate::http::{Method, Request, Response};
+use crate::path::clean_path;
 use crate::percent::{self, Part};
-use crate::routes::clean_path;
 
 /// The paths that are closed, and the clients that may write. The default forbids nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -164,7 +164,7 @@ async fn run(
         tls: &tls,
         reporter: Arc::clone(&components.node.reporter),
         agent: components.agent.clone(),
-        api: Arc::clone(&components.api),
+        api: components.api.clone(),
         watches: Watches::default(),
     };
     // A reload compares configurations, which lack a generated or stored ID.

@@ -8,11 +8,11 @@ use std::{mem, vec};
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use http_server::ResponseBody;
 use scheduler::{DropInBackground, Priority};
 
 use super::Encode;
 use super::indent::indent_part;
-use crate::http::ResponseBody;
 
 /// The size from which a chunk ends with the current row. Encoding it takes well under a millisecond.
 const CHUNK_BYTES: usize = 256 << 10;

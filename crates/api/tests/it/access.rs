@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use agent::local::{ApiScripts, LocalConfig};
-use api::http::ResponseBody;
 use futures::StreamExt;
+use http_server::ResponseBody;
 use model::Text;
 
 use crate::agent_services::TestAgent;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use agent::local::{ApiScripts, Definitions, LocalConfig, LocalState};
-use api::http::{Method, Request, Response, ResponseBody, Service, ServiceResponse};
+use http_server::{Method, Request, Response, ResponseBody, Service, ServiceResponse};
 use model::{Command, CommandResponse, Error, ReadResponse, Text};
 use rpc::Meta;
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ use crate::fixtures;
 
 /// An agent with local state and its API.
 pub(crate) struct TestAgent {
-    api: std::sync::Arc<api::Api>,
+    api: api::Router,
     cluster: FakeCluster,
     pub(crate) local: LocalState,
     _task: JoinHandle<()>,

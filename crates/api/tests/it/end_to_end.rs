@@ -1,7 +1,7 @@
 //! Tests of the API together with the HTTP server.
 
-use api::http::{Config, Server};
 use bytes::Bytes;
+use http_server::{Config, Server};
 use model::{Command, CommandResponse, Error, ReadResponse};
 use rpc::Meta;
 use testkit::{FakeCluster, FakeResponse, ReceivedRequest};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::http::{Method, Request, ResponseBody, Service as _, ServiceResponse};
+use http_server::{Method, Request, ResponseBody, Service as _, ServiceResponse};
 use model::{Check, Instance, Node, ReadResponse, Service};
 use serde_json::Value;
 use testkit::catalog::{defined_check, weighted_service};

@@ -8,7 +8,6 @@ mod agent_services;
 mod end_to_end;
 mod filtering;
 mod fixtures;
-mod http;
 mod near;
 mod openapi;
 mod released;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::http::{Method, Request, Service, ServiceResponse};
+use http_server::{Method, Request, Service, ServiceResponse};
 use model::{Coordinate, Node, NodeCoordinate, ReadRequest, ReadResponse, Text};
 use rpc::Meta;
 use testkit::{FakeCluster, FakeResponse, ReceivedRequest};
@@ -39,7 +39,7 @@ async fn long_lists_ask_for_all_coordinates_and_keep_the_order_of_equals() {
     let ServiceResponse::Ready(response) = service.call(request) else {
         panic!("the response is ready at once");
     };
-    let api::http::ResponseBody::Full(body) = response.body else {
+    let http_server::ResponseBody::Full(body) = response.body else {
         panic!("lists are not streamed");
     };
     let shown: Vec<serde_json::Value> = serde_json::from_slice(&body).unwrap();

@@ -8,8 +8,8 @@ mod transcripts;
 
 use std::collections::BTreeSet;
 
-use api::http::{Method, Request, ResponseBody, Service, ServiceResponse};
 use bytes::Bytes;
+use http_server::{Method, Request, ResponseBody, Service, ServiceResponse};
 use testkit::FakeCluster;
 
 use crate::{fixtures, released};

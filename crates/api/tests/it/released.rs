@@ -121,13 +121,19 @@ fn quoted(text: &str) -> Option<&str> {
     text.split('"').next()
 }
 
-/// The module of a file, such as `catalog` for `catalog.rs`. It is the first word of each line in the lists.
+/// The first word of each line in the lists: the module that had the name when it was released.
 fn subject(file: &str) -> &str {
-    match file.split(['/', '.']).next().unwrap_or_default() {
-        // These were split off, and their released names stay under the module that had them.
-        "bearer" => "options",
-        "force_leave" => "agent",
-        module => module,
+    let path = file.trim_end_matches(".rs").trim_start_matches("endpoints/");
+    match path.split('/').collect::<Vec<_>>()[..] {
+        ["agent", "force_leave"] => "agent",
+        ["agent", "health"] => "agent_health",
+        ["agent", "metrics"] => "agent_metrics",
+        ["agent", "profile"] => "agent_profile",
+        ["agent", "services"] => "agent_services",
+        ["call", "blocking"] | ["path"] => "routes",
+        ["router", "bearer"] => "options",
+        ["agent" | "call" | "operator" | "router", module, ..] | [module, ..] => module,
+        [] => "",
     }
 }
 
@@ -164,9 +170,6 @@ fn no_field_of_a_request_is_gone() {
 pub(crate) fn parameters_and_headers() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for (file, code) in released::code("api") {
-        if file.starts_with("http/") {
-            continue;
-        }
         for call in [".get(", ".has(", ".non_empty(", ".all(", "text_or(", "parse_number(&call,"] {
             for name in code.split(call).skip(1).filter_map(quoted) {
                 names.insert(format!("{} ?{name}", subject(&file)));

@@ -24,11 +24,11 @@ use std::fmt::Write;
 use std::path::Path;
 
 use ::agent::AclResolver;
-use ::http::Method;
 use api::Config;
-use api::http::{Request, Response, ResponseBody, Service, ServiceResponse};
 use bytes::Bytes;
 use futures::StreamExt;
+use http_server::Method;
+use http_server::{Request, Response, ResponseBody, Service, ServiceResponse};
 use model::{Command, Peers, ReadRequest, Text, TokenId};
 use rpc::{Consistency, Meta, ReadOptions, WriteOptions};
 use testkit::{FakeCluster, ReceivedRequest};

@@ -4,10 +4,10 @@ use std::sync::LazyLock;
 use std::{fs, io};
 
 use api::UiFiles;
-use api::http::{Method, Request, Response, ResponseBody, Service, ServiceResponse};
 use bytes::Bytes;
 use flate2::bufread::{GzDecoder, GzEncoder};
 use futures::StreamExt;
+use http_server::{Method, Request, Response, ResponseBody, Service, ServiceResponse};
 use model::{KeySummary, ReadResponse, Summary};
 use testkit::{FakeCluster, FakeResponse};
 

@@ -253,8 +253,8 @@ mod tests {
     use std::path::{Path, PathBuf};
     use std::thread::JoinHandle;
 
-    use api::http::{Listener, Request, Response, Server, ServiceResponse, StatusCode};
     use client::{Address, Client, Config, QueryOptions, Tls};
+    use http_server::{Listener, Request, Response, Server, ServiceResponse, StatusCode};
     use rpc::tls;
     use testkit::{Authority, CertificateFiles};
     use tokio::sync::oneshot;
@@ -374,7 +374,7 @@ mod tests {
                     let body = r#"[{"Key":"k","Value":"NQ=="}]"#;
                     ServiceResponse::Ready(Response::text(StatusCode::OK, body))
                 };
-                let engine = Server::new(response, api::http::Config::default());
+                let engine = Server::new(response, http_server::Config::default());
                 let serving = engine.serve(vec![listener], async { drop(stopped.await) });
                 super::block_on(async { serving.await.map_err(|error| error.to_string()) })
                     .unwrap();

@@ -6,7 +6,6 @@ use std::io::{self, BufRead as _, BufReader};
 use std::net::{IpAddr, SocketAddr};
 
 use agent::Agent;
-use api::http;
 use doctor::facts::{Limit, Load, Observed};
 
 use super::timeout::{bounded, on_thread};
@@ -19,11 +18,11 @@ const ESTABLISHED: &str = "01";
 #[derive(Clone)]
 pub(crate) struct Limits {
     listeners: Vec<SocketAddr>,
-    http: http::Config,
+    http: http_server::Config,
 }
 
 impl Limits {
-    pub(crate) fn new(settings: &Settings, http: &http::Config) -> Self {
+    pub(crate) fn new(settings: &Settings, http: &http_server::Config) -> Self {
         let listeners = settings.network.http.iter().chain(&settings.network.https);
         let listeners = listeners.filter_map(|listener| match listener {
             Listener::Tcp(address) => Some(*address),

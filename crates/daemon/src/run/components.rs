@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use agent::{Agent, ControlRequest, EventBuffer, GossipPool, LocalState, Parts, RemoteExec};
-use api::{Api, http};
+use api::Router;
 use rpc::tls::Tls;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -26,8 +26,8 @@ pub(super) struct Components {
     pub(super) local_tasks: LocalTasks,
     pub(super) agent: Agent,
     pub(super) tokens: TokenStore,
-    pub(super) api: Arc<Api>,
-    pub(super) http: Arc<http::Server<Arc<Api>>>,
+    pub(super) api: Router,
+    pub(super) http: Arc<http_server::Server<Router>>,
     /// Leave and reload requests from the HTTP API.
     pub(super) requests: mpsc::Receiver<ControlRequest>,
     /// Receives user events. It outlives a graceful leave, which a remote exec job may have requested.
@@ -93,7 +93,7 @@ impl Components {
         config.tracer = process.tracer.clone();
         config.diagnose = Some(examiner.into_endpoint());
         let api = api::service(node.cluster.clone(), agent.clone(), config);
-        let http = http::Server::new(Arc::clone(&api), limits);
+        let http = http_server::Server::new(api.clone(), limits);
 
         let joined = interruptible(process, start_join(settings, &node)).await;
         if joined != Some(Ok(())) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::thread;
 
-use api::http::{Listener, Server};
+use http_server::{Listener, Server};
 use tokio::sync::{oneshot, watch};
 
 /// The handles of the additional HTTP threads.
@@ -12,7 +12,7 @@ pub(super) struct HttpThreads(Vec<thread::JoinHandle<()>>);
 impl HttpThreads {
     /// Starts the threads. A small host gets none, which avoids handing requests between threads.
     pub(super) fn start(
-        server: &Arc<Server<Arc<api::Api>>>,
+        server: &Arc<Server<api::Router>>,
         listeners: &[Listener],
         stopped: &watch::Receiver<bool>,
     ) -> Self {

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use api::http::{Listener, UnixSocketOptions};
 use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, select_all};
+use http_server::{Listener, UnixSocketOptions};
 use rpc::tls::Tls;
 use tokio::task::JoinHandle;
 

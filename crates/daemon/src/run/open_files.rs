@@ -5,7 +5,6 @@
 
 use std::io;
 
-use api::http;
 use rpc::ListenerConfig;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
@@ -61,29 +60,30 @@ pub(super) fn http_config(
     open_files: usize,
     is_server: bool,
     connections_max: Option<usize>,
-) -> http::Config {
+) -> http_server::Config {
     let ceiling = ceiling(open_files);
     // The reserves of the HTTP server take the lowest free descriptors, so RPC needs more than all of them.
-    let least = (http::Config::RESERVES * http_reserve_size(open_files) + 16).min(ceiling / 4);
+    let least =
+        (http_server::Config::RESERVES * http_reserve_size(open_files) + 16).min(ceiling / 4);
     let for_rpc = if is_server { (ceiling / 200).max(least) } else { 0 };
     let descriptors_max = ceiling - for_rpc;
-    http::Config {
+    http_server::Config {
         connections_max: connections_max.unwrap_or(descriptors_max),
         descriptors_max,
         reserve_size: http_reserve_size(open_files),
-        ..http::Config::default()
+        ..http_server::Config::default()
     }
 }
 
 /// Returns the number of open descriptors from which no listener admits a lasting connection.
 fn ceiling(open_files: usize) -> usize {
-    let reserved = FILES_RESERVED + http::Config::RESERVES * http_reserve_size(open_files);
+    let reserved = FILES_RESERVED + http_server::Config::RESERVES * http_reserve_size(open_files);
     open_files.saturating_sub(reserved).max(CEILING_MIN)
 }
 
 /// Scales the reserves of the HTTP server, so that together they take less than a twentieth of a low limit.
 fn http_reserve_size(open_files: usize) -> usize {
-    (open_files / 64).clamp(1, http::Config::default().reserve_size)
+    (open_files / 64).clamp(1, http_server::Config::default().reserve_size)
 }
 
 #[cfg(test)]
@@ -102,7 +102,7 @@ mod tests {
         for limit in [512, 1024, 20_000, 1 << 20, usize::MAX] {
             let (http, rpc) = (http_config(limit, true, Some(usize::MAX)), rpc_config(limit));
             assert!(http.descriptors_max < rpc.descriptors_max, "{limit}");
-            let used = rpc.descriptors_max + http::Config::RESERVES * http.reserve_size;
+            let used = rpc.descriptors_max + http_server::Config::RESERVES * http.reserve_size;
             assert_eq!(limit - used, FILES_RESERVED, "{limit}");
         }
     }

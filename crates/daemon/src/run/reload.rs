@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use agent::Agent;
-use api::Api;
+use api::Router;
 use rpc::tls::Tls;
 
 use super::tokens::TokenStore;
@@ -23,7 +23,7 @@ pub(super) struct Reload<'a> {
     pub(super) tls: &'a Tls,
     pub(super) reporter: Arc<Reporter>,
     pub(super) agent: Agent,
-    pub(super) api: Arc<Api>,
+    pub(super) api: Router,
     pub(super) watches: Watches,
 }
 

@@ -12,12 +12,12 @@ use agent::{
     AclResolver, ControlRequest, EventBuffer, LogBuffer, Member, Membership, MetricsSnapshot,
     Parts, Sections, Settings,
 };
-use api::http::{ResponseBody, Service, ServiceResponse};
 use bytes::Bytes;
 use client::{Body, Pieces, Request, Response, Transport};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use http::{HeaderName, HeaderValue};
+use http_server::{ResponseBody, Service, ServiceResponse};
 use model::TextMap;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -43,7 +43,7 @@ struct Running {
 /// The HTTP API of a running agent.
 #[derive(Clone)]
 struct HttpApi {
-    api: Arc<api::Api>,
+    api: api::Router,
     exit: Arc<ExitSignal>,
 }
 
@@ -153,7 +153,7 @@ impl Loopback {
         for (name, value) in &head.headers {
             headers.push((name.as_str(), value.to_str().map_err(io::Error::other)?));
         }
-        let request = api::http::Request::new(&head.method, target, &headers, body.clone())
+        let request = http_server::Request::new(&head.method, target, &headers, body.clone())
             .ok_or_else(|| io::Error::other("invalid request"))?;
         let recorder = self.recorder.as_ref();
         let call = recorder.map(|recorder| {

@@ -1,6 +1,6 @@
 //! The generator of the OpenAPI 3.1 document.
 
-use api::http::StatusCode;
+use http_server::StatusCode;
 use serde_json::{Map, Value, json};
 
 use super::schema::{self, of_type, reference};

@@ -1,0 +1,159 @@
+//! `/v1/acl/`. This file has the legacy endpoints of Consul 0.7.1, whose requests go to the authoritative datacenter.
+
+pub(crate) mod agent_token;
+pub(crate) mod authorize;
+mod body;
+pub(crate) mod policy;
+pub(crate) mod replication;
+mod requests;
+pub(crate) mod role;
+mod rows;
+mod selectors;
+pub(crate) mod token;
+
+use http_server::Response;
+use model::{AclInfo, AclList, AclToken, CLIENT, Command, Text, TokenId};
+use rpc::{WithMeta, WriteOptions};
+
+use crate::call::{
+    Call, ResponseFuture, collect_json, decode_body, decode_optional_body, json, json_list,
+    read_error, with_meta,
+};
+use crate::endpoints::session::CreatedId;
+use crate::error::{bad_request, cluster_error, not_found};
+use crate::json::{DecodeError, Encode, Reader, decode, object};
+
+const MISSING: &str = "Missing ACL";
+
+/// Creates a token, or replaces the one with the given id.
+pub(crate) fn create(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    set(call, Body::Optional)
+}
+
+/// Replaces a token. Fields that the body lacks become empty.
+pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    set(call, Body::WithId)
+}
+
+enum Body {
+    Optional,
+    WithId,
+}
+
+fn set(call: Call<'_>, expected: Body) -> Result<ResponseFuture, Response> {
+    let options = write_options(&call);
+    let pretty = call.pretty();
+    let api = call.api.clone();
+    Ok(ResponseFuture::new(async move {
+        let bytes = collect_json(&api, call.body).await?;
+        let mut token = match expected {
+            Body::Optional => decode_optional_body(&bytes, read_token)?,
+            Body::WithId => decode_body(&bytes, read_token)?,
+        };
+        drop(bytes);
+        if matches!(expected, Body::WithId) && token.id.is_empty() {
+            return Err(bad_request("ACL ID must be set"));
+        }
+        if token.kind.is_empty() {
+            token.kind = Text::from(CLIENT);
+        }
+        let result = api.cluster.write(Command::AclSet(Box::new(token)), options).await;
+        let response = result.map_err(|error| cluster_error(&error))?;
+        Ok(json(&CreatedId(&response), pretty))
+    }))
+}
+
+/// Deletes a token. An unknown id is no error.
+pub(crate) fn destroy(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let options = write_options(&call);
+    let id = Text::from(call.required_path_param(MISSING)?);
+    let pretty = call.pretty();
+    let cluster = call.api.cluster.clone();
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.write(Command::AclDelete(TokenId(id)), options).await;
+        result.map_err(|error| cluster_error(&error))?;
+        Ok(json(&true, pretty))
+    }))
+}
+
+/// Creates a token with the rules of another one.
+pub(crate) fn clone(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let mut read_options = call.read_options()?;
+    read_options.index = 0;
+    let options = write_options(&call);
+    read_options.datacenter = options.datacenter.clone();
+    let id = Text::from(call.required_path_param(MISSING)?);
+    let pretty = call.pretty();
+    let cluster = call.api.cluster.clone();
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.read(AclInfo { id }, read_options).await;
+        let WithMeta { response, meta } = result.map_err(|error| read_error(&error))?;
+        let Some(target) = response else {
+            return Err(with_meta(not_found("Target ACL not found"), &meta));
+        };
+        let token = AclToken { id: Text::default(), ..(*target).clone() };
+        let result = cluster.write(Command::AclSet(Box::new(token)), options).await;
+        let response = result.map_err(|error| with_meta(cluster_error(&error), &meta))?;
+        Ok(with_meta(json(&CreatedId(&response), pretty), &meta))
+    }))
+}
+
+/// Returns a list with the token, or an empty one if it doesn't exist.
+pub(crate) fn info(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let mut options = call.read_options()?;
+    options.datacenter = call.api.config.acl_datacenter.clone();
+    let id = Text::from(call.required_path_param(MISSING)?);
+    let pretty = call.pretty();
+    Ok(call.read(AclInfo { id }, options, move |token| json(token.as_slice(), pretty)))
+}
+
+/// Returns all tokens.
+pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let mut options = call.read_options()?;
+    options.datacenter = call.api.config.acl_datacenter.clone();
+    let list = call.read_selected(AclList, options, selectors::legacy_token, read_error);
+    let pretty = call.pretty();
+    Ok(ResponseFuture::new(async move {
+        list.await.map(|list| with_meta(json_list(list.response, pretty), &list.meta))
+    }))
+}
+
+fn write_options(call: &Call<'_>) -> WriteOptions {
+    WriteOptions { token: call.token(), datacenter: call.api.config.acl_datacenter.clone() }
+}
+
+fn read_token(reader: &mut Reader<'_>) -> Result<AclToken, DecodeError> {
+    let mut token = AclToken::default();
+    reader.object(|reader, name| {
+        let field = match name {
+            b"id" => &mut token.id,
+            b"name" => &mut token.name,
+            b"type" => &mut token.kind,
+            b"rules" => &mut token.rules,
+            _ => return reader.skip(),
+        };
+        *field = reader.text()?.unwrap_or_default();
+        Ok(())
+    })?;
+    Ok(token)
+}
+
+impl Encode for AclToken {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("ID", &self.id)
+                .field("Name", &self.name)
+                .field("Type", &self.kind)
+                .field("Rules", &self.rules)
+                .field("CreateIndex", &self.create_index)
+                .field("ModifyIndex", &self.modify_index);
+        });
+    }
+}
+
+pub(crate) fn fuzz(bytes: &[u8]) {
+    let _ = decode(bytes, read_token);
+    let _ = decode(bytes, agent_token::read_token);
+    let _ = decode(bytes, authorize::read_actions);
+    body::fuzz(bytes);
+}

@@ -1,0 +1,42 @@
+//! `/v1/acl/role` and `/v1/acl/roles`.
+
+use http_server::Response;
+use model::{AclOp, AclRole, RoleGet, RoleList};
+
+use super::body::read_role;
+use super::requests::{self, link_filter, parse_id, path_link, same_id};
+use super::selectors;
+use crate::call::{Call, ResponseFuture, decode_body, json_list};
+
+/// Replaces the role with the id in the path, or creates one.
+pub(crate) fn put(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    if call.path_param.is_empty() {
+        return Ok(requests::write(call, |body| {
+            decode_body(body, read_role).map(AclOp::RoleCreate)
+        }));
+    }
+    let id = parse_id(call.path_param, "role")?;
+    Ok(requests::write(call, move |body| {
+        let role = decode_body(body, read_role)?;
+        Ok(AclOp::RoleUpdate(AclRole { id: same_id(id, role.id)?, ..role }))
+    }))
+}
+
+/// Deletes a role.
+pub(crate) fn delete(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    requests::delete(&call, AclOp::RoleDelete, "role")
+}
+
+/// Returns a role by id or name.
+pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    requests::read_one(&call, RoleGet(path_link(&call, "role")?), "role")
+}
+
+/// Lists all roles, or those with `?policy`.
+pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let has_policy = link_filter(call.query.non_empty("policy"), "policy")?;
+    requests::read_list(&call, RoleList, selectors::role, move |mut roles, pretty| {
+        roles.retain(|role| has_policy(&role.privileges.policies));
+        json_list(roles, pretty)
+    })
+}

@@ -1,0 +1,102 @@
+//! `/v1/acl/token`, `/v1/acl/tokens` and `/v1/acl/bootstrap`.
+
+use http_server::Response;
+use model::{AclOp, Error, Text, Token, TokenGet, TokenId, TokenList, TokenSelf};
+
+use super::body::{TokenBody, read_bootstrap, read_token};
+use super::requests::{self, link_filter, parse_id, same_id};
+use super::rows::encode_listed_token;
+use super::selectors;
+use crate::call::{Call, ResponseFuture, decode_body, decode_optional_body, json, json_rows};
+use crate::error::{bad_request, cluster_error};
+use crate::json::Envelope;
+
+/// Creates the first management token.
+pub(crate) fn bootstrap(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    Ok(requests::write(call, |body| {
+        Ok(AclOp::Bootstrap { token: decode_optional_body(body, read_bootstrap)?, checked_at: 0 })
+    }))
+}
+
+/// Creates a token.
+pub(crate) fn create(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    Ok(requests::write(call, |body| {
+        let TokenBody { token, ttl } = decode_optional_body(body, read_token)?;
+        Ok(AclOp::TokenCreate { token, ttl })
+    }))
+}
+
+/// Replaces a token, or copies it if the path ends in `/clone`.
+pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    if let Some(accessor) = call.path_param.strip_suffix(b"/clone") {
+        let source = parse_id(accessor, "token")?;
+        return Ok(requests::write(call, move |body| {
+            let description = decode_optional_body(body, read_token)?.token.description;
+            Ok(AclOp::TokenClone { source, token: Token { description, ..Token::default() } })
+        }));
+    }
+    if call.path_param.is_empty() {
+        return create(call);
+    }
+    let accessor = parse_id(call.path_param, "token")?;
+    Ok(requests::write(call, move |body| {
+        let TokenBody { mut token, ttl } = decode_body(body, read_token)?;
+        if ttl.is_some() {
+            return Err(bad_request("Cannot change expiration time: remove ExpirationTTL"));
+        }
+        token.details.accessor = same_id(accessor, token.details.accessor)?;
+        Ok(AclOp::TokenUpdate(token))
+    }))
+}
+
+/// Deletes a token.
+pub(crate) fn delete(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    requests::delete(&call, AclOp::TokenDelete, "token")
+}
+
+/// Returns a token by its accessor.
+pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    if call.query.has("expanded") {
+        return Err(bad_request("?expanded is not supported; read the token's policies and roles"));
+    }
+    requests::read_one(&call, TokenGet(parse_id(call.path_param, "token")?), "token")
+}
+
+/// Returns the token of the request.
+pub(crate) fn own(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    // A caller may use the agent's default token, but must not take it elsewhere.
+    let is_agents = call.request_token() != call.token();
+    requests::read(&call, TokenSelf(TokenId(call.token())), move |found, pretty| match found {
+        Some(own) if is_agents => {
+            let secret = TokenId(model::REDACTED_TOKEN.into());
+            json(&Token { secret, ..Token::clone(&own.0) }, pretty)
+        }
+        Some(own) => json(&own.0, pretty),
+        None => cluster_error(&Error::AclNotFound),
+    })
+}
+
+/// Lists the tokens that match all parameters.
+pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let has_policy = link_filter(call.query.non_empty("policy"), "policy")?;
+    let has_role = link_filter(call.query.non_empty("role"), "role")?;
+    let service = call.query.non_empty("servicename").map(Text::from);
+    let auth_method = call.query.non_empty("authmethod").map(Text::from);
+    let is_redacted = call.query.has("redact");
+    requests::read_list(&call, TokenList, selectors::token, move |mut tokens, pretty| {
+        tokens.retain(|token| {
+            let privileges = &token.details.privileges;
+            let mut services = privileges.service_identities.iter();
+            has_policy(&privileges.policies)
+                && has_role(&privileges.roles)
+                && service.as_ref().is_none_or(|name| services.any(|it| it.name == *name))
+                && auth_method.as_ref().is_none_or(|name| token.details.auth_method == *name)
+        });
+        json_rows(
+            Envelope::array(),
+            tokens,
+            move |token, out| encode_listed_token(&token, is_redacted, out),
+            pretty,
+        )
+    })
+}

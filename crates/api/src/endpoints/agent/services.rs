@@ -1,0 +1,221 @@
+//! `/v1/agent/`: the services and checks of the agent, and maintenance mode.
+//!
+//! These endpoints change the local state of the agent, which anti-entropy writes to the catalog. After a 200 response
+//! the catalog may still lack the change.
+
+use agent::checks::OUTPUT_BYTES_DEFAULT;
+use agent::definition::Status;
+use agent::local::{LocalError, LocalState};
+use http_server::{Response, StatusCode};
+use model::Text;
+
+use crate::call::{Call, ResponseFuture, collect_json, decode_body, json, mark_filtered};
+use crate::endpoints::agent::definition::{read_check, read_service};
+use crate::endpoints::agent::origin;
+use crate::error::permission_denied;
+use crate::error::{bad_request, internal_error, not_found};
+use crate::json::{DecodeError, Reader, decode};
+
+impl Call<'_> {
+    /// The local state of the agent, with the permissions of the request's token.
+    pub(crate) fn local(
+        &self,
+    ) -> impl Future<Output = Result<LocalState, Response>> + Send + use<> {
+        let (local, authorization) = (self.api.agent.local().clone(), self.authorization());
+        async move { Ok(local.authorized_as(authorization.await?)) }
+    }
+}
+
+/// Returns the services by id.
+pub(crate) fn services(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let (local, pretty, format) = (call.local(), call.pretty(), call.row_format());
+    let selection = call.selection(filter::catalog::service);
+    Ok(ResponseFuture::new(async move {
+        let (services, is_filtered) = local.await?.visible_services();
+        let services = selection.compile().await?.apply_to_map(services).await?;
+        Ok(mark_filtered(json(&format.show(&services), pretty), is_filtered))
+    }))
+}
+
+/// Returns the checks by id.
+pub(crate) fn checks(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let (local, pretty, format) = (call.local(), call.pretty(), call.row_format());
+    let selection = call.selection(filter::catalog::check);
+    Ok(ResponseFuture::new(async move {
+        let (checks, is_filtered) = local.await?.visible_checks();
+        let checks = selection.compile().await?.apply_to_map(checks).await?;
+        Ok(mark_filtered(json(&format.show(&checks), pretty), is_filtered))
+    }))
+}
+
+/// Registers a service, or replaces the definition of an existing one.
+pub(crate) fn register_service(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let (api, token) = (call.api.clone(), call.request_token());
+    let (local, verify_origin) = (call.local(), origin::verifier(&call));
+    let replaces = call.query.get("replace-existing-checks");
+    let replaces = replaces.is_some_and(|it| it.is_empty() || it.eq_ignore_ascii_case(b"true"));
+    Ok(ResponseFuture::new(async move {
+        let body = collect_json(&api, call.body).await?;
+        let service =
+            decode_body(&body, read_service)?.definition(token, api.config.legacy_responses)?;
+        drop(body);
+        verify_origin(&service.checks)?;
+        let local = local.await?;
+        to_response(if replaces {
+            local.replace_service(service).await
+        } else {
+            local.register_service(service).await
+        })
+    }))
+}
+
+/// Registers a check, or replaces the definition of an existing one.
+pub(crate) fn register_check(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let (api, token) = (call.api.clone(), call.request_token());
+    let (local, verify_origin) = (call.local(), origin::verifier(&call));
+    Ok(ResponseFuture::new(async move {
+        let body = collect_json(&api, call.body).await?;
+        let check = decode_body(&body, read_check)?.definition(token)?;
+        drop(body);
+        verify_origin(std::slice::from_ref(&check))?;
+        to_response(local.await?.register_check(check).await)
+    }))
+}
+
+/// Deregisters a service and its checks.
+pub(crate) fn deregister_service(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let id = Text::from(call.path_param);
+    let local = call.local();
+    Ok(ResponseFuture::new(async move { to_response(local.await?.deregister_service(id).await) }))
+}
+
+/// Deregisters a check.
+pub(crate) fn deregister_check(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let id = Text::from(call.path_param);
+    let local = call.local();
+    Ok(ResponseFuture::new(async move { to_response(local.await?.deregister_check(id).await) }))
+}
+
+/// Sets a TTL check to passing.
+pub(crate) fn pass(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    update_ttl_check(&call, Status::Passing)
+}
+
+/// Sets a TTL check to warning.
+pub(crate) fn warn(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    update_ttl_check(&call, Status::Warning)
+}
+
+/// Sets a TTL check to critical.
+pub(crate) fn fail(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    update_ttl_check(&call, Status::Critical)
+}
+
+fn update_ttl_check(call: &Call<'_>, status: Status) -> Result<ResponseFuture, Response> {
+    let id = Text::from(call.path_param);
+    let note = Text::from(call.query.get("note").unwrap_or_default());
+    let local = call.local();
+    Ok(ResponseFuture::new(
+        async move { to_response(local.await?.update_ttl(id, status, note).await) },
+    ))
+}
+
+/// Sets status and output of a TTL check from the body.
+pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let (api, id) = (call.api.clone(), Text::from(call.path_param));
+    let local = call.local();
+    Ok(ResponseFuture::new(async move {
+        let body = collect_json(&api, call.body).await?;
+        let CheckUpdate { status, output } = decode_body(&body, read_update)?;
+        drop(body);
+        let Some(status) = Status::from_name(&status) else {
+            return Err(bad_request(format!("Invalid check status: '{status}'")));
+        };
+        let local = local.await?;
+        let output = truncate_output(output, local.output_max(&id).unwrap_or(OUTPUT_BYTES_DEFAULT));
+        to_response(local.update_ttl(id, status, output).await)
+    }))
+}
+
+/// Enables or disables maintenance mode of the node.
+pub(crate) fn node_maintenance(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let (enable, reason, token) = read_maintenance(&call)?;
+    let local = call.local();
+    Ok(ResponseFuture::new(async move {
+        to_response(local.await?.node_maintenance(reason, enable, token).await)
+    }))
+}
+
+/// Enables or disables maintenance mode of a service.
+pub(crate) fn service_maintenance(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let id = Text::from(call.required_path_param("Missing service ID")?);
+    let (enable, reason, token) = read_maintenance(&call)?;
+    let local = call.local();
+    Ok(ResponseFuture::new(async move {
+        let local = local.await?;
+        to_response(local.service_maintenance(id, reason, enable, token).await)
+    }))
+}
+
+/// Parses `?enable` and `?reason`, and returns them with the token of the request.
+fn read_maintenance(call: &Call<'_>) -> Result<(bool, Option<Text>, Text), Response> {
+    let Some(enable) = call.query.get("enable") else {
+        return Err(bad_request("Missing value for enable"));
+    };
+    let enable = match enable {
+        b"1" | b"t" | b"T" | b"TRUE" | b"true" | b"True" => true,
+        b"0" | b"f" | b"F" | b"FALSE" | b"false" | b"False" => false,
+        other => {
+            let other = String::from_utf8_lossy(other);
+            return Err(bad_request(format!("Invalid value for enable: {other:?}")));
+        }
+    };
+    let reason = call.query.non_empty("reason").map(Text::from);
+    Ok((enable, reason, call.request_token()))
+}
+
+fn to_response(outcome: Result<(), LocalError>) -> Result<Response, Response> {
+    match outcome {
+        Ok(()) => Ok(Response::new(StatusCode::OK)),
+        Err(error @ LocalError::UnknownService(_)) => Err(not_found(error.to_string())),
+        Err(LocalError::Denied(error)) => Err(permission_denied(&error)),
+        Err(error) => Err(internal_error(error.to_string())),
+    }
+}
+
+/// The body of an update of a TTL check.
+#[derive(Default)]
+struct CheckUpdate {
+    status: Text,
+    output: Text,
+}
+
+fn read_update(reader: &mut Reader<'_>) -> Result<CheckUpdate, DecodeError> {
+    let mut update = CheckUpdate::default();
+    reader.object(|reader, name| {
+        match name {
+            b"status" => update.status = reader.text()?.unwrap_or_default(),
+            b"output" => update.output = reader.text()?.unwrap_or_default(),
+            _ => reader.skip()?,
+        }
+        Ok(())
+    })?;
+    Ok(update)
+}
+
+/// Truncates the output to `max` bytes and appends its original size.
+fn truncate_output(output: Text, max: usize) -> Text {
+    let Some((truncated, _)) = output.split_at_checked(max).filter(|(_, rest)| !rest.is_empty())
+    else {
+        return output;
+    };
+    let size = output.len();
+    let note = format!(" ... (captured {max} of {size} bytes)");
+    Text::from([truncated, note.as_bytes()].concat())
+}
+
+pub(crate) fn fuzz(bytes: &[u8]) {
+    if let Ok(update) = decode(bytes, read_update) {
+        let _ = truncate_output(update.output, OUTPUT_BYTES_DEFAULT);
+    }
+}

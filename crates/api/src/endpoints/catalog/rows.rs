@@ -1,0 +1,224 @@
+//! The JSON of nodes, services and checks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use http_server::Response;
+use model::{
+    Check, DefinitionValue, GoDuration, Instance, Node, Service, ServiceAddress, Text, Weights,
+};
+
+use crate::call::{Call, json_rows};
+use crate::json::{Encode, Envelope, Lossy, Object, object};
+
+/// What the JSON of a row depends on besides the row.
+#[derive(Clone)]
+pub(crate) struct RowFormat {
+    /// See [`Config::legacy_responses`](crate::Config::legacy_responses).
+    pub(crate) is_legacy: bool,
+    /// The datacenter that the rows come from.
+    pub(crate) datacenter: Text,
+}
+
+impl Call<'_> {
+    /// The format of the rows in the response.
+    pub(crate) fn row_format(&self) -> RowFormat {
+        RowFormat {
+            is_legacy: self.api.config.legacy_responses,
+            datacenter: self.datacenter_name(),
+        }
+    }
+}
+
+impl RowFormat {
+    /// Returns the format of Consul 0.7.1, which is the shortest.
+    pub(crate) fn legacy() -> Self {
+        Self { is_legacy: true, datacenter: Text::default() }
+    }
+
+    /// Returns a row as a JSON object.
+    pub(crate) fn show<'a, T: EncodeRow>(&'a self, row: &'a T) -> impl Encode {
+        EncodeWith(move |out: &mut Vec<u8>| object(out, |o| row.write_fields(o, self)))
+    }
+
+    /// Returns a response with a list of any length.
+    pub(crate) fn list<T: EncodeRow + Send + 'static>(
+        self,
+        rows: Vec<T>,
+        pretty: bool,
+    ) -> Response {
+        json_rows(Envelope::array(), rows, move |row, out| self.show(&row).encode(out), pretty)
+    }
+
+    /// Whether to write a field that legacy responses have only if it is set.
+    fn shows(&self, is_empty: bool) -> bool {
+        !(self.is_legacy && is_empty)
+    }
+}
+
+/// A value that a closure encodes.
+struct EncodeWith<F>(F);
+
+impl<F: Fn(&mut Vec<u8>)> Encode for EncodeWith<F> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.0(out);
+    }
+}
+
+/// A JSON object whose fields depend on a [`RowFormat`].
+pub(crate) trait EncodeRow {
+    /// Writes all fields.
+    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat);
+}
+
+impl<T: EncodeRow> EncodeRow for Arc<T> {
+    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
+        (**self).write_fields(o, format);
+    }
+}
+
+impl<T: EncodeRow> EncodeRow for BTreeMap<Text, T> {
+    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
+        for (id, row) in self {
+            o.entry(id, &format.show(row));
+        }
+    }
+}
+
+impl EncodeRow for Node {
+    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
+        write_node_identity(self, o, format);
+        if format.shows(self.meta.is_empty()) {
+            o.field("Meta", &self.meta);
+        }
+        o.field("CreateIndex", &self.create_index).field("ModifyIndex", &self.modify_index);
+    }
+}
+
+fn write_node_identity(node: &Node, o: &mut Object<'_>, format: &RowFormat) {
+    if format.shows(node.id.is_empty()) {
+        o.field("ID", &node.id);
+    }
+    o.field("Node", &node.name).field("Address", &node.address);
+    if !format.is_legacy {
+        o.field("Datacenter", &format.datacenter);
+    }
+    o.field("TaggedAddresses", &node.tagged_addresses);
+}
+
+impl EncodeRow for Service {
+    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
+        let no_tags: Option<&[Text]> = if format.is_legacy { None } else { Some(&[]) };
+        o.field("ID", &self.id)
+            .field("Service", &self.name)
+            .field("Tags", &self.tags.as_deref().or(no_tags))
+            .field("Address", &self.address)
+            .field("Port", &self.port)
+            .field("EnableTagOverride", &self.enable_tag_override);
+        if format.shows(self.meta.is_empty()) {
+            o.field("Meta", &self.meta);
+        }
+        if !format.is_legacy {
+            o.field("Weights", &self.weights());
+            if !self.tagged_addresses().is_empty() {
+                o.field("TaggedAddresses", self.tagged_addresses());
+            }
+        }
+        o.field("CreateIndex", &self.create_index).field("ModifyIndex", &self.modify_index);
+    }
+}
+
+/// A service instance in the format of `/v1/catalog/service/`: the fields of node and service in one object.
+pub(super) struct ServiceNode<'a>(pub(super) &'a Instance);
+
+impl EncodeRow for ServiceNode<'_> {
+    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
+        let Instance { node, service, .. } = self.0;
+        write_node_identity(node, o, format);
+        if format.shows(node.meta.is_empty()) {
+            o.field("NodeMeta", &node.meta);
+        }
+        o.field("ServiceID", &service.id)
+            .field("ServiceName", &service.name)
+            .field("ServiceTags", service.tags.as_deref().unwrap_or_default())
+            .field("ServiceAddress", &service.address);
+        if format.shows(service.meta.is_empty()) {
+            o.field("ServiceMeta", &service.meta);
+        }
+        if !format.is_legacy {
+            o.field("ServiceWeights", &service.weights());
+            if !service.tagged_addresses().is_empty() {
+                o.field("ServiceTaggedAddresses", service.tagged_addresses());
+            }
+        }
+        o.field("ServicePort", &service.port)
+            .field("ServiceEnableTagOverride", &service.enable_tag_override)
+            .field("CreateIndex", &service.create_index)
+            .field("ModifyIndex", &service.modify_index);
+    }
+}
+
+impl EncodeRow for Instance {
+    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
+        let checks = self.checks.iter().map(|check| {
+            EncodeWith(move |out: &mut Vec<u8>| {
+                object(out, |o| write_check(check, self.tags_of(check), o, format));
+            })
+        });
+        o.field("Node", &format.show(&self.node))
+            .field("Service", &format.show(&self.service))
+            .field("Checks", &checks.collect::<Vec<_>>());
+    }
+}
+
+impl EncodeRow for Check {
+    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
+        write_check(self, self.service_tags(), o, format);
+    }
+}
+
+fn write_check(check: &Check, service_tags: &[Text], o: &mut Object<'_>, format: &RowFormat) {
+    o.field("Node", &check.node)
+        .field("CheckID", &check.check_id)
+        .field("Name", &check.name)
+        .field("Status", &check.status)
+        .field("Notes", &check.notes)
+        .field("Output", &check.output)
+        .field("ServiceID", &check.service_id)
+        .field("ServiceName", &check.service_name);
+    if !format.is_legacy {
+        o.field("ServiceTags", service_tags)
+            .field("Type", &Lossy(check.kind()))
+            .field("Definition", check.definition());
+    }
+    o.field("CreateIndex", &check.create_index).field("ModifyIndex", &check.modify_index);
+}
+
+impl Encode for Weights {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Passing", &self.passing).field("Warning", &self.warning);
+        });
+    }
+}
+
+impl Encode for ServiceAddress {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Address", &self.address).field("Port", &self.port);
+        });
+    }
+}
+
+impl Encode for DefinitionValue {
+    fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Text(text) => text.encode(out),
+            Self::Flag(flag) => flag.encode(out),
+            Self::Size(size) => size.encode(out),
+            Self::Duration(nanos) => GoDuration(*nanos).to_string().encode(out),
+            Self::List(list) => list.encode(out),
+            Self::Header(header) => header.encode(out),
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! `/v1/health/`: health checks, and service instances with their checks.
+
+use std::sync::Arc;
+
+use http_server::Response;
+use model::{
+    Check, CheckList, HealthChecks, HealthNode, HealthService, HealthState, Instance,
+    MatchingChecks, Text, TypedRead,
+};
+use rpc::ReadOptions;
+
+use crate::call::translate;
+use crate::call::unsupported::is_false;
+use crate::call::{Call, ResponseFuture, json_rows};
+use crate::endpoints::catalog::RowFormat;
+use crate::json::{Encode, Envelope};
+
+/// Returns the checks of a node.
+pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let options = call.read_options()?;
+    let node = Text::from(call.required_path_param("Missing node name")?);
+    Ok(read_checks(&call, HealthNode { node }, options))
+}
+
+/// Returns the checks of a service.
+pub(crate) fn checks(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let options = call.read_options()?;
+    let service = Text::from(call.required_path_param("Missing service name")?);
+    Ok(read_by_node_meta(&call, CheckList::Service(HealthChecks { service }), options))
+}
+
+/// Returns the checks in a state.
+pub(crate) fn state(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let options = call.read_options()?;
+    let state = Text::from(call.required_path_param("Missing check state")?);
+    Ok(read_by_node_meta(&call, CheckList::State(HealthState { state }), options))
+}
+
+/// Applies `?node-meta` on the servers, since a check has only the name of its node.
+fn read_by_node_meta(call: &Call<'_>, list: CheckList, options: ReadOptions) -> ResponseFuture {
+    let node_meta = call.node_meta();
+    match list {
+        list if !node_meta.is_empty() => {
+            read_checks(call, MatchingChecks { list, node_meta }, options)
+        }
+        CheckList::Service(request) => read_checks(call, request, options),
+        CheckList::State(request) => read_checks(call, request, options),
+    }
+}
+
+fn read_checks<Q>(call: &Call<'_>, request: Q, options: ReadOptions) -> ResponseFuture
+where
+    Q: TypedRead<Response = Vec<Arc<Check>>> + 'static,
+{
+    let (pretty, format) = (call.pretty(), call.row_format());
+    let selection = call.selection(filter::catalog::check);
+    let show = move |checks| format.list(checks, pretty);
+    call.read_list(request, options, selection, |check| &check.node, show)
+}
+
+/// Returns the instances of a service with their nodes and checks.
+pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let options = call.read_options()?;
+    let request = HealthService {
+        service: Text::from(call.required_path_param("Missing service name")?),
+        tag: call.query.get("tag").map(Text::from),
+        // In the original the value doesn't matter.
+        passing_only: call
+            .query
+            .get("passing")
+            .is_some_and(|value| call.api.config.legacy_responses || !is_false(value)),
+    };
+    let (pretty, format) = (call.pretty(), call.row_format());
+    let translates = call.uses_wan_addresses();
+    let selection = call.instance_selection(filter::catalog::instance);
+    Ok(call.read_list(request, options, selection, node_name, move |instances| {
+        json_rows(Envelope::array(), instances, instance_encoder(format, translates), pretty)
+    }))
+}
+
+fn node_name(instance: &Arc<Instance>) -> &Text {
+    &instance.node.name
+}
+
+/// Returns the encoder of service instances, which copies their cached JSON.
+///
+/// This is the most frequent read of a cluster, and its result rarely changes.
+pub(crate) fn instance_encoder(
+    format: RowFormat,
+    uses_wan_addresses: bool,
+) -> impl Fn(Arc<Instance>, &mut Vec<u8>) {
+    move |mut instance, out| {
+        if uses_wan_addresses {
+            translate::instance(&mut instance);
+        }
+        out.extend_from_slice(encoded_instance(&instance, &format));
+    }
+}
+
+/// One cache is enough: an instance belongs to one datacenter, and a process has one kind of responses.
+fn encoded_instance<'a>(instance: &'a Instance, format: &RowFormat) -> &'a [u8] {
+    instance.rendered.get_or_init(|| {
+        let mut out = Vec::with_capacity(1024);
+        format.show(instance).encode(&mut out);
+        out.into_boxed_slice()
+    })
+}

@@ -1,0 +1,182 @@
+//! `/v1/kv/`: keys and values.
+
+use http_server::{Body, Response, StatusCode};
+use model::{Command, CommandResponse, KvEntry, KvGet, KvKeys, KvList, KvOp, KvVerb, Text};
+use rpc::{Meta, WithMeta};
+
+use crate::call::options::parse_u64;
+use crate::call::{Call, ResponseFuture, json, json_list, with_meta};
+use crate::error::{bad_request, body_error, cluster_error, internal_error};
+use crate::json::{Base64, Encode, Lossy, object};
+
+const MISSING_KEY: &str = "Missing key name";
+
+/// Returns an entry, with `?recurse` all entries with a prefix, or with `?keys` their keys.
+pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let options = call.read_options()?;
+    let pretty = call.pretty();
+    let cluster = call.api.cluster.clone();
+    let key = Text::from(call.path_param);
+    if call.query.has("keys") {
+        // The original has this misspelled parameter, and clients use it.
+        let separator = call.query.get("separator");
+        let separator = separator.or_else(|| call.query.get("seperator")).unwrap_or_default();
+        let request = KvKeys { prefix: key, separator: Text::from(separator) };
+        return Ok(ResponseFuture::new(async move {
+            let everything = request.prefix.is_empty();
+            let result = cluster.read(request, options).await;
+            let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
+            let found = everything || !response.is_empty();
+            Ok(if found {
+                with_meta(json_list(response, pretty), &meta)
+            } else {
+                key_not_found(&meta)
+            })
+        }));
+    }
+    if call.query.has("recurse") {
+        return Ok(ResponseFuture::new(async move {
+            let result = cluster.read(KvList { prefix: key }, options).await;
+            let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
+            let found = !response.is_empty();
+            Ok(if found {
+                with_meta(json_list(response, pretty), &meta)
+            } else {
+                key_not_found(&meta)
+            })
+        }));
+    }
+    if key.is_empty() {
+        return Err(bad_request(MISSING_KEY));
+    }
+    let is_raw = call.query.has("raw");
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.read(KvGet { key }, options).await;
+        // Unlike the errors of other reads, these have no `X-Consul-Index`.
+        let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
+        Ok(match response {
+            None => key_not_found(&meta),
+            Some(entry) if is_raw => with_meta(raw(&entry), &meta),
+            Some(entry) => with_meta(json(&[entry], pretty), &meta),
+        })
+    }))
+}
+
+/// The 404 response for a missing key. Its index lets a blocking query wait for the key.
+fn key_not_found(meta: &Meta) -> Response {
+    with_meta(Response::new(StatusCode::NOT_FOUND), meta)
+}
+
+/// The response to `?raw`: the value alone.
+///
+/// The original guesses the content type, which may be `text/html`. This one is never run by a browser.
+fn raw(entry: &KvEntry) -> Response {
+    let response = Response::new(StatusCode::OK);
+    if entry.value().is_empty() {
+        return response;
+    }
+    response
+        .with_header("Content-Type", "application/octet-stream")
+        .with_body(entry.value().to_vec())
+}
+
+/// Sets a key, with `?cas` only if its index matches, and with `?acquire` or `?release` together with its lock.
+pub(crate) fn put(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    call.read_options()?;
+    call.required_path_param(MISSING_KEY)?;
+    reject_conflicting(&call, &["cas", "acquire", "release"])?;
+    let flags = parse_number(&call, "flags")?.unwrap_or(0);
+    let verb = if let Some(index) = parse_number(&call, "cas")? {
+        KvVerb::Cas(index)
+    } else if let Some(session) = call.query.get("acquire") {
+        KvVerb::Lock(Text::from(session))
+    } else if let Some(session) = call.query.get("release") {
+        KvVerb::Unlock(Text::from(session))
+    } else {
+        KvVerb::Set
+    };
+    write(call, verb, flags)
+}
+
+/// Deletes a key, with `?cas` only if its index matches, or with `?recurse` all keys with a prefix.
+pub(crate) fn delete(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    call.read_options()?;
+    reject_conflicting(&call, &["recurse", "cas"])?;
+    let verb = if call.query.has("recurse") {
+        KvVerb::DeleteTree
+    } else {
+        call.required_path_param(MISSING_KEY)?;
+        parse_number(&call, "cas")?.map_or(KvVerb::Delete, KvVerb::DeleteCas)
+    };
+    write(call, verb, 0)
+}
+
+fn write(call: Call<'_>, verb: KvVerb, flags: u64) -> Result<ResponseFuture, Response> {
+    let options = call.write_options();
+    let key = Text::from(call.path_param);
+    let pretty = call.pretty();
+    let cluster = call.api.cluster.clone();
+    let limit = call.api.config.value_bytes_max;
+    let has_value =
+        matches!(verb, KvVerb::Set | KvVerb::Cas(_) | KvVerb::Lock(_) | KvVerb::Unlock(_));
+    // As in the original, unconditional writes always return true.
+    let is_unconditional = matches!(verb, KvVerb::Set | KvVerb::Delete | KvVerb::DeleteTree);
+    Ok(ResponseFuture::new(async move {
+        let value = if has_value { read_value(call.body, limit).await? } else { Text::default() };
+        let op = KvOp { verb, key, value, flags };
+        let result = cluster.write(Command::Kv(op), options).await;
+        let response = result.map_err(|error| cluster_error(&error))?;
+        Ok(json(&(is_unconditional || response == CommandResponse::Applied(true)), pretty))
+    }))
+}
+
+/// Reads the body as a value of at most `limit` bytes.
+async fn read_value(body: Body, limit: usize) -> Result<Text, Response> {
+    let bytes = body.collect(limit).await;
+    let bytes =
+        bytes.map_err(|error| body_error(error, || format!("Value exceeds {limit} byte limit")))?;
+    Ok(Text::from(&*bytes))
+}
+
+/// Parses a numeric parameter; `None` if it is missing. As in the original, an invalid number is a 500.
+fn parse_number(call: &Call<'_>, name: &str) -> Result<Option<u64>, Response> {
+    let Some(text) = call.query.get(name) else {
+        return Ok(None);
+    };
+    match parse_u64(text) {
+        Some(number) => Ok(Some(number)),
+        None => Err(internal_error(format!(
+            "cannot parse {name}={:?} as a number",
+            String::from_utf8_lossy(text)
+        ))),
+    }
+}
+
+/// Rejects a request with more than one of these parameters.
+fn reject_conflicting(call: &Call<'_>, names: &[&str]) -> Result<(), Response> {
+    if names.iter().filter(|name| call.query.has(name)).count() < 2 {
+        return Ok(());
+    }
+    Err(bad_request(format!("Conflicting flags: {}", call.query.sorted())))
+}
+
+impl Encode for KvEntry {
+    fn encode(&self, out: &mut Vec<u8>) {
+        encode_entry(self, self.value(), out);
+    }
+}
+
+/// Encodes an entry with another value.
+pub(crate) fn encode_entry(entry: &KvEntry, value: &[u8], out: &mut Vec<u8>) {
+    out.reserve(200 + entry.key().len() + value.len().div_ceil(3) * 4);
+    object(out, |o| {
+        o.field("LockIndex", &entry.lock_index())
+            .field("Key", &Lossy(entry.key()))
+            .field("Flags", &entry.flags())
+            .field("Value", &Base64(value));
+        if let Some(session) = entry.session() {
+            o.field("Session", &session);
+        }
+        o.field("CreateIndex", &entry.create_index()).field("ModifyIndex", &entry.modify_index());
+    });
+}

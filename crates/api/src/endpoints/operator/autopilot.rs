@@ -1,0 +1,201 @@
+//! `/v1/operator/autopilot/`: the rules of autopilot and the health of the servers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use http_server::{Response, StatusCode};
+use model::{
+    AutopilotConfig, AutopilotSet, ClusterHealth, Command, CommandResponse, GoDuration, Operation,
+    OperationResponse, ServerHealth,
+};
+
+use crate::call::options::parse_u64;
+use crate::call::{Call, ResponseFuture, collect_json, json};
+use crate::endpoints::acl::replication::rfc3339;
+use crate::endpoints::operator::{operate, unexpected_response};
+use crate::error::{bad_request, cluster_error};
+use crate::json::{DecodeError, Encode, Object, Reader, decode, object};
+
+/// The fields of Consul Enterprise, which must be empty.
+const UNSUPPORTED: [&str; 2] = ["RedundancyZoneTag", "UpgradeVersionTag"];
+
+/// Returns the rules.
+pub(crate) fn configuration(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let pretty = call.pretty();
+    Ok(operate(&call, Operation::AutopilotConfig, move |result| match result {
+        OperationResponse::AutopilotConfig(config) => json(&config, pretty),
+        other => unexpected_response(&other),
+    }))
+}
+
+/// Replaces the rules; with `?cas` only if they have that index.
+pub(crate) fn configure(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let invalid =
+        || bad_request("Error parsing cas value: expected the ModifyIndex of the configuration");
+    let cas = call.query.get("cas").map(|text| parse_u64(text).ok_or_else(invalid)).transpose()?;
+    let (api, options, pretty) = (call.api.clone(), call.write_options(), call.pretty());
+    Ok(ResponseFuture::new(async move {
+        let body = collect_json(&api, call.body).await?;
+        let config = decode_config(&body)
+            .map_err(|cause| bad_request(format!("Error parsing autopilot config: {cause}")))?;
+        let command = Command::AutopilotSet(Box::new(AutopilotSet { config, cas }));
+        let result = api.cluster.write(command, options).await;
+        let response = result.map_err(|error| cluster_error(&error))?;
+        Ok(json(&(response == CommandResponse::Applied(true)), pretty))
+    }))
+}
+
+/// Returns the health of the servers, with status 429 if one is unhealthy.
+pub(crate) fn health(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    Ok(with_health(&call, |health, pretty| {
+        let mut response = json(health, pretty);
+        if !health.is_healthy() {
+            response.status = StatusCode::TOO_MANY_REQUESTS;
+        }
+        response
+    }))
+}
+
+/// Returns the health of the servers by id.
+pub(crate) fn state(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    Ok(with_health(&call, |health, pretty| json(&State(health), pretty)))
+}
+
+fn with_health(call: &Call<'_>, show: fn(&ClusterHealth, bool) -> Response) -> ResponseFuture {
+    let (cluster, options, pretty) =
+        (call.api.cluster.clone(), call.leader_options(), call.pretty());
+    ResponseFuture::new(async move {
+        match cluster.operate(Operation::AutopilotHealth, options).await {
+            Ok(OperationResponse::AutopilotHealth(health)) => Ok(show(&health, pretty)),
+            Ok(other) => Err(unexpected_response(&other)),
+            Err(error) => Err(cluster_error(&error)),
+        }
+    })
+}
+
+/// Decodes the rules. Missing fields have their defaults.
+pub(crate) fn decode_config(body: &[u8]) -> Result<AutopilotConfig, String> {
+    let (mut config, mut refused) = (AutopilotConfig::default(), None);
+    let field = |reader: &mut Reader<'_>, name: &[u8]| {
+        match name {
+            b"cleanupdeadservers" => {
+                config.cleanup_dead_servers = reader.bool()?.unwrap_or_default()
+            }
+            b"lastcontactthreshold" => read_duration(reader, &mut config.last_contact_threshold)?,
+            b"maxtrailinglogs" => {
+                config.max_trailing_logs = reader.u64()?.unwrap_or(config.max_trailing_logs)
+            }
+            b"minquorum" => config.min_quorum = reader.u64()?.unwrap_or_default(),
+            b"serverstabilizationtime" => {
+                read_duration(reader, &mut config.server_stabilization_time)?
+            }
+            _ => {
+                let is_set = reader.skip_is_set()?;
+                let is_named = |field: &&str| name.eq_ignore_ascii_case(field.as_bytes());
+                refused = refused.or(UNSUPPORTED.into_iter().find(is_named).filter(|_| is_set));
+            }
+        }
+        Ok(())
+    };
+    decode(body, |reader| reader.object(field)).map_err(|error| error.to_string())?;
+    refused.map_or(Ok(config), |name| Err(format!("{name} is not supported; leave it empty")))
+}
+
+fn read_duration(reader: &mut Reader<'_>, into: &mut Duration) -> Result<(), DecodeError> {
+    match reader.duration()? {
+        Some(GoDuration(..0)) => {
+            return Err(DecodeError::Type { expected: "a duration", found: "a negative one" });
+        }
+        Some(duration) => *into = duration.to_std(),
+        None => {}
+    }
+    Ok(())
+}
+
+impl Encode for AutopilotConfig {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let text = |duration| GoDuration::from(duration).to_string();
+        object(out, |o| {
+            o.field("CleanupDeadServers", &self.cleanup_dead_servers)
+                .field("LastContactThreshold", &text(self.last_contact_threshold))
+                .field("MaxTrailingLogs", &self.max_trailing_logs)
+                .field("MinQuorum", &self.min_quorum)
+                .field("ServerStabilizationTime", &text(self.server_stabilization_time))
+                .field("RedundancyZoneTag", "")
+                .field("DisableUpgradeMigration", &false)
+                .field("UpgradeVersionTag", "")
+                .field("CreateIndex", &self.create_index)
+                .field("ModifyIndex", &self.modify_index);
+        });
+    }
+}
+
+impl Encode for ClusterHealth {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Healthy", &self.is_healthy())
+                .field("FailureTolerance", &self.failure_tolerance())
+                .field("Servers", &self.servers);
+        });
+    }
+}
+
+impl Encode for ServerHealth {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            write_server(self, o);
+            o.field("SerfStatus", &self.serf_status)
+                .field("Leader", &self.server.leader)
+                .field("Voter", &self.server.voter);
+        });
+    }
+}
+
+/// Writes the fields that `health` and `state` share. The id is that of the Raft configuration.
+fn write_server(health: &ServerHealth, o: &mut Object<'_>) {
+    let last_contact = health.last_contact.map_or(GoDuration(-1), GoDuration::from);
+    o.field("ID", &health.server.address)
+        .field("Name", &health.server.node)
+        .field("Address", &health.server.address)
+        .field("Version", &health.version)
+        .field("LastContact", &last_contact.to_string())
+        .field("LastTerm", &health.last_term)
+        .field("LastIndex", &health.last_index)
+        .field("Healthy", &health.healthy)
+        .field("StableSince", &rfc3339(Some(health.stable_since_ms)));
+}
+
+/// A value in the form of `/v1/operator/autopilot/state`.
+struct State<'a, T>(&'a T);
+
+impl Encode for State<'_, ClusterHealth> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let servers: BTreeMap<_, _> =
+            self.0.servers.iter().map(|it| (&it.server.address, State(it))).collect();
+        let voters: Vec<_> = self.0.voters().map(|it| &it.server.address).collect();
+        let leader = self.0.servers.iter().find(|it| it.server.leader);
+        object(out, |o| {
+            o.field("Healthy", &self.0.is_healthy())
+                .field("FailureTolerance", &self.0.failure_tolerance())
+                .field("Servers", &servers)
+                .field("Leader", leader.map_or("", |it| &it.server.address))
+                .field("Voters", &voters);
+        });
+    }
+}
+
+impl Encode for State<'_, ServerHealth> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let status = match (self.0.server.leader, self.0.server.voter) {
+            (true, _) => "leader",
+            (false, true) => "voter",
+            (false, false) => "non-voter",
+        };
+        object(out, |o| {
+            write_server(self.0, o);
+            o.field("NodeStatus", &self.0.serf_status)
+                .field("Status", status)
+                .field("NodeType", "voter");
+        });
+    }
+}

@@ -1,0 +1,60 @@
+//! `/v1/operator/usage`: the number of nodes and services.
+
+use std::collections::BTreeMap;
+
+use http_server::Response;
+use model::{CatalogUsage, Error, Text, Usage};
+use rpc::{Cluster, ReadOptions, WithMeta};
+
+use crate::call::{Call, ResponseFuture, json, read_error, with_meta};
+use crate::json::{Encode, object};
+
+/// Returns the usage of one datacenter, or with `?global` of all. Only the first one blocks.
+pub(crate) fn usage(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let (cluster, options) = (call.api.cluster.clone(), call.read_options()?);
+    let datacenter = call.row_format().datacenter;
+    let (is_global, pretty) = (call.query.has("global"), call.pretty());
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.read(CatalogUsage, options.clone()).await;
+        let WithMeta { response, meta } = result.map_err(|error| read_error(&error))?;
+        let mut report = Report([(datacenter, response)].into());
+        if is_global {
+            report.add_others(&cluster, options).await.map_err(|error| read_error(&error))?;
+        }
+        Ok(with_meta(json(&report, pretty), &meta))
+    }))
+}
+
+/// The usage by datacenter.
+struct Report(BTreeMap<Text, Usage>);
+
+impl Report {
+    async fn add_others(&mut self, cluster: &Cluster, options: ReadOptions) -> Result<(), Error> {
+        let mut names = cluster.datacenters().await?.unwrap_or_default();
+        names.retain(|name| !self.0.contains_key(name));
+        for name in names {
+            let options = ReadOptions { datacenter: name.clone(), index: 0, ..options.clone() };
+            self.0.insert(name, cluster.read(CatalogUsage, options).await?.response);
+        }
+        Ok(())
+    }
+}
+
+impl Encode for Report {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Usage", &self.0);
+        });
+    }
+}
+
+impl Encode for Usage {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Nodes", &self.nodes)
+                .field("Services", &self.services)
+                .field("ServiceInstances", &self.instances)
+                .field("BillableServiceInstances", &self.instances.saturating_sub(self.servers));
+        });
+    }
+}

@@ -1,0 +1,259 @@
+//! `/v1/query`: prepared queries.
+
+mod definition;
+
+use http_server::{Response, StatusCode};
+use model::{
+    Command, Error, ExecuteOptions, ExplainedQuery, PreparedQuery, QueryExecute, QueryExplain,
+    QueryGet, QueryInstances, QueryList, QueryResult, QuerySet, QuerySource, ResultDetail, Text,
+    Uuid, parse_typed_uuid,
+};
+use rpc::{Meta, WithMeta};
+
+use self::definition::QueryBody;
+use crate::call::{
+    Call, ResponseFuture, collect_json, decode_body, json, json_list, json_rows, mark_filtered,
+};
+use crate::endpoints::catalog::RowFormat;
+use crate::endpoints::health::instance_encoder;
+use crate::endpoints::session::CreatedId;
+use crate::error::{cluster_error, internal_error, not_found};
+use crate::json::{Encode, Envelope, Object, decode, object};
+
+/// Creates a prepared query.
+pub(crate) fn create(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let options = call.write_options();
+    let pretty = call.pretty();
+    let api = call.api.clone();
+    Ok(ResponseFuture::new(async move {
+        let body = collect_json(&api, call.body).await?;
+        let definition = decode_body(&body, QueryBody::read)?;
+        drop(body);
+        if !definition.id.is_empty() {
+            return Err(internal_error("ID must be empty when creating a new prepared query"));
+        }
+        let query = definition.with_id(Uuid::nil())?;
+        let command = Command::QuerySet(Box::new(QuerySet { query, create: true }));
+        let response =
+            api.cluster.write(command, options).await.map_err(|error| cluster_error(&error))?;
+        Ok(json(&CreatedId(&response), pretty))
+    }))
+}
+
+/// Replaces a prepared query.
+pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    reject_execution(&call)?;
+    let options = call.write_options();
+    let id = existing_id(&call)?;
+    let api = call.api.clone();
+    Ok(ResponseFuture::new(async move {
+        let body = collect_json(&api, call.body).await?;
+        let query = decode_body(&body, QueryBody::read)?.with_id(id)?;
+        drop(body);
+        let command = Command::QuerySet(Box::new(QuerySet { query, create: false }));
+        api.cluster.write(command, options).await.map_err(|error| cluster_error(&error))?;
+        Ok(Response::new(StatusCode::OK))
+    }))
+}
+
+/// Deletes a prepared query.
+pub(crate) fn delete(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    reject_execution(&call)?;
+    let options = call.write_options();
+    let id = existing_id(&call)?;
+    let cluster = call.api.cluster.clone();
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.write(Command::QueryDelete(id), options).await;
+        result.map_err(|error| cluster_error(&error))?;
+        Ok(Response::new(StatusCode::OK))
+    }))
+}
+
+/// Returns all prepared queries. Unlike other reads, the response has no `X-Consul-Index`.
+pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let options = call.read_options()?;
+    let pretty = call.pretty();
+    let list = call.read_selected(QueryList, options, filter::query::query, cluster_error);
+    Ok(ResponseFuture::new(async move {
+        let WithMeta { response, meta } = list.await?;
+        Ok(mark_filtered(json_list(response, pretty), meta.is_filtered))
+    }))
+}
+
+/// Returns a prepared query, executes it, or explains it, depending on the end of the path.
+pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    match call.path_param {
+        [query @ .., b'/', b'e', b'x', b'e', b'c', b'u', b't', b'e'] => execute(&call, query),
+        [query @ .., b'/', b'e', b'x', b'p', b'l', b'a', b'i', b'n'] => explain(&call, query),
+        id => definition(&call, id),
+    }
+}
+
+fn definition(call: &Call<'_>, id: &[u8]) -> Result<ResponseFuture, Response> {
+    let options = call.read_options()?;
+    let Some(id) = parse_typed_uuid(id) else {
+        let shown = String::from_utf8_lossy(id);
+        return Err(internal_error(format!(
+            "failed prepared query lookup: {shown:?} is not a UUID"
+        )));
+    };
+    let pretty = call.pretty();
+    let cluster = call.api.cluster.clone();
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.read(QueryGet { id }, options).await;
+        let WithMeta { response, .. } = result.map_err(|error| cluster_error(&error))?;
+        let query = response.map_err(|error| query_error(&error))?;
+        Ok(json(&[query], pretty))
+    }))
+}
+
+/// Executes a prepared query. This doesn't block, and the response has no `X-Consul-Index`.
+fn execute(call: &Call<'_>, query: &[u8]) -> Result<ResponseFuture, Response> {
+    let mut options = call.read_options()?;
+    options.index = 0;
+    let agent = &call.api.agent;
+    let here = Text::from(agent.datacenter());
+    let request = QueryExecute {
+        query: Text::from(query),
+        options: ExecuteOptions {
+            datacenter: call.query.non_empty("dc").map_or(here.clone(), Text::from),
+            source: QuerySource {
+                datacenter: here.clone(),
+                node: Text::from(agent.node()),
+                near: call.query.non_empty("near").map(Text::from).unwrap_or_default(),
+            },
+            limit: limit(call)?,
+            detail: ResultDetail::Full,
+            seed: call.api.rng.next_u64(),
+        },
+    };
+    let pretty = call.pretty();
+    let api = call.api.clone();
+    Ok(ResponseFuture::new(async move {
+        let result = api.cluster.read(request, options).await;
+        let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
+        let result = response.map_err(|error| query_error(&error))?;
+        let uses_wan_addresses = api.config.translate_wan_addrs && result.datacenter != here;
+        let format = RowFormat {
+            is_legacy: api.config.legacy_responses,
+            datacenter: result.datacenter.clone(),
+        };
+        let response = execute_response(result, &meta, format, uses_wan_addresses, pretty);
+        Ok(mark_filtered(response, meta.is_filtered))
+    }))
+}
+
+/// The value of `?limit`: the maximum number of instances, or 0 for all.
+fn limit(call: &Call<'_>) -> Result<usize, Response> {
+    let Some(text) = call.query.non_empty("limit") else {
+        return Ok(0);
+    };
+    let number = std::str::from_utf8(text).ok().and_then(|it| it.parse().ok());
+    let number: i64 = number.ok_or_else(|| {
+        let shown = String::from_utf8_lossy(text);
+        internal_error(format!("Bad limit: {shown:?} is not a number"))
+    })?;
+    // As in the original, a negative number means no limit.
+    Ok(usize::try_from(number).unwrap_or(0))
+}
+
+/// Returns the query that a name resolves to, with the variables of a template replaced.
+fn explain(call: &Call<'_>, query: &[u8]) -> Result<ResponseFuture, Response> {
+    let mut options = call.read_options()?;
+    options.index = 0;
+    let query = Text::from(query);
+    let pretty = call.pretty();
+    let cluster = call.api.cluster.clone();
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.read(QueryExplain { query }, options).await;
+        let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
+        let ExplainedQuery(query) = response.map_err(|error| query_error(&error))?;
+        Ok(json(&ExplainResponse(&query, meta), pretty))
+    }))
+}
+
+/// The response to an error about a prepared query. The text comes from the servers.
+fn query_error(error: &Error) -> Response {
+    match error.kind() {
+        Error::NotFound(text) => not_found(text.as_str()),
+        _ => cluster_error(error),
+    }
+}
+
+/// Whether the path parameter ends with `/execute` or `/explain`.
+fn is_execution(path_param: &[u8]) -> bool {
+    path_param.ends_with(b"/execute") || path_param.ends_with(b"/explain")
+}
+
+/// Rejects the paths for execute and explain, which only accept GET.
+fn reject_execution(call: &Call<'_>) -> Result<(), Response> {
+    if is_execution(call.path_param) {
+        return Err(Response::new(StatusCode::METHOD_NOT_ALLOWED));
+    }
+    Ok(())
+}
+
+/// Parses the id of an object. The maximum UUID (all ones) is never one.
+fn parse_id(text: &[u8]) -> Option<Uuid> {
+    parse_typed_uuid(text).filter(|id| !id.is_max())
+}
+
+/// Parses the path parameter as the id of an existing query. An invalid id has the error of an unknown one.
+fn existing_id(call: &Call<'_>) -> Result<Uuid, Response> {
+    parse_id(call.path_param).ok_or_else(|| {
+        let shown = String::from_utf8_lossy(call.path_param);
+        internal_error(format!("Cannot modify non-existent prepared query: '{shown}'"))
+    })
+}
+
+/// Returns the response to an execution.
+fn execute_response(
+    result: QueryResult,
+    meta: &Meta,
+    format: RowFormat,
+    uses_wan_addresses: bool,
+    pretty: bool,
+) -> Response {
+    let envelope = Envelope::nested(b"[]", |out, nodes| {
+        object(out, |o| {
+            o.field("Service", &result.service)
+                .field("Nodes", nodes)
+                .object("DNS", |o| {
+                    o.field("TTL", &result.dns_ttl);
+                })
+                .field("Datacenter", &result.datacenter)
+                .field("Failovers", &result.failovers);
+            write_meta(o, meta);
+        });
+    });
+    let instances = match result.instances {
+        QueryInstances::Full(instances) => instances,
+        // This wasn't requested.
+        QueryInstances::Endpoints(_) => Vec::new(),
+    };
+    json_rows(envelope, instances, instance_encoder(format, uses_wan_addresses), pretty)
+}
+
+/// The response to an explanation.
+struct ExplainResponse<'a>(&'a PreparedQuery, Meta);
+
+impl Encode for ExplainResponse<'_> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let Self(query, meta) = self;
+        object(out, |o| {
+            o.field("Query", query);
+            write_meta(o, meta);
+        });
+    }
+}
+
+/// Writes the fields that other responses have as headers. As in the original, the index is always 0.
+pub(crate) fn write_meta(o: &mut Object<'_>, meta: &Meta) {
+    let nanos = u64::try_from(meta.last_contact.as_nanos()).unwrap_or(u64::MAX);
+    o.field("Index", &0_u64).field("LastContact", &nanos).field("KnownLeader", &meta.known_leader);
+}
+
+pub(crate) fn fuzz(bytes: &[u8]) {
+    let _ =
+        decode(bytes, QueryBody::read).map(|definition| definition.with_id(Uuid::nil()).is_ok());
+}

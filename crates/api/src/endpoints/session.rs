@@ -1,0 +1,284 @@
+//! `/v1/session/`: sessions, the holders of locks.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http_server::Response;
+use model::{
+    Behavior, Command, CommandResponse, GoDuration, Operation, OperationResponse, SERF_HEALTH,
+    Session, SessionInfo, SessionList, SessionNode, SessionStatus, Text, TypedRead, Uuid,
+    parse_typed_uuid,
+};
+use rpc::ReadOptions;
+
+use crate::call::{
+    Call, ResponseFuture, collect_json, decode_optional_body, json, read_error, with_meta,
+};
+use crate::endpoints::catalog::{EncodeRow, RowFormat, skip_or_refuse};
+use crate::error::{cluster_error, internal_error, not_found};
+use crate::json::{DecodeError, Encode, Object, Reader, decode, object};
+
+const MISSING_SESSION: &str = "Missing session";
+
+/// The lock delay of sessions that don't set one.
+const LOCK_DELAY_DEFAULT: GoDuration = GoDuration(15_000_000_000);
+
+/// Creates a session.
+pub(crate) fn create(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let options = call.write_options();
+    let pretty = call.pretty();
+    let api = call.api.clone();
+    Ok(ResponseFuture::new(async move {
+        let body = collect_json(&api, call.body).await?;
+        let request = decode_optional_body(&body, SessionBody::read)?;
+        drop(body);
+        let Some(behavior) = Behavior::parse(&request.behavior) else {
+            return Err(internal_error(format!("Invalid Behavior setting '{}'", request.behavior)));
+        };
+        let mut session = Session {
+            checks: request.all_checks(),
+            name: request.name,
+            node: request.node.unwrap_or_else(|| Text::from(api.agent.node())),
+            lock_delay: request.lock_delay.unwrap_or(LOCK_DELAY_DEFAULT).0,
+            behavior,
+            ttl: request.ttl,
+            ..Session::default()
+        };
+        let is_here = options.datacenter.is_empty() || options.datacenter == api.agent.datacenter();
+        if is_here && session.node.eq_ignore_ascii_case(api.agent.node().as_bytes()) {
+            let ids = session.checks.into_iter();
+            session.checks = ids.map(|id| api.agent.local().check_id(id)).collect();
+        }
+        let result = api.cluster.write(Command::SessionCreate(Box::new(session)), options).await;
+        let response = result.map_err(|error| cluster_error(&error))?;
+        Ok(json(&CreatedId(&response), pretty))
+    }))
+}
+
+/// Destroys a session. An unknown id is no error.
+pub(crate) fn destroy(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let options = call.write_options();
+    let id = session_id(&call)?;
+    let pretty = call.pretty();
+    let cluster = call.api.cluster.clone();
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.write(Command::SessionDestroy(id), options).await;
+        result.map_err(|error| cluster_error(&error))?;
+        Ok(json(&true, pretty))
+    }))
+}
+
+/// Renews a session: its TTL begins again.
+pub(crate) fn renew(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let options = call.leader_options();
+    let id = session_id(&call)?;
+    let typed = String::from_utf8_lossy(call.path_param).into_owned();
+    let (pretty, format) = (call.pretty(), call.row_format());
+    let cluster = call.api.cluster.clone();
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.operate(Operation::SessionRenew(id), options).await;
+        match result.map_err(|error| cluster_error(&error))? {
+            OperationResponse::Session(Some(session)) => Ok(format.list(vec![session], pretty)),
+            OperationResponse::Session(None) => {
+                Err(not_found(format!("Session id '{typed}' not found")))
+            }
+            _ => Err(internal_error("unexpected response type from the server")),
+        }
+    }))
+}
+
+/// Returns a list with the session, or an empty one if it doesn't exist.
+pub(crate) fn info(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let options = call.read_options()?;
+    let id = session_id(&call)?;
+    let (pretty, format) = (call.pretty(), call.row_format());
+    Ok(call.read(SessionInfo { id }, options, move |session| {
+        format.list(Vec::from_iter(session), pretty)
+    }))
+}
+
+/// Returns the sessions of a node.
+pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let options = call.read_options()?;
+    let node = Text::from(call.required_path_param("Missing node name")?);
+    Ok(read_sessions(&call, SessionNode { node }, options))
+}
+
+/// Returns all sessions.
+pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let options = call.read_options()?;
+    Ok(read_sessions(&call, SessionList, options))
+}
+
+fn read_sessions(
+    call: &Call<'_>,
+    request: impl TypedRead<Response = Vec<Arc<Session>>> + 'static,
+    options: ReadOptions,
+) -> ResponseFuture {
+    let (pretty, format) = (call.pretty(), call.row_format());
+    let list = call.read_selected(request, options, filter::session::session, read_error);
+    ResponseFuture::new(async move {
+        list.await.map(|list| with_meta(format.list(list.response, pretty), &list.meta))
+    })
+}
+
+/// Parses the path parameter as an id. As in the original, an invalid id is a 500.
+fn session_id(call: &Call<'_>) -> Result<Uuid, Response> {
+    let text = call.required_path_param(MISSING_SESSION)?;
+    parse_typed_uuid(text).ok_or_else(|| {
+        let shown = String::from_utf8_lossy(text);
+        internal_error(format!("failed session lookup: {shown:?} is not a UUID"))
+    })
+}
+
+/// The body of a request that creates a session.
+#[derive(Default)]
+struct SessionBody {
+    name: Text,
+    node: Option<Text>,
+    checks: Option<Vec<Text>>,
+    node_checks: Option<Vec<Text>>,
+    service_checks: Vec<Text>,
+    lock_delay: Option<GoDuration>,
+    behavior: Text,
+    ttl: Text,
+}
+
+impl SessionBody {
+    /// Merges the three lists. `serfHealth` is the default unless `Checks` or `NodeChecks` is given.
+    fn all_checks(&self) -> Vec<Text> {
+        let default = self.node_checks.is_none().then(|| Text::from(SERF_HEALTH));
+        let mut checks = self.checks.clone().unwrap_or_else(|| Vec::from_iter(default));
+        let mut seen = BTreeSet::from_iter(checks.clone());
+        let further = self.node_checks.iter().flatten().chain(&self.service_checks);
+        checks.extend(further.filter(|id| seen.insert(Text::clone(id))).cloned());
+        checks
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let mut request = Self::default();
+        reader.object(|reader, name| {
+            match name {
+                b"name" => request.name = reader.text()?.unwrap_or_default(),
+                b"node" => request.node = reader.text()?,
+                b"checks" => request.checks = reader.texts()?,
+                b"nodechecks" => request.node_checks = reader.texts()?,
+                b"servicechecks" => request.service_checks = read_service_checks(reader)?,
+                b"lockdelay" => request.lock_delay = reader.duration()?.map(seconds_if_small),
+                b"behavior" => request.behavior = reader.text()?.unwrap_or_default(),
+                b"ttl" => request.ttl = reader.text()?.unwrap_or_default(),
+                _ => skip_or_refuse(reader, name)?,
+            }
+            Ok(())
+        })?;
+        Ok(request)
+    }
+}
+
+fn read_service_checks(reader: &mut Reader<'_>) -> Result<Vec<Text>, DecodeError> {
+    let mut ids = Vec::new();
+    reader.list(|reader| {
+        let mut id = None;
+        reader.object(|reader, name| match name {
+            b"id" => reader.text().map(|text| id = text),
+            _ => skip_or_refuse(reader, name),
+        })?;
+        ids.push(id.unwrap_or_default());
+        Ok(())
+    })?;
+    Ok(ids)
+}
+
+/// Converts a delay below 1000 ns: as in the original, such a number is in seconds.
+fn seconds_if_small(delay: GoDuration) -> GoDuration {
+    if delay.0 < 1_000 { GoDuration(delay.0.saturating_mul(1_000_000_000)) } else { delay }
+}
+
+/// The response to a request that creates an object: its id.
+pub(crate) struct CreatedId<'a>(pub(crate) &'a CommandResponse);
+
+impl Encode for CreatedId<'_> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let none = Text::default();
+        let id = match self.0 {
+            CommandResponse::Id(id) => id,
+            CommandResponse::Nothing
+            | CommandResponse::Applied(_)
+            | CommandResponse::Txn(_)
+            | CommandResponse::Acl(_)
+            | CommandResponse::CatalogTxn(_) => &none,
+        };
+        object(out, |o| {
+            o.field("ID", id);
+        });
+    }
+}
+
+impl EncodeRow for Session {
+    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
+        o.field("ID", &self.id)
+            .field("Name", &self.name)
+            .field("Node", &self.node)
+            .field("Checks", &self.checks);
+        if !format.is_legacy {
+            let of_services: BTreeSet<&Text> =
+                self.service_checks.as_deref().into_iter().flatten().collect();
+            let of_node = self.checks.iter().filter(|id| !of_services.contains(id));
+            o.field("NodeChecks", &Vec::from_iter(of_node));
+            o.field("ServiceChecks", &Vec::from_iter(of_services.into_iter().map(ServiceCheck)));
+        }
+        o.field("LockDelay", &self.lock_delay)
+            .field("Behavior", self.behavior.as_str())
+            .field("TTL", &self.ttl)
+            .field("CreateIndex", &self.create_index)
+            .field("ModifyIndex", &self.modify_index);
+    }
+}
+
+struct ServiceCheck<'a>(&'a Text);
+
+impl Encode for ServiceCheck<'_> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("ID", self.0).field("Namespace", "");
+        });
+    }
+}
+
+/// Adds `TTLLeft` to the fields of the original, if the server knows the remaining time.
+impl EncodeRow for SessionStatus {
+    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
+        self.session.write_fields(o, format);
+        if let Some(left) = self.expires_in {
+            // Milliseconds are enough: the response takes about as long to arrive.
+            let left = Duration::from_millis(u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
+            o.field("TTLLeft", GoDuration::from(left).to_string().as_str());
+        }
+    }
+}
+
+pub(crate) fn fuzz(bytes: &[u8]) {
+    let _ = decode(bytes, SessionBody::read);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lock_delays() {
+        for (body, nanos) in [
+            (&br#"{"LockDelay":"15s"}"#[..], 15_000_000_000),
+            (br#"{"LockDelay":5}"#, 5_000_000_000),
+            (br#"{"LockDelay":999}"#, 999_000_000_000),
+            (br#"{"LockDelay":1000}"#, 1_000),
+            (br#"{"LockDelay":"5ns"}"#, 5_000_000_000),
+            (br#"{"LockDelay":0}"#, 0),
+            (br#"{"LockDelay":-1}"#, -1_000_000_000),
+        ] {
+            let request = decode(body, SessionBody::read).unwrap();
+            assert_eq!(request.lock_delay, Some(GoDuration(nanos)), "{}", body.escape_ascii());
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! `/v1/snapshot`: saves and restores snapshots. Archives are streamed and never held in memory as a whole.
+
+use futures::StreamExt;
+use http_server::{Body, Response, StatusCode};
+use model::{PartParams, RestorePart, Text};
+use rpc::{
+    ByteSender, Cluster, RestoreOptions, RestoreSummary, SaveOptions, StreamError, byte_stream,
+};
+
+use crate::call::{Call, ResponseFuture, json, with_meta};
+use crate::error::{bad_request, cluster_error, internal_error};
+use crate::json::{Encode, object};
+
+pub(crate) mod restore_preview;
+
+/// Takes a snapshot and streams its archive.
+pub(crate) fn save(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let options = SaveOptions {
+        token: call.token(),
+        datacenter: call.datacenter(),
+        stale: call.query.has("stale"),
+    };
+    let cluster = call.api.cluster.clone();
+    Ok(ResponseFuture::new(async move {
+        let save = cluster.save(options).await.map_err(|error| cluster_error(&error))?;
+        let chunks = futures::stream::unfold(save.archive, |mut archive| async move {
+            archive.next().await.map(|chunk| (chunk, archive))
+        });
+        let response = Response::new(StatusCode::OK)
+            .with_header("Content-Type", "application/x-gzip")
+            .with_stream(chunks.boxed())
+            .into_download();
+        Ok(with_meta(response, &save.meta))
+    }))
+}
+
+/// The parameters that select a part of a snapshot.
+pub(crate) const PART_PARAMETERS: [&str; 5] = ["only", "skip", "kv-prefix", "into-prefix", "mode"];
+
+/// Replaces the state of the cluster by the snapshot in the body.
+pub(crate) fn restore(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    if let Some(name) = PART_PARAMETERS.into_iter().find(|name| call.query.has(name)) {
+        // The original ignores these parameters and restores everything. Rejecting them here keeps users from relying on
+        // this path for a part.
+        return Err(bad_request(format!(
+            "{name} is a parameter of /v1/snapshot/part; this path restores everything"
+        )));
+    }
+    restore_archive(call, None)
+}
+
+/// Restores a part of the snapshot in the body.
+///
+/// This has its own path, which the original and older agents reject. With a parameter of [`restore`] they would restore
+/// everything.
+pub(crate) fn restore_part(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let part = part(&call)?;
+    restore_archive(call, Some(part))
+}
+
+/// Parses the [`PART_PARAMETERS`].
+pub(crate) fn part(call: &Call<'_>) -> Result<RestorePart, Response> {
+    let prefixes: Vec<&[u8]> = call.query.all("kv-prefix").collect();
+    let part = RestorePart::parse(PartParams {
+        only: call.query.get("only"),
+        skip: call.query.get("skip"),
+        kv_prefixes: &prefixes,
+        into_prefix: call.query.get("into-prefix"),
+        mode: call.query.get("mode"),
+    });
+    part.map_err(|error| bad_request(error.to_string()))
+}
+
+fn restore_archive(call: Call<'_>, part: Option<RestorePart>) -> Result<ResponseFuture, Response> {
+    let options = restore_options(&call, part)?;
+    // The response to a partial restore has a body, which confirms that only a part was restored.
+    let has_body = options.skip_unknown || options.part.is_some();
+    let (cluster, pretty) = (call.api.cluster.clone(), call.pretty());
+    Ok(ResponseFuture::new(async move {
+        let restored = upload(&cluster, options, call.body).await?;
+        if !has_body && restored.skipped.is_empty() {
+            return Ok(Response::new(StatusCode::OK));
+        }
+        Ok(json(&Skipped(&restored.skipped), pretty))
+    }))
+}
+
+/// Returns the options of a restore.
+pub(crate) fn restore_options(
+    call: &Call<'_>,
+    part: Option<RestorePart>,
+) -> Result<RestoreOptions, Response> {
+    if call.query.has("stale") {
+        return Err(internal_error("stale not allowed for restore"));
+    }
+    let (token, datacenter) = (call.token(), call.datacenter());
+    let skip_unknown = call.query.has("skip-unknown");
+    Ok(RestoreOptions { token, datacenter, skip_unknown, part, dry_run: false })
+}
+
+/// Streams the archive in the body to the servers.
+pub(crate) async fn upload(
+    cluster: &Cluster,
+    options: RestoreOptions,
+    body: Body,
+) -> Result<RestoreSummary, Response> {
+    let (sender, archive) = byte_stream();
+    let restore = std::pin::pin!(cluster.restore(options, archive));
+    let pump = std::pin::pin!(forward_body(body, sender));
+    // The restore determines the response. It can fail before the whole body is read, or complete long after.
+    let outcome = match futures::future::select(restore, pump).await {
+        futures::future::Either::Left((outcome, _)) => outcome,
+        futures::future::Either::Right(((), restore)) => restore.await,
+    };
+    outcome.map_err(|error| cluster_error(&error))
+}
+
+/// The body of the response to a restore: the number of skipped records by type, and any warnings.
+struct Skipped<'a>(&'a [(String, u64)]);
+
+impl Encode for Skipped<'_> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let (warnings, kinds): (Vec<_>, Vec<_>) = self.0.iter().partition(|(_, count)| *count == 0);
+        let kinds = Vec::from_iter(kinds.into_iter().map(SkippedKind));
+        let warnings = Vec::from_iter(warnings.iter().map(|(text, _)| Text::from(text.as_str())));
+        object(out, |o| {
+            o.field("Skipped", &kinds);
+            if !warnings.is_empty() {
+                o.field("Warnings", &warnings);
+            }
+        });
+    }
+}
+
+struct SkippedKind<'a>(&'a (String, u64));
+
+impl Encode for SkippedKind<'_> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let (kind, count) = self.0;
+        object(out, |o| {
+            o.field("Type", kind.as_str()).field("Count", count);
+        });
+    }
+}
+
+/// Forwards the request body to the restore until either of them ends.
+async fn forward_body(mut body: Body, archive: ByteSender) {
+    while let Some(chunk) = body.next().await {
+        let chunk = chunk.map_err(|error| StreamError(error.to_string()));
+        let is_broken = chunk.is_err();
+        if !archive.send(chunk).await || is_broken {
+            return;
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! `/v1/snapshot/compare`: what a restore would change, in the JSON of `consul snapshot restore -dry-run`.
+
+use http_server::Response;
+use model::RestoreChanges;
+use rpc::RestoreOptions;
+use scheduler::{Priority, offload};
+
+use crate::call::{Call, ResponseFuture, json};
+use crate::endpoints::snapshot::{PART_PARAMETERS, part, restore_options, upload};
+use crate::error::internal_error;
+use crate::json::{Encode, object};
+
+/// Compares the snapshot in the body, or a part of it, with the state of the cluster.
+///
+/// This has its own path, because older agents would ignore a parameter and restore the snapshot.
+pub(crate) fn compare(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let is_partial = PART_PARAMETERS.into_iter().any(|name| call.query.has(name));
+    let part = if is_partial { Some(part(&call)?) } else { None };
+    let options = RestoreOptions { dry_run: true, ..restore_options(&call, part)? };
+    let (cluster, pretty) = (call.api.cluster.clone(), call.pretty());
+    Ok(ResponseFuture::new(async move {
+        let Some(changes) = upload(&cluster, options, call.body).await?.preview else {
+            return Err(internal_error("a server sent a response of the wrong type"));
+        };
+        Ok(offload(Priority::Low, move || json(&Preview(changes), pretty)).await)
+    }))
+}
+
+struct Preview(Vec<RestoreChanges>);
+
+impl Encode for Preview {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Same", &self.0.iter().all(RestoreChanges::is_empty));
+            for changes in &self.0 {
+                let mut name = changes.kind.clone().into_bytes();
+                if let Some(first) = name.first_mut() {
+                    first.make_ascii_uppercase();
+                }
+                o.entry(&name, changes);
+            }
+        });
+    }
+}
+
+impl Encode for RestoreChanges {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Added", &self.added.names).field("AddedCount", &self.added.count);
+            o.field("Changed", &self.changed.names).field("ChangedCount", &self.changed.count);
+            o.field("Removed", &self.removed.names).field("RemovedCount", &self.removed.count);
+            o.field("SameCount", &self.same);
+        });
+    }
+}

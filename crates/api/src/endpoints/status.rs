@@ -1,0 +1,34 @@
+//! `/v1/status/`: the Raft leader and peers. Any server can respond.
+
+use http_server::Response;
+use model::{Operation, OperationResponse, Peers, Text};
+use rpc::OperateOptions;
+
+use crate::call::{Call, ResponseFuture, json};
+use crate::error::{cluster_error, internal_error};
+
+/// Returns the address of the leader, or an empty string without one.
+pub(crate) fn leader(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    Ok(read_peers(&call, |peers, pretty| json(&peers.leader, pretty)))
+}
+
+/// Returns the addresses of all voters.
+pub(crate) fn peers(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    Ok(read_peers(&call, |peers, pretty| json(&peers.servers, pretty)))
+}
+
+fn read_peers(call: &Call<'_>, render: fn(&Peers, bool) -> Response) -> ResponseFuture {
+    let pretty = call.pretty();
+    let cluster = call.api.cluster.clone();
+    // The original ignores `?dc` here.
+    let datacenter =
+        if call.api.config.legacy_responses { Text::default() } else { call.datacenter() };
+    let options = OperateOptions { datacenter, ..OperateOptions::default() };
+    ResponseFuture::new(async move {
+        match cluster.operate(Operation::Peers, options).await {
+            Ok(OperationResponse::Peers(peers)) => Ok(render(&peers, pretty)),
+            Ok(_) => Err(internal_error("a server sent a response of the wrong type")),
+            Err(error) => Err(cluster_error(&error)),
+        }
+    })
+}

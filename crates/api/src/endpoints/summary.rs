@@ -1,0 +1,140 @@
+//! `/v1/internal/ui/`: the summaries that the web console shows.
+
+use http_server::{Response, StatusCode};
+use model::{
+    Error, FailingChecks, KeySummaries, NodeSummaries, ServiceSummaries, Summary, Text, TypedRead,
+};
+use rpc::{Consistency, ReadOptions, WithMeta};
+use scheduler::Priority;
+
+use crate::call::options::parse_u64;
+use crate::call::{
+    Call, ResponseFuture, json, json_list, json_rows, mark_filtered, read_error, with_meta,
+};
+use crate::error::bad_request;
+use crate::gzip;
+use crate::json::{Encode, Envelope, Object, object};
+
+mod rows;
+
+use rows::SummaryRow;
+
+/// The most rows, including nested ones, that are encoded on the event loop.
+const INLINE_ROWS_MAX: usize = 512;
+
+const KEYS_DEFAULT: usize = 1000;
+const KEYS_MAX: usize = 100_000;
+
+/// The longest `?contains`, in bytes. It is compared with every key.
+const SEARCH_BYTES_MAX: usize = 1024;
+
+/// Returns all services with their health.
+pub(crate) fn services(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    read(&call, ServiceSummaries, |summary, pretty| json_list(summary.rows, pretty))
+}
+
+/// Returns nodes with their services and checks.
+pub(crate) fn nodes(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let request = match (call.query.get("node"), call.query.get("service")) {
+        (None, None) => NodeSummaries::All,
+        (Some(node), None) => NodeSummaries::Node(node.into()),
+        (None, Some(service)) => NodeSummaries::Service(service.into()),
+        (Some(_), Some(_)) => return Err(bad_request("Cannot specify ?node with ?service")),
+    };
+    read(&call, request, |summary, pretty| json_list(summary.rows, pretty))
+}
+
+/// Returns one node. As in the original, the body is empty if it doesn't exist.
+pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let request = NodeSummaries::Node(call.required_path_param("Missing node name")?.into());
+    read(&call, request, |summary, pretty| match summary.rows.first() {
+        Some(node) => json(node, pretty),
+        None => Response::new(StatusCode::OK),
+    })
+}
+
+/// Returns the number of nodes, and the checks that are not passing.
+pub(crate) fn problems(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    read(&call, FailingChecks, |summary, pretty| {
+        json_with_total(summary, pretty, |o, total, rows| {
+            o.field("NodeCount", &total).field("Checks", rows);
+        })
+    })
+}
+
+/// Lists or searches keys, without their values.
+pub(crate) fn keys(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let text = |value: Option<&[u8]>| Text::from(value.unwrap_or_default());
+    let limit = match call.query.non_empty("limit") {
+        None => KEYS_DEFAULT,
+        Some(limit) => parse_u64(limit)
+            .and_then(|limit| usize::try_from(limit).ok())
+            .filter(|limit| *limit <= KEYS_MAX)
+            .ok_or_else(|| bad_request(format!("Invalid limit: expected 0 to {KEYS_MAX}")))?,
+    };
+    let request = KeySummaries {
+        prefix: text(call.query.get("prefix")),
+        separator: text(call.query.get("separator")),
+        contains: text(call.query.get("contains")),
+        locked_only: call.query.has("locked"),
+        limit,
+    };
+    if request.contains.len() > SEARCH_BYTES_MAX {
+        return Err(bad_request(format!("Search text exceeds {SEARCH_BYTES_MAX} byte limit")));
+    }
+    read(&call, request, |summary, pretty| {
+        json_with_total(summary, pretty, |o, total, rows| {
+            o.field("Total", &total).field("Keys", rows);
+        })
+    })
+}
+
+/// Reads a summary and renders it with `show`. Without a leader it falls back to a stale read, as the original does.
+fn read<Q, T>(
+    call: &Call<'_>,
+    request: Q,
+    show: fn(Summary<T>, bool) -> Response,
+) -> Result<ResponseFuture, Response>
+where
+    Q: TypedRead<Response = Summary<T>> + Clone + 'static,
+    T: SummaryRow,
+{
+    let options = call.read_options()?;
+    let cluster = call.api.cluster.clone();
+    let (pretty, accepts_gzip) = (call.pretty(), gzip::is_accepted(call.request));
+    Ok(ResponseFuture::new(async move {
+        let mut result = cluster.read(request.clone(), options.clone()).await;
+        let has_no_leader = result.as_ref().is_err_and(|error| *error.kind() == Error::NoLeader);
+        if has_no_leader && options.consistency == Consistency::Default {
+            let stale = ReadOptions { consistency: Consistency::Stale, ..options };
+            result = cluster.read(request, stale).await;
+        }
+        let WithMeta { response: summary, meta } = result.map_err(|error| read_error(&error))?;
+        let is_filtered = summary.is_filtered;
+        let response = if is_long(&summary.rows) {
+            scheduler::offload(Priority::Low, move || show(summary, pretty)).await
+        } else {
+            show(summary, pretty)
+        };
+        let response = with_meta(response, &meta).with_header("Vary", "Accept-Encoding");
+        let response = mark_filtered(response, is_filtered);
+        Ok(if accepts_gzip { gzip::compress(response) } else { response })
+    }))
+}
+
+/// Returns whether even the first chunk belongs in the background: a single row can have thousands of nested ones.
+fn is_long(rows: &[impl SummaryRow]) -> bool {
+    rows.len() > INLINE_ROWS_MAX
+        || rows.iter().map(|row| 1 + row.nested_rows()).sum::<usize>() > INLINE_ROWS_MAX
+}
+
+/// A response with an object, into which `fields` writes the total and the rows.
+fn json_with_total<T: SummaryRow>(
+    summary: Summary<T>,
+    pretty: bool,
+    fields: fn(&mut Object<'_>, usize, &dyn Encode),
+) -> Response {
+    let envelope =
+        Envelope::nested(b"[]", |out, rows| object(out, |o| fields(o, summary.total, rows)));
+    json_rows(envelope, summary.rows, |row, out| row.encode(out), pretty)
+}

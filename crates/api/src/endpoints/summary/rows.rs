@@ -1,0 +1,103 @@
+//! The JSON of the rows of summaries.
+
+use jiff::Timestamp;
+use model::{ChangeTime, CheckSummary, KeySummary, NodeSummary, ServiceSummary};
+
+use crate::endpoints::catalog::{EncodeRow, RowFormat};
+use crate::json::{Encode, object};
+
+/// A row of a summary.
+pub(super) trait SummaryRow: Encode + Send + 'static {
+    /// Returns the total length of the lists in the row.
+    fn nested_rows(&self) -> usize {
+        0
+    }
+}
+
+impl SummaryRow for ServiceSummary {
+    fn nested_rows(&self) -> usize {
+        self.nodes.len() + self.tags.len() + self.failing_nodes.len()
+    }
+}
+
+impl SummaryRow for NodeSummary {
+    fn nested_rows(&self) -> usize {
+        self.services.len() + self.checks.len()
+    }
+}
+
+impl SummaryRow for CheckSummary {}
+
+impl SummaryRow for KeySummary {}
+
+impl Encode for ServiceSummary {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Name", &self.name)
+                .field("Nodes", &self.nodes)
+                .field("ChecksPassing", &self.checks.passing)
+                .field("ChecksWarning", &self.checks.warning)
+                .field("ChecksCritical", &self.checks.critical)
+                .field("Tags", &self.tags)
+                .field("InstanceCount", &self.nodes.len())
+                .field("InstancesPassing", &self.instances.passing)
+                .field("InstancesWarning", &self.instances.warning)
+                .field("InstancesCritical", &self.instances.critical);
+            if let Some(check) = &self.failing_check {
+                o.field("FailingCheck", check).field("FailingNodes", &self.failing_nodes);
+            }
+        });
+    }
+}
+
+impl Encode for NodeSummary {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let format = RowFormat::legacy();
+        let services: Vec<_> = self.services.iter().map(|it| format.show(it)).collect();
+        object(out, |o| {
+            o.field("Node", &self.node.name)
+                .field("Address", &self.node.address)
+                .field("TaggedAddresses", &self.node.tagged_addresses)
+                .field("Services", &services)
+                .field("Checks", &self.checks);
+        });
+    }
+}
+
+impl Encode for CheckSummary {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            self.check.write_fields(o, &RowFormat::legacy());
+            if let Some(change) = &self.status_since {
+                o.field("StatusSince", &change.time);
+            }
+        });
+    }
+}
+
+impl Encode for KeySummary {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Key", &self.key);
+            let Some(key) = &self.metadata else {
+                o.field("Folder", &true);
+                return;
+            };
+            o.field("Size", &key.size).field("Flags", &key.flags);
+            if let Some(session) = &key.session {
+                o.field("Session", session);
+            }
+            o.field("ModifyIndex", &key.modified.index).field("Modified", &key.modified.time);
+        });
+    }
+}
+
+impl Encode for ChangeTime {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let time =
+            Timestamp::from_second(self.seconds.into()).expect("32 bits end in the year 2106");
+        object(out, |o| {
+            o.field("Time", &time.to_string()).field("Exact", &self.is_exact);
+        });
+    }
+}

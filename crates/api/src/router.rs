@@ -1,0 +1,228 @@
+//! The router: the checks that every request passes, and its dispatch to a handler.
+
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Instant;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http_server::{Request, Response, Service, ServiceResponse, StatusCode};
+use model::Text;
+use rpc::Source;
+use tokio::sync::Semaphore;
+
+use crate::call::query_string::QueryString;
+use crate::call::{Call, ResponseFuture, blocking, unsupported};
+use crate::config::Config;
+use crate::endpoints::ui;
+use crate::path::{clean_path, redirect};
+use crate::percent::{self, Part};
+use crate::state::Api;
+
+mod bearer;
+pub(crate) mod cross_site;
+mod headers;
+mod latency;
+pub(crate) mod routes;
+pub(crate) mod trace;
+
+use headers::{Headers, response_headers, with_headers};
+use latency::{Latencies, Timer};
+use routes::Policy::{Read, Stream, Write};
+use routes::{KV_PREFIX, ROUTES, RouteMatch, find_route};
+
+/// Maximum size of a body that needs no permits. The limit of connections bounds the memory for these.
+const SMALL_BODY: usize = 16 * 1024;
+
+/// The HTTP API. Created by [`service`](crate::service); clones share all state.
+#[derive(Debug, Clone)]
+pub struct Router {
+    api: Arc<Api>,
+    /// This agent as `node.datacenter`, for the sources of its local clients.
+    agent_name: Text,
+    headers: Arc<RwLock<Headers>>,
+    latencies: Arc<Latencies>,
+    /// Limits the total size of large request bodies in memory. One permit is one byte.
+    body_permits: Arc<Semaphore>,
+}
+
+impl Service for Router {
+    fn is_blocking(&self, request: &Request) -> bool {
+        blocking::is_blocking(request)
+    }
+
+    fn call(&self, request: Request) -> ServiceResponse {
+        bearer::without_foreign_jwt(self, request, |router, request| {
+            match &router.api.config.tracer {
+                None => router.dispatch(request),
+                Some(tracer) => trace::dispatch(router, tracer, request),
+            }
+        })
+    }
+}
+
+impl Router {
+    pub(crate) fn new(api: Api) -> Self {
+        let Api { agent, config, .. } = &api;
+        Self {
+            agent_name: format!("{}.{}", agent.node(), agent.datacenter()).into(),
+            headers: Arc::new(RwLock::new(response_headers(
+                &config.response_headers,
+                config,
+                agent,
+            ))),
+            latencies: Arc::new(Latencies::new()),
+            body_permits: Arc::new(Semaphore::new(config.bodies_bytes_max as usize)),
+            api: Arc::new(api),
+        }
+    }
+
+    /// Passes a request to the handler of its route.
+    fn dispatch(&self, mut request: Request) -> ServiceResponse {
+        let restrictions = &self.api.config.restrictions;
+        if let Err(response) = restrictions.check_path(&request) {
+            return with_headers(response, &self.headers()).into();
+        }
+        if let Some(response) =
+            self.api.config.ui.as_ref().and_then(|files| ui::serve(files, &request))
+        {
+            return response;
+        }
+        let body = request.take_body();
+        // A chunked body may be as large as the limit.
+        let length = body.length().and_then(|length| usize::try_from(length).ok());
+        let length = length.unwrap_or(usize::MAX).min(self.api.config.json_bytes_max);
+        // The HTTP server has validated the escapes, so this doesn't fail.
+        let Some(path) = percent::decode(request.path(), Part::Path) else {
+            return Response::new(StatusCode::BAD_REQUEST).into();
+        };
+        if !path.starts_with(KV_PREFIX.as_bytes())
+            && let Some(clean) = clean_path(&path)
+        {
+            return redirect(&request, &clean).into();
+        }
+        let began = Instant::now();
+        let (index, path_param) = match find_route(request.method(), &path) {
+            RouteMatch::Route(index, path_param) => (index, path_param),
+            RouteMatch::MethodNotAllowed => {
+                let status = match disabled_message(&self.api.config, &path) {
+                    Some(text) => Response::text(StatusCode::UNAUTHORIZED, text),
+                    None => Response::new(StatusCode::METHOD_NOT_ALLOWED),
+                };
+                return with_headers(status, &self.headers()).into();
+            }
+            RouteMatch::MissingSlash(subtree) => return redirect(&request, subtree).into(),
+            RouteMatch::NotFound if *path == *b"/" => {
+                return Response::text(StatusCode::OK, "Consul Agent").into();
+            }
+            RouteMatch::NotFound => return Response::new(StatusCode::NOT_FOUND).into(),
+        };
+        let route = &ROUTES[index];
+        let timer = self.latencies.timer(index, request.method(), began);
+        let response = if let Some(text) = disabled_message(&self.api.config, &path) {
+            Response::text(StatusCode::UNAUTHORIZED, text).into()
+        } else {
+            let writes = !matches!(route.policy, Read);
+            let respond = || {
+                let mut query = QueryString::parse(request.query())?;
+                if !self.api.config.legacy_responses {
+                    query = query.with_alias("dc", "datacenter");
+                }
+                let call = Call { api: &self.api, request: &request, path_param, query, body };
+                restrictions.check_writer(&request, writes)?;
+                if writes {
+                    self.check_site(&request)?;
+                }
+                unsupported::check(&call, &path)?;
+                match route.policy {
+                    Write => self.source(&request).sync_scope(|| route.call(call)),
+                    Read | Stream => route.call(call),
+                }
+            };
+            respond().unwrap_or_else(ResponseFuture::Ready)
+        };
+        match (response, route.policy) {
+            (ResponseFuture::Ready(response), _) => {
+                timer.stop();
+                with_headers(response, &self.headers()).into()
+            }
+            (ResponseFuture::Pending(response), Read) => {
+                ServiceResponse::LongPoll(self.finish(timer, response))
+            }
+            (ResponseFuture::Pending(response), Write) => {
+                let response = self.source(&request).scope(self.with_body_permit(length, response));
+                ServiceResponse::Deferred(self.finish(timer, response))
+            }
+            (ResponseFuture::Pending(response), Stream) => {
+                ServiceResponse::Deferred(self.finish(timer, response))
+            }
+        }
+    }
+
+    /// Refuses a write for a page of a site that the configured headers don't allow.
+    fn check_site(&self, request: &Request) -> Result<(), Response> {
+        let headers = self.headers();
+        let allowed = headers.iter().find(|(name, _)| name == "Access-Control-Allow-Origin");
+        let allowed = allowed.map(|(_, value)| value.to_string());
+        cross_site::check(request, allowed.as_deref().map(str::as_bytes))
+    }
+
+    /// Returns the client that the writes of this request count for.
+    fn source(&self, request: &Request) -> Source {
+        Source::of_client(&self.agent_name, request.peer().map(|peer| peer.ip()))
+    }
+
+    /// Delays a handler until the permits for a body of this length are available.
+    fn with_body_permit(
+        &self,
+        length: usize,
+        response: BoxFuture<'static, Response>,
+    ) -> BoxFuture<'static, Response> {
+        if length <= SMALL_BODY {
+            return response;
+        }
+        let permits = Arc::clone(&self.body_permits);
+        let length = u32::try_from(length).unwrap_or(u32::MAX);
+        let length = length.min(self.api.config.bodies_bytes_max);
+        Box::pin(async move {
+            // This fails only if the semaphore is closed, which never happens.
+            let _permit = permits.acquire_many_owned(length).await;
+            response.await
+        })
+    }
+
+    /// Adds the configured headers to a response and records its latency.
+    fn finish(
+        &self,
+        timer: Timer,
+        response: impl Future<Output = Response> + Send + 'static,
+    ) -> BoxFuture<'static, Response> {
+        let headers = self.headers();
+        Box::pin(response.map(move |response| {
+            timer.stop();
+            with_headers(response, &headers)
+        }))
+    }
+
+    /// Replaces the configured headers of all further responses.
+    pub fn set_response_headers(&self, headers: &[(String, String)]) {
+        let headers = response_headers(headers, &self.api.config, &self.api.agent);
+        *self.headers.write().unwrap_or_else(PoisonError::into_inner) = headers;
+    }
+
+    fn headers(&self) -> Headers {
+        let headers = self.headers.read().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(&headers)
+    }
+}
+
+/// The text of the 401 response if the feature of this path is disabled.
+fn disabled_message(config: &Config, path: &[u8]) -> Option<&'static str> {
+    const ACL_PATHS: [&[u8]; 3] = [b"/v1/acl/", b"/v1/internal/acl/", b"/v1/agent/token/"];
+    if config.acl_datacenter.is_empty() && ACL_PATHS.iter().any(|it| path.starts_with(it)) {
+        return Some(crate::error::ACLS_DISABLED);
+    }
+    if config.disable_coordinates && path.starts_with(b"/v1/coordinate/") {
+        return Some("Coordinate support disabled");
+    }
+    None
+}

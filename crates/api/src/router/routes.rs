@@ -1,0 +1,304 @@
+//! The table of all endpoints, and the search for the route of a request.
+//!
+//! As in the original, routes match prefixes of the decoded path, and each handler has its methods.
+
+use http_server::{Method, Request, Response};
+
+use crate::call::{Call, Handler, ResponseFuture};
+use crate::endpoints::{
+    acl, agent, catalog, coordinate, event, health, kv, openapi, operator, query, session,
+    snapshot, status, summary, txn,
+};
+use crate::percent::{self, Part};
+use Path::{Exact, Prefix};
+use Policy::{Read, Stream, Write};
+use Verb::{Any, Delete, Get, Post, Put};
+
+/// The prefix of keys. Paths below it are never redirected: which key `//a` or `b/../a` means depends on the existing
+/// keys, so the servers resolve it.
+pub(super) const KV_PREFIX: &str = "/v1/kv/";
+
+/// An endpoint.
+pub(super) struct Route {
+    pub(super) verb: Verb,
+    pub(super) path: Path,
+    pub(super) policy: Policy,
+    handler: Handler,
+}
+
+/// The method of a route.
+#[derive(Clone, Copy)]
+pub(super) enum Verb {
+    /// Any method: most handlers of the original don't check it.
+    Any,
+    Get,
+    Put,
+    Post,
+    Delete,
+}
+
+/// The path of a route.
+#[derive(Clone, Copy)]
+pub(super) enum Path {
+    /// Exactly this path.
+    Exact(&'static str),
+    /// All paths with this prefix. The rest is the path parameter of the handler.
+    Prefix(&'static str),
+}
+
+/// What happens to a pending response when the client disconnects, and whether its request body is in memory.
+#[derive(Clone, Copy)]
+pub(super) enum Policy {
+    /// The request is cancelled.
+    Read,
+    /// The request runs to completion. Its body is held in memory.
+    Write,
+    /// The request runs to completion. Its body is streamed.
+    Stream,
+}
+
+const fn route(verb: Verb, path: Path, policy: Policy, handler: Handler) -> Route {
+    Route { verb, path, policy, handler }
+}
+
+/// All endpoints.
+pub(super) const ROUTES: &[Route] = &[
+    route(Get, Prefix(KV_PREFIX), Read, kv::get),
+    route(Put, Prefix(KV_PREFIX), Write, kv::put),
+    route(Delete, Prefix(KV_PREFIX), Write, kv::delete),
+    // A transaction that only reads could be cancelled, but only its body shows that it does.
+    route(Put, Exact("/v1/txn"), Write, txn::txn),
+    route(Any, Prefix("/v1/health/service/"), Read, health::service),
+    route(Any, Prefix("/v1/health/node/"), Read, health::node),
+    route(Any, Prefix("/v1/health/checks/"), Read, health::checks),
+    route(Any, Prefix("/v1/health/state/"), Read, health::state),
+    route(Any, Exact("/v1/catalog/register"), Write, catalog::register),
+    route(Any, Exact("/v1/catalog/deregister"), Write, catalog::deregister),
+    route(Any, Exact("/v1/catalog/datacenters"), Read, catalog::datacenters),
+    route(Any, Exact("/v1/catalog/nodes"), Read, catalog::nodes),
+    route(Any, Exact("/v1/catalog/services"), Read, catalog::services),
+    route(Any, Prefix("/v1/catalog/service/"), Read, catalog::service),
+    route(Any, Prefix("/v1/catalog/node/"), Read, catalog::node),
+    route(Get, Prefix("/v1/catalog/node-services/"), Read, catalog::node_services),
+    route(Put, Exact("/v1/session/create"), Write, session::create),
+    route(Put, Prefix("/v1/session/destroy/"), Write, session::destroy),
+    route(Put, Prefix("/v1/session/renew/"), Write, session::renew),
+    route(Any, Prefix("/v1/session/info/"), Read, session::info),
+    route(Any, Prefix("/v1/session/node/"), Read, session::node),
+    route(Any, Exact("/v1/session/list"), Read, session::list),
+    route(Post, Exact("/v1/query"), Write, query::create),
+    route(Get, Exact("/v1/query"), Read, query::list),
+    route(Get, Prefix("/v1/query/"), Read, query::get),
+    route(Put, Prefix("/v1/query/"), Write, query::update),
+    route(Delete, Prefix("/v1/query/"), Write, query::delete),
+    route(Put, Exact("/v1/acl/create"), Write, acl::create),
+    route(Put, Exact("/v1/acl/update"), Write, acl::update),
+    route(Put, Prefix("/v1/acl/destroy/"), Write, acl::destroy),
+    route(Put, Prefix("/v1/acl/clone/"), Write, acl::clone),
+    route(Any, Prefix("/v1/acl/info/"), Read, acl::info),
+    route(Any, Exact("/v1/acl/list"), Read, acl::list),
+    route(Put, Exact("/v1/acl/bootstrap"), Write, acl::token::bootstrap),
+    route(Get, Exact("/v1/acl/token/self"), Read, acl::token::own),
+    route(Put, Exact("/v1/acl/token"), Write, acl::token::create),
+    route(Get, Prefix("/v1/acl/token/"), Read, acl::token::get),
+    route(Put, Prefix("/v1/acl/token/"), Write, acl::token::update),
+    route(Delete, Prefix("/v1/acl/token/"), Write, acl::token::delete),
+    route(Get, Exact("/v1/acl/tokens"), Read, acl::token::list),
+    route(Put, Exact("/v1/acl/policy"), Write, acl::policy::put),
+    route(Get, Prefix("/v1/acl/policy/"), Read, acl::policy::get),
+    route(Put, Prefix("/v1/acl/policy/"), Write, acl::policy::put),
+    route(Delete, Prefix("/v1/acl/policy/"), Write, acl::policy::delete),
+    route(Get, Exact("/v1/acl/policies"), Read, acl::policy::list),
+    route(Put, Exact("/v1/acl/role"), Write, acl::role::put),
+    route(Get, Prefix("/v1/acl/role/"), Read, acl::role::get),
+    route(Put, Prefix("/v1/acl/role/"), Write, acl::role::put),
+    route(Delete, Prefix("/v1/acl/role/"), Write, acl::role::delete),
+    route(Get, Exact("/v1/acl/roles"), Read, acl::role::list),
+    route(Post, Exact("/v1/internal/acl/authorize"), Write, acl::authorize::authorize),
+    route(Put, Prefix("/v1/agent/token/"), Write, acl::agent_token::set),
+    route(Any, Exact("/v1/acl/replication"), Read, acl::replication::status),
+    route(Put, Exact("/v1/acl/replication/accept-loss"), Write, acl::replication::accept_loss),
+    route(Put, Prefix("/v1/event/fire/"), Write, event::fire),
+    route(Any, Exact("/v1/event/list"), Read, event::list),
+    route(Any, Exact("/v1/coordinate/datacenters"), Read, coordinate::datacenters),
+    route(Any, Exact("/v1/coordinate/nodes"), Read, coordinate::nodes),
+    route(Get, Prefix("/v1/coordinate/node/"), Read, coordinate::node),
+    route(Put, Exact("/v1/coordinate/update"), Write, coordinate::update),
+    route(Get, Exact("/v1/openapi.json"), Read, openapi::document),
+    route(Any, Exact("/v1/status/leader"), Read, status::leader),
+    route(Any, Exact("/v1/status/peers"), Read, status::peers),
+    route(Any, Exact("/v1/agent/self"), Read, agent::identity::agent_self),
+    route(Get, Exact("/v1/agent/version"), Read, agent::identity::version),
+    route(Get, Exact("/v1/agent/configuration"), Read, agent::identity::configuration),
+    route(Get, Exact("/v1/agent/host"), Read, agent::identity::host),
+    route(Get, Exact("/v1/agent/doctor"), Read, agent::doctor::doctor),
+    route(Get, Exact("/v1/agent/profile"), Read, agent::profile::profile),
+    route(Any, Exact("/v1/agent/members"), Read, agent::members::members),
+    route(Any, Prefix("/v1/agent/join/"), Write, agent::join),
+    route(Any, Prefix("/v1/agent/force-leave/"), Write, agent::force_leave::force_leave),
+    route(Put, Exact("/v1/agent/leave"), Write, agent::leave),
+    route(Put, Exact("/v1/agent/reload"), Write, agent::reload),
+    route(Get, Exact("/v1/agent/monitor"), Read, agent::monitor),
+    route(Get, Exact("/v1/agent/metrics"), Read, agent::metrics::metrics),
+    route(Any, Exact("/v1/agent/services"), Read, agent::services::services),
+    route(Any, Exact("/v1/agent/checks"), Read, agent::services::checks),
+    route(Any, Exact("/v1/agent/check/register"), Write, agent::services::register_check),
+    route(Any, Prefix("/v1/agent/check/deregister/"), Write, agent::services::deregister_check),
+    route(Any, Prefix("/v1/agent/check/pass/"), Write, agent::services::pass),
+    route(Any, Prefix("/v1/agent/check/warn/"), Write, agent::services::warn),
+    route(Any, Prefix("/v1/agent/check/fail/"), Write, agent::services::fail),
+    route(Put, Prefix("/v1/agent/check/update/"), Write, agent::services::update),
+    route(Any, Exact("/v1/agent/service/register"), Write, agent::services::register_service),
+    route(Any, Prefix("/v1/agent/service/deregister/"), Write, agent::services::deregister_service),
+    route(
+        Put,
+        Prefix("/v1/agent/service/maintenance/"),
+        Write,
+        agent::services::service_maintenance,
+    ),
+    route(Get, Prefix("/v1/agent/service/"), Read, agent::health::service),
+    route(Get, Prefix("/v1/agent/health/service/id/"), Read, agent::health::by_id),
+    route(Get, Prefix("/v1/agent/health/service/name/"), Read, agent::health::by_name),
+    route(Put, Exact("/v1/agent/maintenance"), Write, agent::services::node_maintenance),
+    route(Get, Exact("/v1/operator/raft/configuration"), Read, operator::raft_configuration),
+    route(Delete, Exact("/v1/operator/raft/peer"), Write, operator::raft_remove_peer),
+    route(Post, Exact("/v1/operator/raft/transfer-leader"), Write, operator::raft_transfer_leader),
+    route(
+        Get,
+        Exact("/v1/operator/autopilot/configuration"),
+        Read,
+        operator::autopilot::configuration,
+    ),
+    route(
+        Put,
+        Exact("/v1/operator/autopilot/configuration"),
+        Write,
+        operator::autopilot::configure,
+    ),
+    route(Get, Exact("/v1/operator/autopilot/health"), Read, operator::autopilot::health),
+    route(Get, Exact("/v1/operator/autopilot/state"), Read, operator::autopilot::state),
+    route(Get, Exact("/v1/operator/limits"), Read, operator::lanes::limits),
+    route(Put, Exact("/v1/operator/limits"), Write, operator::lanes::set_limits),
+    route(Get, Exact("/v1/operator/verify"), Read, operator::comparison::verify),
+    route(Get, Exact("/v1/operator/usage"), Read, operator::usage::usage),
+    route(Get, Exact("/v1/operator/keyring"), Read, operator::keys),
+    route(Post, Exact("/v1/operator/keyring"), Write, operator::install_key),
+    route(Put, Exact("/v1/operator/keyring"), Write, operator::use_key),
+    route(Delete, Exact("/v1/operator/keyring"), Write, operator::remove_key),
+    route(Get, Exact("/v1/operator/replication"), Read, operator::kv_replication::status),
+    route(Delete, Exact("/v1/operator/replication"), Write, operator::kv_replication::forget),
+    route(
+        Post,
+        Exact("/v1/operator/replication/accept-deletions"),
+        Write,
+        operator::kv_replication::accept_deletions,
+    ),
+    route(Any, Exact("/v1/internal/ui/services"), Read, summary::services),
+    route(Any, Exact("/v1/internal/ui/nodes"), Read, summary::nodes),
+    route(Any, Prefix("/v1/internal/ui/node/"), Read, summary::node),
+    route(Get, Exact("/v1/internal/ui/problems"), Read, summary::problems),
+    route(Get, Exact("/v1/internal/ui/keys"), Read, summary::keys),
+    route(Get, Exact("/v1/snapshot"), Read, snapshot::save),
+    route(Put, Exact("/v1/snapshot"), Stream, snapshot::restore),
+    route(Put, Exact("/v1/snapshot/part"), Stream, snapshot::restore_part),
+    route(Put, Exact("/v1/snapshot/compare"), Stream, snapshot::restore_preview::compare),
+];
+
+/// The method and path of every endpoint. The method is `ANY` if all are accepted. A path that ends with a slash is a
+/// prefix.
+pub fn endpoints() -> impl Iterator<Item = (&'static str, &'static str)> {
+    ROUTES.iter().map(Route::endpoint)
+}
+
+impl Route {
+    fn endpoint(&self) -> (&'static str, &'static str) {
+        let method = match self.verb {
+            Any => "ANY",
+            Get => "GET",
+            Put => "PUT",
+            Post => "POST",
+            Delete => "DELETE",
+        };
+        let (Exact(path) | Prefix(path)) = self.path;
+        (method, path)
+    }
+
+    pub(super) fn call(&self, call: Call<'_>) -> Result<ResponseFuture, Response> {
+        if scheduler::profile::is_recording() {
+            return agent::profile::call_labeled(call, self.endpoint(), self.handler);
+        }
+        (self.handler)(call)
+    }
+}
+
+/// Returns the path of the request's route, with `*` for its parameter.
+pub(crate) fn template(request: &Request) -> Option<String> {
+    let path = percent::decode(request.path(), Part::Path)?;
+    let RouteMatch::Route(index, _) = find_route(request.method(), &path) else { return None };
+    Some(match ROUTES[index].path {
+        Exact(path) => path.to_owned(),
+        Prefix(prefix) => format!("{prefix}*"),
+    })
+}
+
+/// Returns whether the request may be cancelled when its client disconnects.
+pub(crate) fn is_read(request: &Request) -> bool {
+    let path = percent::decode(request.path(), Part::Path).unwrap_or_default();
+    let route = find_route(request.method(), &path);
+    matches!(route, RouteMatch::Route(index, _) if matches!(ROUTES[index].policy, Read))
+}
+
+pub(super) enum RouteMatch<'a> {
+    /// The index of the route, and the path parameter.
+    Route(usize, &'a [u8]),
+    /// The path has a route, but not for this method.
+    MethodNotAllowed,
+    /// The path is the prefix of a route without its final slash. The value is the whole prefix.
+    MissingSlash(&'static [u8]),
+    NotFound,
+}
+
+pub(super) fn find_route<'a>(method: &Method, path: &'a [u8]) -> RouteMatch<'a> {
+    let mut found = RouteMatch::NotFound;
+    // A path below a prefix doesn't fall back to a shorter one that is listed later.
+    let mut longest = 0;
+    for (index, route) in ROUTES.iter().enumerate() {
+        let path_param = match route.path {
+            Exact(exact) if *path == *exact.as_bytes() => &[],
+            Prefix(prefix) if prefix.len() < longest => continue,
+            Prefix(prefix) => match path.strip_prefix(prefix.as_bytes()) {
+                Some(path_param) => {
+                    longest = prefix.len();
+                    path_param
+                }
+                None => {
+                    if prefix.as_bytes().strip_suffix(b"/") == Some(path)
+                        && matches!(found, RouteMatch::NotFound)
+                    {
+                        longest = prefix.len();
+                        found = RouteMatch::MissingSlash(prefix.as_bytes());
+                    }
+                    continue;
+                }
+            },
+            Exact(_) => continue,
+        };
+        if route.verb.is(method) {
+            return RouteMatch::Route(index, path_param);
+        }
+        found = RouteMatch::MethodNotAllowed;
+    }
+    found
+}
+
+impl Verb {
+    pub(super) fn is(self, method: &Method) -> bool {
+        match self {
+            Any => true,
+            Get => method == Method::GET,
+            Put => method == Method::PUT,
+            Post => method == Method::POST,
+            Delete => method == Method::DELETE,
+        }
+    }
+}
