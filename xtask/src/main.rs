@@ -14,6 +14,7 @@ mod cargo;
 mod check;
 mod cluster;
 mod console;
+mod docs;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod layout;
 mod package;
@@ -53,6 +54,12 @@ const COMMANDS: &[Command] = &[
         operands: "",
         about: "check the project's own rules, such as imports between crates and links in documents",
         run: check::tidy,
+    },
+    Command {
+        name: "docs",
+        operands: "[--serve]",
+        about: "build the manual as a site with search in target/book; requires mdbook; --serve: serve it on localhost, and rebuild it after each change",
+        run: docs::docs,
     },
     Command {
         name: "console",

@@ -8,6 +8,7 @@ mod commits;
 mod documents;
 mod edges;
 mod fuzzing;
+mod links;
 mod sources;
 
 use std::collections::BTreeSet;
@@ -47,6 +48,7 @@ pub(crate) fn findings(tree: &Tree, members: &[Member]) -> Vec<Finding> {
     let mut findings = Vec::new();
     findings.extend(edges::check(tree, members));
     findings.extend(documents::check(tree));
+    findings.extend(links::check(tree));
     findings.extend(changelog::check(tree));
     findings.extend(sources::check(tree));
     findings.extend(fuzzing::check(tree));

@@ -1,27 +1,23 @@
 //! Checks that documents have one first-level heading each, and that the files that they name exist.
 
-use super::{Finding, Tree};
+use super::{File, Finding, Tree};
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for file in tree.ending_in(".md").filter(|file| !file.path.starts_with("fixtures/")) {
+    for file in documents(tree) {
         findings.extend(headings(&file.path, &file.text));
         for (line, name) in quoted(&file.text) {
             if looks_like_a_path(tree, name) && !exists(tree, &file.path, name) {
                 findings.push(Finding::new(&file.path, line, format!("{name} does not exist")));
             }
         }
-        for (line, target) in links(&file.text) {
-            if !exists(tree, &file.path, target) {
-                findings.push(Finding::new(
-                    &file.path,
-                    line,
-                    format!("the link target {target} does not exist"),
-                ));
-            }
-        }
     }
     findings
+}
+
+/// Returns the Markdown files, without those of the test data.
+pub(super) fn documents(tree: &Tree) -> impl Iterator<Item = &File> {
+    tree.ending_in(".md").filter(|file| !file.path.starts_with("fixtures/"))
 }
 
 fn headings(path: &str, text: &str) -> Option<Finding> {
@@ -35,7 +31,7 @@ fn headings(path: &str, text: &str) -> Option<Finding> {
 }
 
 /// Returns the lines outside of code blocks with their numbers, from 1.
-fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
+pub(super) fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut in_code = false;
     text.lines().enumerate().filter_map(move |(at, line)| {
         if line.trim_start().starts_with("```") {
@@ -49,17 +45,6 @@ fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
 fn quoted(text: &str) -> impl Iterator<Item = (usize, &str)> {
     prose(text)
         .flat_map(|(at, line)| line.split('`').skip(1).step_by(2).map(move |name| (at, name)))
-}
-
-/// Returns the targets of links to files, without URLs.
-fn links(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    prose(text).flat_map(|(at, line)| {
-        line.split("](").skip(1).filter_map(move |rest| {
-            let target = rest.split(')').next()?.split('#').next()?;
-            (!target.is_empty() && !target.contains("://") && !target.starts_with("mailto:"))
-                .then_some((at, target))
-        })
-    })
 }
 
 /// Returns whether a quoted text names a file or folder of this project, and not a URL path, a type or a file on a user's
@@ -98,7 +83,7 @@ fn exists(tree: &Tree, document: &str, name: &str) -> bool {
 }
 
 /// Returns the path from the root for a path that is relative to `document`.
-fn resolve(document: &str, mut name: &str) -> String {
+pub(super) fn resolve(document: &str, mut name: &str) -> String {
     let mut parts: Vec<&str> = document.split('/').collect();
     parts.pop();
     while let Some(rest) = name.strip_prefix("../")
@@ -127,13 +112,14 @@ mod tests {
 
     #[test]
     fn texts_that_are_no_project_paths_are_ignored() {
-        let document = "# A\n`/v1/kv/foo` `application/json` `data/raft` `meta.json` `a.b::c` `x/<name>.rs` `--out x.rs`\n[site](https://example.com) [below](#part)\n";
+        let document = "# A\n`/v1/kv/foo` `application/json` `data/raft` `meta.json` `a.b::c` `x/<name>.rs` `--out x.rs`\n";
         assert_eq!(findings(document), Vec::<String>::new());
     }
 
     #[test]
     fn paths_are_found_from_the_root_from_a_crate_and_by_bare_name() {
-        let document = "# A\n`deny.toml` `docs/log.md` `docs/` `store/src/tables/` `crates/store` `kv.rs` [log](docs/log.md#part)\n";
+        let document =
+            "# A\n`deny.toml` `docs/log.md` `docs/` `store/src/tables/` `crates/store` `kv.rs`\n";
         assert_eq!(findings(document), Vec::<String>::new());
     }
 
@@ -146,15 +132,13 @@ mod tests {
 
     #[test]
     fn missing_files_are_reported() {
-        let document =
-            "# A\n`store/src/none.rs`\n`docs/none`\n`none.toml`\n[there](docs/none.md)\n";
+        let document = "# A\n`store/src/none.rs`\n`docs/none`\n`none.toml`\n";
         assert_eq!(
             findings(document),
             [
                 "README.md:2: store/src/none.rs does not exist",
                 "README.md:3: docs/none does not exist",
                 "README.md:4: none.toml does not exist",
-                "README.md:5: the link target docs/none.md does not exist",
             ],
         );
     }
