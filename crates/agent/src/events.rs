@@ -335,7 +335,7 @@ mod tests {
 
     #[test]
     fn decodes_the_documented_example() {
-        let page = include_str!("../../../docs/guides/events.md");
+        let page = include_str!("../../../docs/internals/event-protocol.md");
         let bytes = manual::hex(page, "hex event");
         let gossip_event = gossip::UserEvent {
             ltime: 5,

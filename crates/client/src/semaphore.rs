@@ -424,7 +424,7 @@ mod tests {
 
     #[test]
     fn the_value_is_written_as_documented() {
-        let page = include_str!("../../../docs/guides/locks.md");
+        let page = include_str!("../../../docs/internals/lock-protocol.md");
         let example = page.lines().find(|line| line.starts_with("{\"Limit\""));
         let example = example.unwrap();
         let slots: Slots = serde_json::from_str(example).unwrap();

@@ -1,6 +1,6 @@
 //! The encoding of user events: a name and an envelope, both opaque to gossip.
 //!
-//! `docs/guides/events.md` specifies it. It is part of this crate because servers encode events and all
+//! `docs/internals/event-protocol.md` specifies it. It is part of this crate because servers encode events and all
 //! agents decode them.
 
 use model::{EVENT_VERSION, Error, EventFilters, NewEvent, Text, UserEvent, parse_uuid};

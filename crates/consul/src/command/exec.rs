@@ -1,4 +1,4 @@
-//! `consul exec`. `docs/guides/events.md` describes the protocol between the command and the agents.
+//! `consul exec`. `docs/internals/event-protocol.md` describes the protocol between the command and the agents.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Write as _;

@@ -50,7 +50,7 @@ fn page() -> String {
     }
     let mut shared: Vec<&Flag> = Vec::new();
     for syntax in commands() {
-        let _ = writeln!(page, "\n## {}\n\n{}\n", syntax.name, syntax.about);
+        let _ = writeln!(page, "\n## {}\n\n{}\n", syntax.name, syntax.about.replace('<', "\\<"));
         let usage = format!("consul {} [options] {}", syntax.name, syntax.arguments);
         let _ = writeln!(page, "```text\n{}\n```\n", usage.trim_end());
         let _ = writeln!(page, "```sh\n{}\n```", syntax.example.trim_end());
