@@ -5,11 +5,13 @@
 //! Common argument parsers don't accept `-http-addr=x` and `-stale=false`, hence this one.
 //!
 //! Each command has one table, a [`Syntax`], for both the parser and the text of `-h`.
+//! Its groups of flags are structs, which the macro `flags!` declares, so a misspelled flag does not compile.
 
-use std::collections::BTreeMap;
+pub(crate) mod fields;
+
 use std::fmt::Write as _;
-use std::time::Duration;
 
+pub(crate) use self::fields::{GoTime, Ordered, Pairs, flags};
 pub use daemon::config::spelling::nearest;
 
 use model::GoDuration;
@@ -40,6 +42,7 @@ pub struct Flag {
     placeholder: &'static str,
     help: &'static str,
     hidden: bool,
+    key: &'static str,
 }
 
 impl Flag {
@@ -55,12 +58,22 @@ impl Flag {
         placeholder: &'static str,
         help: &'static str,
     ) -> Self {
-        Self { name, value, placeholder, help, hidden: false }
+        Self { name, value, placeholder, help, hidden: false, key: "" }
     }
 
     /// Hides the flag from `-h` and shell completion; it is still accepted.
     pub const fn hidden(self) -> Self {
         Self { hidden: true, ..self }
+    }
+
+    /// Makes the flag set this key of the agent's configuration.
+    pub(crate) const fn with_key(self, key: &'static str) -> Self {
+        Self { key, ..self }
+    }
+
+    /// Returns the key of the agent's configuration that the flag sets; empty for other flags.
+    pub(crate) const fn key(&self) -> &'static str {
+        self.key
     }
 
     /// Returns the name, without the dash.
@@ -129,7 +142,6 @@ pub enum ParseError {
 /// A parsed command line.
 #[derive(Debug, Clone)]
 pub struct Parsed {
-    flags: &'static [&'static [Flag]],
     given: Vec<(&'static str, String)>,
     /// Positional arguments.
     pub arguments: Vec<String>,
@@ -181,7 +193,7 @@ impl Syntax {
             flag.check(&value).map_err(ParseError::Invalid)?;
             given.push((flag.name, value));
         }
-        Ok(Parsed { flags: self.flags, given, arguments: rest.cloned().collect() })
+        Ok(Parsed { given, arguments: rest.cloned().collect() })
     }
 
     /// Returns the first line of the help: how the command is called.
@@ -242,83 +254,14 @@ impl Syntax {
 }
 
 impl Parsed {
-    /// Returns whether the flag is on the command line.
-    pub fn given(&self, name: &str) -> bool {
-        self.given.iter().any(|(given, _)| *given == name)
+    /// Returns whether one of these flags is on the command line.
+    pub fn has_any(&self, flags: &[Flag]) -> bool {
+        self.given_flags().any(|(name, _)| flags.iter().any(|flag| flag.name == name))
     }
 
     /// Returns the flags on the command line with their values, in order.
     pub fn given_flags(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.given.iter().map(|(name, text)| (*name, text.as_str()))
-    }
-
-    /// Returns all values of a repeatable flag.
-    pub fn values(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.given_flags().filter(move |(given, _)| *given == name).map(|(_, text)| text)
-    }
-
-    /// Returns the pairs of a repeatable flag `-name=key=value`.
-    ///
-    /// # Errors
-    /// If a value has no `=`.
-    pub fn pairs(&self, name: &str) -> Result<BTreeMap<String, String>, String> {
-        let pair = |text: &str| match text.split_once('=') {
-            Some((key, value)) => Ok((key.to_owned(), value.to_owned())),
-            None => Err(format!("invalid value {text:?} for flag -{name}: expected key=value")),
-        };
-        self.values(name).map(pair).collect()
-    }
-
-    /// Returns the value of a boolean flag.
-    pub fn switch(&self, name: &str) -> bool {
-        match (self.last(name), self.default(name)) {
-            (Some(text), _) => parse_bool(text).unwrap_or(false),
-            (None, Value::Switch(default)) => default,
-            (None, _) => false,
-        }
-    }
-
-    /// Returns the value of a string flag.
-    pub fn text(&self, name: &str) -> &str {
-        match (self.last(name), self.default(name)) {
-            (Some(text), _) => text,
-            (None, Value::Text(default) | Value::Duration(default)) => default,
-            (None, _) => "",
-        }
-    }
-
-    /// Returns the value of a signed integer flag.
-    pub fn int(&self, name: &str) -> i64 {
-        match (self.last(name), self.default(name)) {
-            (Some(text), _) => parse_int(text).unwrap_or(0),
-            (None, Value::Int(default)) => default,
-            (None, _) => 0,
-        }
-    }
-
-    /// Returns the value of an unsigned integer flag.
-    pub fn uint(&self, name: &str) -> u64 {
-        match (self.last(name), self.default(name)) {
-            (Some(text), _) => parse_uint(text).unwrap_or(0),
-            (None, Value::Uint(default)) => default,
-            (None, _) => 0,
-        }
-    }
-
-    /// Returns the value of a duration flag; `None` if it is negative, or not given and without a default.
-    pub fn duration(&self, name: &str) -> Option<Duration> {
-        GoDuration::parse(self.text(name)).ok().filter(|span| span.0 >= 0).map(GoDuration::to_std)
-    }
-
-    fn last(&self, name: &str) -> Option<&str> {
-        self.given.iter().rev().find(|(given, _)| *given == name).map(|(_, text)| text.as_str())
-    }
-
-    fn default(&self, name: &str) -> Value {
-        all(self.flags)
-            .find(|flag| flag.name == name)
-            .expect("the flag is in the command's table")
-            .value
     }
 }
 
@@ -389,7 +332,37 @@ fn wrap(text: &mut String, indent: &str, paragraph: &str) {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+
+    flags! {
+        struct TryFlags {
+            /// Agent
+            /// address.
+            http_addr: String as "addr" = "127.0.0.1:8500",
+            /// Allow stale results.
+            stale: bool,
+            /// Maximum wait.
+            wait: GoTime as "time" = "2s",
+        }
+
+        struct MoreFlags {
+            /// Flags.
+            flags: Option<u64> as "number",
+            /// Protocol.
+            protocol: i64 as "number" = -1,
+            /// Agent to join.
+            join: Vec<String> as "addr",
+            /// Source.
+            in_: Ordered as "path",
+            /// Other source.
+            also: Ordered as "path",
+            /// Metadata.
+            meta: Pairs as "key=value",
+            _rpc_addr: String,
+        }
+    }
 
     const SYNTAX: Syntax = Syntax {
         name: "try",
@@ -397,19 +370,7 @@ mod tests {
         summary: "Try a thing",
         about: "Try a thing.",
         example: "consul try thing",
-        flags: &[
-            &[
-                Flag::new("http-addr", Value::Text("127.0.0.1:8500"), "addr", "Agent address."),
-                Flag::switch("stale", false, "Allow stale results."),
-                Flag::new("wait", Value::Duration("2s"), "time", "Maximum wait."),
-            ],
-            &[
-                Flag::new("flags", Value::Uint(0), "number", "Flags."),
-                Flag::new("protocol", Value::Int(-1), "number", "Protocol."),
-                Flag::new("join", Value::List, "addr", "Agent to join."),
-                Flag::new("rpc-addr", Value::Text(""), "addr", "Ignored.").hidden(),
-            ],
-        ],
+        flags: &[TryFlags::TABLE, MoreFlags::TABLE],
     };
 
     fn parse(line: &str) -> Result<Parsed, ParseError> {
@@ -438,8 +399,8 @@ mod tests {
         ];
         for (line, address, stale, rest) in cases {
             let parsed = parse(line).unwrap();
-            assert_eq!(parsed.text("http-addr"), address, "{line}");
-            assert_eq!(parsed.switch("stale"), stale, "{line}");
+            assert_eq!(TryFlags::read(&parsed).http_addr, address, "{line}");
+            assert_eq!(TryFlags::read(&parsed).stale, stale, "{line}");
             assert_eq!(parsed.arguments.join(" "), rest, "{line}");
         }
     }
@@ -448,16 +409,26 @@ mod tests {
     fn parses_numbers_durations_and_lists() {
         let parsed =
             parse("-flags=0x1f -protocol -3 -wait 1m30s -join a -join=b -rpc-addr x").unwrap();
-        assert_eq!(parsed.uint("flags"), 31);
-        assert_eq!(parsed.int("protocol"), -3);
-        assert_eq!(parsed.duration("wait"), Some(Duration::from_secs(90)));
-        let joins: Vec<_> = parsed.given_flags().filter(|(name, _)| *name == "join").collect();
-        assert_eq!(joins, [("join", "a"), ("join", "b")]);
+        let flags = MoreFlags::read(&parsed);
+        assert_eq!((flags.flags, flags.protocol), (Some(31), -3));
+        assert_eq!(flags.join, ["a", "b"]);
+        assert_eq!(TryFlags::read(&parsed).wait.to_std(), Some(Duration::from_secs(90)));
 
         let untouched = parse("").unwrap();
-        assert_eq!(untouched.int("protocol"), -1);
-        assert_eq!(untouched.duration("wait"), Some(Duration::from_secs(2)));
-        assert!(!untouched.given("wait"));
+        let flags = MoreFlags::read(&untouched);
+        assert_eq!((flags.flags, flags.protocol), (None, -1));
+        assert_eq!(TryFlags::read(&untouched).wait.to_std(), Some(Duration::from_secs(2)));
+        assert!(!untouched.has_any(TryFlags::TABLE) && parsed.has_any(TryFlags::TABLE));
+    }
+
+    #[test]
+    fn merges_lists_in_order_and_splits_pairs() {
+        let flags = MoreFlags::read(&parse("-in=a -meta=k=v=w -also=b -in=c").unwrap());
+        let merged: Vec<_> = Ordered::merge([(1, &flags.also), (2, &flags.in_)]).collect();
+        assert_eq!(merged, [(2, "a"), (1, "b"), (2, "c")]);
+        assert_eq!(flags.meta.unwrap()["k"], "v=w");
+        let error = MoreFlags::read(&parse("-meta=k").unwrap()).meta.unwrap_err();
+        assert_eq!(error, "invalid value \"k\" for flag -meta: expected key=value");
     }
 
     #[test]

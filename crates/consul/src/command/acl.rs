@@ -145,7 +145,8 @@ impl AclCommand {
             }
             Self::CloneToken => {
                 let id = lookup.selected_id(Token, parsed).await?;
-                let description = parsed.text("description");
+                let description =
+                    &syntax::Description::read(parsed).description.unwrap_or_default();
                 Outcome::One(Token, client.acl_clone_token(&id, description, &options).await?)
             }
             Self::SetAgentToken => set_agent_token(&client, parsed, console).await?,
@@ -192,16 +193,6 @@ async fn set_agent_token(
     };
     client.agent_set_token(kind.as_str(), &secret).await?;
     Ok(Outcome::Message(format!("ACL token {name:?} set successfully")))
-}
-
-/// Returns the values of a flag, which the command need not have.
-fn values<'a>(parsed: &'a Parsed, flag: &str) -> Vec<&'a str> {
-    parsed.given_flags().filter(|(name, _)| *name == flag).map(|(_, value)| value).collect()
-}
-
-/// Returns whether a switch is on, which the command need not have.
-fn is_on(parsed: &Parsed, flag: &str) -> bool {
-    parsed.given(flag) && parsed.switch(flag)
 }
 
 #[cfg(test)]

@@ -4,7 +4,15 @@ use client::AclReplication;
 
 use super::{OK, http};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax};
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `acl replication`.
+    struct ReplicationFlags {
+        /// Delete the retained tokens. Requires a management token.
+        accept_loss: bool,
+    }
+}
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "acl replication",
@@ -13,15 +21,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
     about: "Show the status of a datacenter's replica of the ACL tokens. If the ACL datacenter is rebuilt or restored \
             without its tokens, the replica retains them until they are restored there or you accept their loss.",
     example: "consul acl replication -datacenter=dc2\nconsul acl replication -accept-loss -datacenter=dc2",
-    flags: &[
-        &[Flag::switch(
-            "accept-loss",
-            false,
-            "Delete the retained tokens. Requires a management token.",
-        )],
-        http::DATACENTER,
-        http::AGENT,
-    ],
+    flags: &[ReplicationFlags::TABLE, http::DATACENTER, http::AGENT],
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
@@ -41,7 +41,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         let status = client.acl_replication(&options.datacenter).await;
         let status =
             status.map_err(|error| format!("Error reading the replication status: {error}"))?;
-        if !parsed.switch("accept-loss") {
+        if !ReplicationFlags::read(parsed).accept_loss {
             return Ok(describe(status));
         }
         let accepted = client.acl_replication_accept_loss(&options).await;

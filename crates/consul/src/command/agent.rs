@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use super::FAILED;
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::fields::{self, Each};
+use crate::flags::{Flag, Ordered, Parsed, Syntax, flags};
 use daemon::config::{self, Arguments, Document, Host, Settings};
 
 pub(super) const SYNTAX: Syntax = Syntax {
@@ -17,244 +18,180 @@ pub(super) const SYNTAX: Syntax = Syntax {
             first and a server doesn't.",
     example: "consul agent -dev\n\
               consul agent -server -bootstrap-expect=1 -data-dir=/var/lib/consul -bind=10.0.0.1",
-    flags: &[FILES, DEVELOPMENT, IDENTITY, ADDRESSES, JOINING, REST],
+    flags: &[FILES, ModeFlags::TABLE, ROLE, DataDirFlag::TABLE, SETTINGS],
 };
 
-const fn text(name: &'static str, placeholder: &'static str, help: &'static str) -> Flag {
-    Flag::new(name, Value::Text(""), placeholder, help)
+flags! {
+    /// Flags that name configuration files.
+    struct FileFlags {
+        /// Configuration file to read: HCL if it ends in .hcl, else JSON.
+        config_file: Ordered as "path",
+        /// Directory of configuration files; those that end in .json or .hcl are read in alphabetical order.
+        config_dir: Ordered as "path",
+        /// Read all files as hcl or json, regardless of their names.
+        config_format: Each as "format",
+        /// Configuration in HCL, which overrides files and other flags.
+        hcl: Vec<String> as "text",
+    }
+
+    /// Flags that have no key of their own.
+    pub(super) struct ModeFlags {
+        /// Run a single server in memory, for development.
+        dev: bool,
+        // Deprecated name of -datacenter.
+        dc: String,
+    }
+
+    /// Flag for the data directory, which is also checked before the configuration is read.
+    pub(super) struct DataDirFlag {
+        /// Directory for the agent's state. Required without -dev.
+        data_dir: Option<String> as "path",
+    }
 }
 
-const fn many(name: &'static str, placeholder: &'static str, help: &'static str) -> Flag {
-    Flag::new(name, Value::List, placeholder, help)
+pub(super) const FILES: &[Flag] = FileFlags::TABLE;
+
+/// Declares flags that each set a key of the configuration, in the form of `flags!`.
+macro_rules! key_flags {
+    ($($(#[doc = $help:literal])* $name:literal: $kind:ty $(as $placeholder:literal)? $(= $default:literal)? => $key:literal,)*) => {
+        &[$({
+            let value = <$kind as fields::Field>::VALUE;
+            $(let value = fields::with_default(value, concat!($default));)?
+            fields::flag($name.as_bytes(), value, concat!($($placeholder)?), concat!($($help),*)).with_key($key)
+        },)*]
+    };
 }
 
-const fn int(name: &'static str, placeholder: &'static str, help: &'static str) -> Flag {
-    Flag::new(name, Value::Int(0), placeholder, help)
-}
+/// The flags that `-h` shows before `-data-dir`.
+pub(super) const ROLE: &[Flag] = key_flags! {
+    /// Run as a server.
+    "server": bool => "server",
+    /// Bootstrap a cluster with this server alone.
+    "bootstrap": bool => "bootstrap",
+    /// Number of servers to wait for before bootstrapping the cluster.
+    "bootstrap-expect": i64 as "number" => "bootstrap_expect",
+};
 
-const fn switch(name: &'static str, help: &'static str) -> Flag {
-    Flag::switch(name, false, help)
-}
-
-/// Flags for configuration files.
-pub(super) const FILES: &[Flag] = &[
-    many("config-file", "path", "Configuration file to read: HCL if it ends in .hcl, else JSON."),
-    many(
-        "config-dir",
-        "path",
-        "Directory of configuration files; those that end in .json or .hcl are read in alphabetical order.",
-    ),
-    text("config-format", "format", "Read all files as hcl or json, regardless of their names."),
-    many("hcl", "text", "Configuration in HCL, which overrides files and other flags."),
-];
-
-/// Flag for development mode.
-pub(super) const DEVELOPMENT: &[Flag] =
-    &[switch("dev", "Run a single server in memory, for development.")];
-
-/// Flags for the role and the identity of the agent.
-pub(super) const IDENTITY: &[Flag] = &[
-    switch("server", "Run as a server."),
-    switch("bootstrap", "Bootstrap a cluster with this server alone."),
-    int(
-        "bootstrap-expect",
-        "number",
-        "Number of servers to wait for before bootstrapping the cluster.",
-    ),
-    text("data-dir", "path", "Directory for the agent's state. Required without -dev."),
-    text("datacenter", "name", "Datacenter of the agent. [default: dc1]"),
-    text("dc", "name", "Deprecated name of -datacenter.").hidden(),
-    text("node", "name", "Name of this node, unique in the datacenter. Defaults to the host name."),
-    text("node-id", "uuid", "Unique ID of this node, which survives renaming it."),
-    many("node-meta", "key:value", "Metadata of this node, for filters in queries."),
-    text("domain", "name", "DNS domain to answer for. [default: consul.]"),
-    text("alt-domain", "name", "Second DNS domain to answer for."),
-    Flag::new("protocol", Value::Int(-1), "number", "Protocol version to announce, 2 or 3."),
-];
-
-/// Flags for addresses and ports.
-pub(super) const ADDRESSES: &[Flag] = &[
-    text("bind", "address", "Address to bind for traffic between agents."),
-    text("advertise", "address", "Address to advertise to other agents, instead of -bind."),
-    text(
-        "advertise-wan",
-        "address",
-        "Address to advertise to other datacenters, instead of -advertise.",
-    ),
-    text("serf-lan-bind", "address", "Address to bind for LAN gossip, instead of -bind."),
-    text("serf-wan-bind", "address", "Address to bind for WAN gossip, instead of -bind."),
-    text("client", "address", "Address to bind for the HTTP API and DNS. [default: 127.0.0.1]"),
-    int(
-        "http-port",
-        "port",
-        "Port of the HTTP API; a negative number disables it. [default: 8500]",
-    ),
-    int("https-port", "port", "Port of the HTTPS API, which is disabled by default."),
-    int("server-port", "port", "Port for RPC between agents. [default: 8300]"),
-    int("serf-lan-port", "port", "Port for LAN gossip. [default: 8301]"),
-    int("serf-wan-port", "port", "Port for WAN gossip. [default: 8302]"),
-    int(
-        "dns-port",
-        "port",
-        "Port of the DNS server; a negative number disables it. [default: 8600]",
-    ),
-    many("recursor", "address", "Upstream DNS server for names outside of -domain."),
-];
-
-/// Flags for joining a cluster.
-pub(super) const JOINING: &[Flag] = &[
-    many("join", "address", "Agent to join at startup."),
-    many("join-wan", "address", "Server of another datacenter to join at startup."),
-    many(
-        "retry-join",
-        "address",
-        "Agent to join at startup, with retries, or 'provider=aws ...' or 'provider=gce ...'.",
-    ),
-    text("retry-interval", "time", "Time between attempts to join. [default: 30s]"),
-    int("retry-max", "number", "Maximum number of attempts to join; unlimited by default."),
-    many(
-        "retry-join-wan",
-        "address",
-        "Server of another datacenter to join at startup, with retries.",
-    ),
-    text(
-        "retry-interval-wan",
-        "time",
-        "Time between attempts to join with -retry-join-wan. [default: 30s]",
-    ),
-    int("retry-max-wan", "number", "Ignored; -retry-join-wan tries until it succeeds."),
-    text("retry-join-ec2-region", "name", "Amazon EC2 region to discover agents in."),
-    text("retry-join-ec2-tag-key", "key", "Tag key of the Amazon EC2 instances to join."),
-    text("retry-join-ec2-tag-value", "value", "Tag value of the Amazon EC2 instances to join."),
-    text(
-        "retry-join-gce-project-name",
-        "name",
-        "Google Compute Engine project to discover agents in.",
-    ),
-    text(
-        "retry-join-gce-zone-pattern",
-        "regexp",
-        "Google Compute Engine zones to discover agents in.",
-    ),
-    text("retry-join-gce-tag-value", "tag", "Tag of the Google Compute Engine instances to join."),
-    text("retry-join-gce-credentials-file", "path", "JSON file with Google credentials."),
-    switch("rejoin", "Rejoin the cluster at startup even after the agent has left it."),
-    switch("disable-keyring-file", "Keep gossip keys in memory only."),
-    text("encrypt", "key", "Gossip encryption key in base64, from 'consul keygen'."),
-];
-
-const LATER: &str = "Ignored: flag of a later release.";
-
-/// Other flags.
-pub(super) const REST: &[Flag] = &[
-    text("log-level", "level", "Log level: TRACE, DEBUG, INFO, WARN or ERR. [default: INFO]"),
-    switch("log-json", "Write the log as JSON."),
-    text("log-file", "path", "Log to this file as well, or to consul.log if it ends with a slash."),
-    int("log-rotate-bytes", "number", "Rotate the log file at this size."),
-    text("log-rotate-duration", "time", "Rotate the log file at this age. [default: 24h]"),
-    int("log-rotate-max-files", "number", "Rotated log files to keep; 0 keeps all, -1 none."),
-    text("default-query-time", "time", "Wait of a blocking query without ?wait. [default: 5m]"),
-    text("max-query-time", "time", "Longest wait of a blocking query. [default: 10m]"),
-    text(
-        "compatible-version",
-        "version",
-        "Consul version to announce; 0.7.1 gives that release's responses. [default: 1.8.0]",
-    ),
-    text("pid-file", "path", "File to write the agent's process ID to."),
-    switch("syslog", "Log to syslog as well."),
-    switch("ui", "Enable the built-in web UI."),
-    text("ui-dir", "path", "Serve a web UI from this directory."),
-    text("atlas", "name", "Ignored: the service was shut down.").hidden(),
-    // Flags of later releases that can be ignored without a difference.
-    switch("auto-reload-config", LATER).hidden(),
-    switch("disable-host-node-id", LATER).hidden(),
-    switch(
-        "enable-local-script-checks",
-        "Refuse script checks from other hosts even with an ACL token. Files may always define them.",
-    ),
-    switch(
-        "enable-script-checks",
-        "Allow script checks in registrations over HTTP, even if the HTTP API isn't limited to this host.",
-    ),
-    text("grpc-port", "port", LATER).hidden(),
-    text("grpc-tls-port", "port", LATER).hidden(),
-    text("raft-protocol", "number", LATER).hidden(),
-    text("ui-content-path", "path", LATER).hidden(),
-    switch("atlas-join", "Ignored: the service was shut down.").hidden(),
-    text("atlas-token", "token", "Ignored: the service was shut down.").hidden(),
-    text("atlas-endpoint", "url", "Ignored: the service was shut down.").hidden(),
-];
-
-/// The configuration key that each flag sets. Flags without an entry are handled by [`arguments`].
-const FLAG_KEYS: &[(&str, &str)] = &[
-    ("advertise", "advertise_addr"),
-    ("advertise-wan", "advertise_addr_wan"),
-    ("alt-domain", "alt_domain"),
-    ("atlas", "atlas_infrastructure"),
-    ("atlas-endpoint", "atlas_endpoint"),
-    ("atlas-join", "atlas_join"),
-    ("atlas-token", "atlas_token"),
-    ("auto-reload-config", "auto_reload_config"),
-    ("bind", "bind_addr"),
-    ("bootstrap", "bootstrap"),
-    ("bootstrap-expect", "bootstrap_expect"),
-    ("client", "client_addr"),
-    ("compatible-version", "compatible_version"),
-    ("data-dir", "data_dir"),
-    ("datacenter", "datacenter"),
-    ("default-query-time", "default_query_time"),
-    ("disable-host-node-id", "disable_host_node_id"),
-    ("disable-keyring-file", "disable_keyring_file"),
-    ("dns-port", "ports.dns"),
-    ("domain", "domain"),
-    ("enable-local-script-checks", "enable_local_script_checks"),
-    ("enable-script-checks", "enable_script_checks"),
-    ("encrypt", "encrypt"),
-    ("grpc-port", "ports.grpc"),
-    ("grpc-tls-port", "ports.grpc_tls"),
-    ("http-port", "ports.http"),
-    ("https-port", "ports.https"),
-    ("join", "start_join"),
-    ("join-wan", "start_join_wan"),
-    ("log-file", "log_file"),
-    ("log-json", "log_json"),
-    ("log-level", "log_level"),
-    ("log-rotate-bytes", "log_rotate_bytes"),
-    ("log-rotate-duration", "log_rotate_duration"),
-    ("log-rotate-max-files", "log_rotate_max_files"),
-    ("max-query-time", "max_query_time"),
-    ("node", "node_name"),
-    ("node-id", "node_id"),
-    ("node-meta", "node_meta"),
-    ("pid-file", "pid_file"),
-    ("protocol", "protocol"),
-    ("raft-protocol", "raft_protocol"),
-    ("recursor", "recursors"),
-    ("rejoin", "rejoin_after_leave"),
-    ("retry-interval", "retry_interval"),
-    ("retry-interval-wan", "retry_interval_wan"),
-    ("retry-join", "retry_join"),
-    ("retry-join-ec2-region", "retry_join_ec2.region"),
-    ("retry-join-ec2-tag-key", "retry_join_ec2.tag_key"),
-    ("retry-join-ec2-tag-value", "retry_join_ec2.tag_value"),
-    ("retry-join-gce-credentials-file", "retry_join_gce.credentials_file"),
-    ("retry-join-gce-project-name", "retry_join_gce.project_name"),
-    ("retry-join-gce-tag-value", "retry_join_gce.tag_value"),
-    ("retry-join-gce-zone-pattern", "retry_join_gce.zone_pattern"),
-    ("retry-join-wan", "retry_join_wan"),
-    ("retry-max", "retry_max"),
-    ("retry-max-wan", "retry_max_wan"),
-    ("serf-lan-bind", "serf_lan_bind"),
-    ("serf-lan-port", "ports.serf_lan"),
-    ("serf-wan-bind", "serf_wan_bind"),
-    ("serf-wan-port", "ports.serf_wan"),
-    ("server", "server"),
-    ("server-port", "ports.server"),
-    ("syslog", "enable_syslog"),
-    ("ui", "ui"),
-    ("ui-content-path", "ui_content_path"),
-    ("ui-dir", "ui_dir"),
-];
+/// The other flags with a key.
+pub(super) const SETTINGS: &[Flag] = key_flags! {
+    /// Datacenter of the agent. [default: dc1]
+    "datacenter": String as "name" => "datacenter",
+    /// Name of this node, unique in the datacenter. Defaults to the host name.
+    "node": String as "name" => "node_name",
+    /// Unique ID of this node, which survives renaming it.
+    "node-id": String as "uuid" => "node_id",
+    /// Metadata of this node, for filters in queries.
+    "node-meta": Vec<String> as "key:value" => "node_meta",
+    /// DNS domain to answer for. [default: consul.]
+    "domain": String as "name" => "domain",
+    /// Second DNS domain to answer for.
+    "alt-domain": String as "name" => "alt_domain",
+    /// Protocol version to announce, 2 or 3.
+    "protocol": i64 as "number" = -1 => "protocol",
+    /// Address to bind for traffic between agents.
+    "bind": String as "address" => "bind_addr",
+    /// Address to advertise to other agents, instead of -bind.
+    "advertise": String as "address" => "advertise_addr",
+    /// Address to advertise to other datacenters, instead of -advertise.
+    "advertise-wan": String as "address" => "advertise_addr_wan",
+    /// Address to bind for LAN gossip, instead of -bind.
+    "serf-lan-bind": String as "address" => "serf_lan_bind",
+    /// Address to bind for WAN gossip, instead of -bind.
+    "serf-wan-bind": String as "address" => "serf_wan_bind",
+    /// Address to bind for the HTTP API and DNS. [default: 127.0.0.1]
+    "client": String as "address" => "client_addr",
+    /// Port of the HTTP API; a negative number disables it. [default: 8500]
+    "http-port": i64 as "port" => "ports.http",
+    /// Port of the HTTPS API, which is disabled by default.
+    "https-port": i64 as "port" => "ports.https",
+    /// Port for RPC between agents. [default: 8300]
+    "server-port": i64 as "port" => "ports.server",
+    /// Port for LAN gossip. [default: 8301]
+    "serf-lan-port": i64 as "port" => "ports.serf_lan",
+    /// Port for WAN gossip. [default: 8302]
+    "serf-wan-port": i64 as "port" => "ports.serf_wan",
+    /// Port of the DNS server; a negative number disables it. [default: 8600]
+    "dns-port": i64 as "port" => "ports.dns",
+    /// Upstream DNS server for names outside of -domain.
+    "recursor": Vec<String> as "address" => "recursors",
+    /// Agent to join at startup.
+    "join": Vec<String> as "address" => "start_join",
+    /// Server of another datacenter to join at startup.
+    "join-wan": Vec<String> as "address" => "start_join_wan",
+    /// Agent to join at startup, with retries, or 'provider=aws ...' or 'provider=gce ...'.
+    "retry-join": Vec<String> as "address" => "retry_join",
+    /// Time between attempts to join. [default: 30s]
+    "retry-interval": String as "time" => "retry_interval",
+    /// Maximum number of attempts to join; unlimited by default.
+    "retry-max": i64 as "number" => "retry_max",
+    /// Server of another datacenter to join at startup, with retries.
+    "retry-join-wan": Vec<String> as "address" => "retry_join_wan",
+    /// Time between attempts to join with -retry-join-wan. [default: 30s]
+    "retry-interval-wan": String as "time" => "retry_interval_wan",
+    /// Ignored; -retry-join-wan tries until it succeeds.
+    "retry-max-wan": i64 as "number" => "retry_max_wan",
+    /// Amazon EC2 region to discover agents in.
+    "retry-join-ec2-region": String as "name" => "retry_join_ec2.region",
+    /// Tag key of the Amazon EC2 instances to join.
+    "retry-join-ec2-tag-key": String as "key" => "retry_join_ec2.tag_key",
+    /// Tag value of the Amazon EC2 instances to join.
+    "retry-join-ec2-tag-value": String as "value" => "retry_join_ec2.tag_value",
+    /// Google Compute Engine project to discover agents in.
+    "retry-join-gce-project-name": String as "name" => "retry_join_gce.project_name",
+    /// Google Compute Engine zones to discover agents in.
+    "retry-join-gce-zone-pattern": String as "regexp" => "retry_join_gce.zone_pattern",
+    /// Tag of the Google Compute Engine instances to join.
+    "retry-join-gce-tag-value": String as "tag" => "retry_join_gce.tag_value",
+    /// JSON file with Google credentials.
+    "retry-join-gce-credentials-file": String as "path" => "retry_join_gce.credentials_file",
+    /// Rejoin the cluster at startup even after the agent has left it.
+    "rejoin": bool => "rejoin_after_leave",
+    /// Keep gossip keys in memory only.
+    "disable-keyring-file": bool => "disable_keyring_file",
+    /// Gossip encryption key in base64, from 'consul keygen'.
+    "encrypt": String as "key" => "encrypt",
+    /// Log level: TRACE, DEBUG, INFO, WARN or ERR. [default: INFO]
+    "log-level": String as "level" => "log_level",
+    /// Write the log as JSON.
+    "log-json": bool => "log_json",
+    /// Log to this file as well, or to consul.log if it ends with a slash.
+    "log-file": String as "path" => "log_file",
+    /// Rotate the log file at this size.
+    "log-rotate-bytes": i64 as "number" => "log_rotate_bytes",
+    /// Rotate the log file at this age. [default: 24h]
+    "log-rotate-duration": String as "time" => "log_rotate_duration",
+    /// Rotated log files to keep; 0 keeps all, -1 none.
+    "log-rotate-max-files": i64 as "number" => "log_rotate_max_files",
+    /// Wait of a blocking query without ?wait. [default: 5m]
+    "default-query-time": String as "time" => "default_query_time",
+    /// Longest wait of a blocking query. [default: 10m]
+    "max-query-time": String as "time" => "max_query_time",
+    /// Consul version to announce; 0.7.1 gives that release's responses. [default: 1.8.0]
+    "compatible-version": String as "version" => "compatible_version",
+    /// File to write the agent's process ID to.
+    "pid-file": String as "path" => "pid_file",
+    /// Log to syslog as well.
+    "syslog": bool => "enable_syslog",
+    /// Enable the built-in web UI.
+    "ui": bool => "ui",
+    /// Serve a web UI from this directory.
+    "ui-dir": String as "path" => "ui_dir",
+    /// Refuse script checks from other hosts even with an ACL token. Files may always define them.
+    "enable-local-script-checks": bool => "enable_local_script_checks",
+    /// Allow script checks in registrations over HTTP, even if the HTTP API isn't limited to this host.
+    "enable-script-checks": bool => "enable_script_checks",
+    // Ignored: flags of later releases, and of the service Atlas, which was shut down.
+    "atlas": String => "atlas_infrastructure",
+    "auto-reload-config": bool => "auto_reload_config",
+    "disable-host-node-id": bool => "disable_host_node_id",
+    "grpc-port": String => "ports.grpc",
+    "grpc-tls-port": String => "ports.grpc_tls",
+    "raft-protocol": String => "raft_protocol",
+    "ui-content-path": String => "ui_content_path",
+    "atlas-join": bool => "atlas_join",
+    "atlas-token": String => "atlas_token",
+    "atlas-endpoint": String => "atlas_endpoint",
+};
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let settings = match load(parsed) {
@@ -262,8 +199,9 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Err(problem) => {
             console.println(format_args!("==> {problem}"));
             // Without files the mistake is in the command line.
-            if !parsed.given("config-file") && !parsed.given("config-dir") {
-                if !parsed.given("data-dir") && !parsed.switch("dev") {
+            let FileFlags { config_file, config_dir, .. } = FileFlags::read(parsed);
+            if config_file.is_empty() && config_dir.is_empty() {
+                if DataDirFlag::read(parsed).data_dir.is_none() && !ModeFlags::read(parsed).dev {
                     console.eprintln(
                         "Add -data-dir=<path> to store the agent's state there, or -dev to run a server in memory.",
                     );
@@ -289,33 +227,35 @@ fn load(parsed: &Parsed) -> Result<Settings, String> {
 
 /// Converts the flags of [`FILES`].
 pub(super) fn file_arguments(parsed: &Parsed) -> Result<Arguments, String> {
-    let mut arguments = Arguments::default();
-    for (name, text) in parsed.given_flags() {
-        match name {
-            "config-file" | "config-dir" => arguments.sources.push(PathBuf::from(text)),
-            "config-format" if !text.is_empty() => arguments.format = Some(text.parse()?),
-            "hcl" => arguments.hcl.push(text.to_owned()),
-            _ => {}
-        }
+    let flags = FileFlags::read(parsed);
+    let sources = Ordered::merge([((), &flags.config_file), ((), &flags.config_dir)]);
+    let sources = sources.map(|((), path)| PathBuf::from(path)).collect();
+    let mut arguments = Arguments { sources, hcl: flags.hcl, ..Arguments::default() };
+    for format in flags.config_format.0.iter().filter(|format| !format.is_empty()) {
+        arguments.format = Some(format.parse()?);
     }
     Ok(arguments)
 }
 
 /// Converts the flags into the input of [`config::load`].
 pub(super) fn arguments(parsed: &Parsed) -> Result<Arguments, String> {
-    let mut arguments = Arguments { dev: parsed.switch("dev"), ..file_arguments(parsed)? };
+    let ModeFlags { dev, dc } = ModeFlags::read(parsed);
+    let mut arguments = Arguments { dev, ..file_arguments(parsed)? };
     let mut flags = Document::new();
     let mut set =
         |key, text: &str| flags.set_text(key, text).map_err(|error| format!("Error: {error}"));
     for (name, text) in parsed.given_flags() {
-        if let Some((_, key)) = FLAG_KEYS.iter().find(|(flag, _)| *flag == name) {
-            set(key, text)?;
+        if let Some(flag) = ROLE.iter().chain(SETTINGS).find(|flag| flag.name() == name) {
+            set(flag.key(), text)?;
         }
     }
-    if !parsed.text("dc").is_empty() {
+    if let Some(dir) = DataDirFlag::read(parsed).data_dir {
+        set("data_dir", &dir)?;
+    }
+    if !dc.is_empty() {
         let message = "the 'dc' flag has been deprecated. Use 'datacenter' instead";
         arguments.warnings.push(message.to_owned());
-        set("datacenter", parsed.text("dc"))?;
+        set("datacenter", &dc)?;
     }
     arguments.flags = flags;
     Ok(arguments)
@@ -333,18 +273,8 @@ mod tests {
 
     #[test]
     fn every_flag_has_an_effect() {
-        for flag in SYNTAX.flags.iter().flat_map(|group| group.iter()) {
-            let special = ["config-file", "config-dir", "config-format", "hcl", "dev", "dc"]
-                .contains(&flag.name());
-            let keyed = FLAG_KEYS.iter().filter(|(name, _)| *name == flag.name()).count();
-            assert_eq!(keyed, usize::from(!special), "{}", flag.name());
-        }
-        for (flag, key) in FLAG_KEYS {
-            assert!(
-                SYNTAX.flags.iter().any(|group| group.iter().any(|f| f.name() == *flag)),
-                "{flag}"
-            );
-            assert!(config::keys::find(key).is_some(), "{key}");
+        for flag in ROLE.iter().chain(SETTINGS) {
+            assert!(config::keys::find(flag.key()).is_some(), "{}", flag.name());
         }
     }
 

@@ -5,7 +5,7 @@ use client::{AutopilotConfiguration, Client};
 use super::table::Table;
 use super::{http, output};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{GoTime, Parsed, Syntax, flags};
 
 pub(super) const GET_CONFIG: Syntax = Syntax {
     name: "operator autopilot get-config",
@@ -16,6 +16,22 @@ pub(super) const GET_CONFIG: Syntax = Syntax {
     flags: &[output::FORMAT, http::STALE, http::DATACENTER, http::AGENT],
 };
 
+flags! {
+    /// Flags of `operator autopilot set-config`.
+    struct ConfigFlags {
+        /// Remove failed servers automatically.
+        cleanup_dead_servers: Option<bool>,
+        /// How late a healthy server may respond.
+        last_contact_threshold: Option<GoTime> as "time",
+        /// Log entries that a healthy server may lack.
+        max_trailing_logs: Option<u64> as "number",
+        /// Voters that the cleanup leaves at least.
+        min_quorum: Option<u64> as "number",
+        /// How long a new server must be healthy before it votes.
+        server_stabilization_time: Option<GoTime> as "time",
+    }
+}
+
 pub(super) const SET_CONFIG: Syntax = Syntax {
     name: "operator autopilot set-config",
     arguments: "",
@@ -23,37 +39,7 @@ pub(super) const SET_CONFIG: Syntax = Syntax {
     about: "Change the rules that the flags name, and keep the others. From then on the servers ignore the autopilot \
             settings of their configuration files.",
     example: "consul operator autopilot set-config -cleanup-dead-servers -min-quorum=3",
-    flags: &[
-        &[
-            Flag::switch("cleanup-dead-servers", false, "Remove failed servers automatically."),
-            Flag::new(
-                "last-contact-threshold",
-                Value::Duration(""),
-                "time",
-                "How late a healthy server may respond.",
-            ),
-            Flag::new(
-                "max-trailing-logs",
-                Value::Uint(0),
-                "number",
-                "Log entries that a healthy server may lack.",
-            ),
-            Flag::new(
-                "min-quorum",
-                Value::Uint(0),
-                "number",
-                "Voters that the cleanup leaves at least.",
-            ),
-            Flag::new(
-                "server-stabilization-time",
-                Value::Duration(""),
-                "time",
-                "How long a new server must be healthy before it votes.",
-            ),
-        ],
-        http::DATACENTER,
-        http::AGENT,
-    ],
+    flags: &[ConfigFlags::TABLE, http::DATACENTER, http::AGENT],
 };
 
 pub(super) const STATE: Syntax = Syntax {
@@ -116,15 +102,15 @@ pub(super) async fn set_config(
     let query =
         client::QueryOptions { datacenter: options.datacenter.clone(), ..Default::default() };
     let mut rules = read(client, &query).await?;
-    for (name, text) in parsed.given_flags() {
-        match name {
-            "cleanup-dead-servers" => rules.cleanup_dead_servers = parsed.switch(name),
-            "last-contact-threshold" => rules.last_contact_threshold = text.to_owned(),
-            "max-trailing-logs" => rules.max_trailing_logs = parsed.uint(name),
-            "min-quorum" => rules.min_quorum = parsed.uint(name),
-            "server-stabilization-time" => rules.server_stabilization_time = text.to_owned(),
-            _ => {}
-        }
+    let flags = ConfigFlags::read(parsed);
+    rules.cleanup_dead_servers = flags.cleanup_dead_servers.unwrap_or(rules.cleanup_dead_servers);
+    rules.max_trailing_logs = flags.max_trailing_logs.unwrap_or(rules.max_trailing_logs);
+    rules.min_quorum = flags.min_quorum.unwrap_or(rules.min_quorum);
+    if let Some(GoTime(time)) = flags.last_contact_threshold {
+        rules.last_contact_threshold = time;
+    }
+    if let Some(GoTime(time)) = flags.server_stabilization_time {
+        rules.server_stabilization_time = time;
     }
     let is_written = client.autopilot_cas(&rules, &options).await;
     if !is_written.map_err(|error| format!("Error setting Autopilot configuration: {error}"))? {
@@ -133,7 +119,7 @@ pub(super) async fn set_config(
     console.println("Configuration updated!");
     if rules.modify_index == 0
         && !rules.cleanup_dead_servers
-        && parsed.given_flags().all(|(name, _)| name != "cleanup-dead-servers")
+        && flags.cleanup_dead_servers.is_none()
     {
         console.eprintln(
             "Warning: CleanupDeadServers is now stored as false, so new servers don't take the votes of dead ones; see -cleanup-dead-servers and -min-quorum",

@@ -9,17 +9,17 @@ use super::output::{self, FORMAT};
 use super::table::Table;
 use super::{http, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Pairs, Parsed, Syntax, flags};
 
-const CRITERIA: &[Flag] = &[
-    Flag::new(
-        "filter",
-        Value::Text(""),
-        "expression",
-        "List only what matches this filter expression.",
-    ),
-    Flag::new("node-meta", Value::List, "key=value", "Consider only nodes with this metadata."),
-];
+flags! {
+    /// Flags that select nodes and services.
+    struct Criteria {
+        /// List only what matches this filter expression.
+        filter: String as "expression",
+        /// Consider only nodes with this metadata.
+        node_meta: Pairs as "key=value",
+    }
+}
 
 pub(super) const DATACENTERS: Syntax = Syntax {
     name: "catalog datacenters",
@@ -30,6 +30,18 @@ pub(super) const DATACENTERS: Syntax = Syntax {
     flags: &[FORMAT, http::AGENT, http::DATACENTER, http::STALE],
 };
 
+flags! {
+    /// Flags of `catalog nodes`.
+    struct NodesFlags {
+        /// Print whole IDs, tagged addresses and metadata.
+        detailed: bool,
+        /// Sort by round-trip time from this node, or from _agent.
+        near: String as "node",
+        /// List the node of each instance of this service.
+        service: String as "name",
+    }
+}
+
 pub(super) const NODES: Syntax = Syntax {
     name: "catalog nodes",
     arguments: "",
@@ -37,28 +49,24 @@ pub(super) const NODES: Syntax = Syntax {
     about: "List the nodes in the catalog. With -service, -filter takes the selectors of /v1/catalog/service.",
     example: "consul catalog nodes -service=web\nconsul catalog nodes -filter='Meta.rack == r1'",
     flags: &[
-        &[
-            Flag::switch("detailed", false, "Print whole IDs, tagged addresses and metadata."),
-            Flag::new(
-                "near",
-                Value::Text(""),
-                "node",
-                "Sort by round-trip time from this node, or from _agent.",
-            ),
-            Flag::new(
-                "service",
-                Value::Text(""),
-                "name",
-                "List the node of each instance of this service.",
-            ),
-        ],
-        CRITERIA,
+        NodesFlags::TABLE,
+        Criteria::TABLE,
         FORMAT,
         http::AGENT,
         http::DATACENTER,
         http::STALE,
     ],
 };
+
+flags! {
+    /// Flags of `catalog services`.
+    struct ServicesFlags {
+        /// List only the services of this node.
+        node: String as "name",
+        /// Print the tags of each service.
+        tags: bool,
+    }
+}
 
 pub(super) const SERVICES: Syntax = Syntax {
     name: "catalog services",
@@ -67,11 +75,8 @@ pub(super) const SERVICES: Syntax = Syntax {
     about: "List the names of the services in the catalog. With -node, -filter takes the selectors of /v1/catalog/node.",
     example: "consul catalog services -tags\nconsul catalog services -node-meta=rack=r1",
     flags: &[
-        &[
-            Flag::new("node", Value::Text(""), "name", "List only the services of this node."),
-            Flag::switch("tags", false, "Print the tags of each service."),
-        ],
-        CRITERIA,
+        ServicesFlags::TABLE,
+        Criteria::TABLE,
         FORMAT,
         http::AGENT,
         http::DATACENTER,
@@ -89,10 +94,10 @@ pub(super) fn datacenters(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 }
 
 pub(super) fn nodes(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let read = async |client: &Client, node_meta| {
-        let filter =
-            CatalogFilter { near: parsed.text("near").to_owned(), ..filter(parsed, node_meta) };
-        let service = Some(parsed.text("service")).filter(|name| !name.is_empty());
+    let flags = NodesFlags::read(parsed);
+    let read = async |client: &Client, filter| {
+        let filter = CatalogFilter { near: flags.near.clone(), ..filter };
+        let service = Some(flags.service.as_str()).filter(|name| !name.is_empty());
         Ok(client
             .catalog_nodes_matching(service, &filter, &http::query_options(parsed))
             .await?
@@ -100,24 +105,21 @@ pub(super) fn nodes(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     };
     list(&NODES, parsed, console, read, |nodes, console| match nodes.as_slice() {
         [] => report_no_match("nodes", console),
-        nodes if parsed.switch("detailed") => detailed(nodes).print(console),
+        nodes if flags.detailed => detailed(nodes).print(console),
         nodes => plain(nodes).print(console),
     })
 }
 
 pub(super) fn services(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let read = async |client: &Client, node_meta| {
-        let node = Some(parsed.text("node")).filter(|name| !name.is_empty());
-        let (filter, options) = (filter(parsed, node_meta), http::query_options(parsed));
+    let flags = ServicesFlags::read(parsed);
+    let read = async |client: &Client, filter| {
+        let node = Some(flags.node.as_str()).filter(|name| !name.is_empty());
+        let options = http::query_options(parsed);
         Ok(client.catalog_services_matching(node, &filter, &options).await?.value)
     };
     list(&SERVICES, parsed, console, read, |services, console| {
-        print_services(services, parsed.switch("tags"), console)
+        print_services(services, flags.tags, console)
     })
-}
-
-fn filter(parsed: &Parsed, node_meta: BTreeMap<String, String>) -> CatalogFilter {
-    CatalogFilter { expression: parsed.text("filter").to_owned(), node_meta, near: String::new() }
 }
 
 /// Reads a list with the pairs of `-node-meta`, and prints it.
@@ -125,7 +127,7 @@ fn list<T: Serialize>(
     syntax: &Syntax,
     parsed: &Parsed,
     console: &mut Console<'_>,
-    read: impl AsyncFnOnce(&Client, BTreeMap<String, String>) -> Result<T, client::Error>,
+    read: impl AsyncFnOnce(&Client, CatalogFilter) -> Result<T, client::Error>,
     pretty: impl FnOnce(&T, &mut Console<'_>),
 ) -> u8 {
     if let count @ 1.. = parsed.arguments.len() {
@@ -138,7 +140,9 @@ fn list<T: Serialize>(
     let subject = syntax.name.trim_start_matches("catalog ");
     let result = http::block_on(async {
         let client = http::client(parsed, console).map_err(|error| http::connect_error(&error))?;
-        let rows = read(&client, parsed.pairs("node-meta")?).await;
+        let Criteria { filter: expression, node_meta } = Criteria::read(parsed);
+        let filter = CatalogFilter { expression, node_meta: node_meta?, near: String::new() };
+        let rows = read(&client, filter).await;
         rows.map_err(|error| format!("Error listing {subject}: {error}"))
     });
     match result {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::{OK, agent, http, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax};
+use crate::flags::{Parsed, Syntax, flags};
 use daemon::config::{self, Host};
 use daemon::run;
 
@@ -18,6 +18,14 @@ pub(super) const TEST: Syntax = Syntax {
     flags: &[agent::FILES],
 };
 
+flags! {
+    /// Flags of `validate`.
+    struct ValidateFlags {
+        /// Print nothing if the configuration is valid.
+        quiet: bool,
+    }
+}
+
 pub(super) const VALIDATE: Syntax = Syntax {
     name: "validate",
     arguments: "[FILE OR DIRECTORY...]",
@@ -27,13 +35,12 @@ pub(super) const VALIDATE: Syntax = Syntax {
     example: "consul validate /etc/consul.d\n\
               consul validate -data-dir=/var/lib/consul /etc/consul.json",
     flags: &[
-        &[Flag::switch("quiet", false, "Print nothing if the configuration is valid.")],
+        ValidateFlags::TABLE,
         agent::FILES,
-        agent::DEVELOPMENT,
-        agent::IDENTITY,
-        agent::ADDRESSES,
-        agent::JOINING,
-        agent::REST,
+        agent::ModeFlags::TABLE,
+        agent::ROLE,
+        agent::DataDirFlag::TABLE,
+        agent::SETTINGS,
     ],
 };
 
@@ -58,7 +65,7 @@ pub(super) fn validate(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             for warning in warnings {
                 console.eprintln(format_args!("WARNING: {warning}"));
             }
-            if !parsed.switch("quiet") {
+            if !ValidateFlags::read(parsed).quiet {
                 console.println("Configuration is valid!");
             }
             OK

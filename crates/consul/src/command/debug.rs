@@ -14,7 +14,21 @@ use self::archive::Archive;
 use self::scrub::Scrubber;
 use super::{OK, http, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{GoTime, Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `debug`.
+    struct DebugFlags {
+        /// How long to record.
+        duration: GoTime as "duration" = "1m",
+        /// Time between two samples of the metrics.
+        interval: GoTime as "duration" = "10s",
+        /// Name of the archive; .tar.gz is appended if missing. [default: consul-debug-TIME]
+        output: String as "file",
+        /// Capture only this part: agent, doctor, host, members, raft, metrics, logs or state.
+        capture: Vec<String> as "part",
+    }
+}
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "debug",
@@ -24,30 +38,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             time by endpoint, RPC, command and background duty. Secrets are removed; names and addresses remain. An \
             interrupt ends the recording early. If a part fails, the others are still saved, and the exit status is 2.",
     example: "consul debug\nconsul debug -duration=5m -capture=metrics -capture=logs -output=ticket",
-    flags: &[
-        &[
-            Flag::new("duration", Value::Duration("1m"), "duration", "How long to record."),
-            Flag::new(
-                "interval",
-                Value::Duration("10s"),
-                "duration",
-                "Time between two samples of the metrics.",
-            ),
-            Flag::new(
-                "output",
-                Value::Text(""),
-                "file",
-                "Name of the archive; .tar.gz is appended if missing. [default: consul-debug-TIME]",
-            ),
-            Flag::new(
-                "capture",
-                Value::List,
-                "part",
-                "Capture only this part: agent, doctor, host, members, raft, metrics, logs or state.",
-            ),
-        ],
-        http::AGENT,
-    ],
+    flags: &[DebugFlags::TABLE, http::AGENT],
 };
 
 const PARTS: [&str; 8] = ["agent", "doctor", "host", "members", "raft", "metrics", "logs", "state"];
@@ -59,33 +50,35 @@ const INTERVALS_MAX: u32 = 1000;
 const INCOMPLETE: u8 = 2;
 
 /// What to record, and where to.
-struct Plan<'a> {
+struct Plan {
     duration: Duration,
     interval: Duration,
-    parts: Vec<&'a str>,
+    parts: Vec<String>,
     path: String,
 }
 
-impl<'a> Plan<'a> {
-    fn from_flags(parsed: &'a Parsed) -> Result<Self, String> {
+impl Plan {
+    fn from_flags(parsed: &Parsed) -> Result<Self, String> {
+        let flags = DebugFlags::read(parsed);
         if !parsed.arguments.is_empty() {
             return Err("Too many arguments; name the archive with -output".to_owned());
         }
-        let positive = |name: &str| {
-            let span = parsed.duration(name).filter(|span| !span.is_zero());
+        let positive = |name: &str, time: &GoTime| {
+            let span = time.to_std().filter(|span| !span.is_zero());
             span.ok_or_else(|| format!("-{name} must be positive"))
         };
-        let (duration, interval) = (positive("duration")?, positive("interval")?);
+        let duration = positive("duration", &flags.duration)?;
+        let interval = positive("interval", &flags.interval)?;
         if duration / INTERVALS_MAX > interval {
             return Err(format!(
                 "-duration is more than {INTERVALS_MAX} intervals; raise -interval"
             ));
         }
-        let parts: Vec<&str> = parsed.values("capture").collect();
-        if let Some(part) = parts.iter().find(|part| !PARTS.contains(part)) {
+        let parts = flags.capture;
+        if let Some(part) = parts.iter().find(|part| !PARTS.contains(&part.as_str())) {
             return Err(format!("Unknown part {part:?}: expected one of {}", PARTS.join(", ")));
         }
-        let name = match parsed.text("output") {
+        let name = match flags.output.as_str() {
             dir if dir.is_empty() || dir.ends_with('/') => {
                 format!("{dir}consul-debug-{}", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"))
             }
@@ -95,7 +88,7 @@ impl<'a> Plan<'a> {
     }
 
     fn has(&self, part: &str) -> bool {
-        self.parts.is_empty() || self.parts.contains(&part)
+        self.parts.is_empty() || self.parts.iter().any(|it| it == part)
     }
 }
 
@@ -106,13 +99,13 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     }
 }
 
-fn save(plan: &Plan<'_>, parsed: &Parsed, console: &mut Console<'_>) -> Result<u8, String> {
+fn save(plan: &Plan, parsed: &Parsed, console: &mut Console<'_>) -> Result<u8, String> {
     let client = http::client(parsed, console).map_err(|error| http::connect_error(&error))?;
     let mut scrubber = Scrubber::new(client.token().to_owned());
     let writing = |error| format!("Error writing {}: {error}", plan.path);
     let mut archive = Archive::create(plan.path.as_ref()).map_err(writing)?;
     if plan.has("metrics") || plan.has("logs") {
-        console.eprintln(format_args!("Recording for {}...", parsed.text("duration")));
+        console.eprintln(format_args!("Recording for {}...", DebugFlags::read(parsed).duration.0));
     }
     http::block_on(async {
         Box::pin(capture::all(&client, plan, &mut archive, &mut scrubber)).await.map_err(writing)

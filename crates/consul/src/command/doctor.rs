@@ -11,7 +11,17 @@ use doctor::Severity::{Critical, Info, Unchecked, Warning};
 
 use super::{OK, agent, http, output};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{GoTime, Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `doctor`.
+    struct DoctorFlags {
+        /// Data directory of a stopped agent.
+        data_dir: String as "path",
+        /// How long to measure the cost of watches and clients; 0s skips that.
+        sample: GoTime as "duration" = "2s",
+    }
+}
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "doctor",
@@ -23,20 +33,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             could not be examined.",
     example: "consul doctor\n\
               consul doctor -config-dir=/etc/consul.d -data-dir=/var/lib/consul",
-    flags: &[
-        output::FORMAT,
-        &[
-            Flag::new("data-dir", Value::Text(""), "path", "Data directory of a stopped agent."),
-            Flag::new(
-                "sample",
-                Value::Duration("2s"),
-                "duration",
-                "How long to measure the cost of watches and clients; 0s skips that.",
-            ),
-        ],
-        agent::FILES,
-        http::AGENT,
-    ],
+    flags: &[output::FORMAT, DoctorFlags::TABLE, agent::FILES, http::AGENT],
 };
 
 /// Exit statuses, as those of Nagios plugins.
@@ -71,16 +68,17 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 }
 
 fn examine(parsed: &Parsed, console: &mut Console<'_>) -> Result<Vec<Finding>, String> {
+    let flags = DoctorFlags::read(parsed);
     output::wants_json(parsed)?;
     if let Some(argument) = parsed.arguments.first() {
         return Err(format!("Unexpected argument {argument:?}: use -config-dir or -data-dir"));
     }
     let mut arguments = agent::file_arguments(parsed)?;
     let has_config = !arguments.sources.is_empty() || !arguments.hcl.is_empty();
-    let data_dir = Some(parsed.text("data-dir")).filter(|it| !it.is_empty());
+    let data_dir = Some(flags.data_dir.as_str()).filter(|it| !it.is_empty());
     if !has_config && data_dir.is_none() {
         let client = http::client(parsed, console).map_err(|error| http::connect_error(&error))?;
-        let sample = parsed.duration("sample").filter(|it| *it <= SAMPLE_MAX);
+        let sample = flags.sample.to_std().filter(|it| *it <= SAMPLE_MAX);
         let sample = sample.ok_or("-sample must be between 0s and 5m")?;
         return http::block_on(async { Ok(ask_agent(&client, sample).await) });
     }

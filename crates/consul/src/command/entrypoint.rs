@@ -106,10 +106,10 @@ fn ipv4_address(interface: &str) -> Result<IpAddr> {
 fn check_data_dir(flags: &[String]) -> Result<()> {
     // The agent reports invalid flags, and creates a missing directory.
     let Ok(parsed) = agent::SYNTAX.parse(flags) else { return Ok(()) };
-    let directory = parsed.text("data-dir");
+    let directory = &agent::DataDirFlag::read(&parsed).data_dir.unwrap_or_default();
     // With the slash, a plain file is reported as such.
     match rustix::fs::access(format!("{directory}/"), Access::WRITE_OK | Access::EXEC_OK) {
-        Err(error) if error != Errno::NOENT && !parsed.switch("dev") => {
+        Err(error) if error != Errno::NOENT && !agent::ModeFlags::read(&parsed).dev => {
             Err(not_writable(directory, &error.into()))
         }
         _ => Ok(()),

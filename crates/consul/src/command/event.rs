@@ -6,29 +6,29 @@ use model::re2;
 
 use super::{OK, http, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Flag, Parsed, Syntax, flags};
 
-/// Flags that select the agents for an event.
-pub(super) const FILTERS: &[Flag] = &[
-    Flag::new(
-        "node",
-        Value::Text(""),
-        "regexp",
-        "Select nodes whose name matches this regular expression.",
-    ),
-    Flag::new(
-        "service",
-        Value::Text(""),
-        "regexp",
-        "Select nodes with a service whose ID matches this regular expression.",
-    ),
-    Flag::new(
-        "tag",
-        Value::Text(""),
-        "regexp",
-        "With -service, select nodes where that service has a matching tag.",
-    ),
-];
+flags! {
+    /// Flags that select the agents for an event.
+    struct Filters {
+        /// Select nodes whose name matches this regular expression.
+        node: String as "regexp",
+        /// Select nodes with a service whose ID matches this regular expression.
+        service: String as "regexp",
+        /// With -service, select nodes where that service has a matching tag.
+        tag: String as "regexp",
+    }
+}
+
+pub(super) const FILTERS: &[Flag] = Filters::TABLE;
+
+flags! {
+    /// Flags of `event`.
+    struct EventFlags {
+        /// Name of the event. Required.
+        name: String as "name",
+    }
+}
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "event",
@@ -38,16 +38,11 @@ pub(super) const SYNTAX: Syntax = Syntax {
             Events spread by gossip within about a second; their order and their delivery aren't guaranteed. Name, \
             payload and filters can have about 430 bytes in total. To react to events, use a watch of type event.",
     example: "consul event -name=deploy -service=web v2",
-    flags: &[
-        &[Flag::new("name", Value::Text(""), "name", "Name of the event. Required.")],
-        FILTERS,
-        http::DATACENTER,
-        http::AGENT,
-    ],
+    flags: &[EventFlags::TABLE, FILTERS, http::DATACENTER, http::AGENT],
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let name = parsed.text("name");
+    let EventFlags { name } = EventFlags::read(parsed);
     if name.is_empty() {
         return usage_error(console, &SYNTAX, "Event name must be specified");
     }
@@ -63,7 +58,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Ok(client) => client,
         Err(error) => return http::fail(console, http::connect_error(&error)),
     };
-    let event = NewEvent { name: name.to_owned(), payload, ..filters(parsed) };
+    let event = NewEvent { name, payload, ..filters(parsed) };
     let options = http::write_options(parsed);
     let fired = http::block_on(async {
         locate_agent(&client).await?;
@@ -81,12 +76,13 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 
 /// Validates the filter flags.
 pub(super) fn check_filters(parsed: &Parsed) -> Result<(), String> {
-    for name in ["node", "service", "tag"] {
-        if let Err(error) = re2::compile(parsed.text(name).as_bytes()) {
+    let flags = Filters::read(parsed);
+    for (name, text) in [("node", &flags.node), ("service", &flags.service), ("tag", &flags.tag)] {
+        if let Err(error) = re2::compile(text.as_bytes()) {
             return Err(format!("Failed to compile {name} filter regexp: {error}"));
         }
     }
-    if !parsed.text("tag").is_empty() && parsed.text("service").is_empty() {
+    if !flags.tag.is_empty() && flags.service.is_empty() {
         return Err("Cannot provide tag filter without service filter.".to_owned());
     }
     Ok(())
@@ -94,10 +90,11 @@ pub(super) fn check_filters(parsed: &Parsed) -> Result<(), String> {
 
 /// Returns an event without name and payload, with the filters of the flags.
 pub(super) fn filters(parsed: &Parsed) -> NewEvent {
+    let flags = Filters::read(parsed);
     NewEvent {
-        node_filter: parsed.text("node").to_owned(),
-        service_filter: parsed.text("service").to_owned(),
-        tag_filter: parsed.text("tag").to_owned(),
+        node_filter: flags.node,
+        service_filter: flags.service,
+        tag_filter: flags.tag,
         ..NewEvent::default()
     }
 }

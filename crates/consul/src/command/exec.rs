@@ -19,7 +19,21 @@ use super::event::{self, check_filters, filters, locate_agent};
 use super::remote_session::bind_to_server;
 use super::{FAILED, OK, http, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{GoTime, Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `exec`.
+    struct ExecFlags {
+        /// Prefix of the keys for the job and its output.
+        prefix: String as "key" = "_rexec",
+        /// Time without results after which the command ends; doubled while a node is still executing.
+        wait: GoTime as "duration" = "2s",
+        /// Time to let the job replicate to all servers before nodes are notified.
+        wait_repl: GoTime as "duration" = "200ms",
+        /// Print each step and each acknowledgement.
+        verbose: bool,
+    }
+}
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "exec",
@@ -32,32 +46,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             known in advance, so this command ends when no result has arrived for the time of -wait. The exit status is \
             2 if the command failed on a node or didn't finish in time.",
     example: "consul exec -service=web uptime",
-    flags: &[
-        event::FILTERS,
-        &[
-            Flag::new(
-                "prefix",
-                Value::Text("_rexec"),
-                "key",
-                "Prefix of the keys for the job and its output.",
-            ),
-            Flag::new(
-                "wait",
-                Value::Duration("2s"),
-                "duration",
-                "Time without results after which the command ends; doubled while a node is still executing.",
-            ),
-            Flag::new(
-                "wait-repl",
-                Value::Duration("200ms"),
-                "duration",
-                "Time to let the job replicate to all servers before nodes are notified.",
-            ),
-            Flag::switch("verbose", false, "Print each step and each acknowledgement."),
-        ],
-        http::DATACENTER,
-        http::AGENT,
-    ],
+    flags: &[event::FILTERS, ExecFlags::TABLE, http::DATACENTER, http::AGENT],
 };
 
 /// Name of the event that notifies agents of a job.
@@ -110,6 +99,7 @@ struct EventPayload<'a> {
 }
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let flags = ExecFlags::read(parsed);
     let mut command = parsed.arguments.join(" ");
     let mut script = Vec::new();
     if command == "-" {
@@ -129,7 +119,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Ok(client) => client,
         Err(error) => return http::fail(console, http::connect_error(&error)),
     };
-    let wait = parsed.duration("wait").unwrap_or_default();
+    let wait = flags.wait.to_std().unwrap_or_default();
     let spec = JobSpec {
         command,
         script: STANDARD.encode_to_string(script),
@@ -140,17 +130,17 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Err(error) => return http::fail(console, format!("Failed to create job spec: {error}")),
     };
     // Normalized as agents do it, so that both use the same keys.
-    let prefix: Vec<&str> = parsed.text("prefix").split('/').collect();
+    let prefix: Vec<&str> = flags.prefix.split('/').collect();
     let prefix = prefix.into_iter().filter(|part| !part.is_empty());
     let job = Job {
         client,
         body,
         event: filters(parsed),
         prefix: prefix.collect::<Vec<_>>().join("/"),
-        datacenter: parsed.text("datacenter").to_owned(),
+        datacenter: http::datacenter(parsed),
         wait,
-        replication_wait: parsed.duration("wait-repl").unwrap_or_default(),
-        is_verbose: parsed.switch("verbose"),
+        replication_wait: flags.wait_repl.to_std().unwrap_or_default(),
+        is_verbose: flags.verbose,
     };
     match http::block_on(job.run(console)) {
         Ok(status) => status,

@@ -2,7 +2,15 @@
 
 use super::{OK, http, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax};
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `force-leave`.
+    struct ForceLeaveFlags {
+        /// Also remove the member from the member lists.
+        prune: bool,
+    }
+}
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "force-leave",
@@ -12,11 +20,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             instead of after three days. A server also loses its vote. Fail for an unknown name, and for a member that \
             shows that it is still alive.",
     example: "consul force-leave db-3",
-    flags: &[
-        &[Flag::switch("prune", false, "Also remove the member from the member lists.")],
-        http::AGENT,
-        http::RPC,
-    ],
+    flags: &[ForceLeaveFlags::TABLE, http::AGENT, http::RPC],
 };
 
 /// The member has left gossip, and a leader finishes the removal as soon as there is one.
@@ -33,7 +37,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     let done = http::block_on(async {
-        let done = if parsed.switch("prune") {
+        let done = if ForceLeaveFlags::read(parsed).prune {
             client.agent_prune(node).await
         } else {
             client.agent_force_leave(node).await

@@ -10,101 +10,73 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::FAILED;
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Value};
+use crate::flags::{Flag, Parsed, flags};
 
-/// Flags for the address of the agent, the ACL token and TLS.
-pub(super) const AGENT: &[Flag] = &[
-    Flag::new(
-        "http-addr",
-        Value::Text(""),
-        "address",
-        "Address of the agent: host:port, http://host:port, https://host:port or unix:///path. [env: CONSUL_HTTP_ADDR] \
-         [default: 127.0.0.1:8500]",
-    ),
-    Flag::new(
-        "token",
-        Value::Text(""),
-        "token",
-        "ACL token of the request. [env: CONSUL_HTTP_TOKEN]",
-    ),
-    Flag::new(
-        "token-file",
-        Value::Text(""),
-        "file",
-        "File that contains the ACL token; overrides -token. [env: CONSUL_HTTP_TOKEN_FILE]",
-    ),
-    Flag::new(
-        "ca-file",
-        Value::Text(""),
-        "file",
-        "PEM file of the certificate authorities to trust with HTTPS, instead of the system's. [env: CONSUL_CACERT]",
-    ),
-    Flag::new(
-        "ca-path",
-        Value::Text(""),
-        "dir",
-        "Directory of PEM files of certificate authorities to trust with HTTPS. [env: CONSUL_CAPATH]",
-    ),
-    Flag::new(
-        "client-cert",
-        Value::Text(""),
-        "file",
-        "PEM file of the client certificate for HTTPS. [env: CONSUL_CLIENT_CERT]",
-    ),
-    Flag::new(
-        "client-key",
-        Value::Text(""),
-        "file",
-        "PEM file of the client certificate's private key. [env: CONSUL_CLIENT_KEY]",
-    ),
-    Flag::new(
-        "tls-server-name",
-        Value::Text(""),
-        "name",
-        "Name to verify the agent's certificate against, instead of the host in -http-addr. [env: CONSUL_TLS_SERVER_NAME]",
-    ),
-    Flag::switch(
-        "tls-skip-verify",
-        false,
-        "Do not verify the agent's certificate. [env: CONSUL_HTTP_SSL_VERIFY=false]",
-    ),
-];
+flags! {
+    /// Flags for the address of the agent, the ACL token and TLS.
+    pub(super) struct AgentFlags {
+        /// Address of the agent: host:port, http://host:port, https://host:port or unix:///path. [env: CONSUL_HTTP_ADDR]
+        /// [default: 127.0.0.1:8500]
+        http_addr: Option<String> as "address",
+        /// ACL token of the request. [env: CONSUL_HTTP_TOKEN]
+        token: String as "token",
+        /// File that contains the ACL token; overrides -token. [env: CONSUL_HTTP_TOKEN_FILE]
+        token_file: String as "file",
+        /// PEM file of the certificate authorities to trust with HTTPS, instead of the system's. [env: CONSUL_CACERT]
+        ca_file: String as "file",
+        /// Directory of PEM files of certificate authorities to trust with HTTPS. [env: CONSUL_CAPATH]
+        ca_path: String as "dir",
+        /// PEM file of the client certificate for HTTPS. [env: CONSUL_CLIENT_CERT]
+        client_cert: String as "file",
+        /// PEM file of the client certificate's private key. [env: CONSUL_CLIENT_KEY]
+        client_key: String as "file",
+        /// Name to verify the agent's certificate against, instead of the host in -http-addr. [env: CONSUL_TLS_SERVER_NAME]
+        tls_server_name: String as "name",
+        /// Do not verify the agent's certificate. [env: CONSUL_HTTP_SSL_VERIFY=false]
+        tls_skip_verify: bool,
+    }
 
-/// Flag for the datacenter of the request.
-pub(super) const DATACENTER: &[Flag] = &[Flag::new(
-    "datacenter",
-    Value::Text(""),
-    "name",
-    "Datacenter to send the request to, instead of the agent's own.",
-)];
+    /// Flag for the datacenter of the request.
+    struct DatacenterFlag {
+        /// Datacenter to send the request to, instead of the agent's own.
+        datacenter: String as "name",
+    }
 
-/// Flag for stale reads.
-pub(super) const STALE: &[Flag] = &[Flag::switch(
-    "stale",
-    false,
-    "Let any server respond, even without a leader. The result may be out of date.",
-)];
+    /// Flag for stale reads.
+    struct StaleFlag {
+        /// Let any server respond, even without a leader. The result may be out of date.
+        stale: bool,
+    }
 
-/// Flag of the original's separate RPC protocol for the command line; accepted and ignored.
-pub(super) const RPC: &[Flag] =
-    &[Flag::new("rpc-addr", Value::Text(""), "address", "Ignored.").hidden()];
+    /// Flag of the original's separate RPC protocol for the command line; accepted and ignored.
+    struct RpcFlag {
+        // Ignored.
+        rpc_addr: Option<String>,
+    }
+}
+
+pub(super) const AGENT: &[Flag] = AgentFlags::TABLE;
+pub(super) const DATACENTER: &[Flag] = DatacenterFlag::TABLE;
+pub(super) const STALE: &[Flag] = StaleFlag::TABLE;
+pub(super) const RPC: &[Flag] = RpcFlag::TABLE;
 
 /// Creates a client from flags and environment variables.
 pub(super) fn client(parsed: &Parsed, console: &mut Console<'_>) -> Result<Client, client::Error> {
-    let variable = |name| console.env_var(name).map(str::to_owned);
-    let flag = |name| Some(parsed.text(name).to_owned()).filter(|text| !text.is_empty());
-
-    let address = flag("http-addr").or_else(|| variable("CONSUL_HTTP_ADDR"));
+    let flags = AgentFlags::read(parsed);
+    let or_env = |flag: String, name| {
+        Some(flag).filter(|it| !it.is_empty()).or_else(|| console.env_var(name).map(str::to_owned))
+    };
+    let address = or_env(flags.http_addr.unwrap_or_default(), "CONSUL_HTTP_ADDR");
     let address = address.map_or_else(|| Ok(Address::default()), |text| text.parse())?;
-    let token = super::token_file::token(parsed, console)?;
-    let file = |name, or| flag(name).or_else(|| variable(or)).map(PathBuf::from);
+    let token = super::token_file::token(&flags.token_file, &flags.token, console)?;
+    let file = |flag, name| or_env(flag, name).map(PathBuf::from);
     let tls = Tls {
-        ca_file: file("ca-file", "CONSUL_CACERT"),
-        ca_path: file("ca-path", "CONSUL_CAPATH"),
-        cert_file: file("client-cert", "CONSUL_CLIENT_CERT"),
-        key_file: file("client-key", "CONSUL_CLIENT_KEY"),
-        server_name: flag("tls-server-name").or_else(|| variable("CONSUL_TLS_SERVER_NAME")),
-        skip_verification: parsed.switch("tls-skip-verify"),
+        ca_file: file(flags.ca_file, "CONSUL_CACERT"),
+        ca_path: file(flags.ca_path, "CONSUL_CAPATH"),
+        cert_file: file(flags.client_cert, "CONSUL_CLIENT_CERT"),
+        key_file: file(flags.client_key, "CONSUL_CLIENT_KEY"),
+        server_name: or_env(flags.tls_server_name, "CONSUL_TLS_SERVER_NAME"),
+        skip_verification: flags.tls_skip_verify,
     };
     let config = Config { address, token, tls, ..Config::default() };
     Client::new(apply_env(config, console))
@@ -138,25 +110,27 @@ pub(super) fn client_ignoring_rpc_addr(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Client, client::Error> {
-    if parsed.given("rpc-addr") {
+    if RpcFlag::read(parsed).rpc_addr.is_some() {
         console.eprintln("-rpc-addr is ignored: requests go to the HTTP API, see -http-addr");
     }
     client(parsed, console)
 }
 
+/// Returns the value of `-datacenter`, which is empty for the agent's own.
+pub(super) fn datacenter(parsed: &Parsed) -> String {
+    DatacenterFlag::read(parsed).datacenter
+}
+
 /// Returns the options for reads from the flags `-datacenter` and `-stale`.
 pub(super) fn query_options(parsed: &Parsed) -> QueryOptions {
-    let consistency = if parsed.switch("stale") { Consistency::Stale } else { Consistency::Leader };
-    QueryOptions {
-        datacenter: parsed.text("datacenter").to_owned(),
-        consistency,
-        ..QueryOptions::default()
-    }
+    let consistency =
+        if StaleFlag::read(parsed).stale { Consistency::Stale } else { Consistency::Leader };
+    QueryOptions { datacenter: datacenter(parsed), consistency, ..QueryOptions::default() }
 }
 
 /// Returns the options for writes from the flag `-datacenter`.
 pub(super) fn write_options(parsed: &Parsed) -> WriteOptions {
-    WriteOptions { datacenter: parsed.text("datacenter").to_owned(), ..WriteOptions::default() }
+    WriteOptions { datacenter: datacenter(parsed), ..WriteOptions::default() }
 }
 
 /// Runs `work` with a client for the agent, prints its error if it fails, and returns the exit status.

@@ -2,7 +2,15 @@
 
 use super::{OK, http, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax};
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `join`.
+    struct JoinFlags {
+        /// Join a server to the WAN pool, which connects datacenters.
+        wan: bool,
+    }
+}
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "join",
@@ -11,11 +19,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
     about: "Tell a running agent to join a cluster through one or more of its members. One reachable member is enough. \
             An address is host, host:port or [ip]:port, with the port for gossip.",
     example: "consul join 10.0.0.1 10.0.0.2:8301",
-    flags: &[
-        &[Flag::switch("wan", false, "Join a server to the WAN pool, which connects datacenters.")],
-        http::AGENT,
-        http::RPC,
-    ],
+    flags: &[JoinFlags::TABLE, http::AGENT, http::RPC],
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
@@ -27,7 +31,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Ok(client) => client,
         Err(cause) => return http::fail(console, http::connect_error(&cause)),
     };
-    let wan = parsed.switch("wan");
+    let wan = JoinFlags::read(parsed).wan;
     let outcome = http::block_on(async {
         let mut failures = Vec::new();
         for address in &parsed.arguments {

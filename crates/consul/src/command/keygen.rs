@@ -5,7 +5,15 @@ use jiff::Timestamp;
 
 use super::OK;
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax};
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `keygen`.
+    struct KeygenFlags {
+        /// Generate an identity file for encrypted snapshots instead.
+        snapshot: bool,
+    }
+}
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "keygen",
@@ -15,18 +23,14 @@ pub(super) const SYNTAX: Syntax = Syntax {
             With -snapshot, generate a key pair for encrypted snapshots instead. The output is an identity file, which \
             -identity reads; the public key in it is the recipient for -encrypt-to. Don't store it with the snapshots.",
     example: "consul keygen\nconsul keygen -snapshot > backup.key",
-    flags: &[&[Flag::switch(
-        "snapshot",
-        false,
-        "Generate an identity file for encrypted snapshots instead.",
-    )]],
+    flags: &[KeygenFlags::TABLE],
 };
 
 /// Size of a key in bytes, for AES-128 as in the original.
 const KEY_SIZE: usize = 16;
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    if parsed.switch("snapshot") {
+    if KeygenFlags::read(parsed).snapshot {
         let file = Identities::generate().to_file(Timestamp::now());
         console.println(file.expose_secret().trim_end());
         return OK;

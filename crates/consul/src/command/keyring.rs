@@ -4,7 +4,23 @@ use client::KeyChange;
 
 use super::{FAILED, OK, http, output, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `keyring`.
+    struct KeyringFlags {
+        /// Install a new key on all members. They accept it for decryption.
+        install: String as "key",
+        /// Make an installed key the primary one, which all members encrypt with.
+        use_: String as "key",
+        /// Remove a key from all members. It must not be the primary one.
+        remove: String as "key",
+        /// List all keys and the number of members that have each.
+        list: bool,
+        /// Number of members to relay each response through, from 0 to 5. Accepted for compatibility; not needed.
+        relay_factor: u64 as "n",
+    }
+}
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "keyring",
@@ -14,64 +30,28 @@ pub(super) const SYNTAX: Syntax = Syntax {
             primary with -use, and remove the old one. Before each step, check with -list that all members have \
             completed the previous one.",
     example: "consul keyring -list\nconsul keyring -install=pUqJrVyVRj5jsiYEkM/tFQ==",
-    flags: &[
-        &[
-            Flag::new(
-                "install",
-                Value::Text(""),
-                "key",
-                "Install a new key on all members. They accept it for decryption.",
-            ),
-            Flag::new(
-                "use",
-                Value::Text(""),
-                "key",
-                "Make an installed key the primary one, which all members encrypt with.",
-            ),
-            Flag::new(
-                "remove",
-                Value::Text(""),
-                "key",
-                "Remove a key from all members. It must not be the primary one.",
-            ),
-            Flag::switch("list", false, "List all keys and the number of members that have each."),
-            Flag::new(
-                "relay-factor",
-                Value::Uint(0),
-                "n",
-                "Number of members to relay each response through, from 0 to 5. Accepted for compatibility; not needed.",
-            ),
-        ],
-        output::FORMAT,
-        http::AGENT,
-        http::RPC,
-    ],
+    flags: &[KeyringFlags::TABLE, output::FORMAT, http::AGENT, http::RPC],
 };
 
 /// The largest value of `-relay-factor`.
 const RELAY_FACTOR_MAX: u64 = 5;
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let change = |name, change| {
-        let key = parsed.text(name);
-        (!key.is_empty()).then_some((change, key))
-    };
-    let changes: Vec<(KeyChange, &str)> = [
-        change("install", KeyChange::Install),
-        change("use", KeyChange::Use),
-        change("remove", KeyChange::Remove),
-    ]
-    .into_iter()
-    .flatten()
-    .collect();
-    if changes.len() + usize::from(parsed.switch("list")) > 1 {
+    let flags = KeyringFlags::read(parsed);
+    let mut changes = vec![
+        (KeyChange::Install, &flags.install),
+        (KeyChange::Use, &flags.use_),
+        (KeyChange::Remove, &flags.remove),
+    ];
+    changes.retain(|(_, key)| !key.is_empty());
+    if changes.len() + usize::from(flags.list) > 1 {
         return usage_error(console, &SYNTAX, "Only a single action is allowed");
     }
-    if parsed.uint("relay-factor") > RELAY_FACTOR_MAX {
+    if flags.relay_factor > RELAY_FACTOR_MAX {
         let message = "Error parsing relay factor: Relay factor must be in range: [0, 5]";
         return usage_error(console, &SYNTAX, message);
     }
-    if changes.is_empty() && !parsed.switch("list") {
+    if changes.is_empty() && !flags.list {
         let message = "One of -list, -install, -use or -remove must be specified";
         return usage_error(console, &SYNTAX, message);
     }

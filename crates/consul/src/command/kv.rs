@@ -12,16 +12,21 @@ use serde::Serialize;
 use super::http::{self, with_client};
 use super::{output, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Parsed, Syntax, flags};
 use daemon::config;
 use daemon::escape;
 
-const MODIFY_INDEX: Flag = Flag::new(
-    "modify-index",
-    Value::Uint(0),
-    "index",
-    "Expected ModifyIndex of the key, with -cas.",
-);
+flags! {
+    /// Flags of `kv delete`.
+    struct DeleteFlags {
+        /// Delete the key only if its ModifyIndex is still -modify-index.
+        cas: bool,
+        /// Expected ModifyIndex of the key, with -cas.
+        modify_index: Option<u64> as "index",
+        /// Delete all keys that start with KEY_OR_PREFIX.
+        recurse: bool,
+    }
+}
 
 pub(super) const DELETE: Syntax = Syntax {
     name: "kv delete",
@@ -32,20 +37,7 @@ pub(super) const DELETE: Syntax = Syntax {
     example: "consul kv delete config/db\n\
               consul kv delete -recurse config/\n\
               consul kv delete -cas -modify-index=42 config/db",
-    flags: &[
-        &[
-            Flag::switch(
-                "cas",
-                false,
-                "Delete the key only if its ModifyIndex is still -modify-index.",
-            ),
-            MODIFY_INDEX,
-            Flag::switch("recurse", false, "Delete all keys that start with KEY_OR_PREFIX."),
-        ],
-        http::AGENT,
-        http::DATACENTER,
-        http::STALE,
-    ],
+    flags: &[DeleteFlags::TABLE, http::AGENT, http::DATACENTER, http::STALE],
 };
 
 pub(super) const EXPORT: Syntax = Syntax {
@@ -58,6 +50,23 @@ pub(super) const EXPORT: Syntax = Syntax {
     flags: &[http::AGENT, http::DATACENTER, http::STALE],
 };
 
+flags! {
+    /// Flags of `kv get`.
+    struct GetFlags {
+        /// Encode values in base64.
+        base64: bool,
+        /// Print the metadata of each key as well.
+        detailed: bool,
+        /// Print only keys, without values.
+        keys: bool,
+        /// Print all keys that start with KEY_OR_PREFIX.
+        recurse: bool,
+        /// With -keys, cut keys after the first separator behind the prefix, so that a directory is one line. Set it to an empty
+        /// string to list all keys.
+        separator: String as "text" = "/",
+    }
+}
+
 pub(super) const GET: Syntax = Syntax {
     name: "kv get",
     arguments: "[KEY_OR_PREFIX]",
@@ -68,25 +77,7 @@ pub(super) const GET: Syntax = Syntax {
               consul kv get -detailed config/db\n\
               consul kv get -recurse config/\n\
               consul kv get -keys -separator= config/",
-    flags: &[
-        &[
-            Flag::switch("base64", false, "Encode values in base64."),
-            Flag::switch("detailed", false, "Print the metadata of each key as well."),
-            Flag::switch("keys", false, "Print only keys, without values."),
-            Flag::switch("recurse", false, "Print all keys that start with KEY_OR_PREFIX."),
-            Flag::new(
-                "separator",
-                Value::Text("/"),
-                "text",
-                "With -keys, cut keys after the first separator behind the prefix, so that a directory is one line. \
-                 Set it to an empty string to list all keys.",
-            ),
-        ],
-        output::FORMAT,
-        http::AGENT,
-        http::DATACENTER,
-        http::STALE,
-    ],
+    flags: &[GetFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER, http::STALE],
 };
 
 pub(super) const IMPORT: Syntax = Syntax {
@@ -101,6 +92,26 @@ pub(super) const IMPORT: Syntax = Syntax {
     flags: &[http::AGENT, http::DATACENTER, http::STALE],
 };
 
+flags! {
+    /// Flags of `kv put`.
+    struct PutFlags {
+        /// Acquire the lock on the key for -session.
+        acquire: bool,
+        /// Decode DATA from base64 before writing it.
+        base64: bool,
+        /// Write only if the key's ModifyIndex is still -modify-index; 0 requires that the key doesn't exist.
+        cas: bool,
+        /// Unsigned integer to store with the value.
+        flags: u64 as "number",
+        /// Expected ModifyIndex of the key, with -cas.
+        modify_index: Option<u64> as "index",
+        /// Release the lock on the key for -session.
+        release: bool,
+        /// ID of the session for -acquire and -release.
+        session: String as "id",
+    }
+}
+
 pub(super) const PUT: Syntax = Syntax {
     name: "kv put",
     arguments: "KEY [DATA]",
@@ -111,34 +122,7 @@ pub(super) const PUT: Syntax = Syntax {
               consul kv put config/motd @/etc/motd\n\
               consul kv put -cas -modify-index=42 config/db 10.0.0.6\n\
               consul kv put -acquire -session=5dbf0f0c-0b4c-4d0f-9a5e-3b7a3f7a8f2c leader me",
-    flags: &[
-        &[
-            Flag::switch("acquire", false, "Acquire the lock on the key for -session."),
-            Flag::switch("base64", false, "Decode DATA from base64 before writing it."),
-            Flag::switch(
-                "cas",
-                false,
-                "Write only if the key's ModifyIndex is still -modify-index; 0 requires that the key doesn't exist.",
-            ),
-            Flag::new(
-                "flags",
-                Value::Uint(0),
-                "number",
-                "Unsigned integer to store with the value.",
-            ),
-            MODIFY_INDEX,
-            Flag::switch("release", false, "Release the lock on the key for -session."),
-            Flag::new(
-                "session",
-                Value::Text(""),
-                "id",
-                "ID of the session for -acquire and -release.",
-            ),
-        ],
-        http::AGENT,
-        http::DATACENTER,
-        http::STALE,
-    ],
+    flags: &[PutFlags::TABLE, http::AGENT, http::DATACENTER, http::STALE],
 };
 
 /// Maximum size of a value to read from a file or standard input. Servers accept 512 KiB.
@@ -148,7 +132,8 @@ const VALUE_SIZE_MAX: u64 = 64 << 20;
 const IMPORT_SIZE_MAX: u64 = 4 << 30;
 
 pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let listing = parsed.switch("keys") || parsed.switch("recurse");
+    let flags = GetFlags::read(parsed);
+    let listing = flags.keys || flags.recurse;
     let key = match &parsed.arguments[..] {
         [] => "",
         [key] => strip_slash(key),
@@ -162,22 +147,21 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         let failed = |error| format!("Error querying Consul agent: {error}");
         let key = &resolve_key(client, parsed, listing).await?;
         if output::wants_json(parsed)? {
-            let json = get_json(client, parsed, key).await.map_err(failed)?;
+            let json = get_json(client, &flags, key, &options).await.map_err(failed)?;
             console.println(json.ok_or_else(|| no_key(key))?);
             return Ok(());
         }
-        if parsed.switch("keys") {
-            let keys =
-                client.kv_keys(key, parsed.text("separator"), &options).await.map_err(failed)?;
+        if flags.keys {
+            let keys = client.kv_keys(key, &flags.separator, &options).await.map_err(failed)?;
             let on_terminal = console.stdout_is_terminal;
             return print_chunked(console, keys.value.iter(), |text, key| {
                 text.extend_from_slice(&escape_on_terminal(key.as_bytes(), on_terminal));
                 text.push(b'\n');
             });
         }
-        let encode = parsed.switch("base64");
-        let detailed = parsed.switch("detailed");
-        if parsed.switch("recurse") {
+        let encode = flags.base64;
+        let detailed = flags.detailed;
+        if flags.recurse {
             let pairs = client.kv_list(key, &options).await.map_err(failed)?.value;
             let mut first = true;
             // A line break in a value would look like another key.
@@ -217,13 +201,13 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 /// Returns the result of `kv get` as JSON; `None` if the one key doesn't exist.
 async fn get_json(
     client: &Client,
-    parsed: &Parsed,
+    flags: &GetFlags,
     key: &str,
+    options: &client::QueryOptions,
 ) -> Result<Option<String>, client::Error> {
-    let options = &http::query_options(parsed);
-    Ok(if parsed.switch("keys") {
-        Some(output::to_json(&client.kv_keys(key, parsed.text("separator"), options).await?.value))
-    } else if parsed.switch("recurse") {
+    Ok(if flags.keys {
+        Some(output::to_json(&client.kv_keys(key, &flags.separator, options).await?.value))
+    } else if flags.recurse {
         Some(output::to_json(&client.kv_list(key, options).await?.value))
     } else {
         client.kv_get(key, options).await?.value.as_ref().map(output::to_json)
@@ -235,6 +219,7 @@ fn no_key(key: &str) -> String {
 }
 
 pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let flags = PutFlags::read(parsed);
     let (key, data) = match &parsed.arguments[..] {
         [] => return usage_error(console, &PUT, "Error! Missing KEY argument"),
         [key] => (strip_slash(key), ""),
@@ -244,27 +229,27 @@ pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     if key.is_empty() {
         return usage_error(console, &PUT, "Error! Missing KEY argument");
     }
-    let session = parsed.text("session").to_owned();
-    let locking = parsed.switch("acquire") || parsed.switch("release");
+    let session = flags.session;
+    let locking = flags.acquire || flags.release;
     if locking && session.is_empty() {
         let message = "Error! Missing -session (required with -acquire and -release)";
         return usage_error(console, &PUT, message);
     }
-    let condition = if parsed.switch("cas") {
+    let condition = if flags.cas {
         // An explicit index of 0 means "only if the key doesn't exist", as in the API.
-        if !parsed.given("modify-index") {
+        let Some(index) = flags.modify_index else {
             return usage_error(console, &PUT, "Must specify -modify-index with -cas!");
-        }
-        PutCondition::Unchanged(parsed.uint("modify-index"))
-    } else if parsed.switch("acquire") {
+        };
+        PutCondition::Unchanged(index)
+    } else if flags.acquire {
         PutCondition::Acquire(session)
-    } else if parsed.switch("release") {
+    } else if flags.release {
         PutCondition::Release(session)
     } else {
         PutCondition::Always
     };
     let value = read_data(data, VALUE_SIZE_MAX, console).and_then(|value| {
-        if !parsed.switch("base64") {
+        if !flags.base64 {
             return Ok(value);
         }
         base64_simd::STANDARD
@@ -275,7 +260,7 @@ pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Ok(value) => Bytes::from(value),
         Err(error) => return http::fail(console, error),
     };
-    let put = KvPut { key: key.to_owned(), value, flags: parsed.uint("flags"), condition };
+    let put = KvPut { key: key.to_owned(), value, flags: flags.flags, condition };
     with_client(parsed, console, async |client, console| {
         let put = KvPut { key: resolve_key(client, parsed, false).await?, ..put };
         let written = client
@@ -306,17 +291,18 @@ pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 }
 
 pub(super) fn delete(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let flags = DeleteFlags::read(parsed);
     let key = match &parsed.arguments[..] {
         [] => return usage_error(console, &DELETE, "Error! Missing KEY argument"),
         [key] => strip_slash(key),
         more => return usage_error(console, &DELETE, too_many("1", more.len())),
     };
-    let (cas, recurse) = (parsed.switch("cas"), parsed.switch("recurse"));
+    let (cas, recurse) = (flags.cas, flags.recurse);
     // Deleting all keys requires an explicit empty prefix.
     if key.is_empty() && !recurse {
         return usage_error(console, &DELETE, "Error! Missing KEY argument");
     }
-    let problem = match (cas, recurse, parsed.given("modify-index")) {
+    let problem = match (cas, recurse, flags.modify_index.is_some()) {
         (true, true, _) => Some("Cannot specify both -cas and -recurse!"),
         (true, false, false) => Some("Must specify -modify-index with -cas!"),
         (false, _, true) => Some("Cannot specify -modify-index without -cas!"),
@@ -334,11 +320,8 @@ pub(super) fn delete(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             console.println(format_args!("Success! Deleted keys with prefix: {key}"));
             return Ok(());
         }
-        let condition = if cas {
-            DeleteCondition::Unchanged(parsed.uint("modify-index"))
-        } else {
-            DeleteCondition::Always
-        };
+        let condition =
+            flags.modify_index.map_or(DeleteCondition::Always, DeleteCondition::Unchanged);
         let deleted = client.kv_delete(key, condition, &options).await;
         if !deleted.map_err(|error| format!("Error! Did not delete key {key}: {error}"))? {
             return Err(format!("Error! Did not delete key {key}: CAS failed"));

@@ -5,10 +5,20 @@ use client::{Client, Lane, LaneUsage};
 use super::table::Table;
 use super::{http, output};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Parsed, Syntax, flags};
 
-const fn budget(lane: &'static str, help: &'static str) -> Flag {
-    Flag::new(lane, Value::Uint(0), "rate", help)
+flags! {
+    /// Flags of `operator limits`.
+    struct Budgets {
+        /// Limit writes of sessions and locks. Renewals are never limited.
+        sessions: Option<u64> as "rate",
+        /// Limit updates of checks.
+        health: Option<u64> as "rate",
+        /// Limit writes of nodes, services and prepared queries.
+        catalog: Option<u64> as "rate",
+        /// Limit all other writes of keys.
+        keys: Option<u64> as "rate",
+    }
 }
 
 pub(super) const LIMITS: Syntax = Syntax {
@@ -18,18 +28,7 @@ pub(super) const LIMITS: Syntax = Syntax {
     about: "Show the budget and the load of each lane of writes, and the clients that write the most. A flag sets the \
             budget of its lane in writes per second, and 0 removes it. Writes beyond a budget get status 429.",
     example: "consul operator limits -keys=500",
-    flags: &[
-        &[
-            budget("sessions", "Limit writes of sessions and locks. Renewals are never limited."),
-            budget("health", "Limit updates of checks."),
-            budget("catalog", "Limit writes of nodes, services and prepared queries."),
-            budget("keys", "Limit all other writes of keys."),
-        ],
-        output::FORMAT,
-        http::STALE,
-        http::DATACENTER,
-        http::AGENT,
-    ],
+    flags: &[Budgets::TABLE, output::FORMAT, http::STALE, http::DATACENTER, http::AGENT],
 };
 
 pub(super) async fn limits(
@@ -38,8 +37,14 @@ pub(super) async fn limits(
     console: &mut Console<'_>,
 ) -> Result<(), String> {
     let wants_json = output::wants_json(parsed)?;
-    let named = parsed.given_flags().filter_map(|(name, _)| Lane::with_budget(name.as_bytes()));
-    let changes: Vec<_> = named.map(|lane| (lane, parsed.uint(lane.name()))).collect();
+    let Budgets { sessions, health, catalog, keys } = Budgets::read(parsed);
+    let budgets = [
+        (Lane::Sessions, sessions),
+        (Lane::Health, health),
+        (Lane::Catalog, catalog),
+        (Lane::Keys, keys),
+    ];
+    let changes = Vec::from_iter(budgets.into_iter().filter_map(|(lane, it)| Some((lane, it?))));
     if !changes.is_empty() {
         let written = client.set_limits(&changes, &http::write_options(parsed)).await;
         written.map_err(|error| format!("Error setting limits: {error}"))?;

@@ -15,7 +15,27 @@ use super::child::{self, Child, Stdin};
 use super::remote_session::bind_to_server;
 use super::{OK, http, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `lock`.
+    struct LockFlags {
+        /// Maximum number of holders; it must be the same for all instances with this prefix.
+        n: i64 as "count" = 1,
+        /// Name of the session. Defaults to a text with CHILD and PREFIX.
+        name: String as "text",
+        /// Pass standard input to the child.
+        pass_stdin: bool,
+        /// Give up if the lock can't be acquired in this time, for example 10s.
+        try_: String as "time",
+        /// Number of failed checks of the lock in a row, a second apart, before it counts as lost.
+        monitor_retry: i64 as "count" = 3,
+        /// Exit with 2 if the child exits with another status than 0.
+        child_exit_code: bool,
+        /// Print each step.
+        verbose: bool,
+    }
+}
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "lock",
@@ -30,43 +50,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             The exit status is 0 whatever the status of CHILD, unless -child-exit-code is given, and 1 if the lock \
             can't be acquired.",
     example: "consul lock service/backup ./backup.sh\nconsul lock -n=5 -try=10s service/import \"./import.sh --all\"",
-    flags: &[
-        &[
-            Flag::new(
-                "n",
-                Value::Int(1),
-                "count",
-                "Maximum number of holders; it must be the same for all instances with this prefix.",
-            ),
-            Flag::new(
-                "name",
-                Value::Text(""),
-                "text",
-                "Name of the session. Defaults to a text with CHILD and PREFIX.",
-            ),
-            Flag::switch("pass-stdin", false, "Pass standard input to the child."),
-            Flag::new(
-                "try",
-                Value::Text(""),
-                "time",
-                "Give up if the lock can't be acquired in this time, for example 10s.",
-            ),
-            Flag::new(
-                "monitor-retry",
-                Value::Int(3),
-                "count",
-                "Number of failed checks of the lock in a row, a second apart, before it counts as lost.",
-            ),
-            Flag::switch(
-                "child-exit-code",
-                false,
-                "Exit with 2 if the child exits with another status than 0.",
-            ),
-            Flag::switch("verbose", false, "Print each step."),
-        ],
-        http::AGENT,
-        http::DATACENTER,
-    ],
+    flags: &[LockFlags::TABLE, http::AGENT, http::DATACENTER],
 };
 
 /// Name of the lock's key below the prefix.
@@ -133,7 +117,8 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 
 impl LockCommand {
     fn read(parsed: &Parsed, console: &Console<'_>) -> Result<Self, String> {
-        let limit = u64::try_from(parsed.int("n")).unwrap_or(0);
+        let flags = LockFlags::read(parsed);
+        let limit = u64::try_from(flags.n).unwrap_or(0);
         if limit == 0 {
             return Err("Lock holder limit must be positive".to_owned());
         }
@@ -145,20 +130,20 @@ impl LockCommand {
         }
         let prefix = clean_path(prefix.strip_prefix('/').unwrap_or(prefix));
         let line = words.join(" ");
-        let session_name = match parsed.text("name") {
+        let session_name = match flags.name.as_str() {
             "" => format!("Consul lock for '{line}' at '{prefix}'"),
             name => name.to_owned(),
         };
-        let try_timeout = match parsed.text("try") {
+        let try_timeout = match flags.try_.as_str() {
             "" => None,
             text => Some(try_time(text)?),
         };
-        let monitor_retries = u32::try_from(parsed.int("monitor-retry"))
+        let monitor_retries = u32::try_from(flags.monitor_retry)
             .map_err(|_| "Number for 'monitor-retry' must be >= 0".to_owned())?;
-        let input = if parsed.switch("pass-stdin") { Stdin::Inherit } else { Stdin::Null };
+        let input = if flags.pass_stdin { Stdin::Inherit } else { Stdin::Null };
         Ok(Self {
             prefix,
-            datacenter: parsed.text("datacenter").to_owned(),
+            datacenter: http::datacenter(parsed),
             command_line: line,
             limit,
             session_name,
@@ -166,8 +151,8 @@ impl LockCommand {
             monitor_retries,
             input,
             shell: child::shell(console),
-            report_child_status: parsed.switch("child-exit-code"),
-            is_verbose: parsed.switch("verbose"),
+            report_child_status: flags.child_exit_code,
+            is_verbose: flags.verbose,
         })
     }
 

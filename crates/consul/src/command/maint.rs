@@ -4,7 +4,23 @@ use client::{Client, HealthCheck, Maintenance};
 
 use super::{OK, http, output, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `maint`.
+    struct MaintFlags {
+        /// Enable maintenance mode.
+        enable: bool,
+        /// Disable maintenance mode.
+        disable: bool,
+        /// Reason for the maintenance, with -enable.
+        reason: String as "text",
+        /// ID of a service, instead of the whole node.
+        service: String as "id",
+        // Refused with an explanation.
+        datacenter: Option<String>,
+    }
+}
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "maint",
@@ -14,38 +30,19 @@ pub(super) const SYNTAX: Syntax = Syntax {
             critical check excludes it from DNS and from queries for healthy instances, even after a restart of the \
             agent. Without flags, list what is in maintenance mode and why.",
     example: "consul maint\nconsul maint -enable -reason=\"new disks\"\nconsul maint -disable -service=web-1",
-    flags: &[
-        &[
-            Flag::switch("enable", false, "Enable maintenance mode."),
-            Flag::switch("disable", false, "Disable maintenance mode."),
-            Flag::new(
-                "reason",
-                Value::Text(""),
-                "text",
-                "Reason for the maintenance, with -enable.",
-            ),
-            Flag::new(
-                "service",
-                Value::Text(""),
-                "id",
-                "ID of a service, instead of the whole node.",
-            ),
-            Flag::new("datacenter", Value::Text(""), "name", "Rejected.").hidden(),
-        ],
-        output::FORMAT,
-        http::AGENT,
-    ],
+    flags: &[MaintFlags::TABLE, output::FORMAT, http::AGENT],
 };
 
 const NO_DATACENTER: &str = "-datacenter can't be used: maintenance mode is the state of one agent. Use -http-addr \
                              with the address of that agent";
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    if parsed.given("datacenter") {
+    let flags = MaintFlags::read(parsed);
+    if flags.datacenter.is_some() {
         return usage_error(console, &SYNTAX, NO_DATACENTER);
     }
-    let (enable, disable) = (parsed.switch("enable"), parsed.switch("disable"));
-    let (reason, service) = (parsed.text("reason"), parsed.text("service"));
+    let (enable, disable) = (flags.enable, flags.disable);
+    let (reason, service) = (&flags.reason, &flags.service);
     let change = match (enable, disable) {
         (true, true) => {
             let message = "Only one of -enable or -disable may be provided";

@@ -7,7 +7,21 @@ use client::Member;
 use super::table::Table;
 use super::{OK, http, output, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `members`.
+    struct MembersFlags {
+        /// Print all gossip tags of each member.
+        detailed: bool,
+        /// List only members that match this filter expression.
+        filter: String as "expression",
+        /// List only members whose status matches: alive, leaving, left or failed.
+        status: String as "regexp" = ".*",
+        /// List the servers of all datacenters instead.
+        wan: bool,
+    }
+}
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "members",
@@ -16,34 +30,15 @@ pub(super) const SYNTAX: Syntax = Syntax {
     about: "List the members of the agent's datacenter with their address, status and version. The exit status is 2 if \
             no member matches.",
     example: "consul members\nconsul members -status=failed",
-    flags: &[
-        &[
-            Flag::switch("detailed", false, "Print all gossip tags of each member."),
-            Flag::new(
-                "filter",
-                Value::Text(""),
-                "expression",
-                "List only members that match this filter expression.",
-            ),
-            Flag::new(
-                "status",
-                Value::Text(".*"),
-                "regexp",
-                "List only members whose status matches: alive, leaving, left or failed.",
-            ),
-            Flag::switch("wan", false, "List the servers of all datacenters instead."),
-        ],
-        output::FORMAT,
-        http::AGENT,
-        http::RPC,
-    ],
+    flags: &[MembersFlags::TABLE, output::FORMAT, http::AGENT, http::RPC],
 };
 
 /// Exit status if no member matches, as in the original.
 const NO_MEMBERS: u8 = 2;
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let wanted = match model::re2::compile(parsed.text("status").as_bytes()) {
+    let flags = MembersFlags::read(parsed);
+    let wanted = match model::re2::compile(flags.status.as_bytes()) {
         Ok(wanted) => wanted,
         Err(error) => {
             let message = format!("Failed to compile status regexp: {error}");
@@ -55,8 +50,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     let members = http::block_on(async {
-        let members =
-            client.agent_members_matching(parsed.switch("wan"), parsed.text("filter")).await;
+        let members = client.agent_members_matching(flags.wan, &flags.filter).await;
         members.map_err(|error| format!("Error retrieving members: {error}"))
     });
     let mut members = match members {
@@ -67,7 +61,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     members.sort_by(|a, b| a.name.cmp(&b.name));
     let status = output::print(parsed, console, &members, |console| match members.as_slice() {
         [] => {}
-        members if parsed.switch("detailed") => detailed(members).print(console),
+        members if flags.detailed => detailed(members).print(console),
         members => plain(members).print(console),
     });
     if status == OK && members.is_empty() { NO_MEMBERS } else { status }

@@ -42,7 +42,7 @@ struct Section {
 }
 
 pub(super) fn check(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    if parsed.arguments.is_empty() && !parsed.given("http-addr") {
+    if parsed.arguments.is_empty() && http::AgentFlags::read(parsed).http_addr.is_none() {
         let message = "Must specify a configuration file or directory, or -http-addr";
         return usage_error(console, &CHECK, message);
     }
@@ -65,7 +65,7 @@ pub(super) fn check(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 fn review(parsed: &Parsed, console: &mut Console<'_>) -> Result<Vec<Section>, String> {
     let sources = Vec::from_iter(parsed.arguments.iter().map(PathBuf::from));
     let mut sections = if sources.is_empty() { Vec::new() } else { review_files(&sources)? };
-    if parsed.given("http-addr") {
+    if http::AgentFlags::read(parsed).http_addr.is_some() {
         let client = http::client(parsed, console).map_err(|why| http::connect_error(&why))?;
         sections.push(http::block_on(cluster::review(&client, &http::query_options(parsed)))?);
     }

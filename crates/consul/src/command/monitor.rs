@@ -2,7 +2,17 @@
 
 use super::{FAILED, OK, http};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `monitor`.
+    struct MonitorFlags {
+        /// Minimum log level: trace, debug, info, warn or err.
+        log_level: String as "level" = "INFO",
+        /// Print each line as JSON.
+        log_json: bool,
+    }
+}
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "monitor",
@@ -11,19 +21,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
     about: "Print the most recent log lines of a running agent, then new lines as they are written, until interrupted. \
             The log level is independent of the agent's own, so this can show more than the agent prints.",
     example: "consul monitor -log-level=debug",
-    flags: &[
-        &[
-            Flag::new(
-                "log-level",
-                Value::Text("INFO"),
-                "level",
-                "Minimum log level: trace, debug, info, warn or err.",
-            ),
-            Flag::switch("log-json", false, "Print each line as JSON."),
-        ],
-        http::AGENT,
-        http::RPC,
-    ],
+    flags: &[MonitorFlags::TABLE, http::AGENT, http::RPC],
 };
 
 /// Reasons for the end of the stream.
@@ -35,13 +33,14 @@ enum StreamEnd {
 }
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let flags = MonitorFlags::read(parsed);
     let client = match http::client_ignoring_rpc_addr(parsed, console) {
         Ok(client) => client,
         Err(error) => return http::fail(console, http::connect_error(&error)),
     };
-    let level = parsed.text("log-level").to_uppercase();
+    let level = flags.log_level.to_uppercase();
     let ended = http::block_on(async {
-        let lines = if parsed.switch("log-json") {
+        let lines = if flags.log_json {
             client.agent_monitor_json(&level).await
         } else {
             client.agent_monitor(&level).await
@@ -64,7 +63,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         http::until_signal(follow).await
     });
     match ended {
-        Ok(Some(StreamEnd::Disconnected)) if parsed.switch("log-json") => {
+        Ok(Some(StreamEnd::Disconnected)) if flags.log_json => {
             console.eprintln("Remote side ended the monitor");
             FAILED
         }

@@ -5,7 +5,21 @@ use client::Client;
 use super::table::Table;
 use super::{FAILED, OK, http, output};
 use crate::console::Console;
-use crate::flags::{Flag, ParseError, Parsed, Syntax, Value};
+use crate::flags::{ParseError, Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `operator raft`.
+    struct RaftFlags {
+        /// List the Raft peers.
+        list_peers: bool,
+        /// Remove the Raft peer given by -address.
+        remove_peer: bool,
+        /// Address of the server to remove.
+        address: String as "ip:port",
+        /// Raft ID or node ID of the server to remove, or of the new leader.
+        id: String as "id",
+    }
+}
 
 pub(super) const RAFT: Syntax = Syntax {
     name: "operator raft",
@@ -15,23 +29,7 @@ pub(super) const RAFT: Syntax = Syntax {
             server that is no longer a member but still a Raft peer. The actions list-peers and remove-peer can \
             also be flags.",
     example: "consul operator raft -list-peers\nconsul operator raft -remove-peer -address=10.0.0.3:8300",
-    flags: &[
-        &[
-            Flag::switch("list-peers", false, "List the Raft peers."),
-            Flag::switch("remove-peer", false, "Remove the Raft peer given by -address."),
-            Flag::new("address", Value::Text(""), "ip:port", "Address of the server to remove."),
-            Flag::new(
-                "id",
-                Value::Text(""),
-                "id",
-                "Raft ID or node ID of the server to remove, or of the new leader.",
-            ),
-        ],
-        output::FORMAT,
-        http::STALE,
-        http::DATACENTER,
-        http::AGENT,
-    ],
+    flags: &[RaftFlags::TABLE, output::FORMAT, http::STALE, http::DATACENTER, http::AGENT],
 };
 
 /// The requested action.
@@ -64,9 +62,8 @@ pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             Err(ParseError::Invalid(message)) => return fail(console, message),
         }
     };
-    if parsed.switch("remove-peer")
-        && (parsed.switch("list-peers") || word.is_some_and(|word| word != "remove-peer"))
-    {
+    let flags = RaftFlags::read(parsed);
+    if flags.remove_peer && (flags.list_peers || word.is_some_and(|word| word != "remove-peer")) {
         return fail(console, "-remove-peer cannot be combined with another action");
     }
     let action = match word {
@@ -74,8 +71,8 @@ pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Some("remove-peer") => Action::Remove,
         Some("transfer-leader") => Action::Transfer,
         Some(other) => return unknown_subcommand(console, other),
-        None if parsed.switch("list-peers") => Action::List,
-        None if parsed.switch("remove-peer") => Action::Remove,
+        None if flags.list_peers => Action::List,
+        None if flags.remove_peer => Action::Remove,
         None if peer(parsed).is_some() => {
             return fail(
                 console,
@@ -130,7 +127,7 @@ async fn list(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Re
 
 async fn remove(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Result<(), String> {
     let address = peer(parsed).ok_or("an address is required for the peer to remove")?;
-    let removed = client.raft_remove_peer(address, &http::write_options(parsed)).await;
+    let removed = client.raft_remove_peer(&address, &http::write_options(parsed)).await;
     removed.map_err(|error| error.to_string())?;
     console.println(format_args!("Removed peer with address {address:?}"));
     Ok(())
@@ -145,15 +142,16 @@ async fn transfer(
         return Err(format!("unexpected argument {argument:?}: name the new leader with -id"));
     }
     let id = peer(parsed).unwrap_or_default();
-    let transferred = client.raft_transfer_leader(id, &http::write_options(parsed)).await;
+    let transferred = client.raft_transfer_leader(&id, &http::write_options(parsed)).await;
     transferred.map_err(|error| error.to_string())?;
     console.println("Success");
     Ok(())
 }
 
 /// Returns the server that the flags name.
-fn peer(parsed: &Parsed) -> Option<&str> {
-    [parsed.text("address"), parsed.text("id")].into_iter().find(|text| !text.is_empty())
+fn peer(parsed: &Parsed) -> Option<String> {
+    let RaftFlags { address, id, .. } = RaftFlags::read(parsed);
+    [address, id].into_iter().find(|text| !text.is_empty())
 }
 
 fn fail(console: &mut Console<'_>, reason: impl std::fmt::Display) -> u8 {

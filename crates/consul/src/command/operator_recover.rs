@@ -12,7 +12,15 @@ use doctor::facts::{DataDir, Peer};
 use super::table::Table;
 use super::{OK, http, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `operator recover`.
+    struct RecoverFlags {
+        /// Data directory of a stopped server.
+        data_dir: String as "path",
+    }
+}
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "operator recover",
@@ -23,16 +31,12 @@ pub(super) const SYNTAX: Syntax = Syntax {
             the next start. Writes that only the other servers have are lost.",
     example: "consul operator recover -data-dir=/var/lib/consul\n\
               consul operator recover -data-dir=/var/lib/consul server-1",
-    flags: &[&[Flag::new(
-        "data-dir",
-        Value::Text(""),
-        "path",
-        "Data directory of a stopped server.",
-    )]],
+    flags: &[RecoverFlags::TABLE],
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let dir = parsed.text("data-dir");
+    let flags = RecoverFlags::read(parsed);
+    let dir = &flags.data_dir;
     if dir.is_empty() {
         return usage_error(console, &SYNTAX, "The flag -data-dir is required.");
     }

@@ -5,7 +5,17 @@ use client::Client;
 use super::table::Table;
 use super::{http, output};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax};
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `operator usage instances`.
+    struct UsageFlags {
+        /// Count in all datacenters.
+        all_datacenters: bool,
+        /// Omit the service mesh; has no effect, as there is none.
+        _billable: bool,
+    }
+}
 
 pub(super) const INSTANCES: Syntax = Syntax {
     name: "operator usage instances",
@@ -14,20 +24,7 @@ pub(super) const INSTANCES: Syntax = Syntax {
     about: "Count services and their instances. As in HashiCorp's Consul, the instances of all services but consul \
             are called billable.",
     example: "consul operator usage instances -all-datacenters",
-    flags: &[
-        &[
-            Flag::switch("all-datacenters", false, "Count in all datacenters."),
-            Flag::switch(
-                "billable",
-                false,
-                "Omit the service mesh; has no effect, as there is none.",
-            ),
-        ],
-        output::FORMAT,
-        http::STALE,
-        http::DATACENTER,
-        http::AGENT,
-    ],
+    flags: &[UsageFlags::TABLE, output::FORMAT, http::STALE, http::DATACENTER, http::AGENT],
 };
 
 pub(super) async fn instances(
@@ -35,7 +32,8 @@ pub(super) async fn instances(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<(), String> {
-    let (is_json, is_global) = (output::wants_json(parsed)?, parsed.switch("all-datacenters"));
+    let (is_json, is_global) =
+        (output::wants_json(parsed)?, UsageFlags::read(parsed).all_datacenters);
     let report = client.usage(is_global, &http::query_options(parsed)).await;
     let report = report.map_err(|error| format!("Error fetching usage information: {error}"))?;
     if is_json {

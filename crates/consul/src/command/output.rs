@@ -4,14 +4,25 @@ use serde::Serialize;
 
 use super::{OK, http};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Value};
+use crate::flags::{Flag, Parsed, flags};
 
-/// Flag for the output format.
-pub(super) const FORMAT: &[Flag] =
-    &[Flag::new("format", Value::Text("pretty"), "format", "Output format: pretty or json.")];
+flags! {
+    /// Flag for the output format.
+    struct FormatFlag {
+        /// Output format: pretty or json.
+        format: String as "format" = "pretty",
+    }
+}
+
+pub(super) const FORMAT: &[Flag] = FormatFlag::TABLE;
 
 pub(super) fn wants_json(parsed: &Parsed) -> Result<bool, String> {
-    match parsed.text("format") {
+    is_json(&FormatFlag::read(parsed).format)
+}
+
+/// Returns whether the name of a format is that of JSON.
+pub(super) fn is_json(format: &str) -> Result<bool, String> {
+    match format {
         "json" => Ok(true),
         "pretty" | "text" => Ok(false),
         other => Err(format!("Unknown format {other:?}: expected pretty or json")),

@@ -6,7 +6,15 @@ use client::{Client, Coordinate};
 
 use super::{OK, http, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax};
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `rtt`.
+    struct RttFlags {
+        /// Use WAN coordinates, to compare servers of different datacenters.
+        wan: bool,
+    }
+}
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "rtt",
@@ -15,15 +23,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
     about: "Estimate the network round-trip time between two nodes from their network coordinates. The second node \
             defaults to the agent's own. With -wan, nodes are servers of any datacenter, in the form <node>.<datacenter>.",
     example: "consul rtt db-1 web-3\nconsul rtt db-1",
-    flags: &[
-        &[Flag::switch(
-            "wan",
-            false,
-            "Use WAN coordinates, to compare servers of different datacenters.",
-        )],
-        http::AGENT,
-        http::DATACENTER,
-    ],
+    flags: &[RttFlags::TABLE, http::AGENT, http::DATACENTER],
 };
 
 /// Errors of an estimate.
@@ -41,8 +41,9 @@ impl From<client::Error> for RttError {
 }
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let datacenter = parsed.text("datacenter");
-    if parsed.switch("wan") && !datacenter.is_empty() {
+    let flags = RttFlags::read(parsed);
+    let datacenter = &http::datacenter(parsed);
+    if flags.wan && !datacenter.is_empty() {
         let message =
             "-datacenter can't be used with -wan: specify nodes as <node name>.<datacenter>";
         return usage_error(console, &SYNTAX, message);
@@ -52,7 +53,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     let outcome = http::block_on(async {
-        Ok(if parsed.switch("wan") {
+        Ok(if flags.wan {
             estimate_wan(&client, &parsed.arguments).await
         } else {
             estimate_lan(&client, datacenter, &parsed.arguments).await

@@ -7,24 +7,29 @@ use serde_json::{Map, Value as Json, json};
 
 use super::{http, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Pairs, Parsed, Syntax, flags};
 
-/// The flags that define a service.
-const DEFINITION: &[Flag] = &[
-    Flag::new("name", Value::Text(""), "name", "Name of the service."),
-    Flag::new("id", Value::Text(""), "id", "ID of the instance, if it differs from the name."),
-    Flag::new(
-        "address",
-        Value::Text(""),
-        "address",
-        "Address of the instance, if it differs from the node's.",
-    ),
-    Flag::new("port", Value::Uint(0), "port", "Port of the instance."),
-    Flag::new("tag", Value::List, "tag", "Add a tag."),
-    Flag::new("meta", Value::List, "key=value", "Add metadata."),
-    Flag::new("tagged-address", Value::List, "key=host:port", "Add an address such as lan or wan."),
-    Flag::new("kind", Value::Text(""), "kind", "Refused by the agent.").hidden(),
-];
+flags! {
+    /// Flags that define a service.
+    struct RegisterFlags {
+        /// Name of the service.
+        name: String as "name",
+        /// ID of the instance, if it differs from the name.
+        id: String as "id",
+        /// Address of the instance, if it differs from the node's.
+        address: String as "address",
+        /// Port of the instance.
+        port: u64 as "port",
+        /// Add a tag.
+        tag: Vec<String> as "tag",
+        /// Add metadata.
+        meta: Pairs as "key=value",
+        /// Add an address such as lan or wan.
+        tagged_address: Pairs as "key=host:port",
+        // Refused by the agent.
+        kind: String,
+    }
+}
 
 pub(super) const REGISTER: Syntax = Syntax {
     name: "services register",
@@ -33,8 +38,16 @@ pub(super) const REGISTER: Syntax = Syntax {
     about: "Register the service that the flags define, or the services of configuration files in HCL or JSON with their \
             checks. The agent keeps them across restarts. A token in a definition takes precedence over -token.",
     example: "consul services register -name=web -port=8080 -meta=v=2\nconsul services register web.hcl",
-    flags: &[DEFINITION, http::AGENT],
+    flags: &[RegisterFlags::TABLE, http::AGENT],
 };
+
+flags! {
+    /// Flags of `services deregister`.
+    struct DeregisterFlags {
+        /// ID of the instance.
+        id: String as "id",
+    }
+}
 
 pub(super) const DEREGISTER: Syntax = Syntax {
     name: "services deregister",
@@ -43,7 +56,7 @@ pub(super) const DEREGISTER: Syntax = Syntax {
     about: "Deregister the service with -id, or the services of configuration files, with their checks. A service of the \
             agent's own configuration returns at its next reload.",
     example: "consul services deregister -id=web\nconsul services deregister web.hcl",
-    flags: &[&[Flag::new("id", Value::Text(""), "id", "ID of the instance.")], http::AGENT],
+    flags: &[DeregisterFlags::TABLE, http::AGENT],
 };
 
 /// The numbers that a file may quote.
@@ -66,9 +79,10 @@ struct Service {
 }
 
 pub(super) fn register(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let has_flags = DEFINITION.iter().any(|flag| parsed.given(flag.name()));
+    let flags = RegisterFlags::read(parsed);
+    let has_flags = parsed.has_any(RegisterFlags::TABLE);
     let services = match parsed.arguments.as_slice() {
-        [] if !parsed.text("name").is_empty() => from_flags(parsed).map(|service| vec![service]),
+        [] if !flags.name.is_empty() => from_flags(flags).map(|service| vec![service]),
         [_, ..] if !has_flags => from_files(&parsed.arguments, console),
         _ => {
             return usage_error(
@@ -89,7 +103,7 @@ pub(super) fn register(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 }
 
 pub(super) fn deregister(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let services = match (parsed.arguments.as_slice(), parsed.text("id")) {
+    let services = match (parsed.arguments.as_slice(), DeregisterFlags::read(parsed).id.as_str()) {
         ([], id) if !id.is_empty() => Ok(vec![Service { id: id.to_owned(), ..Service::default() }]),
         ([_, ..], "") => from_files(&parsed.arguments, console),
         _ => {
@@ -110,21 +124,21 @@ pub(super) fn deregister(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     })
 }
 
-fn from_flags(parsed: &Parsed) -> Result<Service, String> {
-    let addresses = parsed.pairs("tagged-address")?.into_iter();
+fn from_flags(flags: RegisterFlags) -> Result<Service, String> {
+    let addresses = flags.tagged_address?.into_iter();
     let addresses: Result<Map<_, _>, String> =
         addresses.map(|(key, text)| Ok((key, tagged_address(&text)?))).collect();
     let body = json!({
-        "ID": parsed.text("id"),
-        "Name": parsed.text("name"),
-        "Kind": parsed.text("kind"),
-        "Address": parsed.text("address"),
-        "Port": parsed.uint("port"),
-        "Tags": parsed.values("tag").collect::<Vec<_>>(),
-        "Meta": parsed.pairs("meta")?,
+        "ID": flags.id,
+        "Name": flags.name,
+        "Kind": flags.kind,
+        "Address": flags.address,
+        "Port": flags.port,
+        "Tags": flags.tag,
+        "Meta": flags.meta?,
         "TaggedAddresses": addresses?,
     });
-    Ok(Service { name: parsed.text("name").to_owned(), body, ..Service::default() })
+    Ok(Service { name: flags.name, body, ..Service::default() })
 }
 
 /// Parses a host with an optional port.

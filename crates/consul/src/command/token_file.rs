@@ -4,18 +4,18 @@ use std::fs::File;
 use std::io::{self, Read};
 
 use crate::console::Console;
-use crate::flags::Parsed;
 
 /// The largest token file.
 const BYTES_MAX: u64 = 4096;
 
 /// Returns the token. As in Consul, flags override variables, and a file overrides a token of the same rank.
-pub(super) fn token(parsed: &Parsed, console: &Console<'_>) -> Result<String, client::Error> {
+pub(super) fn token(
+    file: &str,
+    token: &str,
+    console: &Console<'_>,
+) -> Result<String, client::Error> {
     let variable = |name| console.env_var(name).unwrap_or_default();
-    first([
-        (parsed.text("token-file"), parsed.text("token")),
-        (variable("CONSUL_HTTP_TOKEN_FILE"), variable("CONSUL_HTTP_TOKEN")),
-    ])
+    first([(file, token), (variable("CONSUL_HTTP_TOKEN_FILE"), variable("CONSUL_HTTP_TOKEN"))])
 }
 
 /// Returns the token of the first pair of path and token that isn't empty.

@@ -11,10 +11,30 @@ use tokio::time::timeout;
 use super::child::{self, Child, Stdin};
 use super::{OK, http, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Parsed, Syntax, flags};
 
-const fn text(name: &'static str, placeholder: &'static str, help: &'static str) -> Flag {
-    Flag::new(name, Value::Text(""), placeholder, help)
+flags! {
+    /// Flags of `watch`.
+    struct WatchFlags {
+        /// Type of watch: key, keyprefix, services, nodes, service, checks or event. Required.
+        type_: String as "type",
+        /// Key to watch, for type key.
+        key: String as "key",
+        /// Prefix of the keys to watch, for type keyprefix.
+        prefix: String as "prefix",
+        /// Service to watch, for types service and checks.
+        service: String as "name",
+        /// Watch only instances with this tag, for type service.
+        tag: String as "tag",
+        /// Watch only passing instances if true, for type service.
+        passingonly: String as "bool",
+        /// Watch only checks in this state: passing, warning, critical or any. For type checks.
+        state: String as "state",
+        /// Watch only events of this name, for type event.
+        name: String as "name",
+        /// Let any server respond if true, even without a leader. The result may be out of date. Not for type event.
+        stale: String as "bool",
+    }
 }
 
 pub(super) const SYNTAX: Syntax = Syntax {
@@ -27,40 +47,14 @@ pub(super) const SYNTAX: Syntax = Syntax {
     example: "consul watch -type=key -key=config/db cat\n\
               consul watch -type=service -service=web -passingonly=true /usr/local/bin/reload\n\
               consul watch -type=nodes",
-    flags: &[
-        &[
-            text(
-                "type",
-                "type",
-                "Type of watch: key, keyprefix, services, nodes, service, checks or event. Required.",
-            ),
-            text("key", "key", "Key to watch, for type key."),
-            text("prefix", "prefix", "Prefix of the keys to watch, for type keyprefix."),
-            text("service", "name", "Service to watch, for types service and checks."),
-            text("tag", "tag", "Watch only instances with this tag, for type service."),
-            text("passingonly", "bool", "Watch only passing instances if true, for type service."),
-            text(
-                "state",
-                "state",
-                "Watch only checks in this state: passing, warning, critical or any. For type checks.",
-            ),
-            text("name", "name", "Watch only events of this name, for type event."),
-            text(
-                "stale",
-                "bool",
-                "Let any server respond if true, even without a leader. The result may be out of date. Not for type event.",
-            ),
-        ],
-        http::DATACENTER,
-        http::AGENT,
-    ],
+    flags: &[WatchFlags::TABLE, http::DATACENTER, http::AGENT],
 };
 
 /// Time for a child to exit after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    if parsed.text("type").is_empty() {
+    if WatchFlags::read(parsed).type_.is_empty() {
         return usage_error(console, &SYNTAX, "Watch type must be specified");
     }
     let plan = match plan(parsed) {
@@ -113,15 +107,23 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 
 /// Parses the watch that the flags describe.
 fn plan(parsed: &Parsed) -> Result<Plan, String> {
+    let flags = WatchFlags::read(parsed);
     let mut parameters = Map::new();
-    for name in ["type", "datacenter", "key", "prefix", "service", "tag", "state", "name"] {
-        let text = parsed.text(name);
+    for (name, text) in [
+        ("type", flags.type_),
+        ("datacenter", http::datacenter(parsed)),
+        ("key", flags.key),
+        ("prefix", flags.prefix),
+        ("service", flags.service),
+        ("tag", flags.tag),
+        ("state", flags.state),
+        ("name", flags.name),
+    ] {
         if !text.is_empty() {
             parameters.insert(name.to_owned(), Json::from(text));
         }
     }
-    for name in ["passingonly", "stale"] {
-        let text = parsed.text(name);
+    for (name, text) in [("passingonly", &flags.passingonly), ("stale", &flags.stale)] {
         if !text.is_empty() {
             let on = model::strconv::parse_bool(text).ok_or_else(|| {
                 format!(

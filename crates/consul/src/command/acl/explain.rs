@@ -15,7 +15,7 @@ use self::sources::{Collector, has_legacy_rules, text};
 use self::verdict::{Defaults, Verdict};
 use super::lookup::{Lookup, id_of};
 use crate::command::kv;
-use crate::command::output::to_json;
+use crate::command::output::{to_json, wants_json};
 use crate::command::table::Table;
 use crate::console::Console;
 use crate::flags::Parsed;
@@ -49,7 +49,7 @@ pub(super) async fn why(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<String> 
         rules.rejection = Some("the token is local to another datacenter".to_owned());
     }
     let verdict = Verdict::new(&action, rules, defaults);
-    if parsed.text("format") == "json" {
+    if wants_json(parsed) == Ok(true) {
         return Ok(to_json(&Explanation::new(&token, verdict)));
     }
     let word = if verdict.allowed { "Allowed" } else { "Denied" };
@@ -92,7 +92,7 @@ pub(super) async fn who_can(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<Stri
             allowed.push(Explanation::new(&token, verdict));
         }
     }
-    if parsed.text("format") == "json" {
+    if wants_json(parsed) == Ok(true) {
         return Ok(to_json(&allowed));
     }
     let mut table = Table::new(["AccessorID", "Description", "Reason"]);

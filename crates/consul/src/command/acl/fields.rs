@@ -7,30 +7,25 @@ use client::{AclKind, AclObject};
 use serde_json::{Value, json};
 
 use super::lookup::Lookup;
-use super::{is_on, values};
+use super::syntax::{Append, Description, Grants, Name, NewToken, NoMerge, Roles, Rules};
 use crate::command::kv::read_data;
 use crate::console::Console;
-use crate::flags::Parsed;
+use crate::flags::{Ordered, Parsed};
 
 /// The largest file that is read. Servers have a lower limit.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Flags whose value becomes a field.
-const TEXTS: [(&str, &str); 5] = [
-    ("name", "Name"),
-    ("description", "Description"),
-    ("accessor", "AccessorID"),
-    ("secret", "SecretID"),
-    ("expires-ttl", "ExpirationTTL"),
-];
+/// The fields that list privileges.
+const LISTS: [&str; 4] = ["Policies", "Roles", "ServiceIdentities", "NodeIdentities"];
 
-/// Lists of privileges: the field, the flags that set it, and the former switch that makes them append.
-const LISTS: [(&str, &[&str], &str); 4] = [
-    ("Policies", &["policy-name", "policy-id"], "merge-policies"),
-    ("Roles", &["role-name", "role-id"], "merge-roles"),
-    ("ServiceIdentities", &["service-identity"], "merge-service-identities"),
-    ("NodeIdentities", &["node-identity"], "merge-node-identities"),
-];
+/// What the value of a flag names.
+#[derive(Clone, Copy)]
+enum Privilege {
+    Name,
+    Id(AclKind),
+    Service,
+    Node,
+}
 
 /// Returns the object with the changes of the flags.
 pub(super) async fn apply(
@@ -40,45 +35,70 @@ pub(super) async fn apply(
     lookup: &Lookup<'_>,
     console: &mut Console<'_>,
 ) -> Result<AclObject> {
-    if is_on(parsed, "no-merge") {
+    if NoMerge::read(parsed).no_merge {
         object.retain(|field, _| field == "Name");
     }
-    for (flag, field) in TEXTS.into_iter().filter(|(flag, _)| parsed.given(flag)) {
-        object.insert(field.into(), parsed.text(flag).into());
-    }
-    if parsed.given("rules") {
-        object.insert("Rules".into(), read_rules(parsed.text("rules"), console)?.into());
-    }
-    if parsed.given("valid-datacenter") {
-        object.insert("Datacenters".into(), values(parsed, "valid-datacenter").into());
-    }
-    if parsed.given("enforce") {
-        object.insert("Enforce".into(), parsed.switch("enforce").into());
-    }
-    if is_on(parsed, "local") {
-        object.insert("Local".into(), true.into());
-    }
-    for (field, flags, merge) in LISTS {
-        let replaces = kind == AclKind::Token && !is_on(parsed, merge);
-        if replaces && let Some(flag) = flags.iter().find(|flag| parsed.given(flag)) {
-            let appends = flags.iter().any(|flag| parsed.given(&format!("append-{flag}")));
+    let (token, policy) = (NewToken::read(parsed), Rules::read(parsed));
+    let rules = policy.rules.map(|rules| read_rules(&rules, console)).transpose()?;
+    let given = [
+        ("Name", Name::read(parsed).name.map(Value::from)),
+        ("Description", Description::read(parsed).description.map(Value::from)),
+        ("AccessorID", token.accessor.map(Value::from)),
+        ("SecretID", token.secret.map(Value::from)),
+        ("ExpirationTTL", token.expires_ttl.map(|ttl| ttl.0.into())),
+        ("Rules", rules.map(Value::from)),
+        ("Datacenters", policy.valid_datacenter.map(Value::from)),
+        ("Enforce", policy.enforce.map(Value::from)),
+        ("Local", token.local.then_some(true.into())),
+    ];
+    object.extend(given.into_iter().filter_map(|(field, value)| Some((field.into(), value?))));
+    apply_privileges(kind, &mut object, parsed, lookup).await?;
+    Ok(object)
+}
+
+/// Adds the policies, roles and identities of the flags. Those of a token replace their kind, unless they are appended.
+async fn apply_privileges(
+    kind: AclKind,
+    object: &mut AclObject,
+    parsed: &Parsed,
+    lookup: &Lookup<'_>,
+) -> Result<()> {
+    let (grants, roles, more) = (Grants::read(parsed), Roles::read(parsed), Append::read(parsed));
+    let policies = [
+        (Privilege::Name, &grants.policy_name, &more.append_policy_name),
+        (Privilege::Id(AclKind::Policy), &grants.policy_id, &more.append_policy_id),
+    ];
+    let roles = [
+        (Privilege::Name, &roles.role_name, &more.append_role_name),
+        (Privilege::Id(AclKind::Role), &roles.role_id, &more.append_role_id),
+    ];
+    let services = [(Privilege::Service, &grants.service_identity, &more.append_service_identity)];
+    let nodes = [(Privilege::Node, &grants.node_identity, &more.append_node_identity)];
+    let lists = [
+        (&policies[..], more.merge_policies),
+        (&roles[..], more.merge_roles),
+        (&services[..], more.merge_service_identities),
+        (&nodes[..], more.merge_node_identities),
+    ];
+    for (field, (flags, merges)) in LISTS.into_iter().zip(lists) {
+        let replaces = kind == AclKind::Token && !merges;
+        if replaces && let Some((_, set, _)) = flags.iter().find(|(_, set, _)| !set.is_empty()) {
+            let (flag, appends) = (set.name, flags.iter().any(|(.., added)| !added.is_empty()));
             ensure!(!appends, "-{flag} replaces {field}, so it can't be combined with appending");
             object.remove(field);
         }
-        for (flag, value) in parsed.given_flags() {
-            let flag = flag.trim_start_matches("append-");
-            if flags.contains(&flag) {
-                append(&mut object, field, privilege(flag, value, lookup).await?);
-            }
+        let flags = flags.iter().flat_map(|&(named, set, added)| [(named, set), (named, added)]);
+        for (named, value) in Ordered::merge(flags) {
+            append(object, field, privilege(named, value, lookup).await?);
         }
     }
-    Ok(object)
+    Ok(())
 }
 
 /// Rejects a new object that lacks a required flag.
 pub(super) fn check_new(kind: AclKind, object: &AclObject) -> Result<()> {
     if kind == AclKind::Token {
-        let has_privileges = LISTS.iter().any(|(field, ..)| object.contains_key(*field));
+        let has_privileges = LISTS.iter().any(|field| object.contains_key(*field));
         ensure!(has_privileges, "at least one policy, role or identity is required");
     } else {
         ensure!(object.contains_key("Name"), "-name is required");
@@ -96,19 +116,18 @@ fn read_rules(value: &str, console: &mut Console<'_>) -> Result<String> {
     Ok(wire::text::with_line_feeds(&text))
 }
 
-async fn privilege(flag: &str, value: &str, lookup: &Lookup<'_>) -> Result<Value> {
-    Ok(match (flag, value.split_once(':')) {
-        ("policy-id", _) => json!({"ID": lookup.complete_id(AclKind::Policy, value).await?}),
-        ("role-id", _) => json!({"ID": lookup.complete_id(AclKind::Role, value).await?}),
-        ("service-identity", None) => json!({"ServiceName": value}),
-        ("service-identity", Some((name, datacenters))) => {
+async fn privilege(named: Privilege, value: &str, lookup: &Lookup<'_>) -> Result<Value> {
+    Ok(match (named, value.split_once(':')) {
+        (Privilege::Id(kind), _) => json!({"ID": lookup.complete_id(kind, value).await?}),
+        (Privilege::Service, None) => json!({"ServiceName": value}),
+        (Privilege::Service, Some((name, datacenters))) => {
             json!({"ServiceName": name, "Datacenters": datacenters.split(',').collect::<Vec<_>>()})
         }
-        ("node-identity", Some((name, datacenter))) => {
+        (Privilege::Node, Some((name, datacenter))) => {
             json!({"NodeName": name, "Datacenter": datacenter})
         }
-        ("node-identity", None) => bail!("invalid node identity {value:?}: expected NAME:DC"),
-        _ => json!({"Name": value}),
+        (Privilege::Node, None) => bail!("invalid node identity {value:?}: expected NAME:DC"),
+        (Privilege::Name, _) => json!({"Name": value}),
     })
 }
 

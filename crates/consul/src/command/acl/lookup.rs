@@ -5,7 +5,7 @@ use client::{AclKind, AclObject, Client, QueryOptions};
 use model::{ANONYMOUS, ANONYMOUS_ACCESSOR, AclPolicy, parse_uuid};
 use serde_json::Value;
 
-use super::{is_on, values};
+use super::syntax::{Accessor, Id, Name, OwnToken};
 use crate::flags::Parsed;
 
 /// A client with the options of the command's reads.
@@ -17,15 +17,17 @@ pub(super) struct Lookup<'a> {
 impl Lookup<'_> {
     /// Reads the object that the flags select.
     pub(super) async fn selected(&self, kind: AclKind, parsed: &Parsed) -> Result<AclObject> {
-        let is_own = is_on(parsed, "self");
+        let is_own = OwnToken::read(parsed).self_;
         let id = if is_own { "self".to_owned() } else { self.selected_id(kind, parsed).await? };
         Ok(self.client.acl_read(kind, &id, &self.options).await?.value)
     }
 
     /// Returns the id of the object that the flags select.
     pub(super) async fn selected_id(&self, kind: AclKind, parsed: &Parsed) -> Result<String> {
-        let flag = |name| values(parsed, name).pop().filter(|value| !value.is_empty());
-        match (flag("accessor-id").or(flag("id")), flag("name")) {
+        let Accessor { accessor_id, id } = Accessor::read(parsed);
+        let id = if kind == AclKind::Token { id } else { Id::read(parsed).id };
+        let id = [accessor_id, id].into_iter().find(|id| !id.is_empty());
+        match (&id, &Name::read(parsed).name.filter(|name| !name.is_empty())) {
             (Some(prefix), _) => self.complete_id(kind, prefix).await,
             (None, Some(name)) => {
                 let found = self.client.acl_read_by_name(kind, name, &self.options).await?;

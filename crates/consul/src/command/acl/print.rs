@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use client::{AclKind, AclObject};
 use serde_json::Value;
 
-use super::is_on;
+use super::syntax::Meta;
 use crate::command::output::{to_json, wants_json};
 use crate::console::Console;
 use crate::flags::Parsed;
@@ -44,8 +44,7 @@ pub(super) struct Format {
 
 impl Format {
     pub(super) fn from_flags(parsed: &Parsed) -> Result<Self, String> {
-        let is_json = parsed.given("format") && wants_json(parsed)?;
-        Ok(Self { is_json, shows_meta: is_on(parsed, "meta") })
+        Ok(Self { is_json: wants_json(parsed)?, shows_meta: Meta::read(parsed).meta })
     }
 
     pub(super) fn render(&self, outcome: &Outcome, console: &Console<'_>) -> String {

@@ -2,67 +2,100 @@
 
 use crate::command::http::{AGENT, DATACENTER, STALE};
 use crate::command::output::FORMAT;
-use crate::flags::{Flag, Syntax, Value};
+use crate::flags::{Flag, GoTime, Ordered, Syntax, flags};
 
-const fn text(name: &'static str, placeholder: &'static str, help: &'static str) -> Flag {
-    Flag::new(name, Value::Text(""), placeholder, help)
+flags! {
+    /// Flag for the details of objects.
+    pub(super) struct Meta {
+        /// Also show the hash and the indexes of ACL objects.
+        meta: bool,
+    }
+
+    /// Flags that select a token.
+    pub(super) struct Accessor {
+        /// Accessor ID of the token, a unique prefix of it, or anonymous.
+        accessor_id: String as "id",
+        // Former name of -accessor-id.
+        id: String,
+    }
+
+    /// Flag that selects a policy or a role.
+    pub(super) struct Id {
+        /// ID, or a unique prefix of it.
+        id: String as "id",
+    }
+
+    /// Flag that selects or names a policy or a role.
+    pub(super) struct Name {
+        /// Unique name.
+        name: Option<String> as "name",
+    }
+
+    /// Flag for the description of an object.
+    pub(super) struct Description {
+        /// Description.
+        description: Option<String> as "text",
+    }
+
+    /// Flag for updates that replace an object.
+    pub(super) struct NoMerge {
+        /// Clear the fields that no flag sets, except the name.
+        no_merge: bool,
+    }
+
+    /// Flags for the content of a policy.
+    pub(super) struct Rules {
+        /// Rules in HCL or JSON, @FILE, or - for standard input.
+        rules: Option<String> as "rules",
+        /// Datacenter in which the policy applies, instead of all.
+        valid_datacenter: Option<Vec<String>> as "name",
+        /// With false, only log and count what the policy would deny. An update without this flag keeps the setting.
+        enforce: Option<bool> = true,
+    }
+
+    /// Flags for the privileges of a token or a role.
+    pub(super) struct Grants {
+        /// Link the policy with this ID.
+        policy_id: Ordered as "id",
+        /// Link the policy with this name.
+        policy_name: Ordered as "name",
+        /// Grant a service identity: NAME or NAME:DC1,DC2.
+        service_identity: Ordered as "identity",
+        /// Grant a node identity: NAME:DC.
+        node_identity: Ordered as "identity",
+    }
+
+    /// Flags for the roles of a token.
+    pub(super) struct Roles {
+        /// Link the role with this ID.
+        role_id: Ordered as "id",
+        /// Link the role with this name.
+        role_name: Ordered as "name",
+    }
+
+    /// Flags that add to the privileges of a token.
+    pub(super) struct Append {
+        /// Like -policy-id, but keep the others.
+        append_policy_id: Ordered as "id",
+        /// Like -policy-name, but keep the others.
+        append_policy_name: Ordered as "name",
+        /// Like -role-id, but keep the others.
+        append_role_id: Ordered as "id",
+        /// Like -role-name, but keep the others.
+        append_role_name: Ordered as "name",
+        /// Like -service-identity, but keep the others.
+        append_service_identity: Ordered as "identity",
+        /// Like -node-identity, but keep the others.
+        append_node_identity: Ordered as "identity",
+        // Former ways to append.
+        merge_policies: bool,
+        merge_roles: bool,
+        merge_service_identities: bool,
+        merge_node_identities: bool,
+    }
 }
 
-const fn list(name: &'static str, placeholder: &'static str, help: &'static str) -> Flag {
-    Flag::new(name, Value::List, placeholder, help)
-}
-
-const META: &[Flag] =
-    &[Flag::switch("meta", false, "Also show the hash and the indexes of ACL objects.")];
-
-const ACCESSOR: &[Flag] = &[
-    text("accessor-id", "id", "Accessor ID of the token, a unique prefix of it, or anonymous."),
-    text("id", "id", "Former name of -accessor-id.").hidden(),
-];
-
-const ID: &[Flag] = &[text("id", "id", "ID, or a unique prefix of it.")];
-
-const NAME: &[Flag] = &[text("name", "name", "Unique name.")];
-
-const DESCRIPTION: &[Flag] = &[text("description", "text", "Description.")];
-
-const NO_MERGE: &[Flag] =
-    &[Flag::switch("no-merge", false, "Clear the fields that no flag sets, except the name.")];
-
-const RULES: &[Flag] = &[
-    text("rules", "rules", "Rules in HCL or JSON, @FILE, or - for standard input."),
-    list("valid-datacenter", "name", "Datacenter in which the policy applies, instead of all."),
-    Flag::switch(
-        "enforce",
-        true,
-        "With false, only log and count what the policy would deny. An update without this flag keeps the setting.",
-    ),
-];
-
-const GRANTS: &[Flag] = &[
-    list("policy-id", "id", "Link the policy with this ID."),
-    list("policy-name", "name", "Link the policy with this name."),
-    list("service-identity", "identity", "Grant a service identity: NAME or NAME:DC1,DC2."),
-    list("node-identity", "identity", "Grant a node identity: NAME:DC."),
-];
-
-const ROLES: &[Flag] = &[
-    list("role-id", "id", "Link the role with this ID."),
-    list("role-name", "name", "Link the role with this name."),
-];
-
-const APPEND: &[Flag] = &[
-    list("append-policy-id", "id", "Like -policy-id, but keep the others."),
-    list("append-policy-name", "name", "Like -policy-name, but keep the others."),
-    list("append-role-id", "id", "Like -role-id, but keep the others."),
-    list("append-role-name", "name", "Like -role-name, but keep the others."),
-    list("append-service-identity", "identity", "Like -service-identity, but keep the others."),
-    list("append-node-identity", "identity", "Like -node-identity, but keep the others."),
-    Flag::switch("merge-policies", false, "Use the -append flags.").hidden(),
-    Flag::switch("merge-roles", false, "Use the -append flags.").hidden(),
-    Flag::switch("merge-service-identities", false, "Use the -append flags.").hidden(),
-    Flag::switch("merge-node-identities", false, "Use the -append flags.").hidden(),
-];
+const META: &[Flag] = Meta::TABLE;
 
 pub(super) const BOOTSTRAP: Syntax = Syntax {
     name: "acl bootstrap",
@@ -79,7 +112,7 @@ pub(super) const POLICY_CREATE: Syntax = Syntax {
     summary: "Create a policy",
     about: "Create a policy: named rules that tokens and roles can link.",
     example: "consul acl policy create -name=web -rules=@web.hcl",
-    flags: &[NAME, DESCRIPTION, RULES, FORMAT, META, DATACENTER, STALE, AGENT],
+    flags: &[Name::TABLE, Description::TABLE, Rules::TABLE, FORMAT, META, DATACENTER, STALE, AGENT],
 };
 
 pub(super) const POLICY_DELETE: Syntax = Syntax {
@@ -88,7 +121,7 @@ pub(super) const POLICY_DELETE: Syntax = Syntax {
     summary: "Delete a policy",
     about: "Delete a policy by ID or name. Tokens and roles lose its rules.",
     example: "consul acl policy delete -name=web",
-    flags: &[ID, NAME, DATACENTER, STALE, AGENT],
+    flags: &[Id::TABLE, Name::TABLE, DATACENTER, STALE, AGENT],
 };
 
 pub(super) const POLICY_LIST: Syntax = Syntax {
@@ -106,7 +139,7 @@ pub(super) const POLICY_READ: Syntax = Syntax {
     summary: "Show a policy",
     about: "Show a policy with its rules, by ID or name.",
     example: "consul acl policy read -name=web",
-    flags: &[ID, NAME, FORMAT, META, DATACENTER, STALE, AGENT],
+    flags: &[Id::TABLE, Name::TABLE, FORMAT, META, DATACENTER, STALE, AGENT],
 };
 
 pub(super) const POLICY_UPDATE: Syntax = Syntax {
@@ -115,7 +148,18 @@ pub(super) const POLICY_UPDATE: Syntax = Syntax {
     summary: "Change a policy",
     about: "Change the given fields of a policy. With -id, -name renames it.",
     example: "consul acl policy update -name=web -rules=@web.hcl",
-    flags: &[ID, NAME, DESCRIPTION, RULES, NO_MERGE, FORMAT, META, DATACENTER, STALE, AGENT],
+    flags: &[
+        Id::TABLE,
+        Name::TABLE,
+        Description::TABLE,
+        Rules::TABLE,
+        NoMerge::TABLE,
+        FORMAT,
+        META,
+        DATACENTER,
+        STALE,
+        AGENT,
+    ],
 };
 
 pub(super) const ROLE_CREATE: Syntax = Syntax {
@@ -124,7 +168,16 @@ pub(super) const ROLE_CREATE: Syntax = Syntax {
     summary: "Create a role",
     about: "Create a role: a named set of policies and identities that tokens can link.",
     example: "consul acl role create -name=shop -policy-name=web -service-identity=cart",
-    flags: &[NAME, DESCRIPTION, GRANTS, FORMAT, META, DATACENTER, STALE, AGENT],
+    flags: &[
+        Name::TABLE,
+        Description::TABLE,
+        Grants::TABLE,
+        FORMAT,
+        META,
+        DATACENTER,
+        STALE,
+        AGENT,
+    ],
 };
 
 pub(super) const ROLE_DELETE: Syntax = Syntax {
@@ -133,7 +186,7 @@ pub(super) const ROLE_DELETE: Syntax = Syntax {
     summary: "Delete a role",
     about: "Delete a role by ID or name. Tokens lose what it grants.",
     example: "consul acl role delete -name=shop",
-    flags: &[ID, NAME, DATACENTER, STALE, AGENT],
+    flags: &[Id::TABLE, Name::TABLE, DATACENTER, STALE, AGENT],
 };
 
 pub(super) const ROLE_LIST: Syntax = Syntax {
@@ -151,7 +204,7 @@ pub(super) const ROLE_READ: Syntax = Syntax {
     summary: "Show a role",
     about: "Show a role by ID or name.",
     example: "consul acl role read -name=shop",
-    flags: &[ID, NAME, FORMAT, META, DATACENTER, STALE, AGENT],
+    flags: &[Id::TABLE, Name::TABLE, FORMAT, META, DATACENTER, STALE, AGENT],
 };
 
 pub(super) const ROLE_UPDATE: Syntax = Syntax {
@@ -160,7 +213,18 @@ pub(super) const ROLE_UPDATE: Syntax = Syntax {
     summary: "Change a role",
     about: "Change the given fields of a role, and add policies and identities. With -id, -name renames it.",
     example: "consul acl role update -name=shop -policy-name=db",
-    flags: &[ID, NAME, DESCRIPTION, GRANTS, NO_MERGE, FORMAT, META, DATACENTER, STALE, AGENT],
+    flags: &[
+        Id::TABLE,
+        Name::TABLE,
+        Description::TABLE,
+        Grants::TABLE,
+        NoMerge::TABLE,
+        FORMAT,
+        META,
+        DATACENTER,
+        STALE,
+        AGENT,
+    ],
 };
 
 pub(super) const SET_AGENT_TOKEN: Syntax = Syntax {
@@ -180,8 +244,22 @@ pub(super) const TOKEN_CLONE: Syntax = Syntax {
     summary: "Copy a token",
     about: "Create a token with the privileges and the expiration time of another one.",
     example: "consul acl token clone -accessor-id=6a12 -description=staging",
-    flags: &[ACCESSOR, DESCRIPTION, FORMAT, META, DATACENTER, STALE, AGENT],
+    flags: &[Accessor::TABLE, Description::TABLE, FORMAT, META, DATACENTER, STALE, AGENT],
 };
+
+flags! {
+    /// Flags of `acl token create`.
+    pub(super) struct NewToken {
+        /// Accessor Id::TABLE, instead of a generated one.
+        accessor: Option<String> as "uuid",
+        /// Secret Id::TABLE, instead of a generated one.
+        secret: Option<String> as "uuid",
+        /// Make the token valid only in this datacenter.
+        local: bool,
+        /// Time until it expires.
+        expires_ttl: Option<GoTime> as "duration",
+    }
+}
 
 pub(super) const TOKEN_CREATE: Syntax = Syntax {
     name: "acl token create",
@@ -190,15 +268,10 @@ pub(super) const TOKEN_CREATE: Syntax = Syntax {
     about: "Create a token with at least one policy, role or identity, and show its secret.",
     example: "consul acl token create -policy-name=web -expires-ttl=24h",
     flags: &[
-        DESCRIPTION,
-        GRANTS,
-        ROLES,
-        &[
-            text("accessor", "uuid", "Accessor ID, instead of a generated one."),
-            text("secret", "uuid", "Secret ID, instead of a generated one."),
-            Flag::switch("local", false, "Make the token valid only in this datacenter."),
-            Flag::new("expires-ttl", Value::Duration(""), "duration", "Time until it expires."),
-        ],
+        Description::TABLE,
+        Grants::TABLE,
+        Roles::TABLE,
+        NewToken::TABLE,
         FORMAT,
         META,
         DATACENTER,
@@ -213,7 +286,7 @@ pub(super) const TOKEN_DELETE: Syntax = Syntax {
     summary: "Delete a token",
     about: "Delete a token. Requests with its secret are rejected from then on.",
     example: "consul acl token delete -accessor-id=6a12",
-    flags: &[ACCESSOR, DATACENTER, STALE, AGENT],
+    flags: &[Accessor::TABLE, DATACENTER, STALE, AGENT],
 };
 
 pub(super) const TOKEN_LIST: Syntax = Syntax {
@@ -225,21 +298,21 @@ pub(super) const TOKEN_LIST: Syntax = Syntax {
     flags: &[FORMAT, META, DATACENTER, STALE, AGENT],
 };
 
+flags! {
+    /// Flags of `acl token read`.
+    pub(super) struct OwnToken {
+        /// Show the token of this request.
+        self_: bool,
+    }
+}
+
 pub(super) const TOKEN_READ: Syntax = Syntax {
     name: "acl token read",
     arguments: "",
     summary: "Show a token",
     about: "Show a token. Every token may read itself.",
     example: "consul acl token read -self",
-    flags: &[
-        ACCESSOR,
-        &[Flag::switch("self", false, "Show the token of this request.")],
-        FORMAT,
-        META,
-        DATACENTER,
-        STALE,
-        AGENT,
-    ],
+    flags: &[Accessor::TABLE, OwnToken::TABLE, FORMAT, META, DATACENTER, STALE, AGENT],
 };
 
 pub(super) const TOKEN_UPDATE: Syntax = Syntax {
@@ -249,12 +322,23 @@ pub(super) const TOKEN_UPDATE: Syntax = Syntax {
     about: "Change the given fields of a token. Policies, roles and identities replace those of their kind, unless \
             they are appended. A legacy token that gets any of them loses its rules.",
     example: "consul acl token update -accessor-id=anonymous -append-policy-name=dns",
-    flags: &[ACCESSOR, DESCRIPTION, GRANTS, ROLES, APPEND, FORMAT, META, DATACENTER, STALE, AGENT],
+    flags: &[
+        Accessor::TABLE,
+        Description::TABLE,
+        Grants::TABLE,
+        Roles::TABLE,
+        Append::TABLE,
+        FORMAT,
+        META,
+        DATACENTER,
+        STALE,
+        AGENT,
+    ],
 };
 
 pub(super) const WHO_CAN: Syntax = Syntax {
     name: "acl who-can",
-    arguments: "RESOURCE ACCESS [NAME]",
+    arguments: "RESOURCE ACCESS [Name::TABLE]",
     summary: "List the tokens that allow an action",
     about: "List the tokens that allow an action, each with the rule that decides. The arguments are those of consul acl why.",
     example: "consul acl who-can kv write app/x\nconsul acl who-can -format=json operator write",
@@ -263,12 +347,12 @@ pub(super) const WHO_CAN: Syntax = Syntax {
 
 pub(super) const WHY: Syntax = Syntax {
     name: "acl why",
-    arguments: "RESOURCE ACCESS [NAME]",
+    arguments: "RESOURCE ACCESS [Name::TABLE]",
     summary: "Explain why a token allows or denies an action",
     about: "Show the rule that decides an action and, if it is denied, the smallest policy that would allow it. RESOURCE is kv, \
-            service, node, session, agent, event or query with a NAME, or keyring, operator or acl. ACCESS is read or write, \
+            service, node, session, agent, event or query with a Name::TABLE, or keyring, operator or acl. ACCESS is read or write, \
             and for kv also list, or write-prefix for the deletion of a tree. The exit status is 0 for either verdict.",
     example: "consul acl why -accessor-id=6a12 kv write app/x\n\
               consul acl why -accessor-id=6a12 kv write-prefix app/",
-    flags: &[ACCESSOR, FORMAT, DATACENTER, STALE, AGENT],
+    flags: &[Accessor::TABLE, FORMAT, DATACENTER, STALE, AGENT],
 };

@@ -46,7 +46,7 @@ const DOCUMENTS: [(&str, &str, &str, Parameters); 9] = [
 /// Captures the planned parts, or as much as has arrived before a signal.
 pub(super) async fn all(
     client: &Client,
-    plan: &Plan<'_>,
+    plan: &Plan,
     archive: &mut Archive,
     scrubber: &mut Scrubber,
 ) -> io::Result<()> {
@@ -100,7 +100,7 @@ fn is_unknown_endpoint(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(client::Error::Unexpected { code: 404, .. }))
 }
 
-async fn documents(client: &Client, plan: &Plan<'_>, archive: &mut Archive) -> io::Result<()> {
+async fn documents(client: &Client, plan: &Plan, archive: &mut Archive) -> io::Result<()> {
     let planned = DOCUMENTS.into_iter().filter(|(part, ..)| plan.has(part));
     let requests = planned.map(|(_, name, path, parameters)| async move {
         (name, with_timeout(client.document(path, parameters)).await)
@@ -121,7 +121,7 @@ async fn documents(client: &Client, plan: &Plan<'_>, archive: &mut Archive) -> i
 /// Samples the metrics at the start, after each interval, and at the end. Gives up only if the first sample fails.
 async fn metrics(
     client: &Client,
-    plan: &Plan<'_>,
+    plan: &Plan,
     archive: &mut Archive,
     profile: &mut Profile,
 ) -> io::Result<()> {
@@ -149,7 +149,7 @@ async fn metrics(
     Ok(())
 }
 
-async fn sample_stacks(client: &Client, plan: &Plan<'_>, stacks: &mut Stacks) -> Result<()> {
+async fn sample_stacks(client: &Client, plan: &Plan, stacks: &mut Stacks) -> Result<()> {
     let end = Instant::now() + plan.duration;
     while plan.has("metrics") && Instant::now() < end {
         let until = end.min(Instant::now() + SAMPLE_MAX);
@@ -165,7 +165,7 @@ async fn sample_stacks(client: &Client, plan: &Plan<'_>, stacks: &mut Stacks) ->
     Ok(())
 }
 
-async fn follow_log(client: &Client, plan: &Plan<'_>, log: &mut Vec<u8>) -> Result<()> {
+async fn follow_log(client: &Client, plan: &Plan, log: &mut Vec<u8>) -> Result<()> {
     if !plan.has("logs") {
         return Ok(());
     }

@@ -15,19 +15,20 @@ use super::source::{self, SnapshotCopy, Source};
 use super::stores::{self, Selection};
 use super::{FORMAT, agent, describe_with_file, printable, wants_json};
 use crate::command::kv::pretty_json;
-use crate::command::{OK, http, usage_error};
+use crate::command::{OK, http, output, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Parsed, Syntax, flags};
 
 /// Exit status if the snapshots differ.
 const DIFFERENT: u8 = 2;
 
-const NAMES: &[Flag] = &[Flag::new(
-    "names",
-    Value::Uint(20),
-    "number",
-    "Maximum number of names to list for each kind of change; more are counted by their first path segment.",
-)];
+flags! {
+    /// Flag for the length of the output.
+    struct NamesFlag {
+        /// Maximum number of names to list for each kind of change; more are counted by their first path segment.
+        names: u64 as "number" = 20,
+    }
+}
 
 pub(in crate::command) const VERIFY: Syntax = Syntax {
     name: "snapshot verify",
@@ -45,6 +46,14 @@ pub(in crate::command) const VERIFY: Syntax = Syntax {
     flags: &[FORMAT, source::IDENTITY, agent::FILES, agent::STORAGE_FLAGS],
 };
 
+flags! {
+    /// Flags of `snapshot diff`.
+    struct DiffFlags {
+        /// Compare with the current state of the cluster.
+        live: bool,
+    }
+}
+
 pub(in crate::command) const DIFF: Syntax = Syntax {
     name: "snapshot diff",
     arguments: "FILE [FILE]",
@@ -58,9 +67,9 @@ pub(in crate::command) const DIFF: Syntax = Syntax {
               consul snapshot diff -live monday.snap\n\
               consul snapshot diff -format=json monday.snap tuesday.snap",
     flags: &[
-        &[Flag::switch("live", false, "Compare with the current state of the cluster.")],
+        DiffFlags::TABLE,
         FORMAT,
-        NAMES,
+        NamesFlag::TABLE,
         source::IDENTITY,
         http::AGENT,
         http::DATACENTER,
@@ -68,27 +77,18 @@ pub(in crate::command) const DIFF: Syntax = Syntax {
     ],
 };
 
-/// Flags of `snapshot restore -dry-run`.
-pub(super) const DRY_RUN: &[Flag] = &[
-    Flag::switch(
-        "dry-run",
-        false,
-        "Print what the restore would add, change and remove, without changing anything. The exit status is 2 if it would \
-         change something.",
-    ),
-    Flag::new(
-        "names",
-        Value::Uint(20),
-        "number",
-        "Maximum number of names to list for each kind of change, with -dry-run.",
-    ),
-    Flag::new(
-        "format",
-        Value::Text("pretty"),
-        "format",
-        "Output format with -dry-run: pretty or json.",
-    ),
-];
+flags! {
+    /// Flags of `snapshot restore -dry-run`.
+    pub(super) struct DryRunFlags {
+        /// Print what the restore would add, change and remove, without changing anything. The exit status is 2 if it would
+        /// change something.
+        dry_run: bool,
+        /// Maximum number of names to list for each kind of change, with -dry-run.
+        names: u64 as "number" = 20,
+        /// Output format with -dry-run: pretty or json.
+        format: String as "format" = "pretty",
+    }
+}
 
 pub(in crate::command) fn verify(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let file = match Selection::parse(parsed) {
@@ -113,7 +113,7 @@ pub(in crate::command) fn verify(parsed: &Parsed, console: &mut Console<'_>) -> 
 }
 
 pub(in crate::command) fn diff(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let (first, second) = match (&parsed.arguments[..], parsed.switch("live")) {
+    let (first, second) = match (&parsed.arguments[..], DiffFlags::read(parsed).live) {
         ([first], true) => (first, None),
         ([first, second], false) => (first, Some(second)),
         (_, true) => {
@@ -142,7 +142,7 @@ pub(in crate::command) fn diff(parsed: &Parsed, console: &mut Console<'_>) -> u8
         let difference = compare(&one, &other, identities.as_ref())?;
         Ok((difference, as_json))
     })();
-    print_difference(outcome, parsed, console)
+    print_difference(outcome, NamesFlag::read(parsed).names, console)
 }
 
 /// Prints what a restore of this snapshot, or of a part of it, would change.
@@ -152,7 +152,8 @@ pub(super) fn dry_run(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> u8 {
-    let outcome = wants_json(parsed).and_then(|as_json| {
+    let flags = DryRunFlags::read(parsed);
+    let outcome = output::is_json(&flags.format).and_then(|as_json| {
         let identities = source::identities(parsed)?;
         let identities = identities.as_ref();
         let wanted = SnapshotCopy::fetch(&file.locate(parsed, console)?, console)?;
@@ -174,19 +175,19 @@ pub(super) fn dry_run(
         };
         Ok((difference, as_json))
     });
-    print_difference(outcome, parsed, console)
+    print_difference(outcome, flags.names, console)
 }
 
 fn print_difference(
     outcome: Result<(Difference, bool), String>,
-    parsed: &Parsed,
+    names: u64,
     console: &mut Console<'_>,
 ) -> u8 {
     let (difference, as_json) = match outcome {
         Ok(found) => found,
         Err(error) => return http::fail(console, error),
     };
-    let names = usize::try_from(parsed.uint("names")).unwrap_or(usize::MAX);
+    let names = usize::try_from(names).unwrap_or(usize::MAX);
     console.println(if as_json {
         difference_json(&difference)
     } else {

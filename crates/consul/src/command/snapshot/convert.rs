@@ -7,20 +7,23 @@ use backup::{Release, Report, TypeName};
 use client::Client;
 use daemon::config::reason;
 
-use crate::flags::{Flag, Parsed, Value};
+use crate::command::http;
+use crate::flags::{Flag, Parsed, flags};
 
-/// Flag for the release.
-pub(super) const FOR: &[Flag] = &[Flag::new(
-    "for",
-    Value::Text(""),
-    "release",
-    "Write a file for this release of HashiCorp's Consul, 0.7.1 or current, and list what it can't hold. By default, \
-     the file holds everything.",
-)];
+flags! {
+    /// Flag for the release that is to read the file.
+    struct ForFlag {
+        /// Write a file for this release of HashiCorp's Consul, 0.7.1 or current, and list what it can't hold. By default, the
+        /// file holds everything.
+        for_: String as "release",
+    }
+}
+
+pub(super) const FOR: &[Flag] = ForFlag::TABLE;
 
 /// Parses `-for`.
 pub(super) fn release(parsed: &Parsed) -> Result<Option<Release>, String> {
-    match parsed.text("for") {
+    match ForFlag::read(parsed).for_.as_str() {
         "" => Ok(None),
         "0.7.1" => Ok(Some(Release::Original)),
         "current" => Ok(Some(Release::Current)),
@@ -30,7 +33,7 @@ pub(super) fn release(parsed: &Parsed) -> Result<Option<Release>, String> {
 
 /// Returns the name of the datacenter that is saved.
 pub(super) async fn datacenter(client: &Client, parsed: &Parsed) -> Result<String, String> {
-    match parsed.text("datacenter") {
+    match http::datacenter(parsed).as_str() {
         "" => client.agent_node_and_datacenter().await.map(|(_, name)| name).map_err(|error| {
             format!("Error reading the agent's datacenter: {error}; specify -datacenter")
         }),

@@ -11,7 +11,19 @@ use super::{FORMAT, describe_with_file, file_argument, human_size, printable, wa
 use crate::command::kv::pretty_json;
 use crate::command::{OK, http, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `snapshot inspect`.
+    struct InspectFlags {
+        /// Count keys by prefix as well.
+        kvdetails: bool,
+        /// Number of path segments of the prefixes, with -kvdetails.
+        kvdepth: u64 as "number" = 2,
+        /// Count only keys with this prefix. Implies -kvdetails.
+        kvfilter: String as "prefix",
+    }
+}
 
 pub(in crate::command) const INSPECT: Syntax = Syntax {
     name: "snapshot inspect",
@@ -23,33 +35,16 @@ pub(in crate::command) const INSPECT: Syntax = Syntax {
     example: "consul snapshot inspect backup.snap\n\
               consul snapshot inspect -kvdetails -kvdepth=1 backup.snap\n\
               consul snapshot inspect -format=json backup.snap",
-    flags: &[
-        FORMAT,
-        &[
-            Flag::switch("kvdetails", false, "Count keys by prefix as well."),
-            Flag::new(
-                "kvdepth",
-                Value::Uint(2),
-                "number",
-                "Number of path segments of the prefixes, with -kvdetails.",
-            ),
-            Flag::new(
-                "kvfilter",
-                Value::Text(""),
-                "prefix",
-                "Count only keys with this prefix. Implies -kvdetails.",
-            ),
-        ],
-        source::IDENTITY,
-    ],
+    flags: &[FORMAT, InspectFlags::TABLE, source::IDENTITY],
 };
 
 pub(in crate::command) fn inspect(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let flags = InspectFlags::read(parsed);
     // A prefix implies key details.
-    let wants_keys = parsed.switch("kvdetails") || !parsed.text("kvfilter").is_empty();
+    let wants_keys = flags.kvdetails || !flags.kvfilter.is_empty();
     let keys = wants_keys.then(|| KeyDetails {
-        depth: usize::try_from(parsed.uint("kvdepth")).unwrap_or(usize::MAX),
-        filter: parsed.text("kvfilter").as_bytes().to_vec(),
+        depth: usize::try_from(flags.kvdepth).unwrap_or(usize::MAX),
+        filter: flags.kvfilter.as_bytes().to_vec(),
     });
     let options = Options { keys };
     let file = match file_argument(parsed) {

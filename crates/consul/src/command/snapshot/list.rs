@@ -15,48 +15,26 @@ use crate::command::kv::pretty_json;
 use crate::command::table::Table;
 use crate::command::{OK, http, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{GoTime, Parsed, Syntax, flags};
 
-/// Flags that replace the snapshot agent's retention rules; they have the same names as its own flags.
-const RULES: &[Flag] = &[
-    Flag::new(
-        "retain",
-        Value::Uint(0),
-        "number",
-        "Compute expiry times for this number of latest snapshots to keep, instead of the snapshot agent's own rules.",
-    ),
-    Flag::new(
-        "retain-hourly",
-        Value::Uint(0),
-        "number",
-        "Compute expiry times for this number of hourly snapshots to keep.",
-    ),
-    Flag::new(
-        "retain-daily",
-        Value::Uint(0),
-        "number",
-        "Compute expiry times for this number of daily snapshots to keep.",
-    ),
-    Flag::new(
-        "retain-weekly",
-        Value::Uint(0),
-        "number",
-        "Compute expiry times for this number of weekly snapshots to keep.",
-    ),
-    Flag::new(
-        "retain-monthly",
-        Value::Uint(0),
-        "number",
-        "Compute expiry times for this number of monthly snapshots to keep.",
-    ),
-    Flag::new(
-        "interval",
-        Value::Duration(""),
-        "duration",
-        "Expected time between future snapshots. Defaults to the snapshot agent's interval, or to the time between the \
-         last two snapshots.",
-    ),
-];
+flags! {
+    /// Flags for the rules by which expiry is computed.
+    struct RulesFlags {
+        /// Compute expiry times for this number of latest snapshots to keep, instead of the snapshot agent's own rules.
+        retain: Option<u64> as "number",
+        /// Compute expiry times for this number of hourly snapshots to keep.
+        retain_hourly: Option<u64> as "number",
+        /// Compute expiry times for this number of daily snapshots to keep.
+        retain_daily: Option<u64> as "number",
+        /// Compute expiry times for this number of weekly snapshots to keep.
+        retain_weekly: Option<u64> as "number",
+        /// Compute expiry times for this number of monthly snapshots to keep.
+        retain_monthly: Option<u64> as "number",
+        /// Expected time between future snapshots. Defaults to the snapshot agent's interval, or to the time between the last two
+        /// snapshots.
+        interval: Option<GoTime> as "duration",
+    }
+}
 
 /// Appends the possible values of STORE to the description of a command.
 macro_rules! describe_with_store {
@@ -84,7 +62,7 @@ pub(in crate::command) const LIST: Syntax = Syntax {
     example: "consul snapshot list /var/backups/consul\n\
               consul snapshot list -retain=30 -retain-monthly=12 -interval=1h s3://backups/consul-snapshot\n\
               consul snapshot list -format=json gs://backups/consul-snapshot",
-    flags: &[FORMAT, RULES, FILES, STORAGE_FLAGS],
+    flags: &[FORMAT, RulesFlags::TABLE, FILES, STORAGE_FLAGS],
 };
 
 pub(in crate::command) const SHOW: Syntax = Syntax {
@@ -97,7 +75,7 @@ pub(in crate::command) const SHOW: Syntax = Syntax {
     ),
     example: "consul snapshot show /var/backups/consul/consul-1479503772206993731.snap\n\
               consul snapshot show -format=json s3://backups/consul-snapshot/consul-1479503772206993731.snap",
-    flags: &[FORMAT, RULES],
+    flags: &[FORMAT, RulesFlags::TABLE],
 };
 
 pub(in crate::command) fn list(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
@@ -183,15 +161,20 @@ struct RetentionOverrides {
 
 impl RetentionOverrides {
     fn read(parsed: &Parsed) -> Self {
-        const NAMES: [&str; 5] =
-            ["retain", "retain-hourly", "retain-daily", "retain-weekly", "retain-monthly"];
+        let flags = RulesFlags::read(parsed);
+        let counts = [
+            flags.retain,
+            flags.retain_hourly,
+            flags.retain_daily,
+            flags.retain_weekly,
+            flags.retain_monthly,
+        ];
         let [newest, hourly, daily, weekly, monthly] =
-            NAMES.map(|name| usize::try_from(parsed.uint(name)).unwrap_or(usize::MAX));
+            counts.map(|count| usize::try_from(count.unwrap_or(0)).unwrap_or(usize::MAX));
         let retention = Retention { newest, hourly, daily, weekly, monthly };
-        let is_given = NAMES.iter().any(|name| parsed.given(name));
         Self {
-            retention: is_given.then_some(retention),
-            interval: parsed.duration("interval").filter(|_| parsed.given("interval")),
+            retention: counts.iter().any(Option::is_some).then_some(retention),
+            interval: flags.interval.and_then(|interval| interval.to_std()),
         }
     }
 }

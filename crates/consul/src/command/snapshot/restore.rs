@@ -14,55 +14,41 @@ use super::stores::{self, Selection};
 use super::{agent, compare, describe_with_file, printable};
 use crate::command::{OK, http, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Parsed, Syntax, flags};
 use daemon::config::reason;
 
-/// Flags for a partial restore.
-const PART: &[Flag] = &[
-    Flag::new(
-        "only",
-        Value::Text(""),
-        "parts",
-        "Restore only these parts: a comma-separated list of catalog, sessions, acl, kv and queries. The catalog \
-         contains nodes, services, checks and coordinates.",
-    ),
-    Flag::new("skip", Value::Text(""), "parts", "Restore all parts except these."),
-    Flag::new(
-        "kv-prefix",
-        Value::List,
-        "prefix",
-        "Restore only keys with this prefix. Without -only and -skip, nothing else is restored.",
-    ),
-    Flag::new(
-        "into-prefix",
-        Value::Text(""),
-        "prefix",
-        "Replace the prefix given by -kv-prefix with this one in the restored keys. Existing keys with the old prefix \
-         are left unchanged.",
-    ),
-    Flag::switch(
-        "merge",
-        false,
-        "Add and overwrite entries, but delete none. By default, entries that aren't in the restored part of the snapshot \
-         are deleted.",
-    ),
-];
+flags! {
+    /// Flags that select a part of the snapshot.
+    struct PartFlags {
+        /// Restore only these parts: a comma-separated list of catalog, sessions, acl, kv and queries. The catalog contains
+        /// nodes, services, checks and coordinates.
+        only: Option<String> as "parts",
+        /// Restore all parts except these.
+        skip: Option<String> as "parts",
+        /// Restore only keys with this prefix. Without -only and -skip, nothing else is restored.
+        kv_prefix: Vec<String> as "prefix",
+        /// Replace the prefix given by -kv-prefix with this one in the restored keys. Existing keys with the old prefix are left
+        /// unchanged.
+        into_prefix: Option<String> as "prefix",
+        /// Add and overwrite entries, but delete none. By default, entries that aren't in the restored part of the snapshot are
+        /// deleted.
+        merge: bool,
+    }
+}
 
 /// Parses the flags of a partial restore; `None` restores everything.
 fn part(parsed: &Parsed) -> Result<Option<RestorePart>, String> {
-    const NAMES: [&str; 5] = ["only", "skip", "kv-prefix", "into-prefix", "merge"];
-    if !NAMES.iter().any(|name| parsed.given(name)) {
+    if !parsed.has_any(PartFlags::TABLE) {
         return Ok(None);
     }
-    let given = |name| parsed.given(name).then(|| parsed.text(name).as_bytes());
-    let prefixes = parsed.given_flags().filter(|(name, _)| *name == "kv-prefix");
-    let prefixes: Vec<&[u8]> = prefixes.map(|(_, prefix)| prefix.as_bytes()).collect();
+    let flags = PartFlags::read(parsed);
+    let prefixes: Vec<&[u8]> = flags.kv_prefix.iter().map(String::as_bytes).collect();
     let params = PartParams {
-        only: given("only"),
-        skip: given("skip"),
+        only: flags.only.as_deref().map(str::as_bytes),
+        skip: flags.skip.as_deref().map(str::as_bytes),
         kv_prefixes: &prefixes,
-        into_prefix: given("into-prefix"),
-        mode: parsed.switch("merge").then_some(b"merge"),
+        into_prefix: flags.into_prefix.as_deref().map(str::as_bytes),
+        mode: flags.merge.then_some(b"merge"),
     };
     RestorePart::parse(params).map(Some).map_err(|error| match error {
         PartError::NotSpecified => {
@@ -86,6 +72,14 @@ fn summary(part: &RestorePart) -> String {
     format!("Restored {} of the snapshot", sections.join(", "))
 }
 
+flags! {
+    /// Flags of `snapshot restore`.
+    struct RestoreFlags {
+        /// Make servers before release 0.2.0 skip the record types of later Consul releases, as newer servers always do.
+        skip_unknown: bool,
+    }
+}
+
 pub(in crate::command) const RESTORE: Syntax = Syntax {
     name: "snapshot restore",
     arguments: "FILE | STORE latest",
@@ -105,13 +99,9 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
               consul snapshot restore -kv-prefix=app/ -into-prefix=app-restored/ backup.snap\n\
               consul snapshot restore -identity=key.txt s3://backups/dc1.snap.age",
     flags: &[
-        compare::DRY_RUN,
-        PART,
-        &[Flag::switch(
-            "skip-unknown",
-            false,
-            "Make servers before release 0.2.0 skip the record types of later Consul releases, as newer servers always do.",
-        )],
+        compare::DryRunFlags::TABLE,
+        PartFlags::TABLE,
+        RestoreFlags::TABLE,
         source::IDENTITY,
         http::AGENT,
         http::DATACENTER,
@@ -125,7 +115,7 @@ pub(in crate::command) fn restore(parsed: &Parsed, console: &mut Console<'_>) ->
         Ok(selected) => selected,
         Err(why) => return usage_error(console, &RESTORE, why),
     };
-    if parsed.switch("dry-run") {
+    if compare::DryRunFlags::read(parsed).dry_run {
         return compare::dry_run(file, part.as_ref(), parsed, console);
     }
     let done = match &part {
@@ -138,7 +128,7 @@ pub(in crate::command) fn restore(parsed: &Parsed, console: &mut Console<'_>) ->
         let (client, datacenter) = stores::connect(parsed, console)?;
         let options = RestoreOptions {
             write: WriteOptions { datacenter, ..WriteOptions::default() },
-            skip_unknown: parsed.switch("skip-unknown"),
+            skip_unknown: RestoreFlags::read(parsed).skip_unknown,
             part,
         };
         let mut progress = Progress::new("Sending", None, console);

@@ -20,16 +20,27 @@ use super::progress::Progress;
 use super::{convert, describe_with_file, file_argument, source};
 use crate::command::{FAILED, OK, http, usage_error};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Flag, Parsed, Syntax, flags};
 use daemon::config::reason;
 
-/// Flag for commands that write a snapshot.
-pub(super) const ENCRYPT_TO: &[Flag] = &[Flag::new(
-    "encrypt-to",
-    Value::List,
-    "recipient",
-    "Encrypt the snapshot to this age public key (age1…). Any of several recipients can decrypt it.",
-)];
+flags! {
+    /// Flag for the recipients of an encrypted snapshot.
+    struct EncryptFlag {
+        /// Encrypt the snapshot to this age public key (age1…). Any of several recipients can decrypt it.
+        encrypt_to: Vec<String> as "recipient",
+    }
+}
+
+pub(super) const ENCRYPT_TO: &[Flag] = EncryptFlag::TABLE;
+
+flags! {
+    /// Flags of `snapshot save`.
+    struct SaveFlags {
+        /// Append properties of the agent to the file name, in front of its extension: a comma-separated list of version, dc,
+        /// node and status (leader, follower or client).
+        append_filename: String as "parts",
+    }
+}
 
 pub(in crate::command) const SAVE: Syntax = Syntax {
     name: "snapshot save",
@@ -48,13 +59,7 @@ pub(in crate::command) const SAVE: Syntax = Syntax {
     flags: &[
         ENCRYPT_TO,
         convert::FOR,
-        &[Flag::new(
-            "append-filename",
-            Value::Text(""),
-            "parts",
-            "Append properties of the agent to the file name, in front of its extension: a comma-separated list of \
-             version, dc, node and status (leader, follower or client).",
-        )],
+        SaveFlags::TABLE,
         http::AGENT,
         http::DATACENTER,
         http::STALE,
@@ -100,7 +105,7 @@ impl SaveRequest {
     fn read(parsed: &Parsed, console: &Console<'_>) -> Result<Self, String> {
         let location = source::location(file_argument(parsed)?, console)?;
         let recipients = recipients(parsed)?;
-        let name_parts = match parsed.text("append-filename") {
+        let name_parts = match SaveFlags::read(parsed).append_filename.as_str() {
             "" => Vec::new(),
             parts => parts
                 .split(',')
@@ -116,9 +121,9 @@ impl SaveRequest {
 
 /// Parses the recipients of `-encrypt-to`.
 pub(super) fn recipients(parsed: &Parsed) -> Result<Vec<Recipient>, String> {
-    let given = parsed.given_flags().filter(|(name, _)| *name == "encrypt-to");
+    let given = EncryptFlag::read(parsed).encrypt_to.into_iter();
     given
-        .map(|(_, text)| (text.parse()).map_err(|error| format!("Error in -encrypt-to: {error}")))
+        .map(|text| text.parse().map_err(|error| format!("Error in -encrypt-to: {error}")))
         .collect()
 }
 
@@ -211,8 +216,9 @@ async fn save_to(
     let has_parts = !name_parts.is_empty();
     if has_parts {
         let mut agent = AgentInfo::fetch(client).await.map_err(saving)?;
-        if !parsed.text("datacenter").is_empty() {
-            parsed.text("datacenter").clone_into(&mut agent.datacenter);
+        let datacenter = http::datacenter(parsed);
+        if !datacenter.is_empty() {
+            agent.datacenter = datacenter;
         }
         let parts: Vec<&str> = name_parts.iter().map(|part| part.of(&agent)).collect();
         location = location.map_file_name(|name| append_parts(name, &parts));

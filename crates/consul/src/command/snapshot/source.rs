@@ -11,16 +11,18 @@ use backup::{ArchiveError, Location, SnapshotError};
 
 use super::progress::Progress;
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Value};
+use crate::flags::{Flag, Parsed, flags};
 use daemon::config::reason;
 
-/// Flag for commands that read a snapshot.
-pub(super) const IDENTITY: &[Flag] = &[Flag::new(
-    "identity",
-    Value::Text(""),
-    "file",
-    "Identity file to decrypt the snapshot with: age secret keys from 'consul keygen -snapshot' or age-keygen.",
-)];
+flags! {
+    /// Flag for the keys that decrypt a snapshot.
+    struct IdentityFlag {
+        /// Identity file to decrypt the snapshot with: age secret keys from 'consul keygen -snapshot' or age-keygen.
+        identity: String as "file",
+    }
+}
+
+pub(super) const IDENTITY: &[Flag] = IdentityFlag::TABLE;
 
 /// Parses a FILE argument.
 pub(super) fn location(word: &str, console: &Console<'_>) -> Result<Location, String> {
@@ -29,7 +31,7 @@ pub(super) fn location(word: &str, console: &Console<'_>) -> Result<Location, St
 
 /// Reads the identity file of `-identity`, if it is given.
 pub(super) fn identities(parsed: &Parsed) -> Result<Option<Identities>, String> {
-    let file = parsed.text("identity");
+    let file = &IdentityFlag::read(parsed).identity;
     if file.is_empty() {
         return Ok(None);
     }

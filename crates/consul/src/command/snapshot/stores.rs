@@ -6,7 +6,7 @@ use backup::stores::{self, Store, StoreError, StoreSettings, Timeouts};
 use backup::{Listed, Location, Name, find_holds, location};
 use client::Client;
 
-use super::agent::StorageSettings;
+use super::agent::{FILES, StorageSettings};
 use crate::command::http;
 use crate::console::Console;
 use crate::flags::Parsed;
@@ -197,9 +197,9 @@ pub(super) fn connect(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<(Client, String), String> {
-    if parsed.given("config-file") || parsed.given("config-dir") {
+    if parsed.has_any(FILES) {
         return StorageSettings::read(parsed, console)?.connect(console);
     }
     let client = http::client(parsed, console).map_err(|why| http::connect_error(&why))?;
-    Ok((client, parsed.text("datacenter").to_owned()))
+    Ok((client, http::datacenter(parsed)))
 }

@@ -24,7 +24,7 @@ pub(in crate::command::snapshot) struct StorageSettings {
 impl StorageSettings {
     /// Returns whether the command line has a configuration file or a storage flag.
     pub(in crate::command::snapshot) fn is_given(parsed: &Parsed) -> bool {
-        FILES.iter().chain(STORAGE_FLAGS).any(|flag| parsed.given(flag.name()))
+        parsed.has_any(FILES) || parsed.has_any(STORAGE_FLAGS)
     }
 
     pub(in crate::command::snapshot) fn read(
