@@ -10,11 +10,12 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use acl::DenialLog;
 use model::{Access, DownPolicy, Error, Grant, Permissions, Policy, ResolvedToken, Resource, Text};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ring::hmac;
-use rpc::{Cluster, DryRunLog};
+use rpc::Cluster;
 use tokio::time::Instant;
 
 use crate::SharedToken;
@@ -123,7 +124,7 @@ struct Inner {
     down_policy: DownPolicy,
     /// Never locked across an await.
     cache: Mutex<Cache>,
-    dry_run_log: DryRunLog,
+    denial_log: DenialLog,
 }
 
 /// The keyed hash of a token.
@@ -172,7 +173,7 @@ impl AclResolver {
             master_permissions: master_permissions(config.node),
             down_policy: config.down_policy,
             cache: Mutex::new(Cache::default()),
-            dry_run_log: DryRunLog::default(),
+            denial_log: DenialLog::default(),
         })))
     }
 
@@ -235,7 +236,7 @@ impl Inner {
     }
 
     fn for_request(&self, permissions: Permissions) -> Authorization {
-        Authorization::Enforced(self.dry_run_log.observe(permissions))
+        Authorization::Enforced(self.denial_log.observe(permissions))
     }
 
     /// Returns the authorization if it is known without a request to the servers.

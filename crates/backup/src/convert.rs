@@ -10,7 +10,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Read, Write};
 
-use model::{Access, AclToken, Resource, Text, go_quoted};
+use model::{AclToken, Text};
 use store::archive::{Loader, Record, RecordFilter, RecordValidator, TypeName, Warnings};
 use wire::msgpack::RecordReader;
 
@@ -135,21 +135,4 @@ impl Losses {
         let counted = self.counted.into_iter().map(|(what, count)| format!("{what}: {count}"));
         counted.chain(self.named.into_lines())
     }
-}
-
-/// The access by kind of resource and prefix.
-type PrefixRules = BTreeMap<(Resource, Text), Access>;
-
-/// Formats rules as HCL. `suffix` follows the keywords that take a name.
-fn format_rules(rules: &PrefixRules, suffix: &str) -> Text {
-    let lines = rules.iter().map(|((resource, name), access)| {
-        let (keyword, access) = (resource.as_str(), access.as_str());
-        if !resource.is_named() {
-            return format!("{keyword} = \"{access}\"\n");
-        }
-        // HCL would take `${` for the start of an interpolation.
-        let name = go_quoted(name).replace("${", "\\u0024{");
-        format!("{keyword}{suffix} {name} {{ policy = \"{access}\" }}\n")
-    });
-    lines.collect::<String>().into()
 }

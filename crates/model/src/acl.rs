@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Access, DryRun, Error, Index, Permissions, Policy, Text, TokenDetails};
+use crate::{Access, Error, Index, PartlyEnforced, Permissions, Policy, Text, TokenDetails};
 
 /// The id of the token that applies to requests without one.
 pub const ANONYMOUS: &str = "anonymous";
@@ -161,7 +161,7 @@ impl ResolvedToken {
     /// Returns the form that releases before 0.2.0 can decode. It never grants more.
     #[must_use]
     pub fn for_older_members(mut self) -> Self {
-        self.grant = self.grant.without_dry_run();
+        self.grant = self.grant.without_reports();
         if let Grant::Rules(policy) = &mut self.grant {
             *policy = policy.as_prefixes();
         }
@@ -182,16 +182,17 @@ pub enum Grant {
     /// The token's rules apply.
     Rules(Policy),
     /// The token's rules apply, but some are not enforced.
-    DryRun(DryRun),
+    #[serde(rename = "DryRun")]
+    PartlyEnforced(PartlyEnforced),
 }
 
 impl Grant {
     /// Returns a form that release 0.2.0 can decode. It allows the same, but nothing is reported.
     #[must_use]
-    pub fn without_dry_run(self) -> Self {
+    pub fn without_reports(self) -> Self {
         match self {
-            Self::DryRun(dry_run) if dry_run.is_unlimited => Self::Everything,
-            Self::DryRun(dry_run) => Self::Rules(dry_run.policy().clone()),
+            Self::PartlyEnforced(rules) if rules.is_unlimited => Self::Everything,
+            Self::PartlyEnforced(rules) => Self::Rules(rules.policy().clone()),
             Self::Disabled | Self::Unknown | Self::Everything | Self::Rules(_) => self,
         }
     }
@@ -205,7 +206,7 @@ impl Grant {
             Self::Disabled | Self::Everything => Ok(Permissions::unlimited()),
             Self::Unknown => Err(Error::AclNotFound),
             Self::Rules(policy) => Ok(Permissions::limited(policy, version_8)),
-            Self::DryRun(dry_run) => Ok(Permissions::with_dry_run(dry_run, version_8)),
+            Self::PartlyEnforced(rules) => Ok(Permissions::partly_enforced(rules, version_8)),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The fields of a check that releases before 0.2.0 lack: type, definition and the tags of its service.
 //!
-//! Every check of an agent has a type. As a new field in the log, it would end downgrades for every cluster.
+//! Every check of an agent has a type. As a new field in the log, it would prevent a downgrade of every cluster.
 //! So a standard type is stored as a number in places that older releases ignore.
 
 use std::sync::{Arc, LazyLock};

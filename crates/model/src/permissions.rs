@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::unenforced::DryRunObserver;
+pub use self::unenforced::DenialObserver;
 use self::unenforced::Mode;
-use crate::{AclAction, DryRun, Error, Policy};
+use crate::{AclAction, Error, PartlyEnforced, Policy};
 
 mod unenforced;
 
@@ -145,7 +145,7 @@ struct Limits {
 #[derive(PartialEq, Eq)]
 enum Rules {
     Enforced(Policy),
-    DryRun(Box<DryRun>, Mode),
+    PartlyEnforced(Box<PartlyEnforced>, Mode),
 }
 
 impl Limits {
@@ -153,15 +153,15 @@ impl Limits {
     fn policy(&self) -> &Policy {
         match &self.rules {
             Rules::Enforced(policy) => policy,
-            Rules::DryRun(dry_run, _) => dry_run.policy(),
+            Rules::PartlyEnforced(rules, _) => rules.policy(),
         }
     }
 
     #[inline]
-    fn passes_dry_run(&self, action: AclAction<'_>) -> bool {
+    fn passes_unenforced(&self, action: AclAction<'_>) -> bool {
         match &self.rules {
             Rules::Enforced(_) => true,
-            Rules::DryRun(dry_run, mode) => mode.allows(dry_run, action),
+            Rules::PartlyEnforced(rules, mode) => mode.allows(rules, action),
         }
     }
 }
@@ -231,7 +231,12 @@ impl Permissions {
             Some(limits) if resource.requires_version_8() && !limits.version_8 => true,
             Some(limits) => {
                 limits.policy().access(resource, name) >= access
-                    && limits.passes_dry_run(AclAction { resource, name, is_prefix: false, access })
+                    && limits.passes_unenforced(AclAction {
+                        resource,
+                        name,
+                        is_prefix: false,
+                        access,
+                    })
             }
         }
     }
@@ -245,7 +250,12 @@ impl Permissions {
         move |name| {
             granted.as_mut().is_none_or(|(limits, granted)| {
                 granted(name) >= access
-                    && limits.passes_dry_run(AclAction { resource, name, is_prefix: false, access })
+                    && limits.passes_unenforced(AclAction {
+                        resource,
+                        name,
+                        is_prefix: false,
+                        access,
+                    })
             })
         }
     }
@@ -257,7 +267,7 @@ impl Permissions {
             Some(limits) if resource.requires_version_8() && !limits.version_8 => true,
             Some(limits) => {
                 limits.policy().allows_prefix(resource, prefix, access)
-                    && limits.passes_dry_run(AclAction {
+                    && limits.passes_unenforced(AclAction {
                         resource,
                         name: prefix,
                         is_prefix: true,

@@ -58,7 +58,7 @@ impl Filter for ServiceTags {
     }
 
     fn filter(&mut self, permissions: &Permissions) {
-        if permissions.dry_run().is_some() {
+        if permissions.as_partly_enforced().is_some() {
             *self = self.visible_to(&permissions.unobserved());
             // The cache skips the checks, which report what would be denied.
             for entry in self.iter() {

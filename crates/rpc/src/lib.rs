@@ -11,7 +11,6 @@
 
 mod cluster;
 mod datacenter_lists;
-mod dry_run;
 
 mod calls;
 
@@ -68,7 +67,6 @@ pub use cluster::{
     Backend, Cluster, Consistency, Meta, OperateOptions, ReadOptions, RestoreOptions,
     RestoreSummary, SaveOptions, SnapshotStream, WithMeta, WriteOptions,
 };
-pub use dry_run::DryRunLog;
 pub use envelope::Envelope;
 pub use listener::{Listener, ListenerConfig};
 pub use pool::{Pool, PoolConfig};

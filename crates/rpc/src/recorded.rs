@@ -753,7 +753,7 @@ fn parts() -> Vec<Messages> {
         Grant::Unknown,
         Grant::Everything,
         Grant::Rules(Policy::new([], Access::Write)),
-        Grant::DryRun(acl::dry_run()),
+        Grant::PartlyEnforced(acl::partly_enforced()),
     ];
     let shown = [
         RecordType::Srv,
@@ -794,7 +794,11 @@ fn parts() -> Vec<Messages> {
         ),
         encoded(each_variant!(DeregisterTarget { Node, Service, Check } of ends)),
         encoded(each_variant!(KeyringVerb { List, Install, Use, Remove } of keyring)),
-        encoded(each_variant!(Grant { Disabled, Unknown, Everything, Rules, DryRun } of grants)),
+        encoded(each_variant!(Grant { Disabled, Unknown, Everything, Rules, PartlyEnforced } of grants))
+            .into_iter()
+            // The record has the variant's name on the wire.
+            .map(|(name, bytes)| (name.replace("PartlyEnforced", "DryRun"), bytes))
+            .collect(),
         encoded(each_variant!(Resource {
             Key, Service, Event, Query, Node, Session, Agent, Keyring, Operator, Acl, Mesh, Peering,
         } of Resource::ALL)),

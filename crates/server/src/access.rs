@@ -4,20 +4,19 @@
 //! soon as it is applied; the original's followers use a cache instead. Servers elsewhere ask the
 //! ACL datacenter: `remote.rs` is their side, and `source.rs` the other.
 
+use acl::{DenialLog, legacy};
 use model::{
     Access, Error, Grant, MANAGEMENT, Permissions, Policy, ResolvedToken, Text, TokenCheck,
 };
-use rpc::{DryRunLog, Hop};
+use rpc::Hop;
 use scheduler::Priority;
 use store::View;
-use store::rules::legacy as rules;
 
 use crate::core::Core;
 
 mod generations;
 pub(crate) mod listing;
 mod policy_cache;
-mod privileges;
 mod privileges_cache;
 mod remote;
 mod resolve;
@@ -29,8 +28,6 @@ use privileges_cache::PrivilegesCache;
 use remote::RemoteTokens;
 pub(crate) use remote::{ask_source, has_replica, reaches_source, refresh_tokens, within};
 use resolve::{Resolved, resolve};
-pub(crate) use store::rules::RuleSources;
-pub(crate) use store::rules::policy::parse as parse_policy;
 
 /// Ids that name built-in policies of the original and can't be used as tokens.
 pub(crate) const ROOT_IDS: [&str; 3] = ["allow", "deny", "manage"];
@@ -44,7 +41,7 @@ pub(crate) struct Resolver {
     policies: PolicyCache,
     privileges: PrivilegesCache,
     remote: RemoteTokens,
-    dry_run_log: DryRunLog,
+    denial_log: DenialLog,
 }
 
 /// Resolves `token` to its permissions, and fails unless it passes `check`.
@@ -67,7 +64,7 @@ pub(crate) async fn authorize(
         TokenCheck::ExistsIfVersion8 | TokenCheck::Exists | TokenCheck::Management => {
             let datacenter = core.config.datacenter.as_bytes();
             let permissions = resolve(core, Hop::First, view, token, datacenter).await?.permissions;
-            let permissions = core.resolver.dry_run_log.observe(permissions);
+            let permissions = core.resolver.denial_log.observe(permissions);
             if check == TokenCheck::Management {
                 permissions.require_management()?;
             }
@@ -98,8 +95,8 @@ pub(crate) async fn grant(
     if let Some(error) = permissions.unresolved_denial() {
         return Err(error);
     }
-    let grant = match permissions.dry_run() {
-        Some(dry_run) => Grant::DryRun(dry_run.clone()),
+    let grant = match permissions.as_partly_enforced() {
+        Some(rules) => Grant::PartlyEnforced(rules.clone()),
         None => permissions.policy().cloned().map_or(Grant::Everything, Grant::Rules),
     };
     Ok(ResolvedToken { grant, ttl, expires_in })
@@ -119,19 +116,9 @@ pub(crate) fn log_denial<T>(checked: Result<T, Error>, what: &str) -> Result<T, 
     checked
 }
 
-/// Returns rules whose lines end in CR with LF instead, if a comment could otherwise hide all that follows it.
-///
-/// The parser can't do this: stored rules must mean the same to servers of all releases.
-pub(crate) fn with_line_feeds(rules: &[u8]) -> Option<Text> {
-    let text =
-        std::str::from_utf8(rules).ok().filter(|it| it.contains('#') || it.contains("//"))?;
-    let converted = wire::text::with_line_feeds(text);
-    (converted != text).then(|| Text::from(converted))
-}
-
 /// Validates rules, with the original's error text.
 pub(crate) fn check_rules(text: &[u8]) -> Result<(), Error> {
-    match rules::read(text) {
+    match legacy::read(text) {
         Ok(_) => Ok(()),
         Err(error) => Err(Error::Invalid(format!("ACL rule compilation failed: {error}"))),
     }
@@ -142,26 +129,11 @@ pub(crate) fn check_rules(text: &[u8]) -> Result<(), Error> {
 /// Rules that an existing token has are accepted, so that it can be renamed or cloned. A warning
 /// about them has already been logged.
 pub(crate) fn check_new_rules(text: &Text, view: &View) -> Result<(), Error> {
-    let hidden = || wire::hcl::hidden_by_comment(text).map(|it| it.to_string());
-    match rules::without_effect(text).or_else(hidden) {
+    match legacy::without_effect(text).or_else(|| wire::hcl::hidden_by_comment(text)) {
         Some(reason) if !view.tokens().any(|row| row.rules == *text) => {
             Err(Error::Invalid(format!("ACL rule compilation failed: {reason}")))
         }
         Some(_) | None => Ok(()),
-    }
-}
-
-pub(crate) fn fuzz(text: &[u8]) {
-    rules::fuzz(text);
-    assert!(wire::hcl::hidden_by_comment(text).is_none() || text.contains(&b'\r'));
-    if let Ok(parsed) = parse_policy(text) {
-        let policy = Policy::merge(parsed.rules.clone(), Access::Write);
-        let older = policy.as_prefixes();
-        for rule in parsed.rules.iter().filter(|rule| rule.resource.is_named()) {
-            assert!(
-                older.access(rule.resource, &rule.name) <= policy.access(rule.resource, &rule.name)
-            );
-        }
     }
 }
 

@@ -58,15 +58,3 @@ pub use no_peers::NoPeers;
 pub use recovery::{GossipContext, RecoveryError, read_peers_file, recover, recover_with_gossip};
 pub use store::Digest as StateDigest;
 pub use transport::PoolTransport;
-
-/// Entry points for the fuzz targets.
-#[doc(hidden)]
-pub mod fuzzing {
-    /// Parses ACL rules in HCL or JSON.
-    ///
-    /// # Panics
-    /// If the compiled policy disagrees with a linear scan of the rules.
-    pub fn read_rules(bytes: &[u8]) {
-        crate::access::fuzz(bytes);
-    }
-}

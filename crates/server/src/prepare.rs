@@ -12,7 +12,7 @@ use model::{
 use scheduler::Priority;
 use store::{View, check_template_size};
 
-use crate::access::{ROOT_IDS, check_new_rules, check_rules, parsing, with_line_feeds};
+use crate::access::{ROOT_IDS, check_new_rules, check_rules, parsing};
 use crate::coordinates;
 use crate::core::Core;
 use crate::registration;
@@ -198,7 +198,7 @@ fn check_session(session: &Session, ttl_min: GoDuration) -> Result<(), Error> {
 
 fn prepare_token(mut token: Box<AclToken>, view: &View) -> Result<Box<AclToken>, Error> {
     // Renaming or cloning a token must not change what it may do.
-    if let Some(rules) = with_line_feeds(&token.rules)
+    if let Some(rules) = acl::policy::with_line_feeds(&token.rules)
         && !view.tokens().any(|row| row.rules == token.rules)
     {
         token.rules = rules;

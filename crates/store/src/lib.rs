@@ -53,7 +53,6 @@ pub mod archive;
 pub mod checkpoint;
 pub mod diff;
 pub mod kv_replication;
-pub mod rules;
 mod template;
 
 pub use apply::Effect;

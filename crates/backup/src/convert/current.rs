@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use acl::legacy;
 use model::{
     ANONYMOUS, AclLink, AclPolicy, AclToken, Index, MANAGEMENT, Privileges, Registration, Text,
     Uuid, node_meta, parse_uuid,
 };
 use store::View;
 use store::archive::Record;
-use store::rules::legacy;
 use wire::msgpack::Encoder;
 
-use super::{Losses, format_rules};
+use super::Losses;
 
 /// The record type of an entry in Consul's table of indexes.
 const INDEX_RECORD: u8 = 16;
@@ -89,9 +89,7 @@ fn privileges(
         return Ok(Privileges::management());
     }
     // The last rule for a prefix wins here, whereas a policy would merge them.
-    let rules = legacy::read(&token.rules)?.into_iter();
-    let rules = rules.map(|(resource, name, access)| ((resource, name), access)).collect();
-    let rules = format_rules(&rules, "_prefix");
+    let rules = legacy::format_rules(&legacy::read_effective(&token.rules)?, "_prefix");
     if rules.is_empty() {
         return Ok(Privileges::default());
     }

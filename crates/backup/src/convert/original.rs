@@ -2,15 +2,16 @@
 
 use std::mem::take;
 
+use acl::legacy::{as_prefixes, format_rules};
+use acl::policy;
 use model::{
     Access, AclPolicy, AclToken, CLIENT, MANAGEMENT, Policy, PreparedQuery, Registration, Resource,
-    Rule, Text, Weights,
+    Text, Weights,
 };
 use store::View;
 use store::archive::Record;
-use store::rules::{RuleSources, policy};
 
-use super::{Losses, PrefixRules, format_rules};
+use super::Losses;
 
 /// Removes the fields that 0.7.1 doesn't have. Node ids and check types aren't counted, since agents set them.
 pub(super) fn registration(mut row: Registration, losses: &mut Losses) -> Registration {
@@ -71,7 +72,7 @@ fn type_and_rules(
     let Some(privileges) = token.privileges() else {
         return Ok((token.kind.clone(), token.rules.clone()));
     };
-    let sources = RuleSources::collect(view, privileges, datacenter);
+    let sources = view.rule_sources(privileges, datacenter);
     let mut rules = Vec::from_iter(sources.identities);
     for row in sources.policies.values() {
         let parsed = policy::parse(&row.rules);
@@ -91,23 +92,6 @@ fn type_and_rules(
         losses.token(token, "may allow less: it has rules for exact names");
     }
     Ok((CLIENT.into(), format_rules(&as_prefixes(&rules), "")))
-}
-
-/// Returns prefix rules that never grant more. Unlike [`Policy::as_prefixes`], this holds for both default policies,
-/// because a snapshot doesn't contain the default.
-pub(super) fn as_prefixes(rules: &[Rule]) -> PrefixRules {
-    let merged = Policy::merge(rules.to_vec(), Access::Deny);
-    let [least, most] = [Access::Deny, Access::Write]
-        .map(|default| Policy::merge(rules.iter().filter(|it| it.is_prefix).cloned(), default));
-    let converted = rules.iter().filter_map(|Rule { resource, name, is_prefix, .. }| {
-        let is_later = matches!(resource, Resource::Acl | Resource::Mesh | Resource::Peering);
-        let own = merged.access(*resource, name);
-        let is_needed = *is_prefix || own < most.access(*resource, name);
-        let access = own.min(least.access(*resource, name));
-        let access = if access == Access::List { Access::Read } else { access };
-        (is_needed && !is_later).then(|| ((*resource, name.clone()), access))
-    });
-    converted.collect()
 }
 
 /// Converts a prepared query; `None` if the original would return instances that the query excludes.

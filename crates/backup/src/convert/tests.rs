@@ -1,11 +1,12 @@
+use acl::legacy;
 use model::{
-    AclPolicy, DefaultPolicy, GLOBAL_MANAGEMENT_ID, Node, Policy, Registration, Rule, Service, Uuid,
+    Access, AclPolicy, DefaultPolicy, GLOBAL_MANAGEMENT_ID, Node, Policy, Registration, Resource,
+    Rule, Service, Uuid,
 };
 use proptest::prelude::*;
 use proptest::sample::select;
 use store::View;
 use store::archive::{UnknownRecords, load};
-use store::rules::{RuleSources, legacy};
 
 use super::*;
 use crate::fixtures::{archive_of, snapshot};
@@ -107,9 +108,7 @@ fn legacy_rules_become_policies_and_bootstrap_stays_closed() {
     let (state, view, losses) = converted(&archive_of(&tokens), Release::Current);
     let policies = |id: &str| {
         let privileges = view.token(id.as_bytes()).unwrap().privileges().unwrap();
-        Vec::from_iter(
-            RuleSources::collect(&view, privileges, &"dc1".into()).policies.into_values(),
-        )
+        Vec::from_iter(view.rule_sources(privileges, &"dc1".into()).policies.into_values())
     };
     let expected = "key_prefix \"a\" { policy = \"read\" }\noperator = \"read\"\n";
     assert_eq!(policies("a")[0].rules, expected);
@@ -146,7 +145,7 @@ proptest! {
         let rules = Vec::from_iter(rules.into_iter().map(|(name, is_prefix, access)| {
             Rule { resource: Resource::Key, name: name.into(), is_prefix, access }
         }));
-        let text = format_rules(&original::as_prefixes(&rules), "");
+        let text = legacy::format_rules(&legacy::as_prefixes(&rules), "");
         let has_exact = rules.iter().any(|rule| !rule.is_prefix);
         for default in [DefaultPolicy::Allow, DefaultPolicy::Deny] {
             let before = Policy::merge(rules.clone(), default.access());

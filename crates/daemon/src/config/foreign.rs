@@ -9,7 +9,7 @@ pub(super) fn reason(bytes: &[u8]) -> Option<&'static str> {
     let text = wire::text::decode(bytes).ok()?;
     let text = wire::text::with_line_feeds(&text);
     let items = wire::hcl::read(text.as_bytes()).ok().filter(|items| !items.is_empty())?;
-    let rules = store::rules::policy::parse(text.as_bytes());
+    let rules = acl::policy::parse(text.as_bytes());
     if rules.is_ok_and(|it| it.unknown.is_none() && !it.rules.is_empty()) {
         return Some("it contains ACL rules");
     }

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use super::{Limits, Permissions, Rules};
-use crate::{Access, AclAction, DryRun, Resource, Restriction};
+use crate::{Access, AclAction, PartlyEnforced, Resource, Restriction};
 
 /// Receives each rule that would deny an allowed action.
-pub type DryRunObserver = Box<dyn Fn(&Restriction, AclAction<'_>) + Send + Sync>;
+pub type DenialObserver = Box<dyn Fn(&Restriction, AclAction<'_>) + Send + Sync>;
 
 /// What happens to an action that an unenforced rule would deny.
 pub(super) enum Mode {
     Allow,
-    Report(DryRunObserver),
+    Report(DenialObserver),
     Deny,
 }
 
@@ -26,35 +26,35 @@ impl Eq for Mode {}
 
 impl Mode {
     /// Decides an action that the rules in effect allow.
-    pub(super) fn allows(&self, dry_run: &DryRun, action: AclAction<'_>) -> bool {
+    pub(super) fn allows(&self, partial: &PartlyEnforced, action: AclAction<'_>) -> bool {
         match self {
             Self::Allow => true,
             Self::Report(observer) => {
-                dry_run.would_deny(action).into_iter().for_each(|it| observer(it, action));
+                partial.would_deny(action).into_iter().for_each(|it| observer(it, action));
                 true
             }
-            Self::Deny => dry_run.would_deny(action).is_empty(),
+            Self::Deny => partial.would_deny(action).is_empty(),
         }
     }
 }
 
 impl Permissions {
     /// Like [`limited`](Self::limited), for a token with unenforced policies.
-    pub fn with_dry_run(dry_run: DryRun, version_8: bool) -> Self {
-        Self::in_mode(dry_run, Mode::Allow, version_8)
+    pub fn partly_enforced(partial: PartlyEnforced, version_8: bool) -> Self {
+        Self::in_mode(partial, Mode::Allow, version_8)
     }
 
     /// Returns the token's rules if some of them are not enforced.
-    pub fn dry_run(&self) -> Option<&DryRun> {
+    pub fn as_partly_enforced(&self) -> Option<&PartlyEnforced> {
         match &self.0.as_ref()?.rules {
             Rules::Enforced(_) => None,
-            Rules::DryRun(dry_run, _) => Some(dry_run),
+            Rules::PartlyEnforced(partial, _) => Some(partial),
         }
     }
 
     /// Returns the same permissions, whose checks call `observer`.
     #[must_use]
-    pub fn observed(&self, observer: DryRunObserver) -> Self {
+    pub fn observed(&self, observer: DenialObserver) -> Self {
         self.with_mode(Mode::Report(observer)).unwrap_or_else(|| self.clone())
     }
 
@@ -72,17 +72,17 @@ impl Permissions {
     /// Checks an action that only [unlimited](Self::is_unlimited) tokens may take. Unenforced rules don't deny it.
     pub fn allows_everything(&self) -> bool {
         let is_writable = |resource| self.allows_prefix(resource, b"", Access::Write);
-        self.dry_run().map_or(self.is_unlimited(), |it| {
+        self.as_partly_enforced().map_or(self.is_unlimited(), |it| {
             it.is_unlimited && Resource::ALL.into_iter().all(is_writable)
         })
     }
 
     fn with_mode(&self, mode: Mode) -> Option<Self> {
-        Some(Self::in_mode(self.dry_run()?.clone(), mode, self.enforces_version_8()))
+        Some(Self::in_mode(self.as_partly_enforced()?.clone(), mode, self.enforces_version_8()))
     }
 
-    fn in_mode(dry_run: DryRun, mode: Mode, version_8: bool) -> Self {
-        let rules = Rules::DryRun(Box::new(dry_run), mode);
+    fn in_mode(partial: PartlyEnforced, mode: Mode, version_8: bool) -> Self {
+        let rules = Rules::PartlyEnforced(Box::new(partial), mode);
         Self(Some(Arc::new(Limits { rules, version_8, unresolved: None })))
     }
 }

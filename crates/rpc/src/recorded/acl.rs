@@ -62,9 +62,9 @@ fn policy() -> AclPolicy {
     }
 }
 
-pub(super) fn dry_run() -> DryRun {
+pub(super) fn partly_enforced() -> PartlyEnforced {
     let rule = (Rule::prefix(Resource::Key, "a", Access::Read), "p".into());
-    DryRun::new(&[], &[rule], Access::Write)
+    PartlyEnforced::new(&[], &[rule], Access::Write)
 }
 
 fn role() -> AclRole {

@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use acl::legacy;
 use model::{AclToken, DefaultPolicy, Error, Permissions};
 
 use super::generations::Generations;
-use super::rules;
 use crate::config::Acl;
 
 /// The policies of recently used tokens.
@@ -74,10 +74,10 @@ fn compile(
     default_policy: DefaultPolicy,
     version_8: bool,
 ) -> Result<Permissions, Error> {
-    match rules::compile(&row.rules, default_policy) {
+    match legacy::compile(&row.rules, default_policy) {
         Ok(policy) => {
             // Such a token can't be written any more, but older releases and snapshots have some.
-            if let Some(reason) = rules::without_effect(&row.rules) {
+            if let Some(reason) = legacy::without_effect(&row.rules) {
                 tracing::warn!("a rule of the token named {:?} has no effect: {reason}", row.name);
             }
             Ok(Permissions::limited(policy, version_8))

@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use acl::RuleSources;
 use model::{AclToken, DefaultPolicy, Error, Index, Permissions, Privileges, Rule, Text};
 use store::{AclDefinitions, View};
 
 use super::generations::Generations;
-use super::{RuleSources, privileges};
 
 /// The conditions under which a token is evaluated.
 pub(super) struct Scope {
@@ -72,10 +72,10 @@ impl PrivilegesCache {
         scope: &Scope,
         version_8: bool,
     ) -> Compiled {
-        let sources = RuleSources::collect(view, privileges, &scope.datacenter);
+        let sources = view.rule_sources(privileges, &scope.datacenter);
         let size = sources.size();
         let shared = self.compile(sources, scope.default_policy, version_8).await;
-        let permissions = shared.map(|it| privileges::with_accessor(it, row));
+        let permissions = shared.map(|it| acl::with_accessor(it, row));
         let entry = TokenEntry {
             _row: Arc::downgrade(row),
             definitions: Arc::downgrade(view.acl_definitions()),
@@ -104,8 +104,7 @@ impl PrivilegesCache {
         }
         let (size, input) = (sources.size(), sources.clone());
         let compiled =
-            super::parsing(size, move || privileges::compile(&input, default_policy, version_8))
-                .await;
+            super::parsing(size, move || compile(&input, default_policy, version_8)).await;
         self.entries().by_sources.insert(key, (sources, compiled.clone()), size);
         compiled
     }
@@ -113,4 +112,16 @@ impl PrivilegesCache {
     fn entries(&self) -> MutexGuard<'_, Entries> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Compiles the rules, and logs what is wrong with them.
+fn compile(sources: &RuleSources, default_policy: DefaultPolicy, version_8: bool) -> Compiled {
+    let compiled = acl::compile(sources, default_policy, version_8, |name, cause| {
+        tracing::warn!("a rule of policy {name:?} has no effect: {cause}");
+    });
+    compiled.map_err(|error| {
+        tracing::error!("{error}; its tokens are rejected until it is updated");
+        // Agents would apply their down policy to an internal error.
+        Error::Invalid(error.to_string())
+    })
 }

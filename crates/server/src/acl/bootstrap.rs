@@ -9,7 +9,6 @@ use model::{Access, AclPolicy, AclToken, Error, Index, MANAGEMENT, Resource, Rul
 use scheduler::Priority;
 use store::{View, WatchSet};
 
-use crate::access::{RuleSources, parse_policy};
 use crate::core::Core;
 
 /// The most bytes that are read from the reset file.
@@ -36,7 +35,7 @@ fn newest_manager(view: &View, datacenter: &Text) -> Option<Index> {
     let mut known = BTreeMap::new();
     let mut manages = |token: &AclToken| match token.privileges() {
         None => token.kind == MANAGEMENT,
-        Some(privileges) => (RuleSources::collect(view, privileges, datacenter).policies.values())
+        Some(privileges) => (view.rule_sources(privileges, datacenter).policies.values())
             .any(|policy| *known.entry(policy.id).or_insert_with(|| may_manage(policy))),
     };
     view.tokens().filter(|token| manages(token)).map(|token| token.create_index).max()
@@ -45,7 +44,7 @@ fn newest_manager(view: &View, datacenter: &Text) -> Option<Index> {
 /// A policy that can't be parsed counts, so that it doesn't open the bootstrap to everyone.
 fn may_manage(policy: &AclPolicy) -> bool {
     let rule = Rule::prefix(Resource::Acl, "", Access::Write);
-    parse_policy(&policy.rules).ok().is_none_or(|parsed| parsed.rules.contains(&rule))
+    acl::policy::parse(&policy.rules).ok().is_none_or(|parsed| parsed.rules.contains(&rule))
 }
 
 /// Removes the file if it contains `reset_index`. The index keeps a forgotten copy on another server from working later.

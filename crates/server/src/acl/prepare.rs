@@ -189,7 +189,7 @@ async fn prepare_policy(core: &Core, policy: &mut AclPolicy) -> Result<(), Error
     let stored = core.state.view().acl_definitions().policy(policy.id).cloned();
     // Renaming a policy must not change what it allows.
     let has_new_rules = stored.is_none_or(|it| it.rules != policy.rules);
-    if has_new_rules && let Some(rules) = access::with_line_feeds(&policy.rules) {
+    if has_new_rules && let Some(rules) = acl::policy::with_line_feeds(&policy.rules) {
         policy.rules = rules;
     }
     check_policy(policy).await?;
@@ -221,7 +221,7 @@ async fn check_policy(policy: &AclPolicy) -> Result<(), Error> {
     let error = "Invalid Policy: invalid Name. Names cannot be prefixed with 'builtin/'";
     ensure(!name.to_lowercase().starts_with(b"builtin/"), error)?;
     check_datacenters(&datacenters)?;
-    let parse = move || access::parse_policy(&rules).map_or_else(Some, |parsed| parsed.unknown);
+    let parse = move || acl::policy::parse(&rules).map_or_else(Some, |parsed| parsed.unknown);
     match access::parsing(policy.rules.len(), parse).await {
         Some(cause) => Err(Error::Invalid(format!("Failed to parse ACL rules: {cause}"))),
         None => Ok(()),

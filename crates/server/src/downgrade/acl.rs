@@ -24,7 +24,7 @@ pub(super) fn strip(response: &mut Response) {
         Response::Write(CommandResponse::Acl(AclWritten::Policy(policy))) => enforce(policy),
         Response::Operate(OperationResponse::Policy(resolved)) => {
             resolved.grant =
-                std::mem::replace(&mut resolved.grant, Grant::Unknown).without_dry_run();
+                std::mem::replace(&mut resolved.grant, Grant::Unknown).without_reports();
         }
         _ => {}
     }

@@ -4,12 +4,12 @@
 
 use std::collections::BTreeSet;
 
+use acl::SUPPORTED_TEMPLATES;
 use model::{Privileges, Text};
 use wire::msgpack::{Decoder, Record as RawRecord};
 
 use super::verify::refused;
 use super::{InvalidRecord, Record, RecordKind, StateError, enterprise, is_newer, query};
-use crate::rules::{self, SUPPORTED_TEMPLATES};
 
 /// The most messages that [`Warnings`] lists.
 const WARNINGS_MAX: usize = 1000;
@@ -154,7 +154,7 @@ impl RecordFilter {
                 self.review_templates(&format!("role {:?}", role.name), &role.privileges);
             }
             Record::AclPolicy(policy) if model::AclPolicy::find_built_in(policy.id).is_none() => {
-                let problem = match rules::policy::parse(&policy.rules).map(|it| it.unknown) {
+                let problem = match acl::policy::parse(&policy.rules).map(|it| it.unknown) {
                     Ok(None) if policy.is_enforced() => return,
                     Ok(None) => "is not enforced, except by releases before 0.3.0".to_owned(),
                     Ok(Some(cause)) => format!("has a rule without effect: {cause}"),

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use acl::RuleSources;
 use model::{
-    ANONYMOUS, AclObjects, AclRole, AclToken, OwnToken, PolicyGet, PolicyList, RoleGet, RoleList,
-    TokenGet, TokenList, TokenSelf, Uuid,
+    ANONYMOUS, AclKey, AclObjects, AclRole, AclToken, OwnToken, PolicyGet, PolicyList, Privileges,
+    Retention, RoleGet, RoleList, Text, TokenGet, TokenList, TokenSelf, Uuid,
 };
 
 use crate::AclDefinitions;
@@ -20,6 +21,18 @@ impl View {
     /// Returns the policies and roles.
     pub fn acl_definitions(&self) -> &Arc<AclDefinitions> {
         &self.state().acl_definitions
+    }
+
+    /// Returns the policies and identities that apply in `datacenter`, without deleted and inactive objects.
+    pub fn rule_sources(&self, privileges: &Privileges, datacenter: &Text) -> RuleSources {
+        let definitions = self.acl_definitions();
+        let is_active = |key| self.acl_replica().retention(&key) != Some(Retention::Inactive);
+        RuleSources::collect(
+            privileges,
+            datacenter,
+            |id| definitions.role(id).filter(|_| is_active(AclKey::Role(id))),
+            |id| definitions.policy(id).filter(|_| is_active(AclKey::Policy(id))),
+        )
     }
 
     /// Returns copies of all tokens that contain their accessors.

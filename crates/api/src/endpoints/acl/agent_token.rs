@@ -40,7 +40,7 @@ async fn authorize(api: &Api, caller: Text) -> Result<(), Error> {
         Authorization::Unenforced => {
             let grant = api.cluster.resolve_token(caller).await?.grant;
             // Tokens change rarely, so this log needs no shared rate limit.
-            rpc::DryRunLog::default().observe(grant.permissions(true)?)
+            acl::DenialLog::default().observe(grant.permissions(true)?)
         }
     };
     permissions.require(Resource::Agent, api.agent.node().as_bytes(), Access::Write)

@@ -2,17 +2,15 @@
 
 mod action;
 mod sources;
-mod verdict;
 
+use acl::{Action, Defaults, Verdict};
 use anyhow::{Context as _, Result, ensure};
 use client::{AclKind, AclObject, Client, QueryOptions};
 use model::{ANONYMOUS, ANONYMOUS_ACCESSOR, Access, Resource, Text, Uuid};
 use serde::Serialize;
 use serde_json::Value;
 
-use self::action::Action;
 use self::sources::{Collector, has_legacy_rules, text};
-use self::verdict::{Defaults, Verdict};
 use super::lookup::{Lookup, id_of};
 use crate::command::kv;
 use crate::command::output::{to_json, wants_json};
@@ -119,7 +117,7 @@ pub(super) async fn warn_of_older_agent(client: &Client, console: &mut Console<'
 
 /// Parses the arguments. The name of a key means what it means to `consul kv`.
 async fn action(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<Action> {
-    let mut action = Action::parse(&parsed.arguments)?;
+    let mut action = action::parse(&parsed.arguments)?;
     if action.resource == Resource::Key {
         let typed = action.name.to_string();
         let is_prefix = action.rule().is_prefix;

@@ -34,7 +34,7 @@ async fn federate(sizes: &[u64]) -> (Federation, Caller) {
 
 #[tokio::test(start_paused = true)]
 async fn a_replica_enforces_the_policy_until_its_servers_are_upgraded() {
-    let log = testkit::Log::begin("rpc::dry_run");
+    let log = testkit::Log::begin("rpc::denials");
     let (env, primary) = federate(&[1, 3]).await;
     let secondary = Caller(env.cluster(env.dc(2).leader().await), "root".into());
     let follower = env.dc(2).follower().await;
@@ -89,7 +89,7 @@ async fn older_members_get_the_same_permissions_and_nothing_new() {
             let response = call(Request::Read(read, options)).await.unwrap();
             assert_eq!(format!("{response:?}").contains("enforce: Some"), is_new);
         }
-        for (lookup, has_dry_run) in
+        for (lookup, is_partly_enforced) in
             [(Operation::ResolveToken, false), (Operation::ResolveRules("".into()), is_new)]
         {
             let options = OperateOptions { token: token.clone(), ..OperateOptions::default() };
@@ -97,7 +97,7 @@ async fn older_members_get_the_same_permissions_and_nothing_new() {
             let Response::Operate(OperationResponse::Policy(resolved)) = response else {
                 panic!("no grant")
             };
-            assert_eq!(matches!(resolved.grant, Grant::DryRun(_)), has_dry_run);
+            assert_eq!(matches!(resolved.grant, Grant::PartlyEnforced(_)), is_partly_enforced);
             let permissions = resolved.grant.permissions(true).unwrap();
             assert_eq!(
                 [b"ab", b"bb"].map(|key| permissions.allows(Resource::Key, key, Access::Write)),
@@ -112,7 +112,7 @@ async fn older_members_get_the_same_permissions_and_nothing_new() {
 
 #[tokio::test(start_paused = true)]
 async fn a_management_token_keeps_everything_and_only_real_denials_are_reported() {
-    let log = testkit::Log::begin("rpc::dry_run");
+    let log = testkit::Log::begin("rpc::denials");
     let (_server, root) = start(settings()).await;
     root.policy(unenforced(r#"node "n" { policy = "read" }"#)).await;
     let caller = root.with(&root.token(create(linking(&["p", "global-management"]), None)).await);

@@ -2,16 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use acl::{Action, RuleSources, SourcedRule, TokenRules, legacy, policy};
 use anyhow::{Context as _, Result};
 use client::AclKind;
 use jiff::Timestamp;
 use model::{MANAGEMENT, NodeIdentity, Privileges, Rule, ServiceIdentity, TemplatedPolicy, Text};
 use serde_json::Value;
-use store::rules::{RuleSources, legacy, policy};
-use store::{Store, View};
 
-use super::action::Action;
-use super::verdict::{SourcedRule, TokenRules};
 use crate::command::acl::lookup::Lookup;
 
 /// Collects the rules for one action. Each role and policy is fetched once.
@@ -21,8 +18,6 @@ pub(super) struct Collector<'a> {
     datacenter: &'a str,
     roles: BTreeMap<String, Value>,
     policies: BTreeMap<String, Source>,
-    /// An empty state, which suffices to expand identities.
-    view: View,
 }
 
 /// A policy or identity.
@@ -37,8 +32,7 @@ struct Source {
 
 impl<'a> Collector<'a> {
     pub(super) fn new(lookup: &'a Lookup<'a>, action: &'a Action, datacenter: &'a str) -> Self {
-        let view = Store::new().freeze();
-        Self { lookup, action, datacenter, roles: BTreeMap::new(), policies: BTreeMap::new(), view }
+        Self { lookup, action, datacenter, roles: BTreeMap::new(), policies: BTreeMap::new() }
     }
 
     pub(super) async fn collect(&mut self, token: &Value) -> Result<TokenRules> {
@@ -74,12 +68,9 @@ impl<'a> Collector<'a> {
             Some(rules) => rules.clone(),
             None => self.read(AclKind::Token, text(&token["AccessorID"])).await?["Rules"].take(),
         };
-        let rules = legacy::read(text(&written).as_bytes()).map(|rules| {
-            // The last rule for a prefix wins.
-            let mut last = BTreeMap::new();
-            last.extend(rules.into_iter().map(|(kind, name, access)| ((kind, name), access)));
+        let rules = legacy::read_effective(text(&written).as_bytes()).map(|rules| {
             to.legacy =
-                last.into_iter().map(|((kind, name), it)| Rule::prefix(kind, name, it)).collect();
+                rules.into_iter().map(|((kind, name), it)| Rule::prefix(kind, name, it)).collect();
             self.matching(to.legacy.clone())
         });
         let rules = rules.map_err(|error| error.to_string());
@@ -105,7 +96,7 @@ impl<'a> Collector<'a> {
         }
         let here = Text::from(self.datacenter);
         for (name, identity, privileges) in identities(holder, &here) {
-            let rules = RuleSources::collect(&self.view, &privileges, &here).identities;
+            let rules = RuleSources::identities_of(&privileges, &here);
             let applies_here = self.applies_here(identity);
             Source { name, rules: Ok(self.matching(rules)), applies_here, is_enforced: true }
                 .add(suffix, to);
@@ -121,7 +112,8 @@ impl<'a> Collector<'a> {
         let source = Source {
             name: format!("policy {}", object["Name"]),
             rules: policy::parse(text(&object["Rules"]).as_bytes())
-                .map(|it| self.matching(it.rules)),
+                .map(|it| self.matching(it.rules))
+                .map_err(|error| error.to_string()),
             applies_here: self.applies_here(&object),
             is_enforced: object["Enforce"] != false,
         };

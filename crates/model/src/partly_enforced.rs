@@ -10,7 +10,7 @@ use crate::{Access, Policy, Resource, Rule, Text, Uuid};
 
 /// The rules of a token with unenforced policies. Clones share them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DryRun {
+pub struct PartlyEnforced {
     policy: Arc<Policy>,
     /// Sorted by rule.
     restrictions: Arc<[Restriction]>,
@@ -51,7 +51,7 @@ impl Restriction {
     }
 }
 
-impl DryRun {
+impl PartlyEnforced {
     /// Merges enforced rules with unenforced ones, each of which comes with the name of its policy.
     ///
     /// A name gets the widest access that enforcing any subset of the unenforced rules would give it.

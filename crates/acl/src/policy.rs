@@ -1,7 +1,7 @@
 //! Parses the rules of a policy, in which names are exact unless the kind ends in `_prefix`.
 
 use model::{Access, Resource, Rule, Text, go_quoted};
-use wire::hcl::{self, Item, Value};
+use wire::hcl::{self, Item, Malformed, Value};
 
 /// Keywords of Consul Enterprise. They may restrict a token, so a policy with one can't be used.
 const ENTERPRISE: [&str; 3] = ["namespace", "partition", "sentinel"];
@@ -12,16 +12,26 @@ pub struct Parsed {
     /// The rules, in the order of the text.
     pub rules: Vec<Rule>,
     /// Describes the first unknown keyword. New policies must have none, but those of a snapshot may.
-    pub unknown: Option<String>,
+    pub unknown: Option<Malformed>,
 }
 
 /// Parses rules in HCL or JSON. The error has the line and column.
-pub fn parse(text: &[u8]) -> Result<Parsed, String> {
+pub fn parse(text: &[u8]) -> Result<Parsed, Malformed> {
     let mut parser = Parser { text, parsed: Parsed::default() };
-    for item in hcl::read(text).map_err(|error| error.to_string())? {
+    for item in hcl::read(text)? {
         parser.item(&item)?;
     }
     Ok(parser.parsed)
+}
+
+/// Returns rules whose lines end in CR with LF instead, if a comment could otherwise hide all that follows it.
+///
+/// The parser can't do this: stored rules must mean the same to servers of all releases.
+pub fn with_line_feeds(rules: &[u8]) -> Option<Text> {
+    let text =
+        std::str::from_utf8(rules).ok().filter(|it| it.contains('#') || it.contains("//"))?;
+    let converted = wire::text::with_line_feeds(text);
+    (converted != text).then(|| Text::from(converted))
 }
 
 struct Parser<'a> {
@@ -34,7 +44,7 @@ fn keyword(item: &Item) -> String {
 }
 
 impl Parser<'_> {
-    fn item(&mut self, item: &Item) -> Result<(), String> {
+    fn item(&mut self, item: &Item) -> Result<(), Malformed> {
         let keyword = keyword(item);
         let stem = keyword.strip_suffix("_prefix");
         let resource = Resource::parse(stem.unwrap_or(&keyword));
@@ -58,7 +68,7 @@ impl Parser<'_> {
         item: &Item,
         labels: &[Vec<u8>],
         value: &Value,
-    ) -> Result<(), String> {
+    ) -> Result<(), Malformed> {
         match (labels, value) {
             ([], Value::Null) => Ok(()),
             ([name], Value::List(_) | Value::Object(_)) => {
@@ -79,7 +89,7 @@ impl Parser<'_> {
         }
     }
 
-    fn shape_error(&self, kind: &Rule, item: &Item) -> String {
+    fn shape_error(&self, kind: &Rule, item: &Item) -> Malformed {
         let kind = kind.resource.as_str();
         self.error(item, format!("write {kind} \"NAME\" {{ policy = \"...\" }}"))
     }
@@ -91,7 +101,7 @@ impl Parser<'_> {
         item: &Item,
         value: &Value,
         accesses: &mut Vec<Access>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Malformed> {
         let fields = match value {
             Value::Object(fields) => fields,
             Value::List(values) => {
@@ -125,7 +135,7 @@ impl Parser<'_> {
     }
 
     /// Parses the value of an attribute; `None` if it is empty.
-    fn access(&self, item: &Item, allows_list: bool) -> Result<Option<Access>, String> {
+    fn access(&self, item: &Item, allows_list: bool) -> Result<Option<Access>, Malformed> {
         let word = match &item.value {
             Value::Null => return Ok(None),
             Value::Literal(word) if item.names.len() == 1 => word,
@@ -142,7 +152,7 @@ impl Parser<'_> {
         }
     }
 
-    fn unknown(&mut self, item: &Item) -> Result<(), String> {
+    fn unknown(&mut self, item: &Item) -> Result<(), Malformed> {
         let keyword = keyword(item);
         if ENTERPRISE.iter().any(|name| keyword.starts_with(name)) {
             return Err(self.error(item, format!("{keyword:?} needs Consul Enterprise")));
@@ -153,8 +163,8 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn error(&self, item: &Item, what: String) -> String {
-        hcl::malformed(self.text, item.offset, what).to_string()
+    fn error(&self, item: &Item, what: String) -> Malformed {
+        hcl::malformed(self.text, item.offset, what)
     }
 }
 
@@ -187,7 +197,7 @@ mod tests {
         let text = format!(r#"{{"key": {{"a": [{bodies}]}}}}"#);
         let expected = [Access::Read, Access::Deny].map(|it| Rule::exact(Resource::Key, "a", it));
         assert_eq!(parse(text.as_bytes()).unwrap().rules, expected);
-        let legacy = crate::rules::legacy::read(text.as_bytes()).unwrap();
+        let legacy = crate::legacy::read(text.as_bytes()).unwrap();
         assert_eq!(legacy, [(Resource::Key, "a".into(), Access::Deny)]);
     }
 
@@ -207,7 +217,7 @@ mod tests {
         ] {
             let parsed = parse(text.as_bytes());
             assert_eq!(parsed.is_err(), is_fatal, "{text}");
-            let message = parsed.map_or_else(Some, |parsed| parsed.unknown).unwrap();
+            let message = parsed.map_or_else(Some, |parsed| parsed.unknown).unwrap().to_string();
             assert!(message.contains(expected), "{text}: {message}");
         }
     }

@@ -1,4 +1,4 @@
-//! Compares dry runs with a model that tries every subset of the unenforced rules.
+//! Compares partly enforced rules with a model that tries every subset of the unenforced rules.
 
 use std::sync::Mutex;
 
@@ -51,9 +51,9 @@ proptest! {
     ) {
         let enforced = &enforced[..enforced.len() / 2];
         let unenforced = Vec::from_iter(others.into_iter().zip(["p", "q", "p", "q", "p"].map(Text::from)));
-        let sent = rmp_serde::to_vec(&Grant::DryRun(DryRun::new(enforced, &unenforced, default))).unwrap();
+        let sent = rmp_serde::to_vec(&Grant::PartlyEnforced(PartlyEnforced::new(enforced, &unenforced, default))).unwrap();
         let grant: Grant = rmp_serde::from_slice(&sent).unwrap();
-        let older = grant.clone().without_dry_run().permissions(true).unwrap();
+        let older = grant.clone().without_reports().permissions(true).unwrap();
         let permissions = grant.permissions(true).unwrap();
         let names = names();
         let denied = [&[][..], &POLICIES[..1], &POLICIES[1..], &POLICIES].map(|policies| {
@@ -82,7 +82,7 @@ proptest! {
 
 fn denying(resource: Resource, default: Access, version_8: bool) -> Permissions {
     let rule = (Rule::prefix(resource, "", Access::Deny), "p".into());
-    Permissions::with_dry_run(DryRun::new(&[], &[rule], default), version_8)
+    Permissions::partly_enforced(PartlyEnforced::new(&[], &[rule], default), version_8)
 }
 
 #[test]

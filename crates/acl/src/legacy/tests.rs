@@ -268,7 +268,7 @@ fn rules_without_effect_are_named_with_what_to_write() {
             Some("sentinel"),
         ),
     ] {
-        let message = without_effect(text.as_bytes());
+        let message = without_effect(text.as_bytes()).map(|it| it.to_string());
         match (&message, reason) {
             (Some(message), Some(reason)) => assert!(message.contains(reason), "{message}"),
             _ => assert_eq!(message.as_deref(), reason, "{text}"),

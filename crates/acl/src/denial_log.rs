@@ -3,8 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use model::{Access, AclAction, Permissions, Restriction, Uuid, go_quoted};
+use model::{Access, AclAction, Permissions, Restriction, Uuid};
 use tokio::time::{Duration, Instant};
+
+use crate::Action;
+
+/// The target of the lines. Its first part is the component that operators see in the log.
+const TARGET: &str = "rpc::denials";
 
 /// The period in which a token, rule and access are logged once.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -17,7 +22,7 @@ const QUOTE_MAX: usize = 300;
 
 /// The log of the denials that are not enforced. Clones share its rate limit.
 #[derive(Debug, Clone, Default)]
-pub struct DryRunLog(Arc<Mutex<Period>>);
+pub struct DenialLog(Arc<Mutex<Period>>);
 
 #[derive(Debug, Default)]
 struct Period {
@@ -25,10 +30,10 @@ struct Period {
     logged: BTreeSet<(Uuid, Restriction, Access)>,
 }
 
-impl DryRunLog {
+impl DenialLog {
     /// Returns the permissions for one request. Each rule that would deny a part of the request is reported once.
     pub fn observe(&self, permissions: Permissions) -> Permissions {
-        let Some(accessor) = permissions.dry_run().map(|it| it.accessor) else {
+        let Some(accessor) = permissions.as_partly_enforced().map(|it| it.accessor) else {
             return permissions;
         };
         let (log, reported) = (self.clone(), Mutex::new(BTreeSet::new()));
@@ -62,42 +67,37 @@ impl DryRunLog {
         drop(period);
         if is_last {
             tracing::warn!(
+            target: TARGET,
                 "too many denials of unenforced policies; the others of this minute are only counted"
             );
             return;
         }
+        let AclAction { resource, name, is_prefix, access } = action;
+        let name = name[..name.len().min(QUOTE_MAX)].into();
+        let action = Action { resource, access, name, is_prefix };
         tracing::warn!(
-            "unenforced policy {:?} would deny {} to accessor {accessor}: {:.QUOTE_MAX$}",
+            target: TARGET,
+            "unenforced policy {:?} would deny {action} to accessor {accessor}: {:.QUOTE_MAX$}",
             restriction.policy,
-            describe(action),
             restriction.rule.to_string()
         );
     }
 }
 
-fn describe(AclAction { resource, name, is_prefix, access }: AclAction<'_>) -> String {
-    let text = format!("{} on {}", access.as_str(), resource.as_str());
-    if !resource.is_named() {
-        return text;
-    }
-    let suffix = if is_prefix { " prefix" } else { "" };
-    format!("{text}{suffix} {}", go_quoted(&name[..name.len().min(QUOTE_MAX)]))
-}
-
 #[cfg(test)]
 mod tests {
-    use model::{DryRun, Resource, Rule};
+    use model::{PartlyEnforced, Resource, Rule};
 
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn lines_are_limited_by_token_in_number_and_in_length() {
-        let (captured, log) = (testkit::Log::begin("rpc::dry_run"), DryRunLog::default());
+        let (captured, log) = (testkit::Log::begin(TARGET), DenialLog::default());
         let request = |accessor| {
             let rule = (Rule::prefix(Resource::Key, "", Access::Deny), "p".into());
-            let mut dry_run = DryRun::new(&[], &[rule], Access::Write);
-            dry_run.accessor = Uuid::from_u128(accessor);
-            let permissions = log.observe(Permissions::with_dry_run(dry_run, true));
+            let mut partial = PartlyEnforced::new(&[], &[rule], Access::Write);
+            partial.accessor = Uuid::from_u128(accessor);
+            let permissions = log.observe(Permissions::partly_enforced(partial, true));
             assert!(permissions.allows(Resource::Key, &[b'k'; 5000], Access::Read));
             captured.lines().len()
         };

@@ -8,10 +8,18 @@
 //! Unknown rule kinds are ignored, because existing snapshots contain them. [`without_effect`]
 //! detects them, so that new tokens cannot use them.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use model::{Access, DefaultPolicy, Policy, Resource, Text, go_quoted};
 use wire::hcl::{self, Item, Malformed, Value};
+
+mod translate;
+
+pub use translate::{as_prefixes, format_rules};
+
+/// The access for each kind of resource and prefix.
+pub type PrefixRules = BTreeMap<(Resource, Text), Access>;
 
 /// The resource kinds in the original's validation order, which decides the error reported first.
 const KINDS: [Resource; 9] = [
@@ -30,7 +38,7 @@ const KINDS: [Resource; 9] = [
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RulesError {
     /// A syntax error.
-    Malformed(String),
+    Malformed(Malformed),
     /// A rule's policy is not `deny`, `read` or `write`.
     Policy {
         /// The kind of resource.
@@ -44,9 +52,11 @@ pub enum RulesError {
 
 impl From<Malformed> for RulesError {
     fn from(error: Malformed) -> Self {
-        Self::Malformed(error.to_string())
+        Self::Malformed(error)
     }
 }
+
+impl std::error::Error for RulesError {}
 
 impl fmt::Display for RulesError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -113,6 +123,11 @@ pub fn read(text: &[u8]) -> Result<Vec<(Resource, Text, Access)>, RulesError> {
     checked.collect()
 }
 
+/// Parses rules, and keeps the last one for each prefix, which is the one in effect.
+pub fn read_effective(text: &[u8]) -> Result<PrefixRules, RulesError> {
+    Ok(read(text)?.into_iter().map(|(kind, name, access)| ((kind, name), access)).collect())
+}
+
 fn parse_access(policy: &[u8]) -> Option<Access> {
     Access::parse(policy).filter(|access| *access != Access::List)
 }
@@ -121,7 +136,7 @@ fn parse_access(policy: &[u8]) -> Option<Access> {
 ///
 /// Later Consul releases have more rule kinds. Silently ignoring such a `deny` is worse than
 /// rejecting the token.
-pub fn without_effect(text: &[u8]) -> Option<String> {
+pub fn without_effect(text: &[u8]) -> Option<Malformed> {
     let items = hcl::read(text).ok()?;
     items.iter().find_map(|item| {
         let written = item.names.first()?;
@@ -133,7 +148,7 @@ pub fn without_effect(text: &[u8]) -> Option<String> {
             Some(_) => return None,
             None => unknown(written, item.names.get(1)),
         };
-        Some(hcl::malformed(text, item.offset, reason).to_string())
+        Some(hcl::malformed(text, item.offset, reason))
     })
 }
 
@@ -270,37 +285,6 @@ impl RuleCollector<'_> {
     fn malformed(&self, item: &Item, expected: &str) -> RulesError {
         let what = format!("the {} rule {expected}", self.kind.as_str());
         hcl::malformed(self.text, item.offset, what).into()
-    }
-}
-
-/// Parses rules and compares the compiled policy with a linear scan of them.
-pub fn fuzz(text: &[u8]) {
-    let Ok(rules) = read(text) else {
-        return;
-    };
-    // The comparison is expensive, and more rules would find no more bugs.
-    let rules = &rules[..rules.len().min(64)];
-    let otherwise = Access::Deny;
-    let policy = Policy::new(rules.iter().cloned(), otherwise);
-    let of_kind = |kind| rules.iter().filter(move |rule| rule.0 == kind);
-    for (kind, name, _) in rules {
-        let longer = [name, &b"x"[..]].concat();
-        let shorter = &name[..name.len() / 2];
-        for name in [name, &longer[..], shorter] {
-            // Among equally long prefixes the last wins, as it does in `max_by_key`.
-            let longest = of_kind(*kind)
-                .filter(|rule| name.starts_with(&rule.1))
-                .max_by_key(|rule| rule.1.len());
-            let access = longest.map_or(otherwise, |rule| rule.2);
-            assert_eq!(policy.access(*kind, name), access);
-            for wanted in [Access::Read, Access::Write] {
-                let covers = access >= wanted
-                    && of_kind(*kind)
-                        .filter(|rule| rule.1.starts_with(name))
-                        .all(|rule| policy.access(*kind, &rule.1) >= wanted);
-                assert_eq!(policy.allows_prefix(*kind, name, wanted), covers);
-            }
-        }
     }
 }
 

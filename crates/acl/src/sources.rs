@@ -3,15 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{
-    Access, AclKey, AclPolicy, Privileges, Resource, Retention, Rule, TemplatedPolicy, Text, Uuid,
-};
-
-use crate::View;
+use model::{Access, AclPolicy, AclRole, Privileges, Resource, Rule, TemplatedPolicy, Text, Uuid};
 
 /// The templated policies that grant something.
-pub(crate) const SUPPORTED_TEMPLATES: [&str; 3] =
-    ["builtin/service", "builtin/node", "builtin/dns"];
+pub const SUPPORTED_TEMPLATES: [&str; 3] = ["builtin/service", "builtin/node", "builtin/dns"];
 
 /// The size of an identity's rule in bytes of rule text.
 const RULE_SIZE: usize = 64;
@@ -27,23 +22,33 @@ pub struct RuleSources {
     pub depends_on_datacenter: bool,
 }
 
-fn is_active(view: &View, key: &AclKey) -> bool {
-    view.acl_replica().retention(key) != Some(Retention::Inactive)
-}
-
 impl RuleSources {
-    /// Collects what applies in `datacenter`. Links to deleted objects are ignored.
-    pub fn collect(view: &View, privileges: &Privileges, datacenter: &Text) -> Self {
+    /// Collects what applies in `datacenter`. Links for which `find_role` or `find_policy` returns `None` are ignored.
+    pub fn collect<'a>(
+        privileges: &Privileges,
+        datacenter: &Text,
+        find_role: impl Fn(Uuid) -> Option<&'a Arc<AclRole>>,
+        find_policy: impl Fn(Uuid) -> Option<&'a Arc<AclPolicy>>,
+    ) -> Self {
         let mut sources = Self::default();
-        sources.add(view, privileges, datacenter);
-        let roles = privileges.roles.iter().filter_map(|link| view.acl_definitions().role(link.id));
-        for role in roles.filter(|role| is_active(view, &AclKey::Role(role.id))) {
-            sources.add(view, &role.privileges, datacenter);
+        sources.add(privileges, datacenter, &find_policy);
+        for role in privileges.roles.iter().filter_map(|link| find_role(link.id)) {
+            sources.add(&role.privileges, datacenter, &find_policy);
         }
         sources
     }
 
-    fn add(&mut self, view: &View, privileges: &Privileges, datacenter: &Text) {
+    /// Returns the rules of the identities and templated policies that apply in `datacenter`.
+    pub fn identities_of(privileges: &Privileges, datacenter: &Text) -> BTreeSet<Rule> {
+        Self::collect(privileges, datacenter, |_| None, |_| None).identities
+    }
+
+    fn add<'a>(
+        &mut self,
+        privileges: &Privileges,
+        datacenter: &Text,
+        find_policy: impl Fn(Uuid) -> Option<&'a Arc<AclPolicy>>,
+    ) {
         let mut is_scoped = !privileges.node_identities.is_empty();
         let mut applies = |scope: &[Text]| {
             is_scoped |= !scope.is_empty();
@@ -51,9 +56,7 @@ impl RuleSources {
         };
         for id in privileges.policies.iter().map(|link| link.id) {
             // The stored text of a built-in policy may be that of another release.
-            let policy = AclPolicy::find_built_in(id).or_else(|| {
-                view.acl_definitions().policy(id).filter(|_| is_active(view, &AclKey::Policy(id)))
-            });
+            let policy = AclPolicy::find_built_in(id).or_else(|| find_policy(id));
             if let Some(policy) = policy.filter(|policy| applies(&policy.datacenters)) {
                 self.policies.insert(id, Arc::clone(policy));
             }

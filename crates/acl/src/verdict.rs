@@ -3,20 +3,23 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use model::{Access, AclAction, DryRun, Resource, Rule, Text};
+use model::{Access, AclAction, PartlyEnforced, Resource, Rule, Text};
 use serde::{Serialize, Serializer};
 
-use super::action::Action;
+use crate::Action;
 
 /// A rule, and the policy or identity that has it.
-#[derive(Clone, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct SourcedRule {
+pub struct SourcedRule {
+    /// The rule.
     #[serde(serialize_with = "serialize_rule")]
-    pub(super) rule: Rule,
-    pub(super) source: String,
+    pub rule: Rule,
+    /// Describes its policy or identity.
+    pub source: String,
+    /// Whether its policy is enforced.
     #[serde(skip)]
-    pub(super) is_enforced: bool,
+    pub is_enforced: bool,
 }
 
 impl fmt::Display for SourcedRule {
@@ -30,43 +33,50 @@ fn serialize_rule<S: Serializer>(rule: &Rule, serializer: S) -> Result<S::Ok, S:
 }
 
 /// The rules of a token.
-#[derive(Default)]
-pub(super) struct TokenRules {
+#[derive(Debug, Default)]
+pub struct TokenRules {
     /// The rules that match the action.
-    pub(super) matching: Vec<SourcedRule>,
+    pub matching: Vec<SourcedRule>,
     /// The rules that would match in another datacenter.
-    pub(super) elsewhere: Vec<SourcedRule>,
+    pub elsewhere: Vec<SourcedRule>,
     /// All rules of a legacy token, which it loses when it gets a policy.
-    pub(super) legacy: Vec<Rule>,
+    pub legacy: Vec<Rule>,
     /// Why the servers reject the token.
-    pub(super) rejection: Option<String>,
+    pub rejection: Option<String>,
 }
 
 /// The settings of the cluster that decide besides the rules.
-#[derive(Clone, Copy)]
-pub(super) struct Defaults {
-    pub(super) access: Access,
-    pub(super) version_8: bool,
+#[derive(Debug, Clone, Copy)]
+pub struct Defaults {
+    /// The access that the default policy grants.
+    pub access: Access,
+    /// The value of `acl_enforce_version_8`.
+    pub version_8: bool,
 }
 
 /// Whether an action is allowed, and why.
-#[derive(Default, Serialize)]
+#[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Verdict {
-    pub(super) allowed: bool,
-    pub(super) reason: String,
+pub struct Verdict {
+    /// Whether the servers allow the action.
+    pub allowed: bool,
+    /// Describes the deciding rule or setting.
+    pub reason: String,
     /// Matching rules that lose against the deciding one.
-    pub(super) overridden: Vec<SourcedRule>,
+    pub overridden: Vec<SourcedRule>,
     /// The rules of unenforced policies that would deny an allowed action.
-    pub(super) would_deny: Vec<SourcedRule>,
-    pub(super) other_datacenters: Vec<SourcedRule>,
+    pub would_deny: Vec<SourcedRule>,
+    /// The rules that would match in another datacenter.
+    pub other_datacenters: Vec<SourcedRule>,
     /// The `deny` rules that would win against the proposed policy.
-    pub(super) conflicts: Vec<SourcedRule>,
-    pub(super) proposed_policy: Option<String>,
+    pub conflicts: Vec<SourcedRule>,
+    /// The text of a policy that would allow a denied action.
+    pub proposed_policy: Option<String>,
 }
 
 impl Verdict {
-    pub(super) fn new(action: &Action, token: TokenRules, defaults: Defaults) -> Self {
+    /// Decides an action for a token with these rules.
+    pub fn new(action: &Action, token: TokenRules, defaults: Defaults) -> Self {
         let TokenRules { matching, elsewhere, legacy, rejection } = token;
         if let Some(reason) = rejection {
             return Self { reason, ..Self::default() };
@@ -175,10 +185,10 @@ fn would_deny(action: &Action, rules: &[SourcedRule], default: Access) -> Vec<So
 }
 
 /// Merges rules with the code of the servers.
-fn merge(rules: &[SourcedRule], default: Access) -> DryRun {
+fn merge(rules: &[SourcedRule], default: Access) -> PartlyEnforced {
     let enforced =
         Vec::from_iter(rules.iter().filter(|it| it.is_enforced).map(|it| it.rule.clone()));
     let unenforced = (rules.iter().filter(|it| !it.is_enforced))
         .map(|it| (it.rule.clone(), Text::from(it.source.as_str())));
-    DryRun::new(&enforced, &Vec::from_iter(unenforced), default)
+    PartlyEnforced::new(&enforced, &Vec::from_iter(unenforced), default)
 }

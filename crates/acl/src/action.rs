@@ -1,0 +1,54 @@
+//! The action that is asked about, and the rules that concern it.
+
+use std::fmt;
+
+use model::{Access, Resource, Rule, Text, go_quoted};
+
+/// An access to one resource, or to a tree of keys.
+#[derive(Debug)]
+pub struct Action {
+    /// The kind of resource.
+    pub resource: Resource,
+    /// The access that it needs.
+    pub access: Access,
+    /// The name or prefix; empty for a resource without names.
+    pub name: Text,
+    /// Whether it needs the access to all names that start with `name`, as the deletion of a tree does.
+    pub is_prefix: bool,
+}
+
+impl Action {
+    /// Returns whether the rule applies to the action or to a part of it.
+    pub fn matches(&self, rule: &Rule) -> bool {
+        rule.resource == self.resource
+            && (self.is_covered_by(rule) || (self.is_prefix && rule.name.starts_with(&self.name)))
+    }
+
+    /// Returns whether a rule for this kind of resource applies to all names of the action.
+    pub(crate) fn is_covered_by(&self, rule: &Rule) -> bool {
+        if rule.is_prefix {
+            self.name.starts_with(&rule.name)
+        } else {
+            !self.is_prefix && self.name == rule.name
+        }
+    }
+
+    /// Returns the narrowest rule that allows it.
+    ///
+    /// With a rule for the exact name, a list would be permitted but show none of the keys below.
+    pub fn rule(&self) -> Rule {
+        let is_prefix = self.is_prefix || self.access == Access::List || !self.resource.is_named();
+        Rule { is_prefix, ..Rule::exact(self.resource, self.name.clone(), self.access) }
+    }
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} on {}", self.access.as_str(), self.resource.as_str())?;
+        if self.resource.is_named() {
+            let suffix = if self.is_prefix { " prefix" } else { "" };
+            write!(f, "{suffix} {}", go_quoted(&self.name))?;
+        }
+        Ok(())
+    }
+}

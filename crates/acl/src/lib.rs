@@ -1,0 +1,23 @@
+//! ACL rules: from their text to the permissions of a token, and the reasons for a decision.
+//!
+//! It knows neither the state nor the servers: callers pass in tokens, policies and roles. The compiled forms
+//! (`Policy`, `Permissions`) are in `model`, because members send them to each other.
+//!
+//! Start with [`policy::parse`], [`RuleSources`] and [`compile()`], which servers use in this order. [`legacy`] reads and
+//! writes the rules of the original's tokens, and [`Verdict`] explains a decision.
+
+mod action;
+mod compile;
+mod denial_log;
+#[doc(hidden)]
+pub mod fuzzing;
+pub mod legacy;
+pub mod policy;
+mod sources;
+mod verdict;
+
+pub use action::Action;
+pub use compile::{InvalidPolicy, compile, with_accessor};
+pub use denial_log::DenialLog;
+pub use sources::{RuleSources, SUPPORTED_TEMPLATES};
+pub use verdict::{Defaults, SourcedRule, TokenRules, Verdict};
