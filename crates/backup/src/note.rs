@@ -1,6 +1,6 @@
 //! Notes: JSON documents that the snapshot agent stores beside snapshots, with their contents and verification result.
 //!
-//! `docs/reference/snapshot-agent.md` describes the format for other programs.
+//! `docs/internals/snapshot-status.md` describes the format for other programs.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -237,7 +237,7 @@ mod tests {
     use super::*;
 
     /// The manual page with example notes.
-    const MANUAL: &str = include_str!("../../../docs/reference/snapshot-agent.md");
+    const MANUAL: &str = include_str!("../../../docs/internals/snapshot-status.md");
 
     #[test]
     fn a_note_round_trips() {

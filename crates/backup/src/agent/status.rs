@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     /// The manual page with an example entry.
-    const MANUAL: &str = include_str!("../../../../docs/reference/snapshot-agent.md");
+    const MANUAL: &str = include_str!("../../../../docs/internals/snapshot-status.md");
 
     #[test]
     fn the_manual_shows_the_entry() {

@@ -1,5 +1,5 @@
 /**
- * The status that the snapshot agent writes to a key; docs/reference/snapshot-agent.md has the format.
+ * The status that the snapshot agent writes to a key; docs/internals/snapshot-status.md has the format.
  *
  * @typedef {{ Node: string, Interval: string, NextAt: string, Failures: number, LastFailure: { Text: string } | null,
  *   LastSaved: { ID: string, Name: string, Size: number, Places: { Place: string, State: string, Text: string }[] } | null,
