@@ -1,11 +1,15 @@
 //! Checks that documents have one first-level heading each, and that the files that they name exist.
 
+use super::links::SUMMARY;
 use super::{File, Finding, Tree};
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
     for file in documents(tree) {
-        findings.extend(headings(&file.path, &file.text));
+        // mdBook takes the titles of its parts from first-level headings.
+        if file.path != SUMMARY {
+            findings.extend(headings(&file.path, &file.text));
+        }
         for (line, name) in quoted(&file.text) {
             if looks_like_a_path(tree, name) && !exists(tree, &file.path, name) {
                 findings.push(Finding::new(&file.path, line, format!("{name} does not exist")));

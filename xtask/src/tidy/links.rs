@@ -6,7 +6,7 @@ use super::{Finding, Tree};
 /// The folder that becomes the site.
 const BOOK: &str = "docs/";
 /// The table of contents. mdBook leaves out pages that it doesn't list.
-const SUMMARY: &str = "docs/SUMMARY.md";
+pub(super) const SUMMARY: &str = "docs/SUMMARY.md";
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let summary = tree.text(SUMMARY).unwrap_or_default();
