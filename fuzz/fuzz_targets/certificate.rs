@@ -2,5 +2,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    let _ = x509::Certificate::read(bytes);
+    let _ = tls::Certificate::read(bytes);
 });

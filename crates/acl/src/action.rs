@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use model::{Access, Resource, Rule, Text, go_quoted};
+use gocompat::go_quoted;
+use model::{Access, Resource, Rule, Text};
 
 /// An access to one resource, or to a tree of keys.
 #[derive(Debug)]

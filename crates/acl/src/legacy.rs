@@ -11,7 +11,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use model::{Access, DefaultPolicy, Policy, Resource, Text, go_quoted};
+use gocompat::go_quoted;
+use model::{Access, DefaultPolicy, Policy, Resource, Text};
 use wire::hcl::{self, Item, Malformed, Value};
 
 mod translate;

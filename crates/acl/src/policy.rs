@@ -1,6 +1,7 @@
 //! Parses the rules of a policy, in which names are exact unless the kind ends in `_prefix`.
 
-use model::{Access, Resource, Rule, Text, go_quoted};
+use gocompat::go_quoted;
+use model::{Access, Resource, Rule, Text};
 use wire::hcl::{self, Item, Malformed, Value};
 
 /// Keywords of Consul Enterprise. They may restrict a token, so a policy with one can't be used.

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use gocompat::re2::{self, Expression, Regex, RegexpError};
 use gossip::{Event, Gossip};
-use model::re2::{self, Expression, Regex, RegexpError};
 use model::{EventFilters, Service, Text, UserEvent};
 use scheduler::Priority;
 use tokio::sync::Notify;

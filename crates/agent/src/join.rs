@@ -308,7 +308,7 @@ where
             tracing::error!("max join retry exhausted, exiting");
             return Err(RetriesExhausted);
         };
-        let shown = model::GoDuration::from(wait);
+        let shown = gocompat::GoDuration::from(wait);
         tracing::warn!("Join failed: {}, retrying in {shown}", one_line(&error));
         tokio::time::sleep(wait).await;
     }
@@ -325,7 +325,7 @@ pub async fn retry_join_wan<F: Future<Output = Result<usize, E>>, E: fmt::Displa
         match join_once(sources, &join).await {
             Ok(reached) => break reached,
             Err(error) => {
-                let shown = model::GoDuration::from(interval);
+                let shown = gocompat::GoDuration::from(interval);
                 tracing::error!("Join -wan failed: {}, retrying in {shown}", one_line(&error));
             }
         }

@@ -56,7 +56,7 @@ pub struct Config {
     /// The seed of the random numbers that spread the ends of blocking queries and select service instances. Default: 0.
     pub seed: u64,
     /// Records the spans of requests. Default: none.
-    pub tracer: Option<rpc::trace::Tracer>,
+    pub tracer: Option<spans::Tracer>,
 }
 
 /// Returns the findings as JSON. The argument is the token with which to read the catalog.

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
+use gocompat::GoDuration;
 use jiff::Timestamp;
-use model::GoDuration;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::stores::StoredSnapshot;

@@ -109,6 +109,6 @@ fn tls_reason(error: &io::Error) -> Option<String> {
             "TLS: the agent demands a client certificate".to_owned()
         }
         Error::AlertReceived(alert) => format!("TLS: the agent refused: {alert:?}"),
-        _ => format!("TLS: {}", x509::reason(reason)),
+        _ => format!("TLS: {}", tls::reason(reason)),
     })
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::GoDuration;
+use gocompat::GoDuration;
 use reqwest::Method;
 use serde::Serialize;
 

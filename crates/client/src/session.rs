@@ -9,7 +9,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use model::GoDuration;
+use gocompat::GoDuration;
 use reqwest::{Method, StatusCode};
 use serde::{Deserialize, Deserializer, Serialize};
 use tokio::sync::watch;

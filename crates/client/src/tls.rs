@@ -8,8 +8,8 @@ use std::sync::Arc;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::{CertificateDer, ServerName};
+use tls::{Authorities, ExpectedName, InsecureServerVerifier, ServerVerifier};
 use wire::pem::{self, FILE_BYTES_MAX};
-use x509::{Authorities, ExpectedName, InsecureServerVerifier, ServerVerifier};
 
 use crate::{Address, Error};
 
@@ -36,7 +36,7 @@ impl Tls {
     ///
     /// Plain HTTP needs one as well, because the HTTP library has no usable default; it reads no file then.
     pub(crate) fn client_config(&self, address: &Address) -> Result<ClientConfig, Error> {
-        let builder = ClientConfig::builder_with_provider(x509::provider())
+        let builder = ClientConfig::builder_with_provider(tls::provider())
             .with_safe_default_protocol_versions()
             .map_err(|reason| Error::Tls(reason.to_string()))?;
         if !matches!(address, Address::Https(_)) {
@@ -60,10 +60,10 @@ impl Tls {
                     }
                     rustls::Error::InvalidCertificate(_) => {
                         let reason = match &client_certificate {
-                            Some(client_certificate) => x509::explain(client_certificate, reason),
+                            Some(client_certificate) => tls::explain(client_certificate, reason),
                             None => reason,
                         };
-                        file_error(CERTIFICATE, cert, x509::reason(&reason))
+                        file_error(CERTIFICATE, cert, tls::reason(&reason))
                     }
                     _ => file_error(KEY, key, reason),
                 })?
@@ -86,7 +86,7 @@ impl Tls {
         }
         let authorities = match self.authorities()? {
             Some(authorities) => authorities,
-            None => Authorities::from_system().map_err(Error::Tls)?,
+            None => Authorities::from_system().map_err(|error| Error::Tls(error.to_string()))?,
         };
         let expected = match &self.server_name {
             None => ExpectedName::Dialled,

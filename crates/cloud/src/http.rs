@@ -239,7 +239,7 @@ fn root_cause(reason: &reqwest::Error) -> String {
     while let Some(deeper) = cause.source() {
         cause = deeper;
     }
-    let about_tls = cause.downcast_ref().and_then(x509::io_reason);
+    let about_tls = cause.downcast_ref().and_then(tls::io_reason);
     about_tls.unwrap_or_else(|| cause.to_string())
 }
 
@@ -247,10 +247,11 @@ fn root_cause(reason: &reqwest::Error) -> String {
 ///
 /// Without encryption the authorities aren't loaded, but the HTTP client requires a configuration nevertheless.
 fn tls_config(encrypted: bool) -> Result<rustls::ClientConfig, rustls::Error> {
-    let builder = rustls::ClientConfig::builder_with_provider(x509::provider())
+    let builder = rustls::ClientConfig::builder_with_provider(tls::provider())
         .with_safe_default_protocol_versions()?;
     let builder = if encrypted {
-        let verifier = x509::ServerVerifier::from_system().map_err(rustls::Error::General)?;
+        let verifier = tls::ServerVerifier::from_system()
+            .map_err(|error| rustls::Error::General(error.to_string()))?;
         builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
     } else {
         builder.with_root_certificates(rustls::RootCertStore::empty())

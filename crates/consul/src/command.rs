@@ -58,7 +58,7 @@ use std::process::ExitCode;
 use crate::console::Console;
 use crate::flags::{self, ParseError, Syntax};
 use client::AclKind;
-use daemon::escape::Terminal;
+use telemetry::escape::Terminal;
 
 pub use acl::AclCommand;
 pub use snapshot::agent::has_snapshot_agent_settings;

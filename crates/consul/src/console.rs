@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 use std::io::{self, Read, Write};
 
-use daemon::escape;
+use telemetry::escape;
 
 /// Standard streams and environment variables of a command.
 pub struct Console<'a> {

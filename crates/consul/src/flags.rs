@@ -14,8 +14,8 @@ use std::fmt::Write as _;
 pub(crate) use self::fields::{GoTime, Ordered, Pairs, flags};
 pub use daemon::config::spelling::nearest;
 
-use model::GoDuration;
-use model::strconv::{parse_bool, parse_int, parse_uint};
+use gocompat::GoDuration;
+use gocompat::strconv::{parse_bool, parse_int, parse_uint};
 
 /// Type and default of a flag's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,8 +100,8 @@ impl Flag {
                     self.name
                 )
             }),
-            Value::Int(_) => parse_int(text).map(drop).map_err(|error| self.invalid(text, &error)),
-            Value::Uint(_) => parse_uint(text).map(drop).map_err(|error| self.invalid(text, &error)),
+            Value::Int(_) => parse_int(text).map(drop).map_err(|error| self.invalid(text, &error.to_string())),
+            Value::Uint(_) => parse_uint(text).map(drop).map_err(|error| self.invalid(text, &error.to_string())),
             Value::Duration(_) => GoDuration::parse(text)
                 .map(drop)
                 .map_err(|error| self.invalid(text, &error.to_string())),

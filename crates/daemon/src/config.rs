@@ -41,7 +41,7 @@ pub use host::Host;
 pub use location::Problem;
 pub use reload::{Changes, Live, differences};
 pub use review::{FileReview, Finding, Review, Verdict, review};
-pub use settings::{ClientAddr, EncryptKey, Listener, LogLevel, Pool, Settings};
+pub use settings::{ClientAddr, EncryptKey, Listener, Pool, Settings};
 pub use sources::{DIRECTORY_FILES_MAX, FILE_SIZE_MAX, read_file, reason};
 pub use syntax::Format;
 pub use watches::{Handler, WatchDefinition};

@@ -1,4 +1,4 @@
-//! The agent as a process: configuration, composition of its components, signals, logging and metrics.
+//! The agent as a process: configuration, composition of its components, and signals.
 //!
 //! This crate has no behaviour of its own: it decodes configuration files, hands typed values to the other crates and runs them.
 //! The commands of the program are in the crate `consul`; `consul agent` calls [`run::agent`].
@@ -8,10 +8,6 @@
 pub mod allocator;
 pub mod config;
 pub mod doctor;
-pub mod escape;
-pub mod logging;
-pub mod metrics;
 pub mod release;
 pub mod run;
 pub mod signals;
-pub mod traces;

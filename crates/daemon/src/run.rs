@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rpc::tls::Tls;
-use rpc::trace::Tracer;
+use spans::Tracer;
+use telemetry::logging::{self, Log, Syslog};
+use telemetry::metrics::Registry;
+use telemetry::traces::Exporter;
+use tls::Tls;
 
 use crate::config::Settings;
-use crate::logging::{self, Log, Syslog};
-use crate::metrics::Registry;
 use crate::signals::Signals;
-use crate::traces::Exporter;
 
 mod banner;
 mod components;
@@ -79,7 +79,7 @@ pub fn agent(
     let raised = open_files::raise_limit();
     open_files::grow_table();
     let log = Log::start(settings.process.log_level)?;
-    log.configure(&settings.process)?;
+    log.configure(settings.process.log_json, settings.process.log_file.as_ref())?;
     let metrics = Registry::start(&settings.telemetry)?;
     metrics.install()?;
     for warning in &settings.diagnostics.warnings {
@@ -92,7 +92,9 @@ pub fn agent(
     let open_files = open_files::limit();
     scheduler::enable_threads();
     crate::allocator::start_purging()?;
-    let traces = Exporter::start(&settings)?;
+    let node = &settings.node;
+    let traces =
+        Exporter::start(&settings.traces, &node.name, &node.datacenter, crate::release::BUILD)?;
     let tracer = traces.as_ref().map(|traces| traces.tracer.clone());
     let status = event_loop::run(async {
         // Install the handlers first, so that a signal during startup is not lost.

@@ -2,9 +2,9 @@
 
 use std::io::Write as _;
 
+use telemetry::metrics::Registry;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::metrics::Registry;
 use crate::run::say;
 
 /// Listeners for SIGINT, SIGTERM, SIGHUP and SIGUSR1.

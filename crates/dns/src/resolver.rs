@@ -9,10 +9,11 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join, join_all};
+use gocompat::GoDuration;
 use metrics::{Counter, Histogram};
 use model::{
-    AddressLookup, Error, ExecuteOptions, GoDuration, Node, NodeLookup, QueryExecute,
-    QueryInstances, QuerySource, ResultDetail, ServiceEndpoints, ServiceLookup, Text,
+    AddressLookup, Error, ExecuteOptions, Node, NodeLookup, QueryExecute, QueryInstances,
+    QuerySource, ResultDetail, ServiceEndpoints, ServiceLookup, Text,
 };
 use rpc::Cluster;
 

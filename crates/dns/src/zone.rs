@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{GoDuration, QueryResult, Text};
+use gocompat::GoDuration;
+use model::{QueryResult, Text};
 
 use crate::message::{Record, RecordData, Soa};
 use crate::name::Name;

@@ -4,8 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use gocompat::GoDuration;
 use model::{
-    Check, DEFINITION_FIELDS, DefinitionType, DefinitionValue, GoDuration, Instance, Node, Service,
+    Check, DEFINITION_FIELDS, DefinitionType, DefinitionValue, Instance, Node, Service,
     ServiceAddress, ServiceAddresses, StoredDefinition, Text, TextMap, Weights, node_meta,
 };
 

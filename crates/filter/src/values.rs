@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use gocompat::{re2, strconv};
 use memchr::memmem::Finder;
-use model::{Text, Uuid, re2, strconv};
+use model::{Text, Uuid};
 
 use crate::budget::steps_for;
 use crate::condition::Operator::{Contains, Equals, IsEmpty, Matches};

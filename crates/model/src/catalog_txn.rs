@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use gocompat::go_quoted;
 use serde::{Deserialize, Serialize};
 
 use crate::authorize::{TxnKind, txn_denials, unknown_service};
 use crate::permissions::denied_by_id;
 use crate::{
     Access, Check, Error, Filter, Index, KvOp, Node, NodeAccess, Permissions, Presence, Resource,
-    Row, Service, StateLookup, Text, TxnError, TxnOutcome, TxnResult, go_quoted,
+    Row, Service, StateLookup, Text, TxnError, TxnOutcome, TxnResult,
 };
 
 /// An operation on a row of the catalog.

@@ -1,9 +1,9 @@
 //! User events: short messages to all agents of a datacenter, or to those that match filters.
 
+use gocompat::re2::{self, Expression, RegexpError};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::re2::{self, Expression, RegexpError};
 use crate::{Error, Text};
 
 /// The version of the message format for user events.

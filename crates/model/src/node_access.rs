@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
+use gocompat::go_quoted;
+
 use crate::permissions::denied_by_id;
-use crate::{
-    Access, Check, CheckRole, Error, Permissions, Resource, Service, StateLookup, Text, go_quoted,
-};
+use crate::{Access, Check, CheckRole, Error, Permissions, Resource, Service, StateLookup, Text};
 
 /// The rows of one node, in the catalog or on its agent. Ids ignore case.
 pub trait NodeRows {

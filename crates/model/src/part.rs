@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use gocompat::go_quoted;
 use serde::{Deserialize, Serialize};
 
-use crate::{Text, go_quoted};
+use crate::Text;
 
 /// A section of a snapshot that can be restored separately. The variant's name is in the log and must never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use gocompat::go_quoted;
 use serde::{Deserialize, Serialize};
 
-use crate::{Access, Resource, Text, go_quoted};
+use crate::{Access, Resource, Text};
 
 /// What a rule applies to: the kind of resource, the name, and whether the name is a prefix. It sorts like [`Rule`].
 pub(crate) type Target<'a> = (Resource, &'a [u8], bool);

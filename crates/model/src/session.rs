@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gocompat::GoDuration;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{GoDuration, Index, Text};
+use crate::{Index, Text};
 
 /// The maximum lock-delay; longer ones are reduced to it.
 pub const LOCK_DELAY_MAX: GoDuration = GoDuration(60_000_000_000);

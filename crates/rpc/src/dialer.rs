@@ -6,12 +6,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use tls::{Stream, Tls};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::protocol::TLS;
-use crate::tls::{Stream, Tls};
 
 /// Opens streams to servers.
 #[derive(Debug, Clone)]

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use spans::SpanContext;
 
-use crate::trace::SpanContext;
 use crate::{Hop, Request, Response, RpcHandler, ServerError, Source};
 
 /// The context of a request. Servers below level 4 decode only requests with an empty envelope.

@@ -21,7 +21,7 @@ mod remote;
 mod envelope;
 mod sender_level;
 mod source;
-pub mod trace;
+mod trace;
 
 mod server_list;
 
@@ -57,8 +57,6 @@ mod protocol;
 #[cfg(test)]
 mod recorded;
 
-pub mod tls;
-
 pub use calls::{
     CallError, DisconnectedClient, Hop, Request, Response, RpcClient, RpcHandler, ServerAddress,
     ServerError,
@@ -75,3 +73,4 @@ pub use sender_level::call_with_level;
 pub use server_list::ServerList;
 pub use source::Source;
 pub use stream::{Bodies, ByteSender, ByteStream, CheckedSender, StreamError, byte_stream};
+pub use trace::handle_traced;

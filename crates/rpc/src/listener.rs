@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tls::{PeerIdentity, Tls};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::{JoinError, JoinSet};
@@ -17,7 +18,6 @@ use crate::frame::ByteBudget;
 use crate::inbound::{self, Shared};
 use crate::limits::{Budgets, ConnectionPermit, LimitReached, SourceLimits};
 use crate::protocol::{Protocol, TLS, VERSION};
-use crate::tls::{PeerIdentity, Tls};
 use crate::{RpcHandler, snapshots};
 
 /// The limits of a [`Listener`].

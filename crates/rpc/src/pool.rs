@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::{Error, Text};
+use tls::Tls;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -17,7 +18,6 @@ use crate::dialer::Dialer;
 use crate::envelope::RequestMessage;
 use crate::outbound::{self, Connection, OnDrop, ResponseFuture, SendError};
 use crate::protocol::Protocol;
-use crate::tls::Tls;
 use crate::{
     ByteStream, CallError, Envelope, Hop, Request, Response, RestoreOptions, RestoreSummary,
     RpcClient, SaveOptions, ServerAddress, ServerError, SnapshotStream, snapshots,

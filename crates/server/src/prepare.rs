@@ -3,10 +3,11 @@
 //!
 //! Validation that needs no state happens here, so that invalid commands never reach the log.
 
+use gocompat::{GoDuration, go_quoted};
 use model::{
-    AclToken, CLIENT, CRITICAL, Command, Deregistration, Error, GoDuration, KvOp, KvReplicationOp,
-    KvVerb, MANAGEMENT, NodeCoordinate, Permissions, PreparedQuery, REDACTED_TOKEN,
-    RULES_ELSEWHERE, Registration, Session, Text, TxnOp, go_quoted, parse_typed_uuid, parse_uuid,
+    AclToken, CLIENT, CRITICAL, Command, Deregistration, Error, KvOp, KvReplicationOp, KvVerb,
+    MANAGEMENT, NodeCoordinate, Permissions, PreparedQuery, REDACTED_TOKEN, RULES_ELSEWHERE,
+    Registration, Session, Text, TxnOp, parse_typed_uuid, parse_uuid,
 };
 
 use scheduler::Priority;

@@ -132,7 +132,7 @@ async fn commit(core: &Core, mut command: Command, claim: &Claim) -> Result<Appl
     drop(entry);
     let mut permit = core.lanes.enter(claim, bytes.len())?;
     if permit.is_queued() {
-        let _span = rpc::trace::Span::internal("lane.wait");
+        let _span = spans::Span::internal("lane.wait");
         let term = core.term();
         permit.ready().await;
         // The entry has a time of that term's log clock.
@@ -150,7 +150,7 @@ async fn commit(core: &Core, mut command: Command, claim: &Claim) -> Result<Appl
         // The others have space, and one of them is about to lead.
         return Err(Error::NoLeader);
     }
-    let _span = rpc::trace::Span::internal("raft.commit");
+    let _span = spans::Span::internal("raft.commit");
     match core.consensus.propose(Bytes::from(bytes)).await {
         Ok(proposed) => match proposed.response.downcast::<ApplyResult>() {
             Ok(result) => Ok(*result),

@@ -5,7 +5,7 @@
 
 use std::cell::Cell;
 
-use model::re2::{self, Regex};
+use gocompat::re2::{self, Regex};
 use model::{Error, PreparedQuery, QueryService, Text};
 
 use crate::budget::RowBudget;

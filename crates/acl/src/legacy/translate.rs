@@ -1,6 +1,7 @@
 //! Translates rules for a snapshot that another release is to restore.
 
-use model::{Access, Policy, Resource, Rule, Text, go_quoted};
+use gocompat::go_quoted;
+use model::{Access, Policy, Resource, Rule, Text};
 
 use super::PrefixRules;
 

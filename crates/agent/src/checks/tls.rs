@@ -9,10 +9,10 @@ use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::ServerName;
+use tls::{ExpectedName, InsecureServerVerifier, ServerVerifier};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use x509::{ExpectedName, InsecureServerVerifier, ServerVerifier};
 
 use super::dial;
 use crate::definition::TlsOptions;
@@ -49,7 +49,9 @@ impl TlsConfigs {
             return Ok(config);
         }
         let verifier: Arc<dyn ServerCertVerifier> = match trust {
-            Verification::SystemRoots => Arc::new(ServerVerifier::from_system()?),
+            Verification::SystemRoots => {
+                Arc::new(ServerVerifier::from_system().map_err(|error| error.to_string())?)
+            }
             Verification::Disabled => Arc::new(InsecureServerVerifier::new()),
         };
         let config =
@@ -111,7 +113,7 @@ pub(super) fn docker_config(directory: &Path) -> Result<Arc<ClientConfig>, Strin
     let key = wire::pem::private_key(&file("key.pem")?)
         .map_err(|error| format!("{}: {error}", directory.join("key.pem").display()))?;
     let path = directory.join("ca.pem");
-    let mut authorities = x509::Authorities::new(format!("the authorities of {}", path.display()));
+    let mut authorities = tls::Authorities::new(format!("the authorities of {}", path.display()));
     for authority in certificates("ca.pem")? {
         authorities.add(authority).map_err(|error| format!("{}: {error}", path.display()))?;
     }
@@ -135,11 +137,11 @@ pub(super) async fn encrypt(
     let handshake = TlsConnector::from(config).connect(name, connection);
     handshake
         .await
-        .map_err(|error| x509::io_reason(&error).unwrap_or_else(|| dial::error_text(&error)))
+        .map_err(|error| tls::io_reason(&error).unwrap_or_else(|| dial::error_text(&error)))
 }
 
 fn builder() -> Result<rustls::ConfigBuilder<ClientConfig, rustls::WantsVerifier>, String> {
-    ClientConfig::builder_with_provider(x509::provider())
+    ClientConfig::builder_with_provider(tls::provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use gocompat::GoDuration;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
-use model::GoDuration;
 
 use super::{Alias, CheckKind, Script, Timing};
 

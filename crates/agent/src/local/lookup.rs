@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use model::{Access, Check, Error, Resource, Service, Text, go_quoted};
+use gocompat::go_quoted;
+use model::{Access, Check, Error, Resource, Service, Text};
 
 use super::state::{State, is_maintenance};
 use super::{LocalState, files};

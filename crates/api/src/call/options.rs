@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use gocompat::GoDuration;
 use http_server::{Request, Response};
-use model::{GoDuration, Text};
+use model::Text;
 use rpc::{Cluster, Consistency, OperateOptions, ReadOptions, WriteOptions};
 
 use crate::call::Call;

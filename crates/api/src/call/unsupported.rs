@@ -95,5 +95,5 @@ fn refusal(path: &[u8], name: &[u8], value: &[u8]) -> Option<&'static str> {
 
 /// Whether Go reads the value of a parameter as `false`.
 pub(crate) fn is_false(value: &[u8]) -> bool {
-    str::from_utf8(value).ok().and_then(model::strconv::parse_bool) == Some(false)
+    str::from_utf8(value).ok().and_then(gocompat::strconv::parse_bool) == Some(false)
 }

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gocompat::GoDuration;
 use http_server::Response;
 use model::{
-    Behavior, Command, CommandResponse, GoDuration, Operation, OperationResponse, SERF_HEALTH,
-    Session, SessionInfo, SessionList, SessionNode, SessionStatus, Text, TypedRead, Uuid,
-    parse_typed_uuid,
+    Behavior, Command, CommandResponse, Operation, OperationResponse, SERF_HEALTH, Session,
+    SessionInfo, SessionList, SessionNode, SessionStatus, Text, TypedRead, Uuid, parse_typed_uuid,
 };
 use rpc::ReadOptions;
 

@@ -8,7 +8,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use model::{GoDuration, Text, TextMap};
+use gocompat::GoDuration;
+use model::{Text, TextMap};
 
 /// Maximum nesting of skipped values.
 const DEPTH_MAX: usize = 1_000;

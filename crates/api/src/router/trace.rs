@@ -3,7 +3,7 @@
 //! Unlike those, spans have no `url.path` and `url.query`, which contain keys, session ids and tokens.
 
 use http_server::{Request, Response, ServiceResponse};
-use rpc::trace::{Span, TraceParent, Tracer};
+use spans::{Span, TraceParent, Tracer};
 
 use crate::call::blocking::is_blocking;
 use crate::router::{Router, routes};

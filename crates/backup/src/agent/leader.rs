@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::{CheckStatus, Client, HeldLock, KvPut, PutCondition, QueryOptions, WriteOptions};
-use model::GoDuration;
+use gocompat::GoDuration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::leader_lock::LeaderLock;

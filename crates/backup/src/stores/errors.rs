@@ -143,7 +143,7 @@ pub(super) fn error_chain(reason: &dyn Error) -> String {
     let mut text = reason.to_string();
     let mut source = reason.source();
     while let Some(inner) = source {
-        let about_tls = inner.downcast_ref().and_then(x509::io_reason);
+        let about_tls = inner.downcast_ref().and_then(tls::io_reason);
         let more = about_tls.unwrap_or_else(|| inner.to_string());
         if !text.contains(&more) {
             text = format!("{text}: {more}");

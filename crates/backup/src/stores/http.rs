@@ -64,8 +64,8 @@ fn client(
     https_only: bool,
     timeouts: Timeouts,
 ) -> Result<reqwest::Client, Box<dyn StdError + Send + Sync>> {
-    let verifier = x509::ServerVerifier::from_system()?;
-    let tls = ClientConfig::builder_with_provider(x509::provider())
+    let verifier = tls::ServerVerifier::from_system()?;
+    let tls = ClientConfig::builder_with_provider(tls::provider())
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))

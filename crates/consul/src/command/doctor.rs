@@ -55,7 +55,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     findings.sort_by_key(|it| it.severity);
     output::print(parsed, console, &findings, |console| {
         for finding in &findings {
-            console.println(daemon::escape::line(&finding.to_string()));
+            console.println(telemetry::escape::line(&finding.to_string()));
         }
     });
     let is_unread = findings.iter().any(|it| it.severity == Unchecked && it.check == "data-dir");

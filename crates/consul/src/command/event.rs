@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use client::{Client, NewEvent};
-use model::re2;
+use gocompat::re2;
 
 use super::{OK, http, usage_error};
 use crate::console::Console;

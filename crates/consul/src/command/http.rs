@@ -95,7 +95,7 @@ pub(super) fn apply_env(mut config: Config, console: &mut Console<'_>) -> Config
         let Some(text) = console.env_var(name).map(str::to_owned) else {
             continue;
         };
-        match model::strconv::parse_bool(&text) {
+        match gocompat::strconv::parse_bool(&text) {
             Some(true) if name == "CONSUL_HTTP_SSL" => config.address = config.address.with_tls(),
             Some(false) if name == "CONSUL_HTTP_SSL_VERIFY" => config.tls.skip_verification = true,
             Some(_) => {}
@@ -229,7 +229,6 @@ mod tests {
 
     use client::{Address, Client, Config, QueryOptions, Tls};
     use http_server::{Listener, Request, Response, Server, ServiceResponse, StatusCode};
-    use rpc::tls;
     use testkit::{Authority, CertificateFiles};
     use tokio::sync::oneshot;
 

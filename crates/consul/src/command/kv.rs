@@ -14,7 +14,7 @@ use super::{output, usage_error};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 use daemon::config;
-use daemon::escape;
+use telemetry::escape;
 
 flags! {
     /// Flags of `kv delete`.

@@ -7,7 +7,7 @@ use client::{
     Cleanup, Client, Error, HeldLock, HeldSlot, Lock, LockError, LockOptions, NewSession,
     Semaphore, SemaphoreOptions,
 };
-use model::GoDuration;
+use gocompat::GoDuration;
 use tokio::signal::unix::SignalKind;
 use tokio::time::timeout;
 

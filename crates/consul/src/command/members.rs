@@ -38,7 +38,7 @@ const NO_MEMBERS: u8 = 2;
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let flags = MembersFlags::read(parsed);
-    let wanted = match model::re2::compile(flags.status.as_bytes()) {
+    let wanted = match gocompat::re2::compile(flags.status.as_bytes()) {
         Ok(wanted) => wanted,
         Err(error) => {
             let message = format!("Failed to compile status regexp: {error}");

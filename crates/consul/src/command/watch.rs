@@ -125,7 +125,7 @@ fn plan(parsed: &Parsed) -> Result<Plan, String> {
     }
     for (name, text) in [("passingonly", &flags.passingonly), ("stale", &flags.stale)] {
         if !text.is_empty() {
-            let on = model::strconv::parse_bool(text).ok_or_else(|| {
+            let on = gocompat::strconv::parse_bool(text).ok_or_else(|| {
                 format!(
                     "Failed to parse {name} flag: strconv.ParseBool: parsing {text:?}: invalid syntax"
                 )

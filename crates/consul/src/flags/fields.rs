@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::GoDuration;
-use model::strconv::{parse_bool, parse_int, parse_uint};
+use gocompat::GoDuration;
+use gocompat::strconv::{parse_bool, parse_int, parse_uint};
 
 use super::{Flag, Parsed, Value};
 

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use agent::definition::{
     Alias, CheckDefinition, CheckFields, HttpRequest, Script, ServiceDefinition, Status,
 };
-use model::{GoDuration, Service, Text};
+use gocompat::GoDuration;
+use model::{Service, Text};
 use serde_json::{Map, Value};
 
 use super::document::{self, Document};

@@ -4,7 +4,7 @@ mod decoder;
 
 use std::collections::BTreeMap;
 
-use model::GoDuration;
+use gocompat::GoDuration;
 use serde_json::Value;
 
 use self::decoder::Decoder;
@@ -107,10 +107,10 @@ impl Document {
     pub fn set_text(&mut self, path: &'static str, text: &str) -> Result<(), DecodeError> {
         let key = keys::find(path).expect("every flag maps to a known key");
         let value = match key.shape {
-            Shape::Int => model::strconv::parse_int(text).map(Value::from).map_err(|_| {
+            Shape::Int => gocompat::strconv::parse_int(text).map(Value::from).map_err(|_| {
                 DecodeError::Types(vec![type_error(&keys::shown(path), "int", "string")])
             })?,
-            Shape::Bool => Value::Bool(model::strconv::parse_bool(text).unwrap_or(false)),
+            Shape::Bool => Value::Bool(gocompat::strconv::parse_bool(text).unwrap_or(false)),
             Shape::List => {
                 let mut list = match self.values.remove(path) {
                     Some(Value::Array(list)) => list,

@@ -140,7 +140,7 @@ fn merge(members: &mut Members, name: String, Node { offset, content }: Node) {
 }
 
 fn scalar(word: &[u8]) -> Option<Value> {
-    match model::strconv::parse_int(std::str::from_utf8(word).ok()?) {
+    match gocompat::strconv::parse_int(std::str::from_utf8(word).ok()?) {
         Ok(integer) => Some(integer.into()),
         Err(_) => serde_json::from_slice(word).ok(),
     }

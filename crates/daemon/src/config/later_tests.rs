@@ -3,8 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
-use rpc::tls::MinVersion;
 use tempfile::TempDir;
+use tls::MinVersion;
 
 use super::*;
 

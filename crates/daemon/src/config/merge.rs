@@ -1,6 +1,6 @@
 //! Merges configuration documents, with one rule for each value type and a table of exceptions.
 
-use model::GoDuration;
+use gocompat::GoDuration;
 use serde_json::Value;
 
 use super::document::Document;

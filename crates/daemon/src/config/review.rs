@@ -102,7 +102,7 @@ impl Review {
             match settings::validate(&loaded.document, false, host) {
                 Ok(settings) => {
                     self.warnings.extend(settings.diagnostics.warnings);
-                    let error = rpc::tls::Tls::load(settings.tls).err();
+                    let error = tls::Tls::load(settings.tls).err();
                     return self.errors.extend(error.map(|error| error.to_string()));
                 }
                 Err(problem) => {

@@ -24,6 +24,7 @@ mod tls;
 mod traces;
 mod values;
 
+use ::telemetry::metrics::Telemetry;
 use model::Text;
 
 pub use self::acl::AclConfig;
@@ -34,14 +35,13 @@ pub use self::http_limits::HttpLimits;
 pub use self::local::LocalConfig;
 pub use self::network::{NetworkConfig, Ports, UnixSockets};
 pub use self::node::NodeConfig;
-pub use self::process::{LogLevel, ProcessConfig};
+pub use self::process::ProcessConfig;
 pub use self::server::ServerConfig;
 
 use self::values::Values;
 use super::keys::Effect;
 use super::watches::{self, WatchDefinition};
 use super::{Changes, Document, Host, Live, Problem};
-use crate::metrics::Telemetry;
 
 /// The agent's complete, validated configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,7 +57,7 @@ pub struct Settings {
     /// Access control.
     pub acl: AclConfig,
     /// TLS for server RPC and HTTPS. Its consistency is checked when the files are loaded.
-    pub tls: rpc::tls::Config,
+    pub tls: ::tls::Config,
     /// The DNS interface. The seed is set when the DNS server starts.
     pub dns: ::dns::Config,
     /// The HTTP API.
@@ -71,7 +71,7 @@ pub struct Settings {
     /// Metric names and sinks.
     pub telemetry: Telemetry,
     /// The export of traces.
-    pub traces: crate::traces::Config,
+    pub traces: ::telemetry::traces::Config,
     /// Findings to report to the operator.
     pub diagnostics: Diagnostics,
 }

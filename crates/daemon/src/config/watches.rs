@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use client::{Plan, WebhookConfig};
-use model::GoDuration;
+use gocompat::GoDuration;
 use serde_json::{Map, Value};
 
 use super::location::Problem;

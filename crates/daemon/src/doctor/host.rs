@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use doctor::facts::{self, Certificate, Disk, Host, Observed};
 use futures::future::OptionFuture;
-use rpc::tls::{self, Tls};
+use tls::Tls;
 use tracing::level_filters::LevelFilter;
 
 use super::logged::capture;
@@ -105,10 +105,10 @@ fn read_tls(config: &tls::Config) -> facts::Tls {
 fn read_certificates(path: &Path) -> Vec<Certificate> {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let chain = wire::pem::certificates(&fs::read(path).unwrap_or_default()).unwrap_or_default();
-    let describe = |it: x509::Certificate| Certificate {
+    let describe = |it: tls::Certificate| Certificate {
         name: format!("{} in {}", it.subject, path.display()),
         lifetime: it.not_after.saturating_sub(it.not_before),
         remaining: it.not_after.saturating_sub(now),
     };
-    chain.iter().filter_map(|der| x509::Certificate::read(der)).map(describe).collect()
+    chain.iter().filter_map(|der| tls::Certificate::read(der)).map(describe).collect()
 }

@@ -11,8 +11,8 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture, join_all};
 use gossip::{Gossip, Member, Status};
 use model::FeatureLevel;
-use rpc::tls::{self, Tls};
 use rpc::{Pool, PoolConfig, ServerAddress};
+use tls::Tls;
 use tokio::sync::Semaphore;
 
 use super::pools::{self, PoolSettings};

@@ -1,6 +1,6 @@
 //! The banner and the warnings at the end of startup.
 
-use rpc::tls::Tls;
+use tls::Tls;
 
 use super::describe::client_addr;
 use super::node::{self, Node};

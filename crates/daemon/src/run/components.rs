@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use agent::{Agent, ControlRequest, EventBuffer, GossipPool, LocalState, Parts, RemoteExec};
 use api::Router;
-use rpc::tls::Tls;
+use tls::Tls;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 

@@ -132,7 +132,7 @@ mod tests {
     use agent::MetricsSource as _;
 
     use super::*;
-    use crate::metrics::{Registry, Telemetry};
+    use telemetry::metrics::{Registry, Telemetry};
 
     #[test]
     fn a_bucket_includes_its_bound() {

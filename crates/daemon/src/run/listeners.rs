@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, select_all};
 use http_server::{Listener, UnixSocketOptions};
-use rpc::tls::Tls;
+use tls::Tls;
 use tokio::task::JoinHandle;
 
 use super::components::Components;

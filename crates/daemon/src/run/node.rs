@@ -10,10 +10,10 @@ use agent::{Identity, TokenKind};
 use anyhow::Context as _;
 use consensus::{Disk, MemoryDisk, RealDisk};
 use gossip::Gossip;
-use rpc::tls::Tls;
-use rpc::trace::Tracer;
 use rpc::{Cluster, ListenerConfig, Pool, PoolConfig, RemoteBackend, ServerList};
 use server::{Dependencies, GossipContext, PoolTransport, Server, SystemClock};
+use spans::Tracer;
+use tls::Tls;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 

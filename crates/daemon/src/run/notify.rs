@@ -118,7 +118,7 @@ impl Notifier {
 
 /// Formats `STATUS=`. Newlines are escaped, because they would start another assignment.
 fn status_line(status: &str) -> String {
-    format!("STATUS={}", crate::escape::line(status))
+    format!("STATUS={}", telemetry::escape::line(status))
 }
 
 fn open(socket_name: &str) -> io::Result<(UnixDatagram, SocketAddr)> {

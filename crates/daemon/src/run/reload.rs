@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use agent::Agent;
 use api::Router;
-use rpc::tls::Tls;
+use telemetry::logging::Log;
+use tls::Tls;
 
 use super::tokens::TokenStore;
 use super::watches::{Prepared, Watches};
@@ -12,7 +13,6 @@ use super::{banner, describe, local, say};
 use crate::config::Settings;
 use crate::config::reload::{Live, differences};
 use crate::doctor::Reporter;
-use crate::logging::Log;
 
 /// The source of the configuration, and the components that a reload updates.
 pub(super) struct Reload<'a> {

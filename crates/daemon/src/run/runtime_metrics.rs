@@ -8,12 +8,12 @@ use consensus::Leadership;
 use futures::future::BoxFuture;
 use gossip::Gossip;
 use metrics::Counter;
-use rpc::trace::Tracer;
 use rpc::{
     ByteStream, Hop, Request, Response, RestoreOptions, RestoreSummary, RpcHandler, SaveOptions,
     ServerError, SnapshotStream,
 };
 use server::Server;
+use spans::Tracer;
 use tokio::runtime::Handle;
 
 use super::thread_cpu::ThreadCpu;
@@ -119,7 +119,7 @@ impl RpcHandler for CountingHandler {
         REQUESTS.increment(1);
         match &self.2 {
             None => self.0.handle(hop, request),
-            Some(tracer) => tracer.handle(&*self.0, hop, request),
+            Some(tracer) => rpc::handle_traced(tracer, &*self.0, hop, request),
         }
     }
 

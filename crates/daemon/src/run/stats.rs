@@ -116,7 +116,7 @@ fn server_sections(
     ]);
     let last_contact = match log.last_contact {
         _ if status.is_leader => "0".to_owned(),
-        Some(ago) => model::GoDuration::from(ago).to_string(),
+        Some(ago) => gocompat::GoDuration::from(ago).to_string(),
         None => "never".to_owned(),
     };
     let raft = section(&[

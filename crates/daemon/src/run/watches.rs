@@ -66,7 +66,7 @@ impl Prepared {
     pub(super) fn new(
         definitions: &[WatchDefinition],
         running: &Settings,
-        tls_config: &rpc::tls::Config,
+        tls_config: &tls::Config,
     ) -> anyhow::Result<Self> {
         if definitions.is_empty() {
             return Ok(Self::default());
@@ -200,7 +200,7 @@ impl Invoker {
 }
 
 /// Returns the agent's own HTTP address, or its HTTPS address if HTTP is disabled.
-fn local_endpoint(settings: &Settings, tls_config: &rpc::tls::Config) -> Option<(Address, Tls)> {
+fn local_endpoint(settings: &Settings, tls_config: &tls::Config) -> Option<(Address, Tls)> {
     let address_of = |listener: &Listener| match listener {
         Listener::Tcp(address) => Address::Http(connect_address(*address).to_string()),
         Listener::Unix(path) => Address::Unix(path.clone()),

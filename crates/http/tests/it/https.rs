@@ -1,7 +1,7 @@
 //! Tests of the HTTP server with TLS, on real sockets.
 
-use rpc::tls::{self, Stream, Tls};
 use testkit::{Authority, CertificateFiles};
+use tls::{Stream, Tls};
 use tokio::net::TcpStream;
 
 use super::*;

@@ -2,12 +2,12 @@
 
 use std::net::Ipv6Addr;
 
+use spans::SpanContext;
 use testkit::each_variant;
 use wire::compact;
 
 use super::{Messages, encoded};
 use crate::envelope::RequestMessage;
-use crate::trace::SpanContext;
 use crate::{Envelope, Hop, Request, Source};
 
 fn ping(envelope: Envelope) -> RequestMessage {

@@ -1,8 +1,8 @@
 //! Tests of the source and the trace that accompany a request.
 
 use model::FeatureLevel::{Four, Three, Two};
-use rpc::trace::SpanContext;
 use rpc::{Envelope, Hop, Source, call_with_level};
+use spans::SpanContext;
 
 use crate::member::{Listening, get, pool, put};
 

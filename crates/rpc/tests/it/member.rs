@@ -11,12 +11,12 @@ use model::{
     Command, CommandResponse, Error, KvEntry, KvGet, KvOp, KvParts, KvVerb, ReadRequest,
     ReadResponse, Text,
 };
-use rpc::tls::Tls;
 use rpc::{
     ByteStream, Hop, Listener, ListenerConfig, Meta, Pool, PoolConfig, ReadOptions, Request,
     Response, RestoreOptions, RestoreSummary, RpcClient as _, RpcHandler, SaveOptions,
     ServerAddress, ServerError, SnapshotStream, StreamError, WithMeta, WriteOptions, byte_stream,
 };
+use tls::Tls;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 
@@ -73,7 +73,7 @@ impl RpcHandler for Member {
     ) -> BoxFuture<'static, Result<Response, ServerError>> {
         let echo = Arc::clone(&self.0);
         Box::pin(async move {
-            let (source, trace) = (rpc::Source::current(), rpc::trace::SpanContext::current());
+            let (source, trace) = (rpc::Source::current(), spans::SpanContext::current());
             *echo.envelope.lock().unwrap() = rpc::Envelope { source, trace };
             match request {
                 Request::Read(ReadRequest::KvGet(KvGet { key }), options) => {

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rpc::tls::{Config, Tls};
 use rpc::{
     CallError, Cluster, Hop, Listener, ListenerConfig, Pool, PoolConfig, RemoteBackend, Request,
     Response, RpcClient as _, ServerList,
 };
 use testkit::{Authority, FakeCluster, FakeResponse, FakeServer, TestCluster, cluster_suite};
+use tls::{Config, Tls};
 
 use crate::member::{Listening, pool, server};
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::FutureExt as _;
 use futures::future::join_all;
 use rpc::WriteOptions;
-use rpc::trace::{Sampler, Tracer};
+use spans::{Sampler, Tracer};
 
 use crate::servers::TestServers;
 use crate::setup::set;

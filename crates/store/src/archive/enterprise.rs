@@ -1,7 +1,8 @@
 //! The namespaces and partitions of Consul Enterprise. Only the default ones can be restored, since objects of others
 //! could replace one another.
 
-use model::{Text, go_quoted};
+use gocompat::go_quoted;
+use model::Text;
 use wire::msgpack::Decoder;
 
 use super::import::text;

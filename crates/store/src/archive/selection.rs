@@ -4,7 +4,8 @@
 
 use std::io::Read;
 
-use model::{PartError, Permissions, RestorePart, Section, Text, go_quoted};
+use gocompat::go_quoted;
+use model::{PartError, Permissions, RestorePart, Section, Text};
 use wire::msgpack::RecordReader;
 
 use super::error::StateError;

@@ -1,9 +1,10 @@
 //! The table of keys and values.
 
+use gocompat::go_quoted;
 use imbl::OrdSet;
 use model::{
     ApplyResult, CommandResponse, Error, KvEntry, KvOp, KvParts, KvVerb, Text, TxnError,
-    TxnOutcome, TxnResult, Uuid, go_quoted,
+    TxnOutcome, TxnResult, Uuid,
 };
 
 use crate::apply::Applier;

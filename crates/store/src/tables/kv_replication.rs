@@ -1,9 +1,10 @@
 //! The record of the keys that were copied from other datacenters.
 
+use gocompat::go_quoted;
 use imbl::{OrdMap, OrdSet};
 use model::{
     ApplyResult, CommandResponse, Error, Index, KvBatch, KvCursor, KvEntry, KvOp, KvReplicationOp,
-    KvVerb, Text, go_quoted,
+    KvVerb, Text,
 };
 use serde::{Deserialize, Serialize};
 

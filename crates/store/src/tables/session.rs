@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use gocompat::go_quoted;
 use imbl::{OrdMap, OrdSet};
 use model::{
-    ApplyResult, Behavior, CommandResponse, Error, LOCK_DELAY_MAX, RestoreMode, Session, Text,
-    Uuid, go_quoted,
+    ApplyResult, Behavior, CommandResponse, Error, LOCK_DELAY_MAX, RestoreMode, Session, Text, Uuid,
 };
 
 use crate::apply::{Applier, Effect};

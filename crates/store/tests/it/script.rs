@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
+use gocompat::GoDuration;
 use model::*;
 use sha2::{Digest, Sha256};
 use store::{

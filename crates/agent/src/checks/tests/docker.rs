@@ -301,11 +301,10 @@ fn certified(directory: &Path) -> TlsAcceptor {
     let (server, server_key) = signed();
     let mut roots = rustls::RootCertStore::empty();
     roots.add(authority.der().clone()).unwrap();
-    let verifier =
-        WebPkiClientVerifier::builder_with_provider(Arc::new(roots), rpc::tls::provider())
-            .build()
-            .unwrap();
-    let config = rustls::ServerConfig::builder_with_provider(rpc::tls::provider())
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), ::tls::provider())
+        .build()
+        .unwrap();
+    let config = rustls::ServerConfig::builder_with_provider(::tls::provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_client_cert_verifier(verifier)

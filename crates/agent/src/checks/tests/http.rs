@@ -375,7 +375,7 @@ pub(super) fn self_signed() -> TlsAcceptor {
 
 fn acceptor(certificate: CertificateDer<'static>, key: &KeyPair) -> TlsAcceptor {
     let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
-    let config = rustls::ServerConfig::builder_with_provider(rpc::tls::provider())
+    let config = rustls::ServerConfig::builder_with_provider(::tls::provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::GoDuration;
+use gocompat::GoDuration;
 use serde::{Deserialize, Serialize};
 
 use crate::definition::{

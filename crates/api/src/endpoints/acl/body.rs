@@ -165,7 +165,7 @@ fn read_time(reader: &mut Reader<'_>) -> Result<Option<u64>, DecodeError> {
 fn read_ttl(reader: &mut Reader<'_>) -> Result<Option<Duration>, DecodeError> {
     match reader.duration()? {
         Some(ttl) if ttl.0 < 0 => Err(invalid("must not be negative")),
-        ttl => Ok(ttl.map(model::GoDuration::to_std).filter(|ttl| !ttl.is_zero())),
+        ttl => Ok(ttl.map(gocompat::GoDuration::to_std).filter(|ttl| !ttl.is_zero())),
     }
 }
 

@@ -6,8 +6,9 @@ use agent::definition::{
     CheckDefinition, CheckFields, Script, ServiceDefinition, Status, unsupported_field,
     unsupported_field_error,
 };
+use gocompat::GoDuration;
 use http_server::Response;
-use model::{GoDuration, Service, Text};
+use model::{Service, Text};
 
 use crate::endpoints::catalog::fields::{read_header, read_service_field, skip_or_refuse};
 use crate::error::bad_request;

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, stream};
+use gocompat::GoDuration;
 use http_server::{Response, ResponseBody, StatusCode};
-use model::{Access, GoDuration};
+use model::Access;
 use scheduler::profile::{Origin, Recording, RequestLabel};
 
 use crate::call::blocking::is_blocking;

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gocompat::GoDuration;
 use http_server::Response;
-use model::{
-    Check, DefinitionValue, GoDuration, Instance, Node, Service, ServiceAddress, Text, Weights,
-};
+use model::{Check, DefinitionValue, Instance, Node, Service, ServiceAddress, Text, Weights};
 
 use crate::call::{Call, json_rows};
 use crate::json::{Encode, Envelope, Lossy, Object, object};

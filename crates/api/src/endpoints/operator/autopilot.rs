@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use gocompat::GoDuration;
 use http_server::{Response, StatusCode};
 use model::{
-    AutopilotConfig, AutopilotSet, ClusterHealth, Command, CommandResponse, GoDuration, Operation,
+    AutopilotConfig, AutopilotSet, ClusterHealth, Command, CommandResponse, Operation,
     OperationResponse, ServerHealth,
 };
 

@@ -98,7 +98,7 @@ pub(super) async fn who_can(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<Stri
         let denials =
             it.verdict.would_deny.iter().map(|rule| format!("; would deny if enforced: {rule}"));
         let reason = it.verdict.reason.clone() + &denials.collect::<Vec<_>>().concat();
-        table.row([&it.accessor, &daemon::escape::field(&it.description), &reason]);
+        table.row([&it.accessor, &telemetry::escape::field(&it.description), &reason]);
     }
     Ok(table.to_string())
 }

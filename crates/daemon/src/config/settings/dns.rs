@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use model::GoDuration;
+use gocompat::GoDuration;
 use serde_json::Value;
 
 use super::NodeConfig;

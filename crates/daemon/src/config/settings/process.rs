@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use telemetry::logging::{Facility, LogFileConfig, LogLevel};
+
 use super::values::Values;
 use crate::config::location::{InKey as _, Problem};
 use crate::config::reload::{Changes, Live};
-use crate::logging::{Facility, LogFileConfig};
 
 /// The settings of the agent as an operating system process.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,46 +28,11 @@ pub struct ProcessConfig {
     pub skip_leave_on_interrupt: bool,
 }
 
-/// The severity of a log line.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LogLevel {
-    /// Everything.
-    Trace,
-    /// Details for troubleshooting.
-    Debug,
-    /// Notable events of normal operation.
-    Info,
-    /// Unexpected conditions that the agent can handle.
-    Warn,
-    /// Failures that need an operator's attention.
-    Err,
-}
-
-impl LogLevel {
-    /// Parses a level name, ignoring case.
-    ///
-    /// # Errors
-    /// A message that lists the valid levels.
-    pub fn parse(name: &str) -> Result<Self, String> {
-        Ok(match name.to_ascii_uppercase().as_str() {
-            "TRACE" => Self::Trace,
-            "DEBUG" => Self::Debug,
-            "INFO" => Self::Info,
-            "WARN" => Self::Warn,
-            // Later releases spell it out.
-            "ERR" | "ERROR" => Self::Err,
-            other => {
-                return Err(format!(
-                    "Invalid log level: {other}. Valid log levels are: [TRACE DEBUG INFO WARN ERR]"
-                ));
-            }
-        })
-    }
-}
-
 pub(super) fn read(values: Values<'_>, dev: bool, server: bool) -> Result<ProcessConfig, Problem> {
     let log_level = match values.text("log_level") {
-        Some(name) => LogLevel::parse(name).in_key("log_level")?,
+        Some(name) => {
+            LogLevel::parse(name).map_err(|error| error.to_string()).in_key("log_level")?
+        }
         None if dev => LogLevel::Debug,
         None => LogLevel::Info,
     };
@@ -99,7 +65,7 @@ pub(super) fn compare(old: &ProcessConfig, new: &ProcessConfig, changes: &mut Ch
 
 fn syslog(values: Values<'_>) -> Result<Option<Facility>, String> {
     let facility = match values.text("syslog_facility") {
-        Some(name) => Facility::parse(name)?,
+        Some(name) => Facility::parse(name).map_err(|error| error.to_string())?,
         None => Facility::LOCAL0,
     };
     Ok(values.is_true("enable_syslog").then_some(facility))

@@ -1,10 +1,11 @@
 //! Metric names and sinks.
 
+use telemetry::metrics::{self, PrefixFilter, Telemetry};
+
 use super::values::Values;
 use crate::config::Host;
 use crate::config::location::{InKey as _, Problem};
 use crate::config::reload::Changes;
-use crate::metrics::{self, PrefixFilter, Telemetry};
 
 pub(super) fn read(
     values: Values<'_>,

@@ -7,13 +7,12 @@ use std::time::Duration;
 use agent::discover;
 use agent::join::{JoinAddress, Retry};
 use model::{DefaultPolicy, DownPolicy};
-use rpc::tls;
+use telemetry::logging::{Facility, LogLevel};
+use telemetry::metrics::{self, Telemetry};
 
-use super::{AclConfig, ClientAddr, Listener, LogLevel, Pool, Settings, UnixSockets, validate};
+use super::{AclConfig, ClientAddr, Listener, Pool, Settings, UnixSockets, validate};
 use crate::config::keys::{self, Shape};
 use crate::config::{Host, decode, host, merge};
-use crate::logging::Facility;
-use crate::metrics::{self, Telemetry};
 
 fn host() -> Host {
     Host {

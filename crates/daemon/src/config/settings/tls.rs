@@ -2,8 +2,6 @@
 
 use std::path::PathBuf;
 
-use rpc::tls;
-
 use super::values::Values;
 use crate::config::keys;
 use crate::config::location::{InKey as _, Problem};

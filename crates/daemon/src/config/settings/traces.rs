@@ -1,11 +1,11 @@
 //! The export of traces.
 
-use rpc::trace::Sampler;
 use serde_json::Value;
+use spans::Sampler;
+use telemetry::traces::{Config, collector};
 
 use super::values::Values;
 use crate::config::{Changes, Problem};
-use crate::traces::{Config, collector};
 
 const ENDPOINT: &str = "telemetry.otlp_endpoint";
 const HEADERS: &str = "telemetry.otlp_headers";

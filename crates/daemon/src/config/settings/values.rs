@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use model::GoDuration;
+use gocompat::GoDuration;
 use serde_json::Value;
 
 use crate::config::keys::{self, Effect};

@@ -40,7 +40,7 @@ pub(super) fn retain(
 
 fn is_match(interface: &Interface, selector: &str, value: &str) -> Result<bool, String> {
     let ip = interface.address;
-    let search = |text: &str| match model::re2::compile(value.as_bytes()) {
+    let search = |text: &str| match gocompat::re2::compile(value.as_bytes()) {
         Ok(pattern) => Ok(pattern.is_match(text.as_bytes())),
         Err(error) => Err(error.to_string()),
     };

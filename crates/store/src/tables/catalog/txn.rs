@@ -3,9 +3,10 @@
 use std::slice;
 use std::sync::Arc;
 
+use gocompat::go_quoted;
 use model::{
     CatalogRow, CatalogTxnOutcome, CatalogVerb, Index, Permissions, Registration, Row, Text,
-    TxnError, TxnOp, TxnOutcome, TxnRow, go_quoted, parse_uuid,
+    TxnError, TxnOp, TxnOutcome, TxnRow, parse_uuid,
 };
 
 use super::Catalog;

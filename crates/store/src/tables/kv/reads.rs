@@ -1,8 +1,7 @@
 //! The operations of transactions that read keys.
 
-use model::{
-    Access, KvEntry, KvOp, KvParts, KvVerb, Permissions, Resource, TxnOutcome, TxnResult, go_quoted,
-};
+use gocompat::go_quoted;
+use model::{Access, KvEntry, KvOp, KvParts, KvVerb, Permissions, Resource, TxnOutcome, TxnResult};
 
 use super::{Kv, lacks_key, push_error};
 use crate::budget::RowBudget;

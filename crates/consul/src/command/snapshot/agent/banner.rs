@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use backup::Retention;
-use model::GoDuration;
+use gocompat::GoDuration;
 
 use super::settings::Settings;
 use daemon::release;

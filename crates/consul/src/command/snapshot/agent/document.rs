@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use model::GoDuration;
+use gocompat::GoDuration;
 use serde_json::{Map, Value as Json};
 
 use super::keys::{self, DESTINATIONS, RETENTION, SETTINGS, Setting, StorageKind, ValueType};
@@ -118,11 +118,11 @@ impl Value {
         Ok(Some(match value_type {
             ValueType::Text => Self::Text(text.to_owned()),
             ValueType::Switch => Self::Switch(
-                model::strconv::parse_bool(text)
+                gocompat::strconv::parse_bool(text)
                     .ok_or_else(|| format!("{text:?} is not a boolean"))?,
             ),
             ValueType::Uint => Self::Uint(
-                model::strconv::parse_int(text)
+                gocompat::strconv::parse_int(text)
                     .ok()
                     .and_then(|number| u64::try_from(number).ok())
                     .ok_or_else(|| format!("{text:?} is not a non-negative integer"))?,

@@ -15,10 +15,10 @@ use super::settings::{RawSettings, Settings, ensure_writable};
 use crate::command::{FAILED, OK};
 use crate::console::Console;
 use crate::flags::Parsed;
-use daemon::logging::{self, Log, Syslog};
-use daemon::metrics::{Registry, Telemetry};
 use daemon::run::say;
 use daemon::signals::{Signal, Signals};
+use telemetry::logging::{self, Log, Syslog};
+use telemetry::metrics::{Registry, Telemetry};
 
 /// Maximum time to release the lock and deregister the service. Few service managers wait longer before they kill.
 const STOP_MAX: Duration = Duration::from_secs(20);

@@ -13,9 +13,9 @@ use backup::Retention;
 use backup::seal::Recipient;
 use backup::stores::StoreSettings;
 use client::Config;
-use daemon::config::{self, LogLevel};
-use daemon::logging::Facility;
-use model::GoDuration;
+use daemon::config;
+use gocompat::GoDuration;
+use telemetry::logging::{Facility, LogLevel};
 
 use self::layers::Layers;
 use self::storage::{check_duplicates, required_key};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use backup::seal::{InvalidRecipient, Recipient};
-use model::GoDuration;
+use gocompat::GoDuration;
 
 use super::super::document::{Block, Value, Values};
 use super::super::keys::{self, EnvReader, StorageKind};

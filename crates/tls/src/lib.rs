@@ -1,4 +1,6 @@
-//! Certificate verification for all TLS connections (members, HTTPS, checks, the client library, clouds), with readable errors.
+//! TLS between members and for the HTTPS listener, and certificate verification for all connections (also checks, the client library and clouds).
+//!
+//! Start with [`Tls`], which validates an agent's settings, reads its files and performs its handshakes.
 //!
 //! Chains are verified by rustls, with one more rule: a certificate that is itself trusted is accepted, even if it is a CA
 //! certificate (`CA:TRUE`), as a plain `openssl req -x509` makes it. OpenSSL and Go do the same.
@@ -6,6 +8,7 @@
 
 mod authorities;
 mod certificate;
+mod connections;
 mod rejection;
 #[cfg(test)]
 mod tests;
@@ -15,8 +18,12 @@ use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 
-pub use authorities::Authorities;
+pub use authorities::{Authorities, NoSystemAuthorities};
 pub use certificate::{Certificate, Purpose};
+pub use connections::{
+    Acceptor, Config, Connector, FileProblem, HANDSHAKE_TIMEOUT, HandshakeError, MinVersion,
+    PeerIdentity, Prepared, Stream, Tls, TlsError, UnknownVersion,
+};
 pub use rejection::{explain, io_reason, reason};
 pub use verifier::{ClientVerifier, ExpectedName, InsecureServerVerifier, ServerVerifier};
 

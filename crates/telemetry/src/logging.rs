@@ -1,6 +1,7 @@
 //! Logging in the original's line format or in JSON, to standard output, a file, `consul monitor` and syslog.
 
 mod file;
+mod level;
 mod syslog;
 
 use std::borrow::Cow;
@@ -10,7 +11,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use agent::{LogBuffer, Severity, log_json};
-use anyhow::Context as _;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::Layer;
@@ -18,12 +18,11 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::reload;
 
-use crate::config::LogLevel;
-use crate::config::settings::ProcessConfig;
-use crate::escape;
+use crate::{StartError, escape};
 
 pub use file::LogFileConfig;
-pub use syslog::{Facility, SYSLOG_PATHS, Syslog};
+pub use level::{LogLevel, UnknownLevel};
+pub use syslog::{Facility, SYSLOG_PATHS, Syslog, UnknownFacility};
 
 /// The most output that is buffered until the startup banner is printed. Further lines are dropped.
 const PENDING_BYTES_MAX: usize = 256 * 1024;
@@ -106,7 +105,7 @@ impl Log {
     ///
     /// # Errors
     /// If a global logger is already installed.
-    pub fn start(level: LogLevel) -> anyhow::Result<Self> {
+    pub fn start(level: LogLevel) -> Result<Self, StartError> {
         Self::start_with(level, Prefix::Always)
     }
 
@@ -115,11 +114,11 @@ impl Log {
     ///
     /// # Errors
     /// If a global logger is already installed.
-    pub fn start_standalone(level: LogLevel) -> anyhow::Result<Self> {
+    pub fn start_standalone(level: LogLevel) -> Result<Self, StartError> {
         Self::start_with(level, Prefix::ThirdPartyOnly)
     }
 
-    fn start_with(level: LogLevel, prefix: Prefix) -> anyhow::Result<Self> {
+    fn start_with(level: LogLevel, prefix: Prefix) -> Result<Self, StartError> {
         let log = Self::new(level);
         let (filter, handle) = reload::Layer::new(targets(severity(level)));
         // This cannot fail: the log was just created.
@@ -143,11 +142,14 @@ impl Log {
     }
 
     /// Sets the format and opens the log file.
-    pub(crate) fn configure(&self, config: &ProcessConfig) -> anyhow::Result<()> {
-        IS_JSON.store(config.log_json, Ordering::Relaxed);
-        if let Some(config) = &config.log_file {
+    ///
+    /// # Errors
+    /// If the file cannot be opened.
+    pub fn configure(&self, is_json: bool, file: Option<&LogFileConfig>) -> Result<(), StartError> {
+        IS_JSON.store(is_json, Ordering::Relaxed);
+        if let Some(config) = file {
             let file = file::LogFile::open(config.clone())
-                .with_context(|| format!("opening log_file {}", config.path.display()))?;
+                .map_err(|error| StartError::LogFile(config.path.clone(), error))?;
             // Only the first call has an effect.
             let _ = self.file.set(file);
         }
@@ -211,7 +213,7 @@ fn json_line(level: Severity, text: &str) -> Option<String> {
 }
 
 /// Prints a line of the banner or about the life cycle, at any log level.
-pub(crate) fn print_notice(line: &str) {
+pub fn print_notice(line: &str) {
     let text = line.trim().trim_start_matches("==> ");
     let level = match text {
         _ if text.starts_with("Error") => Severity::Err,
@@ -293,11 +295,13 @@ fn level(metadata: &Metadata<'_>) -> Severity {
     }
 }
 
-/// Returns the crate that emitted an event. This crate logs under the program's name.
+/// Returns the component of an event: the crate that emitted it, or the name by which operators know that part.
 fn component<'a>(metadata: &'a Metadata<'_>) -> &'a str {
     let target = metadata.target();
     match target.split_once("::").map_or(target, |(name, _)| name) {
-        env!("CARGO_CRATE_NAME") => "consul",
+        "config" | "daemon" | "telemetry" => "consul",
+        "tls" if target.starts_with("tls::connections") => "rpc",
+        "tls" => "x509",
         name => name,
     }
 }

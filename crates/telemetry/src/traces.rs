@@ -9,36 +9,44 @@ mod otlp;
 
 use std::thread::{self, JoinHandle};
 
-use anyhow::Context as _;
 use client::Webhook;
-use rpc::trace::Tracer;
+use spans::Tracer;
 use tokio::sync::watch;
 
-pub use self::config::Config;
 use self::config::Environment;
-pub(crate) use self::config::collector;
-use crate::config::Settings;
+pub use self::config::{Config, collector};
+use crate::StartError;
 
 /// The number of spans that may wait for their export.
 const QUEUE_MAX: usize = 8192;
 
 /// The running exporter.
-pub(crate) struct Exporter {
-    pub(crate) tracer: Tracer,
+#[derive(Debug)]
+pub struct Exporter {
+    /// Starts the spans that it exports.
+    pub tracer: Tracer,
     stop: watch::Sender<bool>,
     thread: JoinHandle<()>,
 }
 
 impl Exporter {
     /// Starts the exporter, if the settings or the environment name a collector.
-    pub(crate) fn start(settings: &Settings) -> anyhow::Result<Option<Self>> {
+    /// `node`, `datacenter` and `release` identify this agent in its spans.
+    ///
+    /// # Errors
+    /// If its HTTP client or its thread cannot be created.
+    pub fn start(
+        config: &Config,
+        node: &str,
+        datacenter: &str,
+        release: &str,
+    ) -> Result<Option<Self>, StartError> {
         let environment = Environment(&|name| std::env::var(name).ok());
-        let Some(collector) = environment.collector(&settings.traces) else { return Ok(None) };
+        let Some(collector) = environment.collector(config) else { return Ok(None) };
         tracing::info!("exporting traces to {collector}");
-        let collector = Webhook::new(collector).context("preparing the export of traces")?;
-        let resource =
-            otlp::resource(environment.resource(&settings.node.name, &settings.node.datacenter));
-        let (tracer, spans) = Tracer::new(environment.sampler(&settings.traces), QUEUE_MAX);
+        let collector = Webhook::new(collector).map_err(StartError::Collector)?;
+        let resource = otlp::resource(environment.resource(node, datacenter, release));
+        let (tracer, spans) = Tracer::new(environment.sampler(config), QUEUE_MAX);
         let (stop, stopped) = watch::channel(false);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let thread = thread::Builder::new().name("traces".to_owned()).spawn(move || {
@@ -48,11 +56,11 @@ impl Exporter {
             // A hanging name lookup must not delay the exit.
             runtime.shutdown_background();
         });
-        Ok(Some(Self { tracer, stop, thread: thread.context("starting the export of traces")? }))
+        Ok(Some(Self { tracer, stop, thread: thread.map_err(StartError::TraceThread)? }))
     }
 
     /// Sends the remaining spans, for a bounded time.
-    pub(crate) fn finish(self) {
+    pub fn finish(self) {
         self.stop.send_replace(true);
         // The panic hook has already reported a panic.
         let _ = self.thread.join();

@@ -12,9 +12,9 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{Error, InconsistentKeys};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use wire::pem::{self, FILE_BYTES_MAX, PemError};
-use x509::{Authorities, Certificate};
 
 use super::Config;
+use crate::{Authorities, Certificate};
 
 /// Why TLS can't be configured.
 #[derive(Debug, thiserror::Error)]
@@ -157,7 +157,7 @@ impl Material {
                 warnings.push(format!(
                     "cert_file {file}: members that trust only {} will reject this certificate: {}",
                     ca.display(),
-                    x509::reason(&error)
+                    crate::reason(&error)
                 ));
             }
         }
@@ -180,7 +180,7 @@ impl Identity {
         let chain = certificates("cert_file", cert)?;
         for (place, certificate) in chain.iter().enumerate() {
             ParsedCertificate::try_from(certificate)
-                .map_err(|error| x509::explain(certificate, error))
+                .map_err(|error| crate::explain(certificate, error))
                 .map_err(|error| bad_certificate("cert_file", cert, place, &error))?;
         }
         let bad_key =
@@ -241,7 +241,7 @@ fn bad_certificate(setting: &'static str, file: &Path, place: usize, why: &Error
     TlsError::File {
         setting,
         file: file.to_owned(),
-        problem: FileProblem::Certificate { number: place + 1, why: x509::reason(why) },
+        problem: FileProblem::Certificate { number: place + 1, why: crate::reason(why) },
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use rpc::trace::{AttributeValue, SpanData, SpanKind};
 use serde_json::{Value, json};
+use spans::{AttributeValue, SpanData, SpanKind};
 
 const STATUS_CODE_ERROR: u8 = 2;
 

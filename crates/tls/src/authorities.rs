@@ -21,6 +21,13 @@ pub struct Authorities {
     pub(crate) source: String,
 }
 
+/// The system has no usable certificate authority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the system's certificate authorities can't be used: none were found; install their package (ca-certificates), or name a file of them in SSL_CERT_FILE"
+)]
+pub struct NoSystemAuthorities;
+
 impl Authorities {
     /// Creates an empty set. `source` is used in error messages, for example `the authorities of /etc/consul/ca.pem`.
     pub fn new(source: impl Into<String>) -> Self {
@@ -31,7 +38,7 @@ impl Authorities {
     ///
     /// # Errors
     /// If there are none.
-    pub fn from_system() -> Result<Self, String> {
+    pub fn from_system() -> Result<Self, NoSystemAuthorities> {
         let mut found = rustls_native_certs::load_native_certs();
         found.certs.extend(read_cert_file().unwrap_or_default());
         found.certs.sort_unstable_by(|a, b| a[..].cmp(b));
@@ -47,10 +54,7 @@ impl Authorities {
             }
         }
         if authorities.roots.is_empty() {
-            return Err(
-                "the system's certificate authorities can't be used: none were found; install their package (ca-certificates), or name a file of them in SSL_CERT_FILE"
-                    .to_owned(),
-            );
+            return Err(NoSystemAuthorities);
         }
         Ok(authorities)
     }

@@ -6,11 +6,11 @@
 //! a normally uncontended lock. `docs/reference/telemetry.md` lists the metrics.
 
 mod aggregate;
+mod config;
 mod export;
 mod instrument;
 mod names;
 mod sinks;
-mod telemetry;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::{self, Write as _};
@@ -19,17 +19,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use agent::{Gauge, Labels, MetricsSnapshot, MetricsSource, SampledValue, Total};
-use anyhow::Context as _;
 use jiff::Timestamp;
 use metrics::{Counter, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 
+use crate::StartError;
 use aggregate::Aggregate;
 use export::{ExportQueue, Exporter};
 use instrument::{INTERVAL_SECONDS, Instrument, Kind, interval, now_ms};
 use names::Names;
 use sinks::{Sink, TcpSink, UdpSink};
 
-pub use telemetry::{Address, PrefixFilter, Telemetry};
+pub use config::{Address, InvalidAddress, PrefixFilter, Telemetry};
 
 /// The most metrics with labels, whose values users choose. At the limit, idle metrics are evicted;
 /// if none is idle, new ones are not recorded.
@@ -122,11 +122,11 @@ impl Registry {
     ///
     /// # Errors
     /// If a sink cannot be started. For an unresolvable address, the error names the setting.
-    pub fn start(telemetry: &Telemetry) -> anyhow::Result<Self> {
+    pub fn start(telemetry: &Telemetry) -> Result<Self, StartError> {
         Self::start_with(telemetry, export::FLUSH_INTERVAL)
     }
 
-    fn start_with(telemetry: &Telemetry, flush_interval: Duration) -> anyhow::Result<Self> {
+    fn start_with(telemetry: &Telemetry, flush_interval: Duration) -> Result<Self, StartError> {
         let has_sinks = telemetry.has_sinks();
         let names = Names {
             prefix: telemetry.prefix.clone(),
@@ -160,9 +160,8 @@ impl Registry {
     ///
     /// # Errors
     /// If a recorder is already installed.
-    pub fn install(&self) -> anyhow::Result<()> {
-        metrics::set_global_recorder(self.clone())
-            .map_err(|_| anyhow::anyhow!("a metrics recorder is already installed"))
+    pub fn install(&self) -> Result<(), StartError> {
+        metrics::set_global_recorder(self.clone()).map_err(|_| StartError::RecorderInstalled)
     }
 
     /// Flushes the pending values to the sinks and stops exporting.
@@ -269,10 +268,9 @@ impl Registry {
 }
 
 /// Resolves and opens the configured sinks.
-fn sinks(telemetry: &Telemetry) -> anyhow::Result<Vec<Sink>> {
-    let resolve = |key: &str, address: &Address| {
-        let resolved = address.resolve();
-        resolved.with_context(|| format!("telemetry.{key}: cannot resolve {address}"))
+fn sinks(telemetry: &Telemetry) -> Result<Vec<Sink>, StartError> {
+    let resolve = |key, address: &Address| {
+        address.resolve().map_err(|error| StartError::Sink(key, address.clone(), error))
     };
     let mut sinks = Vec::new();
     if let Some(address) = &telemetry.statsite {

@@ -16,6 +16,8 @@ use std::time::Duration;
 
 use agent::Severity;
 
+use crate::StartError;
+
 /// The paths of the syslog socket on Linux, macOS and BSD.
 pub const SYSLOG_PATHS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
 
@@ -39,6 +41,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Facility(u8);
 
+/// The text is not the name of a facility.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid syslog facility: {0}")]
+pub struct UnknownFacility(String);
+
 impl Facility {
     /// `LOCAL0`, the default.
     pub const LOCAL0: Self = Self(16);
@@ -47,7 +54,7 @@ impl Facility {
     ///
     /// # Errors
     /// If the name is unknown.
-    pub fn parse(name: &str) -> Result<Self, String> {
+    pub fn parse(name: &str) -> Result<Self, UnknownFacility> {
         const NAMES: [&str; 24] = [
             "KERN", "USER", "MAIL", "DAEMON", "AUTH", "SYSLOG", "LPR", "NEWS", "UUCP", "CRON",
             "AUTHPRIV", "FTP", "", "", "", "", "LOCAL0", "LOCAL1", "LOCAL2", "LOCAL3", "LOCAL4",
@@ -56,7 +63,7 @@ impl Facility {
         let known = (0..).zip(NAMES);
         let mut named = known.filter(|(_, known)| !known.is_empty());
         let found = named.find(|(_, known)| known.eq_ignore_ascii_case(name));
-        let (number, _) = found.ok_or_else(|| format!("invalid syslog facility: {name}"))?;
+        let (number, _) = found.ok_or_else(|| UnknownFacility(name.to_owned()))?;
         Ok(Self(number))
     }
 
@@ -97,7 +104,7 @@ impl Syslog {
         facility: Facility,
         paths: &[PathBuf],
         report: impl Fn(&str),
-    ) -> anyhow::Result<Self> {
+    ) -> Result<Self, StartError> {
         for attempt in 1.. {
             match Socket::connect(paths) {
                 Ok(socket) => return Ok(Self::start(facility, paths.to_vec(), socket)?),
@@ -111,7 +118,7 @@ impl Syslog {
             report("==> Retrying syslog setup in 5s...");
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
-        anyhow::bail!("Syslog setup did not succeed within timeout (1m0s).")
+        Err(StartError::Syslog)
     }
 
     fn start(facility: Facility, paths: Vec<PathBuf>, socket: Socket) -> io::Result<Self> {
@@ -313,7 +320,7 @@ mod tests {
         assert_eq!(Facility::parse("LOCAL0"), Ok(Facility::LOCAL0));
         for invalid in ["", "LOCAL8", "console"] {
             let error = format!("invalid syslog facility: {invalid}");
-            assert_eq!(Facility::parse(invalid), Err(error));
+            assert_eq!(Facility::parse(invalid).unwrap_err().to_string(), error);
         }
     }
 

@@ -38,7 +38,7 @@ pub enum HandshakeError {
     #[error("{0:?} is not a valid server name")]
     Name(String),
     /// The peers share no TLS version, or one of them rejected the other's certificate.
-    #[error("TLS handshake failed: {}", x509::io_reason(.0).unwrap_or_else(|| .0.to_string()))]
+    #[error("TLS handshake failed: {}", crate::io_reason(.0).unwrap_or_else(|| .0.to_string()))]
     Failed(#[source] io::Error),
     /// A reload has removed the certificate or the authorities.
     #[error("TLS is no longer configured")]

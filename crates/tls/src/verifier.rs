@@ -12,7 +12,7 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::rejection::{RejectedCertificate, explain, wrong_name};
-use crate::{Authorities, Purpose, provider};
+use crate::{Authorities, NoSystemAuthorities, Purpose, provider};
 
 /// The name that a server's certificate must be valid for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl ServerVerifier {
     ///
     /// # Errors
     /// If the system has no authorities.
-    pub fn from_system() -> Result<Self, String> {
+    pub fn from_system() -> Result<Self, NoSystemAuthorities> {
         Ok(Self::new(Authorities::from_system()?, ExpectedName::Dialled))
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use client::WebhookConfig;
 use percent_encoding::percent_decode_str;
-use rpc::trace::Sampler;
+use spans::Sampler;
 
 /// The timeout of one export request; OpenTelemetry's default.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,7 +32,10 @@ impl fmt::Debug for Config {
 }
 
 /// Validates the URL and the headers of export requests. The error quotes no secrets.
-pub(crate) fn collector(url: &str, headers: &[(String, String)]) -> Result<WebhookConfig, String> {
+///
+/// # Errors
+/// If the URL or a header is invalid.
+pub fn collector(url: &str, headers: &[(String, String)]) -> Result<WebhookConfig, String> {
     WebhookConfig::new(url, "POST", headers, REQUEST_TIMEOUT, false)
 }
 
@@ -99,11 +102,16 @@ impl Environment<'_> {
     }
 
     /// Returns the attributes that identify this agent.
-    pub(super) fn resource(&self, node: &str, datacenter: &str) -> BTreeMap<String, String> {
+    pub(super) fn resource(
+        &self,
+        node: &str,
+        datacenter: &str,
+        release: &str,
+    ) -> BTreeMap<String, String> {
         let instance = format!("{node}.{datacenter}");
         let defaults = [
             ("service.name", "consul"),
-            ("service.version", crate::release::BUILD),
+            ("service.version", release),
             ("service.instance.id", &instance),
             ("consul.node", node),
             ("consul.datacenter", datacenter),
@@ -216,7 +224,7 @@ mod tests {
     #[test]
     fn variables_extend_the_resource() {
         let lookup = variables("RESOURCE_ATTRIBUTES=zone=a%2Cb,service.name=x SERVICE_NAME=kv");
-        let resource = Environment(&lookup).resource("n", "dc1");
+        let resource = Environment(&lookup).resource("n", "dc1", "1.0.0");
         let values = ["zone", "service.name", "service.instance.id"].map(|key| &*resource[key]);
         assert_eq!(values, ["a,b", "kv", "n.dc1"]);
     }

@@ -13,10 +13,10 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::config::Address;
 use super::export::statsd_type;
 use super::instrument::{Instrument, Kind};
 use super::names::{Names, sanitize};
-use super::telemetry::Address;
 
 /// The largest datagram payload, as in the original. It fits the Ethernet MTU.
 const DATAGRAM_MAX: usize = 1400;

@@ -74,15 +74,20 @@ impl Telemetry {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address(String);
 
+/// The text is not the address of a sink.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0} is not a valid host:port")]
+pub struct InvalidAddress(String);
+
 impl Address {
     /// Parses `host:port`, without [resolving](Self::resolve) the host.
     ///
     /// # Errors
     /// If the host is missing or the port is invalid. The caller adds the setting's name.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, InvalidAddress> {
         let (host, port) = text.rsplit_once(':').unwrap_or((text, ""));
         if host.is_empty() || port.parse::<u16>().ok().is_none_or(|port| port == 0) {
-            return Err(format!("{text} is not a valid host:port"));
+            return Err(InvalidAddress(text.to_owned()));
         }
         Ok(Self(text.to_owned()))
     }

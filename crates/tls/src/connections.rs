@@ -23,13 +23,13 @@ use rustls::crypto::CryptoProvider;
 use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion, version};
 use rustls_pki_types::{ServerName, UnixTime};
-use x509::{ClientVerifier, ExpectedName, ServerVerifier};
+
+use crate::{ClientVerifier, ExpectedName, ServerVerifier, provider};
 
 pub use config::{Config, MinVersion, UnknownVersion};
 pub use handshake::{Acceptor, Connector, HANDSHAKE_TIMEOUT, HandshakeError, Stream};
 pub use identity::PeerIdentity;
 pub use material::{FileProblem, TlsError};
-pub use x509::provider;
 
 use handshake::Handshakes;
 use material::Material;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use client::WebhookResponse;
-use rpc::trace::SpanData;
 use serde_json::Value;
+use spans::SpanData;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 

@@ -95,7 +95,7 @@ impl Tracer {
     }
 
     /// Starts a child of the current span, if there is one.
-    pub(super) fn start_child(&self, kind: SpanKind) -> Option<Span> {
+    pub fn start_child(&self, kind: SpanKind) -> Option<Span> {
         SpanContext::current().map(|parent| self.start(kind, parent.trace_id, Some(parent.span_id)))
     }
 
@@ -120,7 +120,8 @@ impl Span {
         Some(span)
     }
 
-    pub(super) fn child(kind: SpanKind) -> Option<Self> {
+    /// Starts a child of the current span, if this member traces the running request.
+    pub fn child(kind: SpanKind) -> Option<Self> {
         TRACER.try_with(|tracer| tracer.start_child(kind)).ok()?
     }
 
@@ -150,7 +151,8 @@ impl Span {
         self.add_text("error.type", error_type);
     }
 
-    pub(crate) fn context(&self) -> SpanContext {
+    /// Returns the identity of this span.
+    pub fn context(&self) -> SpanContext {
         self.0.data.context
     }
 

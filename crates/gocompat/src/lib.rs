@@ -1,0 +1,17 @@
+//! The text formats of Go's standard library that users of the original rely on: regular expressions, durations, quoted strings and numbers.
+//!
+//! Each parser accepts what Go accepts, and its errors have Go's texts. This crate does no I/O and knows no type of the domain.
+//!
+//! ```
+//! let duration = gocompat::GoDuration::parse("90s")?;
+//! assert_eq!(duration.to_string(), "1m30s");
+//! # Ok::<(), gocompat::DurationError>(())
+//! ```
+
+mod duration;
+mod quote;
+pub mod re2;
+pub mod strconv;
+
+pub use duration::{DurationError, GoDuration};
+pub use quote::go_quoted;
