@@ -1,6 +1,6 @@
 //! The list of commands, and the dispatch by the first words of the command line.
 //!
-//! A new command is a file of its name with a `SYNTAX` and a `run`, a variant of [`Command`], and a line in each match below.
+//! A new command is a file of its name with a `SYNTAX` and a `run`, and a line in [`Command::ALL`].
 
 mod acl;
 mod acl_replication;
@@ -55,125 +55,27 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
+use self::acl::AclCommand;
 use crate::console::Console;
-use crate::flags::{self, ParseError, Syntax};
+use crate::flags::{self, ParseError, Parsed, Syntax};
 use client::AclKind;
 use telemetry::escape::Terminal;
 
-pub use acl::AclCommand;
 pub use snapshot::agent::has_snapshot_agent_settings;
 
 /// A command of the program.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Command {
-    /// The subcommands of `acl`, except `replication`
+#[derive(Debug, Clone, Copy)]
+pub struct Command {
+    syntax: &'static Syntax,
+    action: Action,
+}
+
+/// What a command does.
+#[derive(Debug, Clone, Copy)]
+enum Action {
+    /// Calls this function, which returns the exit status.
+    Call(fn(&Parsed, &mut Console<'_>) -> u8),
     Acl(AclCommand),
-    /// `acl replication`
-    AclReplication,
-    /// `agent`
-    Agent,
-    /// `catalog datacenters`
-    CatalogDatacenters,
-    /// `catalog nodes`
-    CatalogNodes,
-    /// `catalog services`
-    CatalogServices,
-    /// `completion`
-    Completion,
-    /// `configtest`
-    Configtest,
-    /// `debug`
-    Debug,
-    /// `doctor`
-    Doctor,
-    /// `event`
-    Event,
-    /// `exec`
-    Exec,
-    /// `force-leave`
-    ForceLeave,
-    /// `info`
-    Info,
-    /// `join`
-    Join,
-    /// `keygen`
-    Keygen,
-    /// `keyring`
-    Keyring,
-    /// `kv delete`
-    KvDelete,
-    /// `kv export`
-    KvExport,
-    /// `kv get`
-    KvGet,
-    /// `kv import`
-    KvImport,
-    /// `kv put`
-    KvPut,
-    /// `leave`
-    Leave,
-    /// `lock`
-    Lock,
-    /// `maint`
-    Maint,
-    /// `members`
-    Members,
-    /// `migrate check`
-    MigrateCheck,
-    /// `monitor`
-    Monitor,
-    /// `operator autopilot get-config`
-    AutopilotGetConfig,
-    /// `operator autopilot set-config`
-    AutopilotSetConfig,
-    /// `operator autopilot state`
-    AutopilotState,
-    /// `operator limits`
-    OperatorLimits,
-    /// `operator raft`
-    OperatorRaft,
-    /// `operator recover`
-    OperatorRecover,
-    /// `operator usage instances`
-    OperatorUsage,
-    /// `operator verify`
-    OperatorVerify,
-    /// `reload`
-    Reload,
-    /// `rtt`
-    Rtt,
-    /// `services deregister`
-    ServicesDeregister,
-    /// `services register`
-    ServicesRegister,
-    /// `snapshot agent`
-    SnapshotAgent,
-    /// `snapshot decode`
-    SnapshotDecode,
-    /// `snapshot diff`
-    SnapshotDiff,
-    /// `snapshot inspect`
-    SnapshotInspect,
-    /// `snapshot list`
-    SnapshotList,
-    /// `snapshot redact`
-    SnapshotRedact,
-    /// `snapshot release`
-    SnapshotRelease,
-    /// `snapshot restore`
-    SnapshotRestore,
-    /// `snapshot save`
-    SnapshotSave,
-    /// `snapshot show`
-    SnapshotShow,
-    /// `snapshot verify`
-    SnapshotVerify,
-    /// `validate`
-    Validate,
-    /// `version`
-    Version,
-    /// `watch`
-    Watch,
 }
 
 /// A command with subcommands, such as `kv`.
@@ -186,197 +88,106 @@ struct Group {
 impl Command {
     /// All commands, sorted by name.
     pub const ALL: &'static [Self] = &[
-        Self::Acl(AclCommand::Bootstrap),
-        Self::Acl(AclCommand::Create(AclKind::Policy)),
-        Self::Acl(AclCommand::Delete(AclKind::Policy)),
-        Self::Acl(AclCommand::List(AclKind::Policy)),
-        Self::Acl(AclCommand::Read(AclKind::Policy)),
-        Self::Acl(AclCommand::Update(AclKind::Policy)),
-        Self::AclReplication,
-        Self::Acl(AclCommand::Create(AclKind::Role)),
-        Self::Acl(AclCommand::Delete(AclKind::Role)),
-        Self::Acl(AclCommand::List(AclKind::Role)),
-        Self::Acl(AclCommand::Read(AclKind::Role)),
-        Self::Acl(AclCommand::Update(AclKind::Role)),
-        Self::Acl(AclCommand::SetAgentToken),
-        Self::Acl(AclCommand::CloneToken),
-        Self::Acl(AclCommand::Create(AclKind::Token)),
-        Self::Acl(AclCommand::Delete(AclKind::Token)),
-        Self::Acl(AclCommand::List(AclKind::Token)),
-        Self::Acl(AclCommand::Read(AclKind::Token)),
-        Self::Acl(AclCommand::Update(AclKind::Token)),
-        Self::Acl(AclCommand::WhoCan),
-        Self::Acl(AclCommand::Why),
-        Self::Agent,
-        Self::CatalogDatacenters,
-        Self::CatalogNodes,
-        Self::CatalogServices,
-        Self::Completion,
-        Self::Configtest,
-        Self::Debug,
-        Self::Doctor,
-        Self::Event,
-        Self::Exec,
-        Self::ForceLeave,
-        Self::Info,
-        Self::Join,
-        Self::Keygen,
-        Self::Keyring,
-        Self::KvDelete,
-        Self::KvExport,
-        Self::KvGet,
-        Self::KvImport,
-        Self::KvPut,
-        Self::Leave,
-        Self::Lock,
-        Self::Maint,
-        Self::Members,
-        Self::MigrateCheck,
-        Self::Monitor,
-        Self::AutopilotGetConfig,
-        Self::AutopilotSetConfig,
-        Self::AutopilotState,
-        Self::OperatorLimits,
-        Self::OperatorRaft,
-        Self::OperatorRecover,
-        Self::OperatorUsage,
-        Self::OperatorVerify,
-        Self::Reload,
-        Self::Rtt,
-        Self::ServicesDeregister,
-        Self::ServicesRegister,
-        Self::SnapshotAgent,
-        Self::SnapshotDecode,
-        Self::SnapshotDiff,
-        Self::SnapshotInspect,
-        Self::SnapshotList,
-        Self::SnapshotRedact,
-        Self::SnapshotRelease,
-        Self::SnapshotRestore,
-        Self::SnapshotSave,
-        Self::SnapshotShow,
-        Self::SnapshotVerify,
-        Self::Validate,
-        Self::Version,
-        Self::Watch,
+        Self::acl(AclCommand::Bootstrap),
+        Self::acl(AclCommand::Create(AclKind::Policy)),
+        Self::acl(AclCommand::Delete(AclKind::Policy)),
+        Self::acl(AclCommand::List(AclKind::Policy)),
+        Self::acl(AclCommand::Read(AclKind::Policy)),
+        Self::acl(AclCommand::Update(AclKind::Policy)),
+        Self::new(&acl_replication::SYNTAX, acl_replication::run),
+        Self::acl(AclCommand::Create(AclKind::Role)),
+        Self::acl(AclCommand::Delete(AclKind::Role)),
+        Self::acl(AclCommand::List(AclKind::Role)),
+        Self::acl(AclCommand::Read(AclKind::Role)),
+        Self::acl(AclCommand::Update(AclKind::Role)),
+        Self::acl(AclCommand::SetAgentToken),
+        Self::acl(AclCommand::CloneToken),
+        Self::acl(AclCommand::Create(AclKind::Token)),
+        Self::acl(AclCommand::Delete(AclKind::Token)),
+        Self::acl(AclCommand::List(AclKind::Token)),
+        Self::acl(AclCommand::Read(AclKind::Token)),
+        Self::acl(AclCommand::Update(AclKind::Token)),
+        Self::acl(AclCommand::WhoCan),
+        Self::acl(AclCommand::Why),
+        Self::new(&agent::SYNTAX, agent::run),
+        Self::new(&catalog::DATACENTERS, catalog::datacenters),
+        Self::new(&catalog::NODES, catalog::nodes),
+        Self::new(&catalog::SERVICES, catalog::services),
+        Self::new(&completion::SYNTAX, completion::run),
+        Self::new(&configtest::TEST, configtest::test),
+        Self::new(&debug::SYNTAX, debug::run),
+        Self::new(&doctor::SYNTAX, doctor::run),
+        Self::new(&event::SYNTAX, event::run),
+        Self::new(&exec::SYNTAX, exec::run),
+        Self::new(&force_leave::SYNTAX, force_leave::run),
+        Self::new(&info::SYNTAX, info::run),
+        Self::new(&join::SYNTAX, join::run),
+        Self::new(&keygen::SYNTAX, keygen::run),
+        Self::new(&keyring::SYNTAX, keyring::run),
+        Self::new(&kv::DELETE, kv::delete),
+        Self::new(&kv::EXPORT, kv::export),
+        Self::new(&kv::GET, kv::get),
+        Self::new(&kv::IMPORT, kv::import),
+        Self::new(&kv::PUT, kv::put),
+        Self::new(&leave::SYNTAX, leave::run),
+        Self::new(&lock::SYNTAX, lock::run),
+        Self::new(&maint::SYNTAX, maint::run),
+        Self::new(&members::SYNTAX, members::run),
+        Self::new(&migrate::CHECK, migrate::check),
+        Self::new(&monitor::SYNTAX, monitor::run),
+        Self::new(&autopilot::GET_CONFIG, |parsed, console| {
+            autopilot::run(parsed, console, autopilot::get_config)
+        }),
+        Self::new(&autopilot::SET_CONFIG, |parsed, console| {
+            autopilot::run(parsed, console, autopilot::set_config)
+        }),
+        Self::new(&autopilot::STATE, |parsed, console| {
+            autopilot::run(parsed, console, autopilot::state)
+        }),
+        Self::new(&lanes::LIMITS, |parsed, console| autopilot::run(parsed, console, lanes::limits)),
+        Self::new(&operator::RAFT, operator::raft),
+        Self::new(&operator_recover::SYNTAX, operator_recover::run),
+        Self::new(&operator_usage::INSTANCES, |parsed, console| {
+            autopilot::run(parsed, console, operator_usage::instances)
+        }),
+        Self::new(&comparison::VERIFY, comparison::verify),
+        Self::new(&reload::SYNTAX, reload::run),
+        Self::new(&rtt::SYNTAX, rtt::run),
+        Self::new(&services::DEREGISTER, services::deregister),
+        Self::new(&services::REGISTER, services::register),
+        Self::new(&snapshot::agent::SYNTAX, snapshot::agent::run),
+        Self::new(&snapshot::DECODE, snapshot::decode),
+        Self::new(&snapshot::DIFF, snapshot::diff),
+        Self::new(&snapshot::INSPECT, snapshot::inspect),
+        Self::new(&snapshot::LIST, snapshot::list),
+        Self::new(&snapshot::REDACT, snapshot::redact),
+        Self::new(&snapshot::RELEASE, snapshot::release),
+        Self::new(&snapshot::RESTORE, snapshot::restore),
+        Self::new(&snapshot::SAVE, snapshot::save),
+        Self::new(&snapshot::SHOW, snapshot::show),
+        Self::new(&snapshot::VERIFY, snapshot::verify),
+        Self::new(&configtest::VALIDATE, configtest::validate),
+        Self::new(&version::SYNTAX, version::run),
+        Self::new(&watch::SYNTAX, watch::run),
     ];
+
+    const fn new(syntax: &'static Syntax, run: fn(&Parsed, &mut Console<'_>) -> u8) -> Self {
+        Self { syntax, action: Action::Call(run) }
+    }
+
+    const fn acl(command: AclCommand) -> Self {
+        Self { syntax: command.syntax(), action: Action::Acl(command) }
+    }
 
     /// Returns the command's flags, arguments and help.
     pub fn syntax(self) -> &'static Syntax {
-        match self {
-            Self::Acl(command) => command.syntax(),
-            Self::AclReplication => &acl_replication::SYNTAX,
-            Self::Agent => &agent::SYNTAX,
-            Self::CatalogDatacenters => &catalog::DATACENTERS,
-            Self::CatalogNodes => &catalog::NODES,
-            Self::CatalogServices => &catalog::SERVICES,
-            Self::Completion => &completion::SYNTAX,
-            Self::Configtest => &configtest::TEST,
-            Self::Debug => &debug::SYNTAX,
-            Self::Doctor => &doctor::SYNTAX,
-            Self::Event => &event::SYNTAX,
-            Self::Exec => &exec::SYNTAX,
-            Self::ForceLeave => &force_leave::SYNTAX,
-            Self::Info => &info::SYNTAX,
-            Self::Join => &join::SYNTAX,
-            Self::Keygen => &keygen::SYNTAX,
-            Self::Keyring => &keyring::SYNTAX,
-            Self::KvDelete => &kv::DELETE,
-            Self::KvExport => &kv::EXPORT,
-            Self::KvGet => &kv::GET,
-            Self::KvImport => &kv::IMPORT,
-            Self::KvPut => &kv::PUT,
-            Self::Leave => &leave::SYNTAX,
-            Self::Lock => &lock::SYNTAX,
-            Self::Maint => &maint::SYNTAX,
-            Self::Members => &members::SYNTAX,
-            Self::MigrateCheck => &migrate::CHECK,
-            Self::Monitor => &monitor::SYNTAX,
-            Self::AutopilotGetConfig => &autopilot::GET_CONFIG,
-            Self::AutopilotSetConfig => &autopilot::SET_CONFIG,
-            Self::AutopilotState => &autopilot::STATE,
-            Self::OperatorLimits => &lanes::LIMITS,
-            Self::OperatorRaft => &operator::RAFT,
-            Self::OperatorRecover => &operator_recover::SYNTAX,
-            Self::OperatorUsage => &operator_usage::INSTANCES,
-            Self::OperatorVerify => &comparison::VERIFY,
-            Self::Reload => &reload::SYNTAX,
-            Self::Rtt => &rtt::SYNTAX,
-            Self::ServicesDeregister => &services::DEREGISTER,
-            Self::ServicesRegister => &services::REGISTER,
-            Self::SnapshotAgent => &snapshot::agent::SYNTAX,
-            Self::SnapshotDecode => &snapshot::DECODE,
-            Self::SnapshotDiff => &snapshot::DIFF,
-            Self::SnapshotInspect => &snapshot::INSPECT,
-            Self::SnapshotList => &snapshot::LIST,
-            Self::SnapshotRedact => &snapshot::REDACT,
-            Self::SnapshotRelease => &snapshot::RELEASE,
-            Self::SnapshotRestore => &snapshot::RESTORE,
-            Self::SnapshotSave => &snapshot::SAVE,
-            Self::SnapshotShow => &snapshot::SHOW,
-            Self::SnapshotVerify => &snapshot::VERIFY,
-            Self::Validate => &configtest::VALIDATE,
-            Self::Version => &version::SYNTAX,
-            Self::Watch => &watch::SYNTAX,
-        }
+        self.syntax
     }
 
-    fn run(self, parsed: &flags::Parsed, console: &mut Console<'_>) -> u8 {
-        match self {
-            Self::Acl(command) => command.run(parsed, console),
-            Self::AclReplication => acl_replication::run(parsed, console),
-            Self::Agent => agent::run(parsed, console),
-            Self::CatalogDatacenters => catalog::datacenters(parsed, console),
-            Self::CatalogNodes => catalog::nodes(parsed, console),
-            Self::CatalogServices => catalog::services(parsed, console),
-            Self::Completion => completion::run(parsed, console),
-            Self::Configtest => configtest::test(parsed, console),
-            Self::Debug => debug::run(parsed, console),
-            Self::Doctor => doctor::run(parsed, console),
-            Self::Event => event::run(parsed, console),
-            Self::Exec => exec::run(parsed, console),
-            Self::ForceLeave => force_leave::run(parsed, console),
-            Self::Info => info::run(parsed, console),
-            Self::Join => join::run(parsed, console),
-            Self::Keygen => keygen::run(parsed, console),
-            Self::Keyring => keyring::run(parsed, console),
-            Self::KvDelete => kv::delete(parsed, console),
-            Self::KvExport => kv::export(parsed, console),
-            Self::KvGet => kv::get(parsed, console),
-            Self::KvImport => kv::import(parsed, console),
-            Self::KvPut => kv::put(parsed, console),
-            Self::Leave => leave::run(parsed, console),
-            Self::Lock => lock::run(parsed, console),
-            Self::Maint => maint::run(parsed, console),
-            Self::Members => members::run(parsed, console),
-            Self::MigrateCheck => migrate::check(parsed, console),
-            Self::Monitor => monitor::run(parsed, console),
-            Self::AutopilotGetConfig => autopilot::run(parsed, console, autopilot::get_config),
-            Self::AutopilotSetConfig => autopilot::run(parsed, console, autopilot::set_config),
-            Self::AutopilotState => autopilot::run(parsed, console, autopilot::state),
-            Self::OperatorLimits => autopilot::run(parsed, console, lanes::limits),
-            Self::OperatorRaft => operator::raft(parsed, console),
-            Self::OperatorRecover => operator_recover::run(parsed, console),
-            Self::OperatorUsage => autopilot::run(parsed, console, operator_usage::instances),
-            Self::OperatorVerify => comparison::verify(parsed, console),
-            Self::Reload => reload::run(parsed, console),
-            Self::Rtt => rtt::run(parsed, console),
-            Self::ServicesDeregister => services::deregister(parsed, console),
-            Self::ServicesRegister => services::register(parsed, console),
-            Self::SnapshotAgent => snapshot::agent::run(parsed, console),
-            Self::SnapshotDecode => snapshot::decode(parsed, console),
-            Self::SnapshotDiff => snapshot::diff(parsed, console),
-            Self::SnapshotInspect => snapshot::inspect(parsed, console),
-            Self::SnapshotList => snapshot::list(parsed, console),
-            Self::SnapshotRedact => snapshot::redact(parsed, console),
-            Self::SnapshotRelease => snapshot::release(parsed, console),
-            Self::SnapshotRestore => snapshot::restore(parsed, console),
-            Self::SnapshotSave => snapshot::save(parsed, console),
-            Self::SnapshotShow => snapshot::show(parsed, console),
-            Self::SnapshotVerify => snapshot::verify(parsed, console),
-            Self::Validate => configtest::validate(parsed, console),
-            Self::Version => version::run(parsed, console),
-            Self::Watch => watch::run(parsed, console),
+    fn run(self, parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+        match self.action {
+            Action::Call(run) => run(parsed, console),
+            Action::Acl(command) => command.run(parsed, console),
         }
     }
 }
@@ -553,7 +364,7 @@ fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> u8 
         Ok(parsed) => {
             let status = command.run(&parsed, console);
             if status == FAILED
-                && let Some(hint) = typos::flag_among_arguments(command, &parsed)
+                && let Some(hint) = typos::flag_among_arguments(syntax, &parsed)
             {
                 console.eprintln(hint);
             }
@@ -653,65 +464,66 @@ mod tests {
         let refusing = MockAgent::tcp(|_| MockResponse::status(500, "no"));
         let flag = format!("-http-addr={}", refusing.address);
         // One failing command line per command: the agent rejects the request, or a file is missing.
-        let cases: &[(Command, &[&str])] = &[
-            (Command::AclReplication, &[&flag]),
-            (Command::Agent, &["-config-file=/nonexistent"]),
-            (Command::CatalogDatacenters, &[&flag]),
-            (Command::CatalogNodes, &[&flag]),
-            (Command::CatalogServices, &[&flag]),
-            (Command::Completion, &["nonsense"]),
-            (Command::Configtest, &["-config-file=/nonexistent"]),
-            (Command::Debug, &[&flag, "-output=/nonexistent/d"]),
-            (Command::Doctor, &["-format=xml"]),
-            (Command::Event, &[&flag, "-name=e"]),
-            (Command::Exec, &[&flag, "true"]),
-            (Command::ForceLeave, &[&flag, "n"]),
-            (Command::Info, &[&flag]),
-            (Command::Join, &[&flag, "127.0.0.1"]),
-            (Command::Keyring, &[&flag, "-list"]),
-            (Command::KvDelete, &[&flag, "k"]),
-            (Command::KvExport, &[&flag, "k"]),
-            (Command::KvGet, &[&flag, "k"]),
-            (Command::KvImport, &[&flag, r#"[{"key":"k","value":""}]"#]),
-            (Command::KvPut, &[&flag, "k", "v"]),
-            (Command::Leave, &[&flag]),
-            (Command::Lock, &[&flag, "p", "true"]),
-            (Command::Maint, &[&flag]),
-            (Command::Members, &[&flag]),
-            (Command::MigrateCheck, &[&flag]),
-            (Command::Monitor, &[&flag]),
-            (Command::AutopilotGetConfig, &[&flag]),
-            (Command::AutopilotSetConfig, &[&flag]),
-            (Command::AutopilotState, &[&flag]),
-            (Command::OperatorLimits, &[&flag]),
-            (Command::OperatorVerify, &[&flag]),
-            (Command::OperatorRaft, &[&flag, "-list-peers"]),
-            (Command::OperatorRecover, &["-data-dir=/nonexistent"]),
-            (Command::OperatorUsage, &[&flag]),
-            (Command::Reload, &[&flag]),
-            (Command::Rtt, &[&flag, "a", "b"]),
-            (Command::ServicesDeregister, &[&flag, "-id=a"]),
-            (Command::ServicesRegister, &[&flag, "-name=a"]),
-            (Command::SnapshotAgent, &["-config-file=/nonexistent.json"]),
-            (Command::SnapshotDecode, &["/nonexistent"]),
-            (Command::SnapshotDiff, &["/nonexistent", "/nonexistent"]),
-            (Command::SnapshotInspect, &["/nonexistent"]),
-            (Command::SnapshotList, &["/nonexistent"]),
-            (Command::SnapshotRedact, &["/nonexistent", "/nonexistent/r"]),
-            (Command::SnapshotRelease, &["/nonexistent"]),
-            (Command::SnapshotRestore, &[&flag, "/nonexistent"]),
-            (Command::SnapshotSave, &[&flag, "/nonexistent/s"]),
-            (Command::SnapshotShow, &["/nonexistent/consul-1.snap"]),
-            (Command::SnapshotVerify, &["/nonexistent"]),
-            (Command::Validate, &["/nonexistent"]),
-            (Command::Watch, &[&flag, "-type=nodes"]),
+        let cases: &[(&str, &[&str])] = &[
+            ("acl replication", &[&flag]),
+            ("agent", &["-config-file=/nonexistent"]),
+            ("catalog datacenters", &[&flag]),
+            ("catalog nodes", &[&flag]),
+            ("catalog services", &[&flag]),
+            ("completion", &["nonsense"]),
+            ("configtest", &["-config-file=/nonexistent"]),
+            ("debug", &[&flag, "-output=/nonexistent/d"]),
+            ("doctor", &["-format=xml"]),
+            ("event", &[&flag, "-name=e"]),
+            ("exec", &[&flag, "true"]),
+            ("force-leave", &[&flag, "n"]),
+            ("info", &[&flag]),
+            ("join", &[&flag, "127.0.0.1"]),
+            ("keyring", &[&flag, "-list"]),
+            ("kv delete", &[&flag, "k"]),
+            ("kv export", &[&flag, "k"]),
+            ("kv get", &[&flag, "k"]),
+            ("kv import", &[&flag, r#"[{"key":"k","value":""}]"#]),
+            ("kv put", &[&flag, "k", "v"]),
+            ("leave", &[&flag]),
+            ("lock", &[&flag, "p", "true"]),
+            ("maint", &[&flag]),
+            ("members", &[&flag]),
+            ("migrate check", &[&flag]),
+            ("monitor", &[&flag]),
+            ("operator autopilot get-config", &[&flag]),
+            ("operator autopilot set-config", &[&flag]),
+            ("operator autopilot state", &[&flag]),
+            ("operator limits", &[&flag]),
+            ("operator verify", &[&flag]),
+            ("operator raft", &[&flag, "-list-peers"]),
+            ("operator recover", &["-data-dir=/nonexistent"]),
+            ("operator usage instances", &[&flag]),
+            ("reload", &[&flag]),
+            ("rtt", &[&flag, "a", "b"]),
+            ("services deregister", &[&flag, "-id=a"]),
+            ("services register", &[&flag, "-name=a"]),
+            ("snapshot agent", &["-config-file=/nonexistent.json"]),
+            ("snapshot decode", &["/nonexistent"]),
+            ("snapshot diff", &["/nonexistent", "/nonexistent"]),
+            ("snapshot inspect", &["/nonexistent"]),
+            ("snapshot list", &["/nonexistent"]),
+            ("snapshot redact", &["/nonexistent", "/nonexistent/r"]),
+            ("snapshot release", &["/nonexistent"]),
+            ("snapshot restore", &[&flag, "/nonexistent"]),
+            ("snapshot save", &[&flag, "/nonexistent/s"]),
+            ("snapshot show", &["/nonexistent/consul-1.snap"]),
+            ("snapshot verify", &["/nonexistent"]),
+            ("validate", &["/nonexistent"]),
+            ("watch", &[&flag, "-type=nodes"]),
         ];
         // These need neither agent nor file; only invalid flags make them fail.
-        const SELF_SUFFICIENT: &[Command] = &[Command::Keygen, Command::Version];
+        const SELF_SUFFICIENT: &[&str] = &["keygen", "version"];
         for command in Command::ALL {
+            let (action, command) = (command.action, &command.syntax().name);
             let line = cases.iter().find(|(listed, _)| listed == command);
-            let name: Vec<&str> = command.syntax().name.split(' ').collect();
-            if let Command::Acl(_) = command {
+            let name: Vec<&str> = command.split(' ').collect();
+            if let Action::Acl(_) = action {
                 let printed = consul(&[&name[..], &[&flag]].concat(), b"", &[]);
                 assert_eq!((printed.status, printed.stdout.as_str()), (1, ""), "{command:?}");
                 assert!(!printed.stderr.is_empty(), "{command:?}");

@@ -19,7 +19,7 @@ use crate::flags::{Parsed, Syntax};
 
 /// A subcommand of `acl`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AclCommand {
+pub(super) enum AclCommand {
     /// `acl bootstrap`
     Bootstrap,
     /// `acl KIND create`
@@ -43,7 +43,7 @@ pub enum AclCommand {
 }
 
 impl AclCommand {
-    pub(super) fn syntax(self) -> &'static Syntax {
+    pub(super) const fn syntax(self) -> &'static Syntax {
         match self {
             Self::Bootstrap => &syntax::BOOTSTRAP,
             Self::Create(Policy) => &syntax::POLICY_CREATE,

@@ -1,7 +1,7 @@
 //! Hints for mistyped command lines. They follow the usual output, so that they stay on the screen.
 
-use super::Command;
-use crate::flags::{self, Parsed};
+use super::{exec, lock, operator, watch};
+use crate::flags::{self, Parsed, Syntax};
 
 /// Describes an unknown command, with the most similar known one. `parent` is empty or ends in a blank.
 pub(super) fn unknown_command<'a>(
@@ -29,14 +29,16 @@ pub(super) fn without_values(flags: &[String]) -> String {
 }
 
 /// Describes the first argument that looks like one of the command's flags.
-pub(super) fn flag_among_arguments(command: Command, parsed: &Parsed) -> Option<String> {
+pub(super) fn flag_among_arguments(syntax: &Syntax, parsed: &Parsed) -> Option<String> {
     // These pass their arguments to another program, or parse them again.
-    if matches!(command, Command::Exec | Command::Lock | Command::Watch | Command::OperatorRaft) {
+    if [exec::SYNTAX.name, lock::SYNTAX.name, watch::SYNTAX.name, operator::RAFT.name]
+        .contains(&syntax.name)
+    {
         return None;
     }
     parsed.arguments.iter().find_map(|argument| {
         let name = flag_name(argument)?;
-        command.syntax().visible_flags().find(|flag| flag.name() == name)?;
+        syntax.visible_flags().find(|flag| flag.name() == name)?;
         let advice = if argument.starts_with('-') {
             "put flags before the arguments"
         } else {
