@@ -79,12 +79,6 @@ impl Arguments {
         }
     }
 
-    /// Returns the remaining words, including flags that are meant for another program.
-    #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
-    pub(crate) fn into_words(self) -> Vec<String> {
-        self.words
-    }
-
     /// Fails if there are operands or unknown flags.
     pub(crate) fn expect_no_operands(self) -> Result<()> {
         match self.operands()?.first() {

@@ -27,8 +27,6 @@ mod overload;
 mod probe;
 pub(crate) mod process;
 mod random;
-#[cfg(target_arch = "x86_64")]
-pub(crate) mod roles;
 mod s3;
 mod services;
 mod snapshots;
@@ -128,7 +126,7 @@ const BENCHMARKS: &[Benchmark] = &[
     Benchmark { name: "memory", about: "memory with a million keys", measure: million::memory },
     Benchmark {
         name: "idle",
-        about: "start time, idle memory, size of the binary",
+        about: "start time, private memory when idle, size of the binary",
         measure: idle::idle,
     },
     Benchmark {

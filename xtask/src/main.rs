@@ -15,8 +15,6 @@ mod check;
 mod cluster;
 mod console;
 mod docs;
-#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
-mod layout;
 mod package;
 mod planted;
 #[cfg(target_os = "linux")]
@@ -72,13 +70,6 @@ const COMMANDS: &[Command] = &[
         operands: "[deb | rpm | tar | image]… [--target TRIPLE] [--binary PATH] [--host-binary PATH] [--output DIRECTORY] [--quick]",
         about: "make packages and the container image in target/packages; requires Debian's tools and rpmbuild; --host-binary: the same release for this machine, which prints the man pages for another target; --quick: compress lightly",
         run: package::package,
-    },
-    #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
-    Command {
-        name: "functions",
-        operands: "FILE PROGRAM [ARGUMENT…]",
-        about: "run a program and append the names of the functions that it calls to FILE; package and bench order the code by such lists",
-        run: layout::functions,
     },
     Command {
         name: "sim",

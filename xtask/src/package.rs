@@ -113,14 +113,8 @@ fn build(target: Target) -> Result<PathBuf> {
         command.args(["--target", triple]).envs(cross_linker(target));
         directory.push(triple);
     }
-    let program = directory.join("dist/consul");
-    #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
-    if target.is_host() {
-        return crate::layout::build(&mut command, &program).map(|()| program);
-    }
     run(&mut command)?;
-    println!("the code is not ordered: that requires building on and for Linux on x86_64");
-    Ok(program)
+    Ok(directory.join("dist/consul"))
 }
 
 /// Builds the program as it is packaged for this machine, and returns its path.

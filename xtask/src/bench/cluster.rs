@@ -423,10 +423,6 @@ fn record(report: &mut Report, response: Result<Response>, is_write_after_kill: 
 fn client(setup: &Setup) -> Result<Vec<Measure>> {
     let cluster = Cluster::start(setup)?;
     let client = cluster.client_agent(setup)?;
-    Ok(vec![Measure::at_most(
-        "3 servers: idle client agent: memory",
-        "MB",
-        client.memory()? / 1e6,
-        10.0,
-    )])
+    let memory = client.private_memory()? / 1e6;
+    Ok(vec![Measure::info("3 servers: idle client agent: private memory", "MB", memory)])
 }

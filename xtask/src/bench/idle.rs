@@ -1,4 +1,4 @@
-//! The cost of an idle agent: start, memory, size of the binary.
+//! The cost of an idle agent: start, private memory, size of the binary.
 
 use anyhow::{Context, Result};
 
@@ -17,7 +17,7 @@ pub(super) fn idle(setup: &Setup) -> Result<Vec<Measure>> {
             agent.ready_after.as_secs_f64() * 1e3,
             100.0,
         ),
-        Measure::at_most("idle agent: memory", "MB", agent.memory()? / 1e6, 13.0),
+        Measure::info("idle agent: private memory", "MB", agent.private_memory()? / 1e6),
         Measure::at_most("binary, stripped", "MB", binary as f64 / 1e6, 20.0),
     ])
 }

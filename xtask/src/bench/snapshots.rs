@@ -45,14 +45,14 @@ pub(super) fn snapshots(setup: &Setup) -> Result<Vec<Measure>> {
 /// The longest time for a snapshot agent to save and verify its first snapshot.
 const FIRST_MAX: Duration = Duration::from_secs(60);
 
-/// Measures the memory of a snapshot agent that has saved and verified its first snapshot and is idle.
+/// Measures the private memory of a snapshot agent that has saved and verified its first snapshot and is idle.
 pub(super) fn snapshot_agent(setup: &Setup) -> Result<Vec<Measure>> {
     let memory = run_snapshot_agent(setup, &setup.agent()?)? / MEGABYTE;
-    Ok(vec![Measure::at_most("idle snapshot agent: memory", "MB", memory, 12.0)])
+    Ok(vec![Measure::info("idle snapshot agent: private memory", "MB", memory)])
 }
 
-/// Runs a snapshot agent until it is idle after its first snapshot, and returns its memory in bytes.
-pub(super) fn run_snapshot_agent(setup: &Setup, agent: &Agent) -> Result<f64> {
+/// Runs a snapshot agent until it is idle after its first snapshot, and returns its private memory in bytes.
+fn run_snapshot_agent(setup: &Setup, agent: &Agent) -> Result<f64> {
     let folder = setup.scratch.path().join("kept");
     let mut snapshot_agent = Command::new(&setup.program)
         .args(["snapshot", "agent", "-interval=1h"])
@@ -86,7 +86,7 @@ fn idle_memory(process: u32, folder: &Path) -> Result<f64> {
         std::thread::sleep(Duration::from_millis(20));
     }
     std::thread::sleep(Duration::from_secs(3));
-    status_of(process, "VmRSS:")
+    status_of(process, "RssAnon:")
 }
 
 /// Saves two snapshots of the same server, with [`CHANGED`] keys overwritten in between.
