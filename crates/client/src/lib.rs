@@ -1,11 +1,10 @@
 //! A client for the HTTP API of Consul: keys, catalog, health, sessions, locks, events, watches, snapshots.
 //!
-//! It depends on no server crate, and uses only what the protocol offers to every program.
-//! The command line and the snapshot agent are built on it, and other programs can be.
-//! It has its own types for JSON.
+//! This is the one crate of the project that other programs may depend on: what it exports keeps compiling.
+//! It depends on no server crate, uses only what the protocol offers to every program, and runs on Tokio.
 //!
-//! Start with [`Client`]; the calls of each subject are in the file of that name.
-//! A new call is a method there that builds an `ApiRequest` and sends it.
+//! Start with [`Client`], which a [`Config`] points at an agent. Its methods begin with their subject, as in
+//! [`Client::kv_get`] and [`Client::health_service`].
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), client::Error> {
@@ -19,7 +18,17 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! | for | see |
+//! | --- | --- |
+//! | datacenter, token and consistency of one call | [`QueryOptions`], [`WriteOptions`] |
+//! | one blocking query | [`Wait`], with the index of the last [`Answer`] |
+//! | following changes | [`Watch`], and the example `watch_service` |
+//! | electing a leader | [`Lock`], [`Semaphore`], and the example `hold_lock` |
+//! | failures | [`Error`]; [`LockError`] and [`Loss`] for locks; [`Failure`] for watches |
+//! | tests without an agent | [`Client::over`] and [`Transport`] |
 
+// The calls of each subject are in the file of that name. A new call is a method there that sends an `ApiRequest`.
 mod acl;
 mod acl_replication;
 mod address;
@@ -84,6 +93,11 @@ pub use transport::{Body, Pieces, Request, Response, Transport};
 pub use usage::Usage;
 pub use watch::{Change, Failure, Plan, PlanError, Source, Watch, Watched};
 pub use webhook::{Webhook, WebhookConfig, WebhookResponse};
+
+/// Compiles the program on the manual's page.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/guides/rust-client.md")]
+struct ManualPage;
 
 /// The former name of [`Webhook`].
 #[deprecated(note = "use Webhook")]

@@ -321,7 +321,7 @@ pub struct Change {
     pub value: Arc<Watched>,
 }
 
-/// A on_failure query, which is retried after a pause.
+/// A failed query, which is retried after a pause.
 #[derive(Debug, thiserror::Error)]
 #[error("Watch (type: {kind}) errored: {why}, retry in {}", GoDuration::from(*.retry_in))]
 pub struct Failure {
@@ -398,7 +398,7 @@ impl Progress {
     /// Processes a response, and returns its value if it is new.
     fn on_response(&mut self, answer: Answer<Watched>) -> Option<Change> {
         self.failures = 0;
-        // With index 0, of a table that was never serialize_with, the next query would return at once.
+        // With index 0, of a table that was never written, the next query would return at once.
         let index = answer.meta.index.max(1);
         let before = std::mem::replace(&mut self.index, index);
         if index == before && self.last.is_some() {
