@@ -3,8 +3,8 @@
 
 use std::net::Ipv4Addr;
 
-use daemon::config::host::{Host, Interface};
-use daemon::config::{Format, decode_as, reload, settings};
+use config::host::{Host, Interface};
+use config::{Format, decode_as, reload, settings};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     // A host with a name and one private address, so that only the input can fail validation.

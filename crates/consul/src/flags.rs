@@ -12,7 +12,7 @@ pub(crate) mod fields;
 use std::fmt::Write as _;
 
 pub(crate) use self::fields::{GoTime, Ordered, Pairs, flags};
-pub use daemon::config::spelling::nearest;
+pub use config::spelling::nearest;
 
 use gocompat::GoDuration;
 use gocompat::strconv::{parse_bool, parse_int, parse_uint};

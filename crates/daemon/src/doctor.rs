@@ -20,6 +20,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use agent::Agent;
+use config::Settings;
 use doctor::{Finding, facts};
 use futures::FutureExt as _;
 use model::Text;
@@ -31,8 +32,6 @@ pub use data_dir::read_log;
 pub(crate) use load::Limits;
 pub use message::diagnose_report;
 pub(crate) use servers::Reporter;
-
-use crate::config::Settings;
 
 /// The most diagnoses that an agent runs at once. Further requests wait.
 const DIAGNOSES_MAX: usize = 2;

@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use config::Settings;
 use spans::Tracer;
 use telemetry::logging::{self, Log, Syslog};
 use telemetry::metrics::Registry;
 use telemetry::traces::Exporter;
 use tls::Tls;
 
-use crate::config::Settings;
 use crate::signals::Signals;
 
 mod banner;

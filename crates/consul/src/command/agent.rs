@@ -6,7 +6,7 @@ use super::FAILED;
 use crate::console::Console;
 use crate::flags::fields::{self, Each};
 use crate::flags::{Flag, Ordered, Parsed, Syntax, flags};
-use daemon::config::{self, Arguments, Document, Host, Settings};
+use config::{Arguments, Document, Host, Settings};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "agent",

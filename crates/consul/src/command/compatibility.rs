@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use testkit::released;
 
 use super::Command;
-use daemon::config::keys::{KEYS, groups};
+use config::keys::{KEYS, groups};
 
 #[test]
 fn released_commands_exist() {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::{OK, agent, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
-use daemon::config::{self, Host};
+use config::Host;
 use daemon::run;
 
 pub(super) const TEST: Syntax = Syntax {

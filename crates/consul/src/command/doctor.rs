@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use client::{Client, Error};
-use daemon::config::{self, Host};
+use config::Host;
 use daemon::doctor::examine_files;
 use doctor::Finding;
 use doctor::Severity::{Critical, Info, Unchecked, Warning};

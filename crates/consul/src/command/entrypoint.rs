@@ -12,7 +12,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, anyhow};
-use daemon::config::Host;
+use config::Host;
 use futures::{StreamExt as _, stream};
 use rustix::fs::Access;
 use rustix::io::Errno;

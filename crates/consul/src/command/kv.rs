@@ -13,7 +13,6 @@ use super::http::{self, with_client};
 use super::{output, usage_error};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
-use daemon::config;
 use telemetry::escape;
 
 flags! {

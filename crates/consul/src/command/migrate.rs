@@ -6,7 +6,7 @@ mod tests;
 
 use std::path::PathBuf;
 
-use daemon::config::{self, FileReview, Finding, Host, Verdict};
+use config::{FileReview, Finding, Host, Verdict};
 use serde::Serialize;
 
 use super::output::{FORMAT, print_json, wants_json};

@@ -155,7 +155,7 @@ fn from_files(files: &[String], console: &mut Console<'_>) -> Result<Vec<Service
     let paths: Vec<_> = files.iter().map(PathBuf::from).collect();
     let mut warnings = Vec::new();
     let (written, decoded) =
-        daemon::config::read_services(&paths, &mut warnings).map_err(|error| error.to_string())?;
+        config::read_services(&paths, &mut warnings).map_err(|error| error.to_string())?;
     for warning in warnings {
         console.eprintln(format_args!("Warning: {warning}"));
     }

@@ -27,7 +27,7 @@ pub(super) fn first<'a>(
         (path, _) => File::open(path).and_then(read).map_err(|error| client::Error::File {
             what: "token file",
             file: path.into(),
-            why: daemon::config::reason(&error),
+            why: config::reason(&error),
         }),
     }
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::Settings;
 use consensus::{
     ApplyFuture, ApplyResponse, Committed, Config, Consensus, DirectoryInfo, Disk, MachineError,
     MemoryDisk, NoTransport, StartError, StateMachine, StateView,
@@ -16,7 +17,6 @@ use tracing::level_filters::LevelFilter;
 use super::logged::capture;
 use super::servers::to_peer;
 use super::timeout::{on_thread, within};
-use crate::config::Settings;
 use crate::run::original_data;
 use crate::run::start_files::StartFile;
 

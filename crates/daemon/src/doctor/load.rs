@@ -6,10 +6,10 @@ use std::io::{self, BufRead as _, BufReader};
 use std::net::{IpAddr, SocketAddr};
 
 use agent::Agent;
+use config::{Listener, Settings};
 use doctor::facts::{Limit, Load, Observed};
 
 use super::timeout::{bounded, on_thread};
-use crate::config::{Listener, Settings};
 
 /// The state of an open connection in `/proc/net/tcp`.
 const ESTABLISHED: &str = "01";

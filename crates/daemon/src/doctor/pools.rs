@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use agent::join::{self, JoinAddress, SystemResolver};
+use config::Settings;
 use doctor::facts::{FailedJoin, NameConflict, Pools};
 use futures::FutureExt as _;
 use futures::future::{OptionFuture, join_all};
@@ -12,7 +13,6 @@ use gossip::{Gossip, Status};
 use tokio::net::TcpStream;
 
 use super::timeout::{TIMEOUT, bounded, on_thread};
-use crate::config::Settings;
 
 /// An agent whose name is taken claims it again at least every 80 s.
 const CONFLICT_AGE_MAX: Duration = Duration::from_secs(5 * 60);

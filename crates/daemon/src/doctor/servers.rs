@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use config::Settings;
 use consensus::{Consensus, State};
 use doctor::facts::{Membership, Observed, Peer, Port, Probe, Raft, Report, Server};
 use futures::FutureExt as _;
@@ -18,7 +19,6 @@ use tokio::sync::Semaphore;
 use super::pools::{self, PoolSettings};
 use super::timeout::{TIMEOUT, within};
 use super::{host, message, probes};
-use crate::config::Settings;
 
 /// The most servers that are contacted.
 const SERVERS_MAX: usize = 64;

@@ -4,13 +4,13 @@ use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 
+use config::{Listener, Settings};
 use doctor::facts::{Observed, Obstacle, Startup};
 use gossip::Keyring;
 use rustix::fs::Access;
 
 use super::data_dir;
 use super::timeout::{bounded, on_thread};
-use crate::config::{Listener, Settings};
 use crate::run::start_files::StartFile;
 
 pub(super) async fn collect(settings: &Settings) -> Observed<Startup> {

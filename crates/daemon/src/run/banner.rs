@@ -1,11 +1,11 @@
 //! The banner and the warnings at the end of startup.
 
+use config::Settings;
 use tls::Tls;
 
 use super::describe::client_addr;
 use super::node::{self, Node};
 use super::say;
-use crate::config::Settings;
 use crate::release;
 
 /// Prints the startup banner in the original's format.

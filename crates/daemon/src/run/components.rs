@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use agent::{Agent, ControlRequest, EventBuffer, GossipPool, LocalState, Parts, RemoteExec};
 use api::Router;
+use config::Settings;
 use tls::Tls;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -14,7 +15,6 @@ use super::open_files::{http_config, rpc_config};
 use super::tasks::spawn_until;
 use super::tokens::TokenStore;
 use super::{Process, describe, join, join_wan, stats};
-use crate::config::Settings;
 use crate::doctor::{Examiner, Limits};
 
 /// The capacity of the queue of leave and reload requests. Senders wait while it is full.

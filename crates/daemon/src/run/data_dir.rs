@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::Context as _;
+use config::Settings;
 
 use super::{original_data, say};
-use crate::config::Settings;
 
 /// Creates, locks and checks the data directory, if there is one. The returned file holds the lock.
 pub(super) fn open(settings: &Settings) -> anyhow::Result<Option<fs::File>> {

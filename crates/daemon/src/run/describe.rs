@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use agent::{BootstrapMode, Identity, Role};
+use config::{ClientAddr, Settings};
 
 use super::tokens::TokenStore;
-use crate::config::{ClientAddr, Settings};
 use crate::release;
 
 /// Builds the identity that the node advertises.
@@ -109,7 +109,7 @@ pub(super) fn client_addr(settings: &Settings) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Host, decode, settings::validate};
+    use config::{Host, decode, settings::validate};
 
     #[test]
     fn address_translation_adds_its_header() {

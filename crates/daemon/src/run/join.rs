@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use agent::discover::Discover;
 use agent::join::{self, RetriesExhausted, Sources, SystemResolver};
+use config::Settings;
 use gossip::Gossip;
 
 use super::say;
-use crate::config::Settings;
 
 /// The interval between join attempts while startup waits for other members.
 const STARTUP_JOIN_INTERVAL: Duration = Duration::from_secs(2);

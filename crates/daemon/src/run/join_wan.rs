@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 
 use agent::join::{self, JoinAddress, Sources, SystemResolver};
+use config::Settings;
 use gossip::{Gossip, Status};
 
 use super::say;
-use crate::config::Settings;
 use crate::doctor::NO_WAN_PORT;
 
 /// Joins the servers in `start_join_wan` once. After a failure, [`retry_join`] goes on.
@@ -70,8 +70,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::config::{Host, decode, settings::validate};
     use crate::run::pools::BoundPool;
+    use config::{Host, decode, settings::validate};
 
     /// Starts the WAN pool of a server on a free port.
     async fn start(datacenter: &str) -> (Settings, Gossip) {

@@ -6,6 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use config::Settings;
+use config::settings::NetworkConfig;
 use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, select_all};
 use http_server::{Listener, UnixSocketOptions};
@@ -15,8 +17,6 @@ use tokio::task::JoinHandle;
 use super::components::Components;
 use super::http_threads::HttpThreads;
 use super::tasks::until;
-use crate::config::settings::NetworkConfig;
-use crate::config::{self, Settings};
 
 /// Sockets that are bound but not served yet.
 pub(super) struct Listeners {

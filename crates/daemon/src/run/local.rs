@@ -6,6 +6,7 @@ use agent::{
     AclResolver, ApiScripts, Identity, LocalConfig, LocalError, LocalState, LocalStateTask,
     RemoteExecConfig, TokenKind, acl,
 };
+use config::{Listener, Settings};
 use model::{Service, Text, TextMap};
 use rpc::Cluster;
 use tokio::sync::{oneshot, watch};
@@ -14,7 +15,6 @@ use tokio::task::JoinHandle;
 use super::node::Node;
 use super::tasks::{ended, spawn_until, until};
 use super::tokens::TokenStore;
-use crate::config::{Listener, Settings};
 
 /// The local state task, and the task that notifies it when the set of servers changes.
 pub(super) struct LocalTasks {
@@ -213,7 +213,7 @@ fn is_loopback(address: &SocketAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Host, decode, settings::validate};
+    use config::{Host, decode, settings::validate};
 
     #[test]
     fn registration_errors_name_file_and_line() {

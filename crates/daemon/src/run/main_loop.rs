@@ -6,6 +6,7 @@ use std::time::Duration;
 use agent::ControlRequest;
 use agent::join::RetriesExhausted;
 use anyhow::Context as _;
+use config::Settings;
 use tokio::sync::oneshot;
 
 use super::components::Components;
@@ -13,7 +14,6 @@ use super::listeners::Servers;
 use super::outage::Outage;
 use super::reload::Reload;
 use super::{EXIT_LEFT, EXIT_STOPPED, Process, join, join_wan, say, tasks};
-use crate::config::Settings;
 use crate::signals::{Signal, Stop};
 
 /// The time limit for a graceful leave after a signal. When it expires, the agent exits with [`EXIT_STOPPED`].

@@ -8,6 +8,8 @@ use std::time::Duration;
 use agent::join::{JoinAddress, JoinHost};
 use agent::{Identity, TokenKind};
 use anyhow::Context as _;
+use config::Settings;
+use config::settings::GossipConfig;
 use consensus::{Disk, MemoryDisk, RealDisk};
 use gossip::Gossip;
 use rpc::{Cluster, ListenerConfig, Pool, PoolConfig, RemoteBackend, ServerList};
@@ -23,8 +25,6 @@ use super::runtime_metrics::{self, CountingHandler};
 use super::tasks::{spawn_until, until};
 use super::tokens::TokenStore;
 use super::{data_dir, join, say};
-use crate::config::Settings;
-use crate::config::settings::GossipConfig;
 use crate::doctor::Reporter;
 
 /// This agent as a cluster member: gossip, RPC and, on a server, Raft.

@@ -5,12 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use config::Settings;
 use gossip::keyring::KeyringError;
 use gossip::member_file::{FileStorage, Storage};
 use gossip::{Gossip, Keyring, Member, Sockets};
 
 use super::say;
-use crate::config::Settings;
 
 /// The gossip files in the data directory, named as in the original.
 pub(super) const LAN_KEYRING_FILE: &str = "serf/local.keyring";
@@ -146,7 +146,7 @@ fn wan_keyring(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Host, decode, settings::validate};
+    use config::{Host, decode, settings::validate};
 
     #[test]
     fn keys_can_stay_off_the_disk() {

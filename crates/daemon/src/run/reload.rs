@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use agent::Agent;
 use api::Router;
+use config::Settings;
+use config::reload::{Live, differences};
 use telemetry::logging::Log;
 use tls::Tls;
 
 use super::tokens::TokenStore;
 use super::watches::{Prepared, Watches};
 use super::{banner, describe, local, say};
-use crate::config::Settings;
-use crate::config::reload::{Live, differences};
 use crate::doctor::Reporter;
 
 /// The source of the configuration, and the components that a reload updates.

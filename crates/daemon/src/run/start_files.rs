@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
+use config::Settings;
 use gossip::Keyring;
 
 use super::{node, node_id, pools};
-use crate::config::Settings;
 
 /// A file in the data directory that a start reads.
 #[derive(Clone, Copy)]

@@ -3,13 +3,13 @@
 use std::thread;
 
 use agent::{LocalState, Section, Sections, Stats};
+use config::Settings;
 use gossip::Gossip;
 use rpc::RemoteBackend;
 use server::Server;
 
 use super::join_wan::live_datacenters;
 use super::node::{self, Node};
-use crate::config::Settings;
 use crate::release;
 
 /// Returns a collector of the statistics, which have the original's names.

@@ -8,9 +8,8 @@ use std::path::{Path, PathBuf};
 
 use agent::{SharedToken, TokenKind};
 use anyhow::Context as _;
+use config::settings::AclConfig;
 use server::ReplicationToken;
-
-use crate::config::settings::AclConfig;
 
 /// The file in the data directory. Name and format are those of a current Consul.
 const FILE: &str = "acl-tokens.json";

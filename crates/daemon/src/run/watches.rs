@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use client::{Address, Change, Client, Tls, Watch, Webhook};
+use config::{Handler, Listener, Settings, WatchDefinition};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 
 use self::program::Program;
 use super::tasks::spawn_until;
-use crate::config::{Handler, Listener, Settings, WatchDefinition};
 
 mod program;
 
@@ -233,7 +233,7 @@ fn connect_address(address: SocketAddr) -> SocketAddr {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Host, decode, settings::validate};
+    use config::{Host, decode, settings::validate};
 
     #[test]
     fn uses_the_enabled_listener() {

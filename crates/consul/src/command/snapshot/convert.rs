@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Seek};
 
 use backup::{Release, Report, TypeName};
 use client::Client;
-use daemon::config::reason;
+use config::reason;
 
 use crate::command::http;
 use crate::flags::{Flag, Parsed, flags};

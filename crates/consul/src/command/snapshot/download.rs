@@ -7,7 +7,7 @@ use backup::stores::Content;
 use backup::{ArchiveError, Options, Report};
 use bytes::Bytes;
 use client::SnapshotDownload;
-use daemon::config::reason;
+use config::reason;
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;

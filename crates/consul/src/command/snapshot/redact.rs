@@ -10,7 +10,7 @@ use super::{describe_with_file, save};
 use crate::command::{FAILED, OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
-use daemon::config::reason;
+use config::reason;
 
 pub(in crate::command) const REDACT: Syntax = Syntax {
     name: "snapshot redact",

@@ -15,7 +15,7 @@ use super::{agent, compare, describe_with_file, printable};
 use crate::command::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
-use daemon::config::reason;
+use config::reason;
 
 flags! {
     /// Flags that select a part of the snapshot.

@@ -21,7 +21,7 @@ use super::{convert, describe_with_file, file_argument, source};
 use crate::command::{FAILED, OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, flags};
-use daemon::config::reason;
+use config::reason;
 
 flags! {
     /// Flag for the recipients of an encrypted snapshot.

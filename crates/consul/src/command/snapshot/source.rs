@@ -12,7 +12,7 @@ use backup::{ArchiveError, Location, SnapshotError};
 use super::progress::Progress;
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, flags};
-use daemon::config::reason;
+use config::reason;
 
 flags! {
     /// Flag for the keys that decrypt a snapshot.

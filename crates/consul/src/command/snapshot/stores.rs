@@ -69,7 +69,7 @@ fn read(settings: StoreSettings, console: &Console<'_>) -> Result<Listing, Strin
     if let StoreSettings::Local(folder) = &settings {
         // The store treats a missing directory as empty, but here it is probably a typo.
         std::fs::read_dir(folder).map_err(|reason| {
-            let reason = daemon::config::reason(&reason);
+            let reason = config::reason(&reason);
             format!("Error: cannot list the snapshots in {}: {reason}", folder.display())
         })?;
     }

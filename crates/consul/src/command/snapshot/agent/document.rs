@@ -11,7 +11,7 @@ use serde_json::{Map, Value as Json};
 
 use super::keys::{self, DESTINATIONS, RETENTION, SETTINGS, Setting, StorageKind, ValueType};
 use crate::flags::{self, Parsed};
-use daemon::config::{self, DIRECTORY_FILES_MAX};
+use config::DIRECTORY_FILES_MAX;
 
 /// The object in a file that contains the snapshot agent's settings. Other keys belong to other programs.
 const ROOT: &str = "snapshot_agent";

@@ -13,7 +13,6 @@ use backup::Retention;
 use backup::seal::Recipient;
 use backup::stores::StoreSettings;
 use client::Config;
-use daemon::config;
 use gocompat::GoDuration;
 use telemetry::logging::{Facility, LogLevel};
 

@@ -1,0 +1,140 @@
+//! The keys of service and check definitions: which are known, and which are refused.
+
+use agent::definition::{unsupported_field, unsupported_field_error};
+use serde_json::{Map, Value};
+
+use super::{Definition, list, problem};
+use crate::Document;
+use crate::location::{Problem, Step};
+use crate::spelling::nearest;
+use crate::unsupported::is_set;
+
+const SERVICE: &str = "id name tag tags address port enable_tag_override token meta weights \
+    tagged_addresses check checks kind proxy proxy_destination connect locality socket_path ports \
+    namespace partition";
+
+const CHECK: &str = "id check_id name notes service_id token status ttl interval timeout script \
+    args script_args docker_container_id shell http method header body disable_redirects \
+    tls_skip_verify tls_server_name tcp tcp_use_tls udp grpc grpc_use_tls h2ping h2ping_use_tls \
+    alias_node alias_service os_service output_max_size success_before_passing \
+    failures_before_warning failures_before_critical deregister_critical_service_after namespace \
+    partition";
+
+/// The most unknown keys of one file that are reported.
+const UNKNOWN_MAX: usize = 20;
+
+/// Returns the keys of definitions that no release of Consul knows, each with the nearest known one, and the fields of
+/// later releases that can't be used. Release 0.0.0 ignored both.
+pub(crate) fn unknown_keys(document: &Document) -> Vec<Problem> {
+    let in_services = list(document, "services").iter().flat_map(|service| {
+        let nested = service.as_object().map(|it| Definition(it).nested_objects());
+        let nested = nested.into_iter().flatten().flat_map(|(steps, object, known)| {
+            unknown_in(object, known).map(move |problem| problem.below(steps.clone()))
+        });
+        unknown_in(service, SERVICE).chain(nested).map(move |it| it.in_element("services", service))
+    });
+    let in_checks = list(document, "checks")
+        .iter()
+        .flat_map(|check| unknown_in(check, CHECK).map(move |it| it.in_element("checks", check)));
+    let unusable = in_definitions(document, |it| it.unusable_fields().collect());
+    in_services.chain(in_checks).chain(unusable).take(UNKNOWN_MAX).collect()
+}
+
+/// Returns the fields of the service mesh, without which definitions are registered.
+pub(crate) fn mesh_fields(document: &Document) -> Vec<Problem> {
+    in_definitions(document, |it| it.mesh_fields().collect()).take(UNKNOWN_MAX).collect()
+}
+
+/// Returns the located problems of all services and checks.
+fn in_definitions(
+    document: &Document,
+    find: fn(Definition<'_>) -> Vec<Problem>,
+) -> impl Iterator<Item = Problem> {
+    ["services", "checks"].into_iter().flat_map(move |key| {
+        list(document, key).iter().flat_map(move |value| {
+            let problems = value.as_object().map(|it| find(Definition(it))).unwrap_or_default();
+            problems.into_iter().map(move |it| it.in_element(key, value))
+        })
+    })
+}
+
+/// Returns a problem for each key of the object but the known ones, which blanks separate.
+fn unknown_in(object: &Value, known: &'static str) -> impl Iterator<Item = Problem> {
+    let is_known = move |key: &str| known.split(' ').any(|name| letters(name).eq(letters(key)));
+    let keys = object.as_object().into_iter().flat_map(Map::keys);
+    keys.filter(move |key| !is_known(key)).map(move |key| {
+        let remedy = nearest(&key.to_ascii_lowercase(), known.split(' '))
+            .map_or_else(|| "remove it".to_owned(), |name| format!("did you mean {name}?"));
+        problem(key, format!("unknown key '{key}' in a definition; {remedy}"))
+    })
+}
+
+fn member(name: &str) -> Step {
+    Step::Member(name.to_owned())
+}
+
+impl<'a> Definition<'a> {
+    /// The objects with fixed keys inside a service: location, value and known keys.
+    fn nested_objects(self) -> Vec<(Vec<Step>, &'a Value, &'static str)> {
+        let checks = self.embedded_checks().into_iter().flatten();
+        let checks = checks.map(|(steps, check)| (steps, check, CHECK));
+        let weights =
+            self.member("weights").map(|it| (vec![member("weights")], it, "passing warning"));
+        let addresses = self.member("taggedaddresses").and_then(Value::as_object).into_iter();
+        let addresses = addresses
+            .flatten()
+            .map(|(tag, it)| (vec![member("tagged_addresses"), member(tag)], it, "address port"));
+        checks.chain(weights).chain(addresses).collect()
+    }
+
+    /// Refuses a kind of check that a current Consul would run.
+    pub(super) fn refuse_unsupported(self) -> Result<(), Problem> {
+        let mut set = self.0.iter().filter(|(_, value)| is_set(value));
+        match set.find_map(|(key, _)| Some((key, unsupported_field(key.as_bytes())?))) {
+            Some((key, field)) => Err(problem(key, unsupported_field_error(field))),
+            None => Ok(()),
+        }
+    }
+
+    fn mesh_fields(self) -> impl Iterator<Item = Problem> {
+        self.0.iter().filter_map(|(key, value)| {
+            // Even an empty block asks for a sidecar.
+            let sidecar = value.as_object().and_then(|it| Definition(it).member("sidecarservice"));
+            let name: String = letters(key).collect();
+            let is_mesh =
+                ["kind", "proxy", "proxydestination", "connect", "locality"].contains(&&*name);
+            (is_mesh && value != "typical" && (is_set(value) || sidecar.is_some())).then(|| {
+                problem(
+                    key,
+                    format!("a definition's '{key}', since the service mesh is not supported"),
+                )
+            })
+        })
+    }
+
+    fn unusable_fields(self) -> impl Iterator<Item = Problem> {
+        let unsupported =
+            self.0.iter().filter(|(_, value)| is_set(value)).filter_map(|(key, value)| {
+                let reason = match letters(key).collect::<String>().as_str() {
+                    "socketpath" | "ports" => "is not supported; use address and port",
+                    "namespace" | "partition" if value != "default" => "can only be \"default\"",
+                    _ => return None,
+                };
+                Some(problem(key, format!("a definition's '{key}' {reason}")))
+            });
+        let invalid = [self.meta().err(), self.weights().err(), self.tagged_addresses().err()];
+        unsupported.chain(invalid.into_iter().flatten())
+    }
+
+    /// The checks of a service with their locations, in the original's order: `checks`, then `check`.
+    pub(super) fn embedded_checks(self) -> Result<Vec<(Vec<Step>, &'a Value)>, Problem> {
+        let list = self.list("checks")?.iter().enumerate();
+        let list = list.map(|(index, check)| (vec![member("checks"), Step::Element(index)], check));
+        Ok(list.chain(self.member("check").map(|check| (vec![member("check")], check))).collect())
+    }
+}
+
+/// A key in lower case without underscores.
+pub(super) fn letters(key: &str) -> impl Iterator<Item = char> {
+    key.chars().filter(|c| *c != '_').map(|c| c.to_ascii_lowercase())
+}

@@ -1,0 +1,436 @@
+//! Checks the table of keys against the actual effect of each key and against the manual.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::host::{Host, Interface};
+use super::keys::{Effect, KEYS, Key, Shape, shown};
+use super::settings::validate;
+use super::{Document, Settings, decode, differences, merge};
+
+/// For each supported key: the other keys that it requires, and a non-default value.
+fn samples() -> Vec<(&'static str, Value, Value)> {
+    let alone = |path, value| (path, json!({}), value);
+    vec![
+        alone("bootstrap", json!(true)),
+        alone("bootstrap_expect", json!(3)),
+        alone("datacenter", json!("dc2")),
+        alone("data_dir", json!("/nonexistent/other")),
+        alone("node_name", json!("other")),
+        alone("node_id", json!("01234567-89ab-CDEF-0123-456789abcdef")),
+        alone("node_meta", json!({"rack": "7"})),
+        alone("domain", json!("example")),
+        alone("protocol", json!(3)),
+        alone("pid_file", json!("/run/consul.pid")),
+        alone("performance.raft_multiplier", json!(1)),
+        alone("log_level", json!("warn")),
+        alone("leave_on_terminate", json!(true)),
+        alone("skip_leave_on_interrupt", json!(false)),
+        alone("bind_addr", json!("10.0.0.9")),
+        alone("serf_lan_bind", json!("10.0.0.9")),
+        alone("advertise_addr", json!("10.0.0.9")),
+        alone("advertise_addr_wan", json!("10.0.0.9")),
+        alone("advertise_addrs.serf_lan", json!("10.0.0.9:1")),
+        alone("advertise_addrs.rpc", json!("10.0.0.9:1")),
+        alone("client_addr", json!("10.0.0.9")),
+        alone("addresses.http", json!("unix:///run/consul.sock")),
+        (
+            "addresses.https",
+            json!({"ports": {"https": 8501}, "cert_file": "/c", "key_file": "/k"}),
+            json!("10.0.0.9"),
+        ),
+        alone("unix_sockets.user", json!("7")),
+        alone("unix_sockets.group", json!("7")),
+        alone("unix_sockets.mode", json!("0600")),
+        alone("addresses.dns", json!("10.0.0.9")),
+        alone("ports.dns", json!(-1)),
+        alone("ports.http", json!(-1)),
+        ("ports.https", json!({"cert_file": "/c", "key_file": "/k"}), json!(8501)),
+        alone("ports.serf_lan", json!(1)),
+        alone("ports.serf_wan", json!(1)),
+        alone("ports.server", json!(1)),
+        alone("translate_wan_addrs", json!(true)),
+        alone("http_api_response_headers", json!({"A": "b"})),
+        alone("http_config.max_connections", json!(100)),
+        alone("compatible_version", json!("0.7.1")),
+        alone("autopilot.cleanup_dead_servers", json!(true)),
+        alone("autopilot.last_contact_threshold", json!("1s")),
+        alone("autopilot.max_trailing_logs", json!(9)),
+        alone("autopilot.min_quorum", json!(3)),
+        alone("autopilot.server_stabilization_time", json!("1s")),
+        alone("log_json", json!(true)),
+        alone("log_file", json!("/log/")),
+        ("log_rotate_bytes", json!({"log_file": "/log"}), json!(9)),
+        ("log_rotate_duration", json!({"log_file": "/log"}), json!("1h")),
+        ("log_rotate_max_files", json!({"log_file": "/log"}), json!(-1)),
+        alone("http_config.block_endpoints", json!(["/v1/kv"])),
+        alone("http_config.allow_write_http_from", json!(["10.0.0.0/8"])),
+        alone("allow_write_http_from", json!(["10.0.0.0/8"])),
+        alone("limits.http_max_conns_per_client", json!(9)),
+        alone("limits.kv_max_value_size", json!(9)),
+        alone("limits.txn_max_req_len", json!(9)),
+        alone("default_query_time", json!("1s")),
+        alone("max_query_time", json!("1s")),
+        alone("discovery_max_stale", json!("1s")),
+        alone("ui", json!(true)),
+        alone("ui_dir", json!("/ui")),
+        alone("ui_config.enabled", json!(true)),
+        alone("ui_config.dir", json!("/ui")),
+        alone("session_ttl_min", json!("5s")),
+        alone("kv_replication", json!([{"source_datacenter": "dc2", "prefix": "app/"}])),
+        alone("disable_coordinates", json!(true)),
+        alone("acl_datacenter", json!("dc1")),
+        ("acl_replication_token", json!({"acl_datacenter": "dc2"}), json!("root")),
+        ("acl_master_token", json!({"acl_datacenter": "dc1"}), json!("root")),
+        alone("acl_token", json!("t")),
+        alone("acl_agent_token", json!("t")),
+        alone("acl_agent_master_token", json!("t")),
+        alone("acl_default_policy", json!("deny")),
+        alone("acl_down_policy", json!("deny")),
+        alone("acl_ttl", json!("0s")),
+        alone("acl_enforce_version_8", json!(true)),
+        alone("start_join", json!(["a"])),
+        alone("retry_join", json!(["a"])),
+        alone("retry_interval", json!("5s")),
+        alone("retry_max", json!(1)),
+        alone("start_join_wan", json!(["a"])),
+        alone("retry_join_wan", json!(["a"])),
+        alone("retry_interval_wan", json!("5s")),
+        alone("retry_max_wan", json!(1)),
+        alone("reconnect_timeout_wan", json!("8h")),
+        alone("serf_wan_bind", json!("10.0.0.9")),
+        alone("serf_wan", json!("10.0.0.9")),
+        alone("advertise_addrs.serf_wan", json!("10.0.0.9:1")),
+        ("retry_join_ec2.region", ec2(), json!("eu-west-1")),
+        ("retry_join_ec2.tag_key", ec2(), json!("other")),
+        ("retry_join_ec2.tag_value", ec2(), json!("other")),
+        (
+            "retry_join_ec2.access_key_id",
+            json!({"retry_join_ec2": {"tag_key": "a", "tag_value": "b", "access_key_id": "a", "secret_access_key": "s"}}),
+            json!("other"),
+        ),
+        (
+            "retry_join_ec2.secret_access_key",
+            json!({"retry_join_ec2": {"tag_key": "a", "tag_value": "b", "access_key_id": "a", "secret_access_key": "s"}}),
+            json!("other"),
+        ),
+        ("retry_join_gce.project_name", gce(), json!("project")),
+        ("retry_join_gce.zone_pattern", gce(), json!("us-.*")),
+        ("retry_join_gce.tag_value", gce(), json!("other")),
+        ("retry_join_gce.credentials_file", gce(), json!("/c.json")),
+        alone("rejoin_after_leave", json!(true)),
+        alone("reconnect_timeout", json!("8h")),
+        alone("encrypt", json!("MDEyMzQ1Njc4OWFiY2RlZg==")),
+        alone("ca_file", json!("/ca")),
+        alone("cert_file", json!("/cert")),
+        alone("key_file", json!("/key")),
+        alone("server_name", json!("s")),
+        alone("verify_incoming", json!(true)),
+        alone("verify_outgoing", json!(true)),
+        alone("verify_server_hostname", json!(true)),
+        alone("tls_min_version", json!("tls13")),
+        alone("recursors", json!(["10.0.0.9"])),
+        alone("recursor", json!("10.0.0.9")),
+        alone("dns_config.allow_stale", json!(false)),
+        alone("dns_config.max_stale", json!("5s")),
+        alone("dns_config.node_ttl", json!("5s")),
+        alone("dns_config.service_ttl", json!({"*": "5s"})),
+        alone("dns_config.enable_truncate", json!(true)),
+        alone("dns_config.udp_answer_limit", json!(1)),
+        alone("dns_config.only_passing", json!(true)),
+        alone("dns_config.disable_compression", json!(true)),
+        alone("dns_config.recursor_timeout", json!("5s")),
+        alone("services", json!([{"name": "web"}])),
+        alone("service", json!({"name": "web"})),
+        alone("checks", json!([{"name": "c", "ttl": "5s"}])),
+        alone("check", json!({"name": "c", "ttl": "5s"})),
+        alone("watches", json!([{"type": "key", "key": "k", "handler": "h"}])),
+        alone("check_update_interval", json!("0s")),
+        alone("enable_script_checks", json!(true)),
+        alone("disable_remote_exec", json!(false)),
+        alone("enable_link_local_checks", json!(true)),
+        alone("check_output_max_size", json!(100)),
+        alone("follow_redirects", json!(true)),
+        alone("enable_syslog", json!(true)),
+        ("syslog_facility", json!({"enable_syslog": true}), json!("daemon")),
+        alone("telemetry.statsite_address", json!("h:8125")),
+        alone("telemetry.statsd_address", json!("h:8125")),
+        alone("telemetry.statsite_prefix", json!("us")),
+        alone("telemetry.disable_hostname", json!(true)),
+        alone("telemetry.single_prefix", json!(true)),
+        alone("telemetry.dogstatsd_addr", json!("h:8125")),
+        alone("telemetry.dogstatsd_tags", json!(["a:b"])),
+        alone("telemetry.otlp_endpoint", json!("http://h:4318")),
+        alone("telemetry.otlp_headers", json!({"a": "b"})),
+        alone("telemetry.trace_sample_ratio", json!(0)),
+        alone("statsite_addr", json!("h:8125")),
+        alone("statsd_addr", json!("h:8125")),
+        alone("statsite_prefix", json!("us")),
+        alone("dogstatsd_addr", json!("h:8125")),
+        alone("dogstatsd_tags", json!(["a:b"])),
+        alone("http_config.response_headers", json!({"A": "b"})),
+        alone("serf_lan", json!("10.0.0.9")),
+        alone("telemetry.metrics_prefix", json!("us")),
+        alone("acl.enabled", json!(true)),
+        ("primary_datacenter", json!({"acl": {"enabled": true}}), json!("dc2")),
+        alone("acl.default_policy", json!("deny")),
+        alone("acl.down_policy", json!("deny")),
+        alone("acl.token_ttl", json!("1s")),
+        alone("acl.policy_ttl", json!("1s")),
+        alone("acl.role_ttl", json!("1s")),
+        alone("acl.tokens.initial_management", json!("t")),
+        alone("acl.tokens.master", json!("t")),
+        alone("acl.tokens.default", json!("t")),
+        alone("acl.tokens.agent", json!("t")),
+        alone("acl.tokens.agent_recovery", json!("t")),
+        alone("acl.tokens.agent_master", json!("t")),
+        alone("acl.tokens.dns", json!("t")),
+        alone("acl.tokens.config_file_service_registration", json!("t")),
+        alone("acl.enable_token_persistence", json!(true)),
+        alone("acl.tokens.replication", json!("t")),
+        alone("acl.enable_key_list_policy", json!(true)),
+        alone("acl_enable_key_list_policy", json!(true)),
+        alone("ca_path", json!("/ca")),
+        alone("verify_incoming_rpc", json!(true)),
+        ("verify_incoming_https", https(), json!(true)),
+        alone("tls.defaults.ca_file", json!("/other")),
+        alone("tls.defaults.ca_path", json!("/other")),
+        alone("tls.defaults.cert_file", json!("/other")),
+        alone("tls.defaults.key_file", json!("/other")),
+        alone("tls.defaults.tls_min_version", json!("TLSv1_3")),
+        alone("tls.defaults.verify_incoming", json!(true)),
+        alone("tls.defaults.verify_outgoing", json!(true)),
+        alone("tls.defaults.verify_server_hostname", json!(true)),
+        alone("tls.internal_rpc.ca_file", json!("/other")),
+        alone("tls.internal_rpc.ca_path", json!("/other")),
+        alone("tls.internal_rpc.cert_file", json!("/other")),
+        alone("tls.internal_rpc.key_file", json!("/other")),
+        alone("tls.internal_rpc.tls_min_version", json!("TLSv1_3")),
+        alone("tls.internal_rpc.verify_incoming", json!(true)),
+        alone("tls.internal_rpc.verify_outgoing", json!(true)),
+        alone("tls.internal_rpc.verify_server_hostname", json!(true)),
+        ("tls.https.ca_file", https(), json!("/other")),
+        ("tls.https.ca_path", https(), json!("/other")),
+        ("tls.https.cert_file", https(), json!("/other")),
+        ("tls.https.key_file", https(), json!("/other")),
+        ("tls.https.tls_min_version", https(), json!("TLSv1_3")),
+        ("tls.https.verify_incoming", https(), json!(true)),
+        alone("disable_keyring_file", json!(true)),
+        alone("gossip_lan.gossip_interval", json!("9s")),
+        alone("gossip_lan.gossip_nodes", json!(9)),
+        alone("gossip_lan.probe_interval", json!("9s")),
+        alone("gossip_lan.probe_timeout", json!("9s")),
+        alone("gossip_lan.retransmit_mult", json!(9)),
+        alone("gossip_lan.suspicion_mult", json!(9)),
+        alone("gossip_wan.gossip_interval", json!("9s")),
+        alone("gossip_wan.gossip_nodes", json!(9)),
+        alone("gossip_wan.probe_interval", json!("9s")),
+        alone("gossip_wan.probe_timeout", json!("9s")),
+        alone("gossip_wan.retransmit_mult", json!(9)),
+        alone("gossip_wan.suspicion_mult", json!(9)),
+        alone("advertise_addr_ipv4", json!("10.0.0.9")),
+        alone("advertise_addr_ipv6", json!("fd00::9")),
+        alone("advertise_addr_wan_ipv4", json!("10.0.0.9")),
+        alone("advertise_addr_wan_ipv6", json!("fd00::9")),
+        alone("tagged_addresses", json!({"a": "b"})),
+        alone("dns_config.recursor_strategy", json!("random")),
+        alone("dns_config.a_record_limit", json!(1)),
+        alone("dns_config.soa.refresh", json!(9)),
+        alone("dns_config.soa.retry", json!(9)),
+        alone("dns_config.soa.expire", json!(9)),
+        alone("dns_config.soa.min_ttl", json!(9)),
+        alone("alt_domain", json!("example")),
+        alone("enable_local_script_checks", json!(true)),
+        alone("telemetry.prefix_filter", json!(["-consul.raft"])),
+        alone("telemetry.filter_default", json!(false)),
+        ("retry_join_ec2.addr_type", ec2(), json!("public_v4")),
+    ]
+}
+
+fn https() -> Value {
+    json!({"ports": {"https": 8501}, "cert_file": "/c", "key_file": "/k"})
+}
+
+fn ec2() -> Value {
+    json!({"retry_join_ec2": {"tag_key": "a", "tag_value": "b"}})
+}
+
+fn gce() -> Value {
+    json!({"retry_join_gce": {"tag_value": "b"}})
+}
+
+/// Supported keys that a single value on top of a server's settings cannot exercise.
+const TESTED_ELSEWHERE: &[&str] = &[
+    // The base configuration is already a server.
+    "server",
+];
+
+fn document(json: &Value) -> Document {
+    decode(json.to_string().as_bytes()).unwrap()
+}
+
+fn settings(documents: &[Document]) -> Settings {
+    let host = Host {
+        name: "host".to_owned(),
+        interfaces: vec![Interface::new("eth0", "10.0.0.1".parse().unwrap())],
+    };
+    let mut all = document(&json!({"server": true, "data_dir": "/nonexistent/consul"}));
+    for document in documents {
+        merge::merge(&mut all, document.clone());
+    }
+    validate(&all, false, &host).unwrap()
+}
+
+/// Returns a document that sets one key.
+fn with(path: &str, value: &Value) -> Document {
+    document(&match path.split_once('.') {
+        Some((group, name)) => json!({group: {name: value}}),
+        None => json!({path: value}),
+    })
+}
+
+#[test]
+fn every_supported_key_changes_the_settings() {
+    let samples = samples();
+    for key in KEYS.iter().filter(|key| key.effect == Effect::Supported) {
+        let sample = samples.iter().find(|(path, ..)| *path == key.path);
+        let Some((path, required, value)) = sample else {
+            assert!(TESTED_ELSEWHERE.contains(&key.path), "{}", key.path);
+            continue;
+        };
+        let base = settings(&[document(required)]);
+        let changed = settings(&[document(required), with(path, value)]);
+        assert!(changed.diagnostics.no_effect.is_empty() && changed.diagnostics.ignored.is_empty());
+        // A reload detects the change, and names the key if it needs a restart.
+        let reload = differences(&base, &changed);
+        let canonical = reported_as(key.into.unwrap_or(path));
+        let named =
+            reload.restart.iter().any(|named| *named == *path || named.contains(group(canonical)));
+        assert!(named || !reload.live.is_empty(), "{path}: {reload:?}");
+        assert!(reload.restart.len() <= 3, "{path}: {reload:?}");
+    }
+    for (path, ..) in &samples {
+        let key = KEYS.iter().find(|key| key.path == *path);
+        assert_eq!(key.map(|key| key.effect), Some(Effect::Supported), "{path}");
+    }
+}
+
+/// Returns the key under which a reload reports a setting that several keys determine.
+fn reported_as(path: &str) -> &str {
+    match path {
+        "primary_datacenter" => "acl_datacenter",
+        "verify_incoming_rpc" => "verify_incoming",
+        "verify_incoming_https" => "tls.https",
+        _ if path.contains("_ipv") => "tagged_addresses",
+        _ => path.trim_start_matches("tls.defaults.").trim_start_matches("tls.internal_rpc."),
+    }
+}
+
+fn group(path: &str) -> &str {
+    path.split('.').next().unwrap_or(path)
+}
+
+/// Returns a valid value for the key.
+fn any_value(key: &Key) -> Value {
+    let text = "10.0.0.9";
+    match key.shape {
+        Shape::Text => json!(text),
+        Shape::Int => json!(7),
+        Shape::Float => json!(0.5),
+        Shape::Bool => json!(true),
+        Shape::Duration => json!("9h"),
+        Shape::List => json!([text]),
+        Shape::Map => json!({"a": "b"}),
+        Shape::DurationMap => json!({"a": "1s"}),
+        Shape::Definitions => json!([definition(key)]),
+        Shape::Definition => definition(key),
+        Shape::Any => json!({"anything": [1]}),
+    }
+}
+
+fn definition(key: &Key) -> Value {
+    match key.path {
+        "watches" => json!({"type": "key", "key": "k", "handler": "h"}),
+        _ => json!({"name": "n", "ttl": "5s"}),
+    }
+}
+
+#[test]
+fn keys_without_effect_change_nothing_and_are_reported() {
+    let base = settings(&[]);
+    // Refused keys have their own test.
+    let effects = [Effect::Unimplemented, Effect::Ignored, Effect::NoOp];
+    for key in KEYS.iter().filter(|key| effects.contains(&key.effect)) {
+        let changed = settings(&[with(key.path, &any_value(key))]);
+        let canonical = key.into.unwrap_or(key.path).to_owned();
+        let (no_effect, ignored) = match key.effect {
+            Effect::Unimplemented => (vec![canonical], Vec::new()),
+            Effect::Ignored => (Vec::new(), vec![canonical]),
+            Effect::NoOp | Effect::Refused | Effect::Supported => (Vec::new(), Vec::new()),
+        };
+        assert_eq!(changed.diagnostics.no_effect, no_effect, "{}", key.path);
+        assert_eq!(changed.diagnostics.ignored, ignored, "{}", key.path);
+        let reload = differences(&base, &changed);
+        assert_eq!(reload.restart, [""; 0], "{}", key.path);
+        assert_eq!(reload.live, [], "{}", key.path);
+    }
+}
+
+fn effect_word(effect: Effect) -> &'static str {
+    match effect {
+        Effect::Supported => "acts",
+        Effect::Unimplemented => "later",
+        Effect::Ignored => "ignored",
+        Effect::Refused => "refused",
+        Effect::NoOp => "nothing to do",
+    }
+}
+
+fn shape_word(shape: Shape) -> &'static str {
+    match shape {
+        Shape::Text => "text",
+        Shape::Int => "number",
+        Shape::Float => "fraction",
+        Shape::Bool => "switch",
+        Shape::Duration => "duration",
+        Shape::List => "list of texts",
+        Shape::Map => "object of texts",
+        Shape::DurationMap => "object of durations",
+        Shape::Definitions => "list of objects",
+        Shape::Definition => "object",
+        Shape::Any => "anything",
+    }
+}
+
+/// The manual has one row for each key, with its shape and its effect, and no others.
+#[test]
+fn the_manual_lists_every_key() {
+    const MANUAL: &str = include_str!("../../../docs/reference/configuration.md");
+    let rows: BTreeMap<String, (String, String)> = MANUAL
+        .lines()
+        .filter_map(|line| {
+            let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
+            let key = cells[0].strip_prefix('`')?.strip_suffix('`')?;
+            let (shape, effect) = (cells.get(1)?, cells.get(2)?);
+            Some((key.to_owned(), ((*shape).to_owned(), (*effect).to_owned())))
+        })
+        .collect();
+    let expected: BTreeMap<String, (String, String)> = KEYS
+        .iter()
+        .map(|key| {
+            let shape = shape_word(key.shape).to_owned();
+            let effect = effect_word(key.effect).to_owned();
+            (key.path.to_owned(), (shape, effect))
+        })
+        .collect();
+    assert_eq!(rows, expected);
+}
+
+/// Error messages may change only the case of a key.
+#[test]
+fn messages_spell_keys_of_the_list() {
+    for key in KEYS {
+        assert!(shown(key.path).eq_ignore_ascii_case(key.path));
+    }
+}

@@ -1,0 +1,145 @@
+//! Parses the text of one configuration file, in JSON or HCL.
+
+use std::path::Path;
+use std::str::FromStr;
+
+use serde_json::Value;
+
+use super::location::{self, Step};
+use super::{DecodeError, hcl};
+
+/// The syntax of a configuration file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    /// JSON. As in the original, text after the first value is ignored.
+    Json,
+    /// HCL 1, which includes JSON.
+    Hcl,
+}
+
+impl Format {
+    /// Returns the format that the name of a file indicates.
+    pub(super) fn of(path: &Path) -> Option<Self> {
+        path.file_name()?.to_string_lossy().rsplit_once('.')?.1.parse().ok()
+    }
+}
+
+impl FromStr for Format {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        match name {
+            "json" => Ok(Self::Json),
+            "hcl" => Ok(Self::Hcl),
+            _ => Err(format!("-config-format must be either 'hcl' or 'json', not '{name}'")),
+        }
+    }
+}
+
+/// A parsed file whose keys are not checked yet.
+#[derive(Debug)]
+pub(super) struct Parsed {
+    pub(super) root: Value,
+    text: String,
+    hcl: Option<hcl::Node>,
+}
+
+impl Parsed {
+    pub(super) fn new(bytes: &[u8], format: Format) -> Result<Self, DecodeError> {
+        let text = wire::text::decode(bytes).map_err(syntax_error)?;
+        // A script in a heredoc would fail with CRLF.
+        let text = wire::text::with_line_feeds(&text).replace("\r\n", "\n");
+        if format == Format::Hcl && !text.trim_start().starts_with('{') {
+            let tree = hcl::parse(&text).map_err(syntax_error)?;
+            return Ok(Self { root: tree.to_json(), text, hcl: Some(tree) });
+        }
+        if let Some(excess) = wire::json::excess(&text) {
+            return Err(DecodeError::Syntax(excess));
+        }
+        let first = serde_json::Deserializer::from_str(&text).into_iter::<Value>().next();
+        let root = first
+            .ok_or(DecodeError::Empty)?
+            .map_err(|error| DecodeError::Syntax(wire::json::describe_error(&text, &error)))?;
+        Ok(Self { root, text, hcl: None })
+    }
+
+    pub(super) fn is_hcl(&self) -> bool {
+        self.hcl.is_some()
+    }
+
+    /// Describes the first part of the file that has no effect.
+    pub(super) fn ignored_part(&self) -> Option<String> {
+        if !self.is_hcl() {
+            return wire::json::ignored_part(&self.text);
+        }
+        let line = wire::hcl::hidden_by_comment(self.text.as_bytes())?.line;
+        Some(format!(
+            "the text after a CR in the comment in line {line}; convert the line ends to LF"
+        ))
+    }
+
+    /// Returns the line, counted from 1, of the value at the end of `steps`.
+    pub(super) fn line(&self, steps: &[Step]) -> Option<usize> {
+        match &self.hcl {
+            Some(tree) => Some(1 + self.text.get(..tree.offset_of(steps)?)?.matches('\n').count()),
+            None => location::line(&self.text, steps),
+        }
+    }
+}
+
+fn syntax_error(error: impl ToString) -> DecodeError {
+    DecodeError::Syntax(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Format, Parsed};
+
+    #[test]
+    fn line_ends_and_the_case_of_the_extension_do_not_matter() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, end) in [("a.hcl", "\r\n"), ("b.hcl", "\r"), ("C.HCL", "\n")] {
+            let path = dir.path().join(name);
+            std::fs::write(&path, ["# a comment", "a = <<END", "x", "END"].join(end)).unwrap();
+            let parsed = crate::sources::parse(&path, None).unwrap();
+            assert_eq!(parsed.root, serde_json::json!({"a": "x\n"}), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_setting_that_a_comment_hides_is_reported() {
+        let ignored =
+            |text: &str| Parsed::new(text.as_bytes(), Format::Hcl).unwrap().ignored_part();
+        assert_eq!(ignored("ui = true\r# TLS\rverify_incoming = true\r"), None);
+        assert!(ignored("ui = true\n# TLS\rverify_incoming = true\r").unwrap().contains("line 2"));
+    }
+
+    #[test]
+    fn a_file_with_too_many_values_is_refused() {
+        for (format, start, item, count) in [
+            (Format::Json, r#"{"a": ["#, "1,", 2_200_001),
+            (Format::Json, r#"{"a": ["#, "{},", 300_001),
+            (Format::Hcl, "a = [", "{},", 300_001),
+            (Format::Hcl, "", "a ", 300_002),
+        ] {
+            let text = start.to_owned() + &item.repeat(count);
+            let error = Parsed::new(text.as_bytes(), format).unwrap_err().to_string();
+            assert!(error.ends_with("in one document"), "{error}");
+        }
+        let text = format!(r#"{{"retry_join": [{}1]}}"#, "1,".repeat(100_000));
+        let error = crate::decode(text.as_bytes()).unwrap_err().to_string();
+        assert!(error.starts_with("100 error(s)"), "{}", &error[..40]);
+    }
+
+    #[test]
+    fn a_dropped_service_causes_a_warning() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for between in [",", "} {"] {
+            let text = [r#"{"service": {"name": "a"}"#, r#""service": {"name": "b"}}"#];
+            std::fs::write(&file, text.join(between)).unwrap();
+            let mut warnings = Vec::new();
+            let read = crate::read_services(&[file.path().to_owned()], &mut warnings);
+            assert_eq!((read.unwrap().1.len(), warnings.len()), (1, 1), "{warnings:?}");
+        }
+    }
+}

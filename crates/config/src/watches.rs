@@ -1,0 +1,354 @@
+//! Decoding of watch definitions.
+//!
+//! Keys are case-sensitive, as in the original. Errors quote the definition with secrets redacted.
+
+use std::time::Duration;
+
+use client::{Plan, WebhookConfig};
+use gocompat::GoDuration;
+use serde_json::{Map, Value};
+
+use super::location::Problem;
+
+/// The default request timeout of an HTTP handler.
+const DEFAULT_HTTP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A watch defined in the configuration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WatchDefinition {
+    /// The query to watch.
+    pub plan: Plan,
+    /// The handler to invoke on each change.
+    pub handler: Handler,
+}
+
+/// A watch handler.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Handler {
+    /// A shell command line, never empty.
+    Shell(String),
+    /// A program and its arguments, never empty.
+    Args(Vec<String>),
+    /// An HTTP endpoint.
+    Http(Box<WebhookConfig>),
+}
+
+/// Decodes a list of watch definitions.
+///
+/// # Errors
+/// For the first invalid definition.
+pub(super) fn watches(list: &[Value]) -> Result<Vec<WatchDefinition>, Problem> {
+    let definitions = list.iter().filter_map(|value| Some((value, value.as_object()?)));
+    definitions
+        .map(|(value, fields)| {
+            watch(fields).map_err(|error| Problem::from(error).in_element("watches", value))
+        })
+        .collect()
+}
+
+fn watch(fields: &Map<String, Value>) -> Result<WatchDefinition, String> {
+    let mut rest = fields.clone();
+    let handler_fields = HandlerFields {
+        kind: rest.remove("handler_type"),
+        line: rest.remove("handler"),
+        args: rest.remove("args"),
+        http: rest.remove("http_handler_config"),
+    };
+    let redacted = || Value::Object(without_secrets(fields));
+    let plan = Plan::parse(rest)
+        .map_err(|error| format!("Failed to parse watch ({}): {error}", redacted()))?;
+    let handler = handler_fields
+        .handler()
+        .map_err(|error| format!("Failed to setup watch handler ({}): {error}", redacted()))?;
+    Ok(WatchDefinition { plan, handler })
+}
+
+/// The handler fields of a definition, before validation.
+struct HandlerFields {
+    kind: Option<Value>,
+    line: Option<Value>,
+    args: Option<Value>,
+    http: Option<Value>,
+}
+
+impl HandlerFields {
+    fn handler(self) -> Result<Handler, String> {
+        let is_http = match self.kind.as_ref().map(Value::as_str) {
+            None | Some(Some("" | "script")) => false,
+            Some(Some("http")) => true,
+            Some(Some(other)) => return Err(format!("Handler type '{other}' not recognized")),
+            Some(None) => return Err("Watch handler_type must be a string".to_owned()),
+        };
+        match (self.line, self.args, self.http) {
+            (None, None, Some(config)) if is_http => {
+                http_handler(&config).map(|http| Handler::Http(Box::new(http)))
+            }
+            (None, None, None) if is_http => {
+                Err("Handler type 'http' needs http_handler_config".to_owned())
+            }
+            (_, _, Some(_)) if !is_http => {
+                Err("http_handler_config needs handler_type 'http'".to_owned())
+            }
+            (Some(_), None, _) | (None, Some(_), _) if is_http => {
+                Err("Only one watch handler allowed".to_owned())
+            }
+            (Some(_), Some(_), _) => Err("Only one watch handler allowed".to_owned()),
+            (None, None, _) => Err("Must provide watch handler".to_owned()),
+            (Some(Value::String(line)), None, _) if line.is_empty() => {
+                Err("Must provide watch handler".to_owned())
+            }
+            (Some(Value::String(line)), None, _) => Ok(Handler::Shell(line)),
+            (Some(_), None, _) => Err("Watch handler must be a string".to_owned()),
+            (None, Some(list), _) => strings(&list)
+                .filter(|list| list.first().is_some_and(|program| !program.is_empty()))
+                .map(Handler::Args)
+                .ok_or_else(|| "Watch args must be a list of strings".to_owned()),
+        }
+    }
+}
+
+/// Decodes `http_handler_config`, in the format of later Consul releases.
+fn http_handler(config: &Value) -> Result<WebhookConfig, String> {
+    let Value::Object(config) = config else {
+        return Err("http_handler_config must be an object".to_owned());
+    };
+    let mut config = config.clone();
+    let mut text = |name: &str| match config.remove(name) {
+        None => Ok(String::new()),
+        Some(Value::String(text)) => Ok(text),
+        Some(_) => Err(format!("http_handler_config: {name} must be a string")),
+    };
+    let (path, method, timeout) = (text("path")?, text("method")?, text("timeout")?);
+    if path.is_empty() {
+        return Err("http_handler_config: path must be specified".to_owned());
+    }
+    let method = if method.is_empty() { "POST" } else { &method };
+    let timeout = match timeout.as_str() {
+        "" => DEFAULT_HTTP_TIMEOUT,
+        text => GoDuration::parse(text)
+            .map_err(|error| format!("http_handler_config: invalid timeout: {error}"))?
+            .to_std(),
+    };
+    if timeout.is_zero() {
+        return Err("http_handler_config: timeout must be greater than zero".to_owned());
+    }
+    let skip_verification = match config.remove("tls_skip_verify") {
+        None => false,
+        Some(Value::Bool(skip)) => skip,
+        Some(_) => return Err("http_handler_config: tls_skip_verify must be a boolean".to_owned()),
+    };
+    let headers = match config.remove("header") {
+        None => Vec::new(),
+        Some(Value::Object(headers)) => header_pairs(&headers)?,
+        Some(_) => return Err(INVALID_HEADER.to_owned()),
+    };
+    if !config.is_empty() {
+        let names: Vec<String> = config.into_iter().map(|(name, _)| name).collect();
+        let names = names.join(" ");
+        return Err(format!("http_handler_config: Invalid parameters: [{names}]"));
+    }
+    WebhookConfig::new(&path, method, &headers, timeout, skip_verification)
+        .map_err(|error| format!("http_handler_config: {error}"))
+}
+
+const INVALID_HEADER: &str = "http_handler_config: header must be an object of lists of strings";
+
+fn header_pairs(headers: &Map<String, Value>) -> Result<Vec<(String, String)>, String> {
+    let mut header_pairs = Vec::new();
+    for (name, values) in headers {
+        let values = match values {
+            Value::String(value) => vec![value.clone()],
+            list => strings(list).ok_or(INVALID_HEADER)?,
+        };
+        header_pairs.extend(values.into_iter().map(|value| (name.clone(), value)));
+    }
+    Ok(header_pairs)
+}
+
+fn strings(list: &Value) -> Option<Vec<String>> {
+    let items = list.as_array()?.iter();
+    items.map(|item| item.as_str().map(str::to_owned)).collect()
+}
+
+/// Returns a copy with secrets redacted, because errors end up in logs.
+fn without_secrets(fields: &Map<String, Value>) -> Map<String, Value> {
+    let mut redacted = fields.clone();
+    for (name, value) in &mut redacted {
+        if name.eq_ignore_ascii_case("token") || name == "http_handler_config" {
+            *value = Value::from("<hidden>");
+        }
+    }
+    redacted
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn read(definition: Value) -> Result<WatchDefinition, String> {
+        let mut read = watches(&[definition]).map_err(|problem| problem.why)?;
+        assert_eq!(read.len(), 1);
+        Ok(read.remove(0))
+    }
+
+    #[test]
+    fn decodes_valid_watches() {
+        let plan =
+            |parameters: Value| Plan::parse(parameters.as_object().unwrap().clone()).unwrap();
+        let nodes = || plan(json!({"type": "nodes", "stale": true}));
+        let webhook = |method, headers: &[(&str, &str)], seconds, skip| {
+            let headers: Vec<_> = headers
+                .iter()
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+                .collect();
+            let timeout = Duration::from_secs(seconds);
+            let http = WebhookConfig::new("http://h/x", method, &headers, timeout, skip);
+            Handler::Http(Box::new(http.unwrap()))
+        };
+        let cases = [
+            (
+                json!({"type": "key", "key": "k", "token": "t", "handler": "cat > x"}),
+                plan(json!({"type": "key", "key": "k", "token": "t"})),
+                Handler::Shell("cat > x".to_owned()),
+            ),
+            (
+                json!({"type": "nodes", "stale": true, "args": ["prog", "a b"], "handler_type": "script"}),
+                nodes(),
+                Handler::Args(vec!["prog".to_owned(), "a b".to_owned()]),
+            ),
+            (
+                json!({"type": "nodes", "stale": true, "handler_type": "http", "http_handler_config": {"path": "http://h/x"}}),
+                nodes(),
+                webhook("POST", &[], 10, false),
+            ),
+            (
+                json!({"type": "nodes", "stale": true, "handler_type": "http", "http_handler_config": {
+                    "path": "http://h/x", "method": "PUT", "timeout": "3s", "tls_skip_verify": true,
+                    "header": {"a": ["1", "2"], "b": "3"}}}),
+                nodes(),
+                webhook("PUT", &[("a", "1"), ("a", "2"), ("b", "3")], 3, true),
+            ),
+        ];
+        for (definition, plan, handler) in cases {
+            let read = read(definition.clone());
+            assert_eq!(read, Ok(WatchDefinition { plan, handler }), "{definition}");
+        }
+    }
+
+    #[test]
+    fn documented_examples_are_valid() {
+        const MANUAL: &str = include_str!("../../../docs/guides/watches.md");
+        let example: Value = serde_json::from_str(manual::example(MANUAL, "json watches")).unwrap();
+        let read = watches(example["watches"].as_array().unwrap()).unwrap();
+        assert_eq!(read.len(), 3);
+        // The example's HTTP handler has the default values, except for its header.
+        let headers = [("X-Key".to_owned(), "k1".to_owned())];
+        let url = "https://hooks.example.com/deploy";
+        let http = WebhookConfig::new(url, "POST", &headers, DEFAULT_HTTP_TIMEOUT, false).unwrap();
+        assert_eq!(read[2].handler, Handler::Http(Box::new(http)));
+    }
+
+    #[test]
+    fn rejects_invalid_watches() {
+        let refused = |mut definition: Value, why: &str| {
+            let error = read(definition.clone()).unwrap_err();
+            let fields = definition.as_object_mut().unwrap();
+            for secret in ["token", "Token", "http_handler_config"] {
+                if let Some(value) = fields.get_mut(secret) {
+                    *value = json!("<hidden>");
+                }
+            }
+            assert_eq!(
+                error,
+                format!(
+                    "Failed to {} ({definition}): {}",
+                    if why.starts_with('!') { "setup watch handler" } else { "parse watch" },
+                    why.trim_start_matches('!')
+                )
+            );
+        };
+        for (definition, why) in [
+            (json!({}), "Watch type must be specified"),
+            (json!({"type": "key", "handler": "x"}), "Must specify a single key to watch"),
+            (json!({"type": 1, "handler": "x"}), "Expecting type to be a string"),
+            (
+                json!({"type": "nodes", "handler": "x", "Token": "secret"}),
+                "Invalid parameters: [Token]",
+            ),
+            (
+                json!({"type": "nodes", "handler": "x", "token": {"a": "secret"}}),
+                "Expecting token to be a string",
+            ),
+            (json!({"type": "nodes", "token": "secret"}), "!Must provide watch handler"),
+            (json!({"type": "nodes", "handler": ""}), "!Must provide watch handler"),
+            (json!({"type": "nodes", "handler": 1}), "!Watch handler must be a string"),
+            (json!({"type": "nodes", "handler": null}), "!Watch handler must be a string"),
+            (json!({"type": "nodes", "args": []}), "!Watch args must be a list of strings"),
+            (json!({"type": "nodes", "args": ["a", 1]}), "!Watch args must be a list of strings"),
+            (json!({"type": "nodes", "args": "a"}), "!Watch args must be a list of strings"),
+            (
+                json!({"type": "nodes", "args": ["a"], "handler": "a"}),
+                "!Only one watch handler allowed",
+            ),
+            (
+                json!({"type": "nodes", "handler_type": "mail", "handler": "a"}),
+                "!Handler type 'mail' not recognized",
+            ),
+            (
+                json!({"type": "nodes", "handler_type": 1, "handler": "a"}),
+                "!Watch handler_type must be a string",
+            ),
+            (
+                json!({"type": "nodes", "handler_type": "http"}),
+                "!Handler type 'http' needs http_handler_config",
+            ),
+            (
+                json!({"type": "nodes", "handler_type": "http", "handler": "a"}),
+                "!Only one watch handler allowed",
+            ),
+            (
+                json!({"type": "nodes", "handler_type": "http", "args": ["a"], "http_handler_config": {"path": "http://h"}}),
+                "!Only one watch handler allowed",
+            ),
+            (
+                json!({"type": "nodes", "http_handler_config": {"path": "http://h"}}),
+                "!http_handler_config needs handler_type 'http'",
+            ),
+        ] {
+            refused(definition, why);
+        }
+        for (config, why) in [
+            (json!([]), "http_handler_config must be an object"),
+            (json!({}), "http_handler_config: path must be specified"),
+            (json!({"path": 1}), "http_handler_config: path must be a string"),
+            (
+                json!({"path": "ftp://h"}),
+                "http_handler_config: unsupported URL scheme \"ftp\": use http or https",
+            ),
+            (
+                json!({"path": "http://h", "timeout": "5"}),
+                "http_handler_config: invalid timeout: time: missing unit in duration 5",
+            ),
+            (
+                json!({"path": "http://h", "timeout": "-5s"}),
+                "http_handler_config: timeout must be greater than zero",
+            ),
+            (
+                json!({"path": "http://h", "tls_skip_verify": "yes"}),
+                "http_handler_config: tls_skip_verify must be a boolean",
+            ),
+            (json!({"path": "http://h", "header": ["a"]}), INVALID_HEADER),
+            (json!({"path": "http://h", "header": {"a": [1]}}), INVALID_HEADER),
+            (
+                json!({"path": "http://h", "body": "x", "Header": {}}),
+                "http_handler_config: Invalid parameters: [Header body]",
+            ),
+        ] {
+            let definition =
+                json!({"type": "nodes", "handler_type": "http", "http_handler_config": config});
+            refused(definition, &format!("!{why}"));
+        }
+    }
+}
