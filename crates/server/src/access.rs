@@ -4,6 +4,8 @@
 //! soon as it is applied; the original's followers use a cache instead. Servers elsewhere ask the
 //! ACL datacenter: `remote.rs` is their side, and `source.rs` the other.
 
+use std::sync::Arc;
+
 use acl::{DenialLog, legacy};
 use model::{
     Access, Error, Grant, MANAGEMENT, Permissions, Policy, ResolvedToken, Text, TokenCheck,
@@ -12,7 +14,9 @@ use rpc::Hop;
 use scheduler::Priority;
 use store::View;
 
-use crate::core::Core;
+use crate::datacenters::Datacenters;
+use crate::leadership::LeaderTracker;
+use crate::local::LocalServer;
 
 mod generations;
 pub(crate) mod listing;
@@ -35,76 +39,115 @@ pub(crate) const ROOT_IDS: [&str; 3] = ["allow", "deny", "manage"];
 /// The most bytes of policies that are parsed on the event loop.
 const INLINE_RULES_MAX: usize = 16 << 10;
 
-/// The caches used to resolve tokens.
-#[derive(Default)]
+/// Resolves tokens, and caches the results.
 pub(crate) struct Resolver {
+    local: Arc<LocalServer>,
+    leadership: Arc<LeaderTracker>,
+    datacenters: Arc<Datacenters>,
     policies: PolicyCache,
     privileges: PrivilegesCache,
     remote: RemoteTokens,
     denial_log: DenialLog,
 }
 
-/// Resolves `token` to its permissions, and fails unless it passes `check`.
-pub(crate) async fn authorize(
-    core: &Core,
-    view: &View,
-    token: &Text,
-    check: TokenCheck,
-) -> Result<Permissions, Error> {
-    let acl = &core.config.acl;
-    if !acl.is_enabled() {
-        return Ok(Permissions::unlimited());
-    }
-    match check {
-        // The request needs no permissions. Deny everything, so that a mistaken check fails closed.
-        TokenCheck::Skip => Ok(Permissions::limited(Policy::new([], Access::Deny), true)),
-        TokenCheck::ExistsIfVersion8 if !acl.enforce_version_8 => {
-            Ok(Permissions::limited(Policy::new([], Access::Write), false))
-        }
-        TokenCheck::ExistsIfVersion8 | TokenCheck::Exists | TokenCheck::Management => {
-            let datacenter = core.config.datacenter.as_bytes();
-            let permissions = resolve(core, Hop::First, view, token, datacenter).await?.permissions;
-            let permissions = core.resolver.denial_log.observe(permissions);
-            if check == TokenCheck::Management {
-                permissions.require_management()?;
-            }
-            Ok(permissions)
+impl Resolver {
+    pub(crate) fn new(
+        local: Arc<LocalServer>,
+        leadership: Arc<LeaderTracker>,
+        datacenters: Arc<Datacenters>,
+    ) -> Self {
+        Self {
+            local,
+            leadership,
+            datacenters,
+            policies: PolicyCache::default(),
+            privileges: PrivilegesCache::default(),
+            remote: RemoteTokens::default(),
+            denial_log: DenialLog::default(),
         }
     }
-}
 
-/// Resolves `token` for a member of `datacenter` that enforces ACLs itself.
-pub(crate) async fn grant(
-    core: &Core,
-    hop: Hop,
-    token: &Text,
-    datacenter: &[u8],
-) -> Result<ResolvedToken, Error> {
-    let acl = &core.config.acl;
-    if !acl.is_enabled() {
-        return Ok(ResolvedToken { grant: Grant::Disabled, ttl: acl.ttl, expires_in: None });
-    }
-    let resolved = resolve(core, hop, &core.state.view(), token, datacenter).await;
-    let Resolved { permissions, ttl, expires_in } = match resolved {
-        Err(error) if *error.kind() == Error::AclNotFound => {
-            return Ok(ResolvedToken { grant: Grant::Unknown, ttl: acl.ttl, expires_in: None });
+    /// Resolves `token` to its permissions, and fails unless it passes `check`.
+    pub(crate) async fn authorize(
+        &self,
+        view: &View,
+        token: &Text,
+        check: TokenCheck,
+    ) -> Result<Permissions, Error> {
+        let acl = &self.local.config.acl;
+        if !acl.is_enabled() {
+            return Ok(Permissions::unlimited());
         }
-        resolved => resolved?,
-    };
-    // A grant can't carry the reason.
-    if let Some(error) = permissions.unresolved_denial() {
-        return Err(error);
+        match check {
+            // The request needs no permissions. Deny everything, so that a mistaken check fails closed.
+            TokenCheck::Skip => Ok(Permissions::limited(Policy::new([], Access::Deny), true)),
+            TokenCheck::ExistsIfVersion8 if !acl.enforce_version_8 => {
+                Ok(Permissions::limited(Policy::new([], Access::Write), false))
+            }
+            TokenCheck::ExistsIfVersion8 | TokenCheck::Exists | TokenCheck::Management => {
+                let datacenter = self.local.config.datacenter.as_bytes();
+                let permissions =
+                    resolve(self, Hop::First, view, token, datacenter).await?.permissions;
+                let permissions = self.denial_log.observe(permissions);
+                if check == TokenCheck::Management {
+                    permissions.require_management()?;
+                }
+                Ok(permissions)
+            }
+        }
     }
-    let grant = match permissions.as_partly_enforced() {
-        Some(rules) => Grant::PartlyEnforced(rules.clone()),
-        None => permissions.policy().cloned().map_or(Grant::Everything, Grant::Rules),
-    };
-    Ok(ResolvedToken { grant, ttl, expires_in })
+
+    /// Resolves `token` for a member of `datacenter` that enforces ACLs itself.
+    pub(crate) async fn grant(
+        &self,
+        hop: Hop,
+        token: &Text,
+        datacenter: &[u8],
+    ) -> Result<ResolvedToken, Error> {
+        let acl = &self.local.config.acl;
+        if !acl.is_enabled() {
+            return Ok(ResolvedToken { grant: Grant::Disabled, ttl: acl.ttl, expires_in: None });
+        }
+        let resolved = resolve(self, hop, &self.local.state.view(), token, datacenter).await;
+        let Resolved { permissions, ttl, expires_in } = match resolved {
+            Err(error) if *error.kind() == Error::AclNotFound => {
+                return Ok(ResolvedToken { grant: Grant::Unknown, ttl: acl.ttl, expires_in: None });
+            }
+            resolved => resolved?,
+        };
+        // A grant can't carry the reason.
+        if let Some(error) = permissions.unresolved_denial() {
+            return Err(error);
+        }
+        let grant = match permissions.as_partly_enforced() {
+            Some(rules) => Grant::PartlyEnforced(rules.clone()),
+            None => permissions.policy().cloned().map_or(Grant::Everything, Grant::Rules),
+        };
+        Ok(ResolvedToken { grant, ttl, expires_in })
+    }
+
+    /// Compiles the rules of all tokens, which logs the invalid ones, and returns their number.
+    pub(crate) async fn count_invalid_tokens(&self) -> usize {
+        // Yield after this many tokens, so that other tasks are not starved.
+        const YIELD_INTERVAL: usize = 64;
+        let view = self.local.state.view();
+        let mut broken = 0;
+        for (number, row) in view.tokens().enumerate() {
+            if number % YIELD_INTERVAL == YIELD_INTERVAL - 1 {
+                tokio::task::yield_now().await;
+            }
+            if row.kind != MANAGEMENT && !row.rules.is_empty() {
+                broken +=
+                    usize::from(self.policies.get(row, &self.local.config.acl).await.is_err());
+            }
+        }
+        broken
+    }
 }
 
 /// Returns a grant of the default policy, which must not be cached.
-pub(crate) fn default_grant(core: &Core) -> ResolvedToken {
-    let policy = Policy::new([], core.config.acl.default_policy.access());
+pub(crate) fn default_grant(local: &LocalServer) -> ResolvedToken {
+    let policy = Policy::new([], local.config.acl.default_policy.access());
     ResolvedToken { grant: Grant::Rules(policy), ttl: std::time::Duration::ZERO, expires_in: None }
 }
 
@@ -143,21 +186,4 @@ pub(crate) async fn parsing<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
     if size <= INLINE_RULES_MAX { work() } else { scheduler::offload(Priority::Normal, work).await }
-}
-
-/// Compiles the rules of all tokens, which logs the invalid ones, and returns their number.
-pub(crate) async fn count_invalid_tokens(core: &Core) -> usize {
-    // Yield after this many tokens, so that other tasks are not starved.
-    const YIELD_INTERVAL: usize = 64;
-    let view = core.state.view();
-    let mut broken = 0;
-    for (number, row) in view.tokens().enumerate() {
-        if number % YIELD_INTERVAL == YIELD_INTERVAL - 1 {
-            tokio::task::yield_now().await;
-        }
-        if row.kind != MANAGEMENT && !row.rules.is_empty() {
-            broken += usize::from(core.resolver.policies.get(row, &core.config.acl).await.is_err());
-        }
-    }
-    broken
 }

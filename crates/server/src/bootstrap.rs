@@ -26,6 +26,7 @@
 
 use std::fmt;
 use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use consensus::{NodeId, Peer};
@@ -36,8 +37,8 @@ use rpc::{CallError, Hop, OperateOptions, Request, Response};
 use tokio::time::{Instant, sleep};
 
 use crate::BootstrapMode;
-use crate::core::Core;
 use crate::directory::{self, ServerInfo};
+use crate::local::LocalServer;
 
 /// How long a promise binds a server to one bootstrapper.
 const PROMISE_DURATION: Duration = Duration::from_secs(20);
@@ -54,14 +55,14 @@ const RETRY: Duration = Duration::from_millis(500);
 
 /// This server's promise to support only one bootstrapper, like a promise in Paxos.
 #[derive(Debug)]
-pub(crate) struct BootstrapPromise {
+struct BootstrapPromise {
     started: Instant,
     /// The bootstrapper that holds the promise, and when the promise expires.
     given: Option<(NodeId, Instant)>,
 }
 
 impl BootstrapPromise {
-    pub(crate) fn new() -> Self {
+    fn new() -> Self {
         Self { started: Instant::now(), given: None }
     }
 
@@ -88,23 +89,185 @@ impl BootstrapPromise {
     }
 }
 
-/// Handles a bootstrapper's request for a promise.
-pub(crate) async fn promise(
-    core: &Core,
-    bootstrapper: NodeId,
-    promiser: NodeId,
-) -> Result<(), Error> {
-    let refused = |reason: &str| Err(Error::Unavailable(reason.to_owned()));
-    if promiser != core.consensus.id() {
-        return refused("this server's Raft id has changed");
+/// This server's side of the protocol, as a bootstrapper and as a future member.
+pub(crate) struct Bootstrapper {
+    local: Arc<LocalServer>,
+    promise: Mutex<BootstrapPromise>,
+}
+
+impl Bootstrapper {
+    pub(crate) fn new(local: Arc<LocalServer>) -> Self {
+        Self { local, promise: Mutex::new(BootstrapPromise::new()) }
     }
-    if !matches!(core.start, BootstrapMode::Expect(_)) {
-        return refused("this server was not started with -bootstrap-expect");
+
+    fn lock_promise(&self) -> MutexGuard<'_, BootstrapPromise> {
+        self.promise.lock().unwrap_or_else(PoisonError::into_inner)
     }
-    if core.consensus.initialized().await {
-        return refused("this server already belongs to a cluster");
+
+    /// Forms a cluster if the bootstrap mode asks for it. Never returns.
+    pub(crate) async fn run(&self) {
+        match (self.local.start, &self.local.gossip) {
+            (BootstrapMode::Expect(expected), Some(gossip)) => {
+                self.run_expecting(gossip, expected).await;
+            }
+            (BootstrapMode::BootstrapUnlessFound(wait_max), Some(gossip)) => {
+                self.run_alone(gossip, wait_max).await;
+            }
+            (BootstrapMode::Join | BootstrapMode::Bootstrap, _) | (_, None) => {}
+        }
+        std::future::pending().await
     }
-    core.promise().give(bootstrapper, Instant::now()).map_err(Error::Unavailable)
+
+    /// Handles a bootstrapper's request for a promise.
+    pub(crate) async fn promise(
+        &self,
+        bootstrapper: NodeId,
+        promiser: NodeId,
+    ) -> Result<(), Error> {
+        let refused = |reason: &str| Err(Error::Unavailable(reason.to_owned()));
+        if promiser != self.local.consensus.id() {
+            return refused("this server's Raft id has changed");
+        }
+        if !matches!(self.local.start, BootstrapMode::Expect(_)) {
+            return refused("this server was not started with -bootstrap-expect");
+        }
+        if self.local.consensus.initialized().await {
+            return refused("this server already belongs to a cluster");
+        }
+        self.lock_promise().give(bootstrapper, Instant::now()).map_err(Error::Unavailable)
+    }
+
+    /// Waits for the expected servers and bootstraps with them. Returns once this server has a cluster
+    /// or has found an existing one.
+    async fn run_expecting(&self, gossip: &Gossip, expected: usize) {
+        if self.local.consensus.initialized().await {
+            tracing::info!("Raft data found, disabling bootstrap mode");
+            let members = self.local.consensus.members().await;
+            if members.is_ok_and(|(voters, others)| voters.is_empty() && others.is_empty()) {
+                // The bootstrapper may have lost its disk before it replicated the configuration.
+                tracing::warn!(
+                    "this server has voted but has no Raft configuration; if no leader adds it, stop it and empty its data directory"
+                );
+            }
+            return;
+        }
+        let mut events = gossip.subscribe();
+        let mut last_reason = String::new();
+        loop {
+            if self.local.consensus.initialized().await {
+                return;
+            }
+            let reason = match plan(
+                &local_server(&self.local, expected),
+                expected,
+                others(&self.local, gossip),
+            ) {
+                Plan::Wait(reason) => reason,
+                Plan::Bootstrap(members) => match self.bootstrap(gossip, &members).await {
+                    Attempt::Bootstrapped => return,
+                    Attempt::NotNeeded(server) => {
+                        tracing::info!(
+                            "Existing Raft peers reported by {server}, disabling bootstrap mode"
+                        );
+                        return;
+                    }
+                    Attempt::Failed(reason) => reason,
+                },
+            };
+            if reason != last_reason {
+                tracing::info!("no cluster yet: {reason}");
+                last_reason = reason;
+            }
+            wait(&mut events).await;
+        }
+    }
+
+    /// Bootstraps a single-server cluster, unless another server already has a cluster.
+    ///
+    /// Waits up to `wait_max` to discover other servers. Every discovered server must respond before
+    /// this one bootstraps, however long that takes.
+    async fn run_alone(&self, gossip: &Gossip, wait_max: Duration) {
+        let started = Instant::now();
+        let mut events = gossip.subscribe();
+        let mut last_reason = String::new();
+        loop {
+            if self.local.consensus.initialized().await {
+                return;
+            }
+            let others = others(&self.local, gossip);
+            let reason = if others.is_empty() && started.elapsed() < wait_max {
+                "looking for other servers, one of which may have a cluster already".to_owned()
+            } else {
+                let responses =
+                    join_all(others.iter().map(|server| ask_for_peers(&self.local, server))).await;
+                match responses.into_iter().find_map(Result::err) {
+                    None => {
+                        let me = local_server(&self.local, 1).peer().into_iter().collect();
+                        match self.local.consensus.bootstrap(me).await {
+                            Ok(()) => return,
+                            Err(error) => error.to_string(),
+                        }
+                    }
+                    Some(Attempt::NotNeeded(server)) => {
+                        tracing::info!(
+                            "Existing Raft peers reported by {server}, disabling bootstrap mode"
+                        );
+                        return;
+                    }
+                    Some(Attempt::Failed(reason)) => reason,
+                    Some(Attempt::Bootstrapped) => return,
+                }
+            };
+            if reason != last_reason {
+                tracing::info!("no cluster yet: {reason}");
+                last_reason = reason;
+            }
+            wait(&mut events).await;
+        }
+    }
+
+    async fn bootstrap(&self, gossip: &Gossip, members: &[ServerInfo]) -> Attempt {
+        let me = self.local.consensus.id();
+        if let Err(reason) = self.lock_promise().give(me, Instant::now()) {
+            return Attempt::Failed(reason);
+        }
+        let attempt = self.try_bootstrap(gossip, members).await;
+        if attempt != Attempt::Bootstrapped {
+            self.lock_promise().release();
+        }
+        attempt
+    }
+
+    async fn try_bootstrap(&self, gossip: &Gossip, members: &[ServerInfo]) -> Attempt {
+        let started = Instant::now();
+        let me = self.local.consensus.id();
+        let responses = async {
+            let promises = members.iter().filter(|member| member.id != Some(me));
+            let promises =
+                join_all(promises.map(|member| ask_for_promise(&self.local, me, member))).await;
+            promises.into_iter().collect::<Result<(), _>>()?;
+            let others = others(&self.local, gossip);
+            join_all(others.iter().map(|server| ask_for_peers(&self.local, server)))
+                .await
+                .into_iter()
+                .collect::<Result<(), _>>()
+        };
+        match tokio::time::timeout(ATTEMPT_TIMEOUT, responses).await {
+            Ok(Ok(())) => {}
+            Ok(Err(attempt)) => return attempt,
+            Err(_) => return Attempt::Failed("timed out waiting for the other servers".to_owned()),
+        }
+        if started.elapsed() >= ATTEMPT_TIMEOUT {
+            return Attempt::Failed("the bootstrap attempt timed out".to_owned());
+        }
+        let voters: Vec<Peer> = members.iter().filter_map(ServerInfo::peer).collect();
+        let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
+        tracing::info!("bootstrapping a cluster with servers {}", names.join(", "));
+        match self.local.consensus.bootstrap(voters).await {
+            Ok(()) => Attempt::Bootstrapped,
+            Err(error) => Attempt::Failed(error.to_string()),
+        }
+    }
 }
 
 /// The outcome of a bootstrap attempt.
@@ -115,90 +278,6 @@ enum Attempt {
     NotNeeded(String),
     /// The attempt failed for this reason and can be retried.
     Failed(String),
-}
-
-/// Waits for the expected servers and bootstraps with them. Returns once this server has a cluster
-/// or has found an existing one.
-pub(crate) async fn run(core: &Core, gossip: &Gossip, expected: usize) {
-    if core.consensus.initialized().await {
-        tracing::info!("Raft data found, disabling bootstrap mode");
-        let members = core.consensus.members().await;
-        if members.is_ok_and(|(voters, others)| voters.is_empty() && others.is_empty()) {
-            // The bootstrapper may have lost its disk before it replicated the configuration.
-            tracing::warn!(
-                "this server has voted but has no Raft configuration; if no leader adds it, stop it and empty its data directory"
-            );
-        }
-        return;
-    }
-    let mut events = gossip.subscribe();
-    let mut last_reason = String::new();
-    loop {
-        if core.consensus.initialized().await {
-            return;
-        }
-        let reason = match plan(&local_server(core, expected), expected, others(core, gossip)) {
-            Plan::Wait(reason) => reason,
-            Plan::Bootstrap(members) => match bootstrap(core, gossip, &members).await {
-                Attempt::Bootstrapped => return,
-                Attempt::NotNeeded(server) => {
-                    tracing::info!(
-                        "Existing Raft peers reported by {server}, disabling bootstrap mode"
-                    );
-                    return;
-                }
-                Attempt::Failed(reason) => reason,
-            },
-        };
-        if reason != last_reason {
-            tracing::info!("no cluster yet: {reason}");
-            last_reason = reason;
-        }
-        wait(&mut events).await;
-    }
-}
-
-/// Bootstraps a single-server cluster, unless another server already has a cluster.
-///
-/// Waits up to `wait_max` to discover other servers. Every discovered server must respond before
-/// this one bootstraps, however long that takes.
-pub(crate) async fn run_alone(core: &Core, gossip: &Gossip, wait_max: Duration) {
-    let started = Instant::now();
-    let mut events = gossip.subscribe();
-    let mut last_reason = String::new();
-    loop {
-        if core.consensus.initialized().await {
-            return;
-        }
-        let others = others(core, gossip);
-        let reason = if others.is_empty() && started.elapsed() < wait_max {
-            "looking for other servers, one of which may have a cluster already".to_owned()
-        } else {
-            let responses = join_all(others.iter().map(|server| ask_for_peers(core, server))).await;
-            match responses.into_iter().find_map(Result::err) {
-                None => {
-                    let me = local_server(core, 1).peer().into_iter().collect();
-                    match core.consensus.bootstrap(me).await {
-                        Ok(()) => return,
-                        Err(error) => error.to_string(),
-                    }
-                }
-                Some(Attempt::NotNeeded(server)) => {
-                    tracing::info!(
-                        "Existing Raft peers reported by {server}, disabling bootstrap mode"
-                    );
-                    return;
-                }
-                Some(Attempt::Failed(reason)) => reason,
-                Some(Attempt::Bootstrapped) => return,
-            }
-        };
-        if reason != last_reason {
-            tracing::info!("no cluster yet: {reason}");
-            last_reason = reason;
-        }
-        wait(&mut events).await;
-    }
 }
 
 /// Waits for a gossip event, or for [`RETRY`] at most.
@@ -212,21 +291,24 @@ async fn wait(events: &mut Events) {
     while events.try_next().is_some() {}
 }
 
-fn local_server(core: &Core, expected: usize) -> ServerInfo {
+fn local_server(local: &LocalServer, expected: usize) -> ServerInfo {
     ServerInfo {
-        name: core.config.node_name.clone(),
-        address: std::net::SocketAddr::new(core.config.advertise_address, core.config.server_port),
-        datacenter: core.config.datacenter.clone(),
-        id: Some(core.consensus.id()),
+        name: local.config.node_name.clone(),
+        address: std::net::SocketAddr::new(
+            local.config.advertise_address,
+            local.config.server_port,
+        ),
+        datacenter: local.config.datacenter.clone(),
+        id: Some(local.consensus.id()),
         bootstrap_mode: BootstrapMode::Expect(expected),
         status: gossip::Status::Alive,
     }
 }
 
 /// All other servers of the datacenter that are alive.
-fn others(core: &Core, gossip: &Gossip) -> Vec<ServerInfo> {
-    let mut servers = directory::servers(gossip, &core.config.datacenter);
-    servers.retain(|server| server.is_alive() && server.name != core.config.node_name);
+fn others(local: &LocalServer, gossip: &Gossip) -> Vec<ServerInfo> {
+    let mut servers = directory::servers(gossip, &local.config.datacenter);
+    servers.retain(|server| server.is_alive() && server.name != local.config.node_name);
     servers
 }
 
@@ -272,60 +354,22 @@ fn plan(local_server: &ServerInfo, expected: usize, others: Vec<ServerInfo>) -> 
     Plan::Bootstrap(members)
 }
 
-async fn bootstrap(core: &Core, gossip: &Gossip, members: &[ServerInfo]) -> Attempt {
-    let me = core.consensus.id();
-    if let Err(reason) = core.promise().give(me, Instant::now()) {
-        return Attempt::Failed(reason);
-    }
-    let attempt = try_bootstrap(core, gossip, members).await;
-    if attempt != Attempt::Bootstrapped {
-        core.promise().release();
-    }
-    attempt
-}
-
-async fn try_bootstrap(core: &Core, gossip: &Gossip, members: &[ServerInfo]) -> Attempt {
-    let started = Instant::now();
-    let me = core.consensus.id();
-    let responses = async {
-        let promises = members.iter().filter(|member| member.id != Some(me));
-        let promises = join_all(promises.map(|member| ask_for_promise(core, me, member))).await;
-        promises.into_iter().collect::<Result<(), _>>()?;
-        let others = others(core, gossip);
-        join_all(others.iter().map(|server| ask_for_peers(core, server)))
-            .await
-            .into_iter()
-            .collect::<Result<(), _>>()
-    };
-    match tokio::time::timeout(ATTEMPT_TIMEOUT, responses).await {
-        Ok(Ok(())) => {}
-        Ok(Err(attempt)) => return attempt,
-        Err(_) => return Attempt::Failed("timed out waiting for the other servers".to_owned()),
-    }
-    if started.elapsed() >= ATTEMPT_TIMEOUT {
-        return Attempt::Failed("the bootstrap attempt timed out".to_owned());
-    }
-    let voters: Vec<Peer> = members.iter().filter_map(ServerInfo::peer).collect();
-    let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
-    tracing::info!("bootstrapping a cluster with servers {}", names.join(", "));
-    match core.consensus.bootstrap(voters).await {
-        Ok(()) => Attempt::Bootstrapped,
-        Err(error) => Attempt::Failed(error.to_string()),
-    }
-}
-
-async fn ask_for_promise(core: &Core, me: NodeId, member: &ServerInfo) -> Result<(), Attempt> {
+async fn ask_for_promise(
+    local: &LocalServer,
+    me: NodeId,
+    member: &ServerInfo,
+) -> Result<(), Attempt> {
     let promise =
         Operation::BootstrapPromise { bootstrapper: me, server: member.id.unwrap_or_default() };
-    match ask(core, member, promise).await {
+    match ask(local, member, promise).await {
         Ok(OperationResponse::Nothing) => Ok(()),
         Ok(_) => Err(call_failed(member, &"unexpected response type")),
         Err(error) => Err(call_failed(member, &error)),
     }
 }
 
-async fn ask_for_peers(core: &Core, server: &ServerInfo) -> Result<(), Attempt> {
-    match ask(core, server, Operation::Peers).await {
+async fn ask_for_peers(local: &LocalServer, server: &ServerInfo) -> Result<(), Attempt> {
+    match ask(local, server, Operation::Peers).await {
         Ok(OperationResponse::Peers(peers)) if peers.ids.is_empty() => Ok(()),
         Ok(OperationResponse::Peers(_)) => Err(Attempt::NotNeeded(server.name.clone())),
         Ok(_) => Err(call_failed(server, &"unexpected response type")),
@@ -338,12 +382,12 @@ fn call_failed(server: &ServerInfo, reason: &dyn fmt::Display) -> Attempt {
 }
 
 async fn ask(
-    core: &Core,
+    local: &LocalServer,
     server: &ServerInfo,
     operation: Operation,
 ) -> Result<OperationResponse, CallError> {
     let request = Request::Operate(operation, OperateOptions::default());
-    match core.rpc.call(&server.address(), Hop::First, request).await? {
+    match local.rpc.call(&server.address(), Hop::First, request).await? {
         Response::Operate(outcome) => Ok(outcome),
         Response::Read(_) | Response::Write(_) | Response::Ping => {
             Err(CallError::OutcomeUnknown("unexpected response type".to_owned()))

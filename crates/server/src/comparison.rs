@@ -18,12 +18,12 @@ use model::FeatureLevel;
 use rpc::ServerAddress;
 
 pub(crate) use self::history::History;
-use crate::core::Core;
 use crate::directory::{self, ServerInfo};
+use crate::local::LocalServer;
 
 /// Returns the address and level of a server, if gossip knows it.
-pub(crate) fn locate(core: &Core, id: NodeId) -> Option<(ServerAddress, FeatureLevel)> {
-    let members = directory::server_members(core.gossip.as_ref()?);
+pub(crate) fn locate(local: &LocalServer, id: NodeId) -> Option<(ServerAddress, FeatureLevel)> {
+    let members = directory::server_members(local.gossip.as_ref()?);
     let servers = members.iter().filter_map(|it| Some((ServerInfo::from_member(it)?, it)));
     // A renamed server is known under both names for a while.
     let (server, member) =

@@ -11,18 +11,16 @@ mod table;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use model::{ServerRole, Text};
+use model::Text;
 use rpc::{Hop, ServerError};
 use tokio::task::JoinSet;
 
-pub(crate) use self::distance::{coordinates, list, nearest};
-pub(crate) use self::forward::{operate, read, write};
-pub(crate) use self::snapshots::{restore, save};
 use self::table::Table;
-use crate::core::Core;
+use crate::local::LocalServer;
 
 /// What a server knows about other datacenters. It is updated on demand, so it costs nothing at rest.
 pub(crate) struct Datacenters {
+    local: Arc<LocalServer>,
     table: Mutex<Arc<Table>>,
     ranking: Mutex<distance::Ranking>,
     /// The tasks that probe paths and relay snapshots; `None` after the shutdown.
@@ -30,9 +28,9 @@ pub(crate) struct Datacenters {
 }
 
 impl Datacenters {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(local: Arc<LocalServer>) -> Self {
         let tasks = Mutex::new(Some(JoinSet::new()));
-        Self { table: Mutex::default(), ranking: Mutex::default(), tasks }
+        Self { local, table: Mutex::default(), ranking: Mutex::default(), tasks }
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
@@ -49,51 +47,42 @@ impl Datacenters {
             tasks.shutdown().await;
         }
     }
+
+    /// Returns the other datacenters by name, including those whose servers have all failed.
+    pub(crate) fn known(&self) -> Vec<Text> {
+        Table::current(self).by_name.keys().cloned().collect()
+    }
+
+    /// Probes the datacenters whose servers have all failed in gossip, so that [`Self::nearest`] lists those
+    /// that still respond.
+    pub(crate) fn probe_failed(&self) {
+        let table = Table::current(self);
+        for datacenter in
+            table.by_name.values().filter(|it| it.servers.iter().all(|it| it.is_failed))
+        {
+            let _demand = datacenter.demand.begin();
+            for path in datacenter.paths() {
+                path.activate(self);
+            }
+        }
+    }
+
+    /// Returns the hop with which the pipelines serve a member's request for `datacenter`.
+    ///
+    /// A request from the WAN is refused unless it is for this datacenter. That happens when this server
+    /// has taken over the address of another one.
+    pub(crate) fn admit(&self, hop: Hop, datacenter: &[u8]) -> Result<Hop, ServerError> {
+        match hop {
+            Hop::First | Hop::FirstFrom(_) => Ok(Hop::First),
+            Hop::Forwarded | Hop::ForwardedFrom(_) => Ok(Hop::Forwarded),
+            Hop::Wan | Hop::WanFrom(_) if datacenter == self.local.config.datacenter.as_bytes() => {
+                Ok(Hop::First)
+            }
+            Hop::Wan | Hop::WanFrom(_) => Err(ServerError::NotLeader),
+        }
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Returns the other datacenters by name, including those whose servers have all failed.
-pub(crate) fn known(core: &Core) -> Vec<Text> {
-    Table::current(core).by_name.keys().cloned().collect()
-}
-
-/// Probes the datacenters whose servers have all failed in gossip, so that [`nearest`] lists those
-/// that still respond.
-pub(crate) fn probe_failed(core: &Core) {
-    let table = Table::current(core);
-    for datacenter in table.by_name.values().filter(|it| it.servers.iter().all(|it| it.is_failed)) {
-        let _demand = datacenter.demand.begin();
-        for path in datacenter.paths() {
-            path.activate(core);
-        }
-    }
-}
-
-/// Returns the hop with which the pipelines serve a member's request for `datacenter`.
-///
-/// A request from the WAN is refused unless it is for this datacenter. That happens when this server
-/// has taken over the address of another one.
-pub(crate) fn admit(core: &Core, hop: Hop, datacenter: &[u8]) -> Result<Hop, ServerError> {
-    match hop {
-        Hop::First | Hop::FirstFrom(_) => Ok(Hop::First),
-        Hop::Forwarded | Hop::ForwardedFrom(_) => Ok(Hop::Forwarded),
-        Hop::Wan | Hop::WanFrom(_) if datacenter == core.config.datacenter.as_bytes() => {
-            Ok(Hop::First)
-        }
-        Hop::Wan | Hop::WanFrom(_) => Err(ServerError::NotLeader),
-    }
-}
-
-/// Returns this server's response to a probe.
-pub(crate) fn role(core: &Core) -> ServerRole {
-    if core.leads() {
-        ServerRole::Leader
-    } else if core.knows_leader() {
-        ServerRole::Follower
-    } else {
-        ServerRole::Leaderless
-    }
 }

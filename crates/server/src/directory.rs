@@ -24,8 +24,8 @@ use gossip::{Gossip, Member, Status, TagsError};
 use model::FeatureLevel;
 use rpc::ServerAddress;
 
-use crate::core::Core;
 pub(crate) use crate::levels::require as require_level;
+use crate::local::LocalServer;
 use crate::{BootstrapMode, Config};
 
 const ROLE: &str = "role";
@@ -148,8 +148,8 @@ pub(crate) fn reported_level(member: &Member) -> Option<FeatureLevel> {
 }
 
 /// Returns the level of the server with this name, if gossip knows it.
-pub(crate) fn level_of(core: &Core, name: &str) -> Option<FeatureLevel> {
-    let servers = server_members(core.gossip.as_ref()?);
+pub(crate) fn level_of(local: &LocalServer, name: &str) -> Option<FeatureLevel> {
+    let servers = server_members(local.gossip.as_ref()?);
     reported_level(servers.iter().find(|server| server.name == name)?)
 }
 
@@ -189,7 +189,7 @@ pub(crate) fn tags(
 
 /// Sets or removes tags of this server. Nothing is gossiped unless they change.
 pub(crate) fn update_tags<const N: usize>(
-    core: &Core,
+    local: &LocalServer,
     pool: &Gossip,
     changes: [(&str, Option<String>); N],
 ) -> Result<(), TagsError> {
@@ -197,7 +197,7 @@ pub(crate) fn update_tags<const N: usize>(
     let mut tags = before.clone();
     // The pool applies tags asynchronously, so those from the start may still be missing.
     if !tags.contains_key(RAFT) {
-        tags = self::tags(tags, &core.config, core.start, core.consensus.id());
+        tags = self::tags(tags, &local.config, local.start, local.consensus.id());
     }
     for (name, value) in changes {
         match value {

@@ -13,7 +13,7 @@ use store::{Read, WatchSet};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::core::Core;
-use crate::{datacenters, read, route};
+use crate::{read, route};
 
 /// The time for all failovers of a query, so that HTTP responds within 2 s and DNS within 1 s.
 const HTTP_TIMEOUT: Duration = Duration::from_millis(1800);
@@ -46,15 +46,15 @@ async fn execute_remotely(
     executed: &mut QueryResult,
 ) -> Option<Meta> {
     let query = execute.query.clone();
-    let view = core.state.view();
+    let view = core.local.state.view();
     let explained = (QueryExplain { query }).read(&view, &mut WatchSet::disabled()).response;
     drop(view);
     let ExplainedQuery(query) = explained.ok()?;
     if query.service.nearest_n <= 0 && query.service.named_datacenters().next().is_none() {
         return None;
     }
-    datacenters::probe_failed(core);
-    let datacenters = failover_order(&datacenters::nearest(core), &query.service);
+    core.datacenters.probe_failed();
+    let datacenters = failover_order(&core.datacenters.nearest(), &query.service);
     let timeout = match execute.options.detail {
         ResultDetail::Full => HTTP_TIMEOUT,
         ResultDetail::Endpoints { .. } => DNS_TIMEOUT,

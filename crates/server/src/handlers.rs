@@ -14,7 +14,7 @@ use rpc::{
 };
 
 use crate::core::Core;
-use crate::{access, datacenters, downgrade, operate, read, restore, save, write};
+use crate::{access, downgrade, operate, read, restore, save, write};
 
 /// Serves in-process requests.
 pub(crate) struct LocalBackend(pub(crate) Arc<Core>);
@@ -72,12 +72,12 @@ impl Backend for LocalBackend {
         let core = Arc::clone(&self.0);
         Box::pin(async move {
             let is_anonymous_lookup = options.token.is_empty()
-                && core.is_local(&options.datacenter)
+                && core.local.serves(&options.datacenter)
                 && matches!(operation, Operation::ResolveToken | Operation::ResolveRules(_));
             match operate::operate(&core, Hop::First, operation, options).await {
                 // `consul join` and `consul members` must work on a server that has no cluster yet.
                 Err(ServerError::NotLeader) if is_anonymous_lookup => {
-                    Ok(OperationResponse::Policy(Box::new(access::default_grant(&core))))
+                    Ok(OperationResponse::Policy(Box::new(access::default_grant(&core.local))))
                 }
                 outcome => outcome.map_err(caller_error),
             }
@@ -104,7 +104,7 @@ impl RpcHandler for MemberHandler {
     ) -> BoxFuture<'static, Result<Response, ServerError>> {
         let core = Arc::clone(&self.0);
         let level = hop.sender_level();
-        let hop = match datacenters::admit(&core, hop, request.datacenter()) {
+        let hop = match core.datacenters.admit(hop, request.datacenter()) {
             Ok(hop) => hop,
             Err(error) => return Box::pin(std::future::ready(Err(error))),
         };
@@ -133,7 +133,7 @@ impl RpcHandler for MemberHandler {
     ) -> BoxFuture<'static, Result<SnapshotStream, ServerError>> {
         let core = Arc::clone(&self.0);
         Box::pin(async move {
-            let hop = datacenters::admit(&core, hop, &options.datacenter)?;
+            let hop = core.datacenters.admit(hop, &options.datacenter)?;
             save::save(&core, hop, options).await
         })
     }
@@ -146,13 +146,13 @@ impl RpcHandler for MemberHandler {
     ) -> BoxFuture<'static, Result<RestoreSummary, ServerError>> {
         let core = Arc::clone(&self.0);
         Box::pin(async move {
-            let hop = datacenters::admit(&core, hop, &options.datacenter)?;
+            let hop = core.datacenters.admit(hop, &options.datacenter)?;
             restore::restore(&core, hop, options, archive).await
         })
     }
 
     fn raft_message(&self, message: Bytes) -> BoxFuture<'static, Bytes> {
         let core = Arc::clone(&self.0);
-        Box::pin(async move { core.consensus.handle(message).await })
+        Box::pin(async move { core.local.consensus.handle(message).await })
     }
 }

@@ -5,15 +5,16 @@
 
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all, join3};
+use futures::future::{join_all, join3};
 use gossip::{KeyOperation, KeyReport, Status};
 use model::{Error, FeatureLevel, KeyringPool, KeyringVerb, Operation, OperationResponse, Text};
 use rpc::{Hop, OperateOptions, Request, Response};
 use tokio::time::timeout;
 
-use crate::core::Core;
+use crate::datacenters::Datacenters;
 use crate::directory::{self, ServerInfo};
-use crate::{datacenters, operate, route};
+use crate::local::LocalServer;
+use crate::route;
 
 /// How long members may take to respond to a keyring query.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,29 +23,30 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(5);
 const SERVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs an operation on all pools. The reports are in the order WAN, local LAN, other LANs.
-///
-/// The future is boxed because it calls the operation pipeline, which calls it.
-pub(crate) fn all_pools<'a>(
-    core: &'a Core,
-    verb: &'a KeyringVerb,
-    token: &'a Text,
-) -> BoxFuture<'a, Result<Vec<KeyringPool>, Error>> {
-    Box::pin(async move {
-        if core.gossip.is_none() {
-            return Err(Error::Unavailable("gossip is not enabled on this server".to_owned()));
-        }
-        let mut others = datacenters::known(core);
-        others.retain(|name| *name != *core.config.datacenter);
-        let others = join_all(others.iter().map(|name| remote_lan(core, name, verb, token)));
-        let (wan, lan, others) =
-            join3(wan(core, verb, token), own_pool(core, false, verb), others).await;
-        Ok(wan.into_iter().chain(lan).chain(others.into_iter().flatten()).collect())
-    })
+pub(crate) async fn all_pools(
+    local: &LocalServer,
+    datacenters: &Datacenters,
+    verb: &KeyringVerb,
+    token: &Text,
+) -> Result<Vec<KeyringPool>, Error> {
+    if local.gossip.is_none() {
+        return Err(Error::Unavailable("gossip is not enabled on this server".to_owned()));
+    }
+    let mut others = datacenters.known();
+    others.retain(|name| *name != *local.config.datacenter);
+    let others = join_all(others.iter().map(|name| remote_lan(datacenters, name, verb, token)));
+    let (wan, lan, others) =
+        join3(wan(local, verb, token), own_pool(local, false, verb), others).await;
+    Ok(wan.into_iter().chain(lan).chain(others.into_iter().flatten()).collect())
 }
 
 /// Runs an operation on this server's WAN or LAN pool; `None` if it has no such pool.
-pub(crate) async fn own_pool(core: &Core, wan: bool, verb: &KeyringVerb) -> Option<KeyringPool> {
-    let gossip = if wan { core.wan.as_ref() } else { core.gossip.as_ref() }?;
+pub(crate) async fn own_pool(
+    local: &LocalServer,
+    wan: bool,
+    verb: &KeyringVerb,
+) -> Option<KeyringPool> {
+    let gossip = if wan { local.wan.as_ref() } else { local.gossip.as_ref() }?;
     let operation = match verb {
         KeyringVerb::List => KeyOperation::List,
         KeyringVerb::Install(key) => KeyOperation::Install(key.clone()),
@@ -55,7 +57,7 @@ pub(crate) async fn own_pool(core: &Core, wan: bool, verb: &KeyringVerb) -> Opti
         gossip.keys(operation, MEMBERS_TIMEOUT).await;
     let mut pool = KeyringPool {
         wan,
-        datacenter: core.config.datacenter.clone(),
+        datacenter: local.config.datacenter.clone(),
         messages: errors,
         keys: keys.into_iter().map(|(key, count)| (key, count as u64)).collect(),
         members: members as u64,
@@ -77,25 +79,25 @@ fn count_failures(mut pool: KeyringPool) -> KeyringPool {
 
 /// Runs an operation on the WAN pool, and on the WAN keyrings of local servers outside of it. These
 /// could never join if they missed a key rotation.
-async fn wan(core: &Core, verb: &KeyringVerb, token: &Text) -> Option<KeyringPool> {
-    let outside = servers_outside_wan(core);
-    let others = join_all(outside.iter().map(|server| wan_of(core, server, verb, token)));
-    let (own, others) = futures::future::join(own_pool(core, true, verb), others).await;
+async fn wan(local: &LocalServer, verb: &KeyringVerb, token: &Text) -> Option<KeyringPool> {
+    let outside = servers_outside_wan(local);
+    let others = join_all(outside.iter().map(|server| wan_of(local, server, verb, token)));
+    let (own, others) = futures::future::join(own_pool(local, true, verb), others).await;
     own.into_iter().chain(others.into_iter().flatten()).reduce(merge).map(count_failures)
 }
 
 /// Returns the other alive servers of this datacenter that may have a WAN pool, but aren't in ours.
-fn servers_outside_wan(core: &Core) -> Vec<ServerInfo> {
-    let Some(lan) = &core.gossip else {
+fn servers_outside_wan(local: &LocalServer) -> Vec<ServerInfo> {
+    let Some(lan) = &local.gossip else {
         return Vec::new();
     };
-    let mut servers = directory::servers(lan, &core.config.datacenter);
+    let mut servers = directory::servers(lan, &local.config.datacenter);
     servers.retain(|server| {
         let level = lan.member(&server.name).and_then(|mut it| it.tags.remove(FeatureLevel::TAG));
         let wan_name = format!("{}.{}", server.name, server.datacenter);
-        let in_wan = core.wan.as_ref().and_then(|wan| wan.member(&wan_name));
+        let in_wan = local.wan.as_ref().and_then(|wan| wan.member(&wan_name));
         server.is_alive()
-            && server.id != Some(core.consensus.id())
+            && server.id != Some(local.consensus.id())
             && FeatureLevel::from_tag(level.as_deref()) >= FeatureLevel::Three
             && in_wan.is_none_or(|member| member.status != Status::Alive)
     });
@@ -104,14 +106,14 @@ fn servers_outside_wan(core: &Core) -> Vec<ServerInfo> {
 
 /// Asks a server of this datacenter to run an operation on its WAN pool.
 async fn wan_of(
-    core: &Core,
+    local: &LocalServer,
     server: &ServerInfo,
     verb: &KeyringVerb,
     token: &Text,
 ) -> Vec<KeyringPool> {
     let operation = Operation::PoolKeyring { wan: true, verb: verb.clone() };
     let options = OperateOptions { token: token.clone(), ..OperateOptions::default() };
-    let call = core.rpc.call(&server.address(), Hop::First, Request::Operate(operation, options));
+    let call = local.rpc.call(&server.address(), Hop::First, Request::Operate(operation, options));
     reports(call).await.unwrap_or_else(|reason| {
         vec![KeyringPool {
             wan: true,
@@ -138,7 +140,7 @@ fn merge(mut total: KeyringPool, other: KeyringPool) -> KeyringPool {
 
 /// Asks another datacenter to run an operation on its LAN pool.
 async fn remote_lan(
-    core: &Core,
+    datacenters: &Datacenters,
     datacenter: &Text,
     verb: &KeyringVerb,
     token: &Text,
@@ -147,7 +149,7 @@ async fn remote_lan(
     let options =
         OperateOptions { token: token.clone(), datacenter: datacenter.clone(), stale: false };
     let call = async {
-        operate::operate(core, Hop::First, operation, options).await.map(Response::Operate)
+        datacenters.operate(Hop::First, &operation, &options).await.map(Response::Operate)
     };
     reports(call).await.unwrap_or_else(|mut error| {
         if *verb != KeyringVerb::List {

@@ -12,22 +12,31 @@ mod reconcile;
 mod sessions;
 mod token_expiry;
 
+use std::collections::BTreeSet;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus::NodeId;
 use gossip::{Event, Events, Gossip, Member, Status};
 use model::Error;
 use scheduler::profile::label;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use self::reconcile::{CatalogMember, Sweep};
+use self::autopilot::Autopilot;
+use self::comparison::Comparisons;
+use self::reconcile::{Catalog, CatalogMember, Sweep};
 
 pub(crate) use self::acl::ensure_tokens;
 pub(crate) use self::sessions::{SessionTimers, renew};
 
+use crate::access::Resolver;
 use crate::comparison::repair;
 use crate::core::Core;
+use crate::leadership::LeaderTracker;
+use crate::local::LocalServer;
 use crate::metrics;
 use crate::restore;
 
@@ -37,15 +46,56 @@ const RETRY: Duration = Duration::from_secs(5);
 /// The interval between full reconciliations, as in the original.
 const INTERVAL: Duration = Duration::from_secs(60);
 
+/// The state that the duties share with requests.
+pub(crate) struct Duties {
+    pub(crate) timers: Arc<SessionTimers>,
+    pub(crate) autopilot: Autopilot,
+    pub(crate) comparisons: Arc<Comparisons>,
+    pub(crate) acl_replication: acl_replication::Progress,
+    pub(crate) kv_replication: kv_replication::ProgressTable,
+}
+
+impl Duties {
+    pub(crate) fn new(
+        local: Arc<LocalServer>,
+        leadership: Arc<LeaderTracker>,
+        timers: Arc<SessionTimers>,
+    ) -> Self {
+        let comparisons = Arc::<Comparisons>::default();
+        Self {
+            timers,
+            autopilot: Autopilot::new(local, leadership, Arc::clone(&comparisons)),
+            comparisons,
+            acl_replication: acl_replication::Progress::default(),
+            kv_replication: kv_replication::ProgressTable::default(),
+        }
+    }
+}
+
+/// The state machine's notifications of background work.
+pub(crate) struct MachineSignals {
+    /// Counts the replacements of the state.
+    pub(crate) replaced: watch::Receiver<u64>,
+    /// Notified when an invalidated session leaves lock-delays that have not started yet.
+    pub(crate) lock_delays_pending: Arc<Notify>,
+}
+
+/// Returns the replicator of ACLs, for the duty and for an operator's request.
+pub(crate) fn acl_replicator(core: &Core) -> acl_replication::Replicator<'_> {
+    let Core { local, datacenters, proposer, duties, .. } = core;
+    acl_replication::Replicator { local, datacenters, proposer, progress: &duties.acl_replication }
+}
+
 /// Runs the duties whenever this server is the leader. Never returns.
-pub(crate) async fn run(core: &Core) {
+pub(crate) async fn run(core: &Core, signals: &MachineSignals) {
     let work = async {
-        let mut leadership = core.leadership.clone();
+        let mut foreign_servers = BTreeSet::new();
+        let mut leadership = core.leadership.subscribe();
         loop {
             let seen = leadership.borrow_and_update().clone();
             if seen.is_leader {
-                Box::pin(lead(core, seen.term)).await;
-                core.set_ready(0);
+                Box::pin(lead(core, signals, &mut foreign_servers, seen.term)).await;
+                set_ready(core, 0);
             } else if leadership.changed().await.is_err() {
                 // Raft has stopped.
                 std::future::pending::<()>().await;
@@ -54,18 +104,18 @@ pub(crate) async fn run(core: &Core) {
     };
     tokio::select! {
         biased;
-        () = track_leader(core) => {}
+        () = track_leader(&core.leadership) => {}
         () = work => {}
     }
 }
 
 /// Wakes held requests on each leader change. Shares the duties' task for determinism: a `watch`
 /// wakes several waiting tasks in random order.
-async fn track_leader(core: &Core) {
-    let mut leadership = core.leadership.clone();
+async fn track_leader(tracker: &LeaderTracker) {
+    let mut leadership = tracker.subscribe();
     loop {
         let now = leadership.borrow_and_update().clone();
-        core.update_leader(&now);
+        tracker.update_leader(&now);
         if leadership.changed().await.is_err() {
             // Raft has stopped, after reporting that there is no leader.
             std::future::pending::<()>().await;
@@ -73,24 +123,37 @@ async fn track_leader(core: &Core) {
     }
 }
 
+/// Marks this server as caught up in `term`, or as not ready if `term` is 0.
+fn set_ready(core: &Core, term: u64) {
+    // The sample separates the replayed entries from new ones.
+    core.leadership.set_ready(term, || drop(core.timeline.sample()));
+}
+
 /// Runs the duties until this server loses leadership of `term`.
-async fn lead(core: &Core, term: u64) {
-    let mut leadership = core.leadership.clone();
+async fn lead(
+    core: &Core,
+    signals: &MachineSignals,
+    foreign_servers: &mut BTreeSet<NodeId>,
+    term: u64,
+) {
+    let Core { local, proposer, repair, duties, .. } = core;
+    let (state, pending) = (&local.state, &signals.lock_delays_pending);
+    let mut leadership = core.leadership.subscribe();
     let term_ended = async {
         // A closed channel means that Raft has stopped.
         let _ = leadership.wait_for(|now| !now.is_leader || now.term != term).await;
     };
     let work = async {
-        repair::step_down(core).await;
+        repair::step_down(&local.consensus, repair).await;
         let started = Instant::now();
-        while let Err(error) = core.consensus.read_barrier().await {
+        while let Err(error) = local.consensus.read_barrier().await {
             tracing::warn!("cannot catch up as the leader of term {term}: {error}");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         metrics::record(&metrics::BARRIER, started);
-        core.resume_log_clock();
+        proposer.resume_log_clock();
         // Clients use the master token as soon as they see a leader or its node in the catalog.
-        while let Err(error) = acl::ensure_tokens(core).await {
+        while let Err(error) = acl::ensure_tokens(local, proposer).await {
             tracing::warn!("cannot create the built-in ACL tokens: {error}");
             if !matches!(error, Error::NoLeader | Error::OutcomeUnknown) {
                 // `reconcile_catalog` retries, so this need not block the other duties.
@@ -98,18 +161,18 @@ async fn lead(core: &Core, term: u64) {
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        core.set_ready(term);
+        set_ready(core, term);
         tracing::info!("leader of term {term}");
         tokio::select! {
             biased;
             // In-flight expirations survive a restore, so this duty is notified instead of
             // restarted.
-            () = label("sessions", sessions::run(core, term)) => {}
-            () = label("lock delays", lock_delays::run(core)) => {}
-            () = label("autopilot", autopilot::run(core)) => {}
+            () = label("sessions", sessions::run(&duties.timers, state, proposer, term)) => {}
+            () = label("lock delays", lock_delays::run(state, proposer, pending)) => {}
+            () = label("autopilot", duties.autopilot.run()) => {}
             // It ends, and with it all duties, when this server is quarantined.
-            () = label("comparison", comparison::run(core)) => {}
-            () = run_restartable_duties(core) => {}
+            () = label("comparison", comparison::run(local, repair, &duties.comparisons)) => {}
+            () = run_restartable_duties(core, signals, foreign_servers) => {}
         }
     };
     tokio::select! {
@@ -120,19 +183,26 @@ async fn lead(core: &Core, term: u64) {
 }
 
 /// Runs the duties that restart when the state is replaced.
-async fn run_restartable_duties(core: &Core) {
-    announce(core).await;
-    let mut replaced = core.replaced.clone();
+async fn run_restartable_duties(
+    core: &Core,
+    signals: &MachineSignals,
+    foreign_servers: &mut BTreeSet<NodeId>,
+) {
+    let Core { local, proposer, resolver, snapshots, duties, .. } = core;
+    let catalog = Catalog { local, proposer, autopilot: &duties.autopilot };
+    let acl_replicator = acl_replicator(core);
+    announce(local).await;
+    let mut replaced = signals.replaced.clone();
     loop {
         replaced.borrow_and_update();
         tokio::select! {
             biased;
             changed = replaced.changed() => if changed.is_err() { return },
-            () = restore::abort_abandoned(core) => {}
-            () = label("reconcile peers", reconcile_peers(core)) => {}
-            () = label("reconcile catalog", reconcile_catalog(core)) => {}
-            () = label("token expiry", token_expiry::run(core)) => {}
-            () = label("acl replication", acl_replication::run(core)) => {}
+            () = restore::abort_abandoned(snapshots, proposer) => {}
+            () = label("reconcile peers", reconcile_peers(&catalog, foreign_servers)) => {}
+            () = label("reconcile catalog", reconcile_catalog(&catalog, resolver)) => {}
+            () = label("token expiry", token_expiry::run(local, proposer)) => {}
+            () = label("acl replication", acl_replicator.run()) => {}
             () = label("kv replication", kv_replication::run(core)) => {}
         }
         tracing::info!("a snapshot was restored; restarting the leader duties");
@@ -140,9 +210,9 @@ async fn run_restartable_duties(core: &Core) {
 }
 
 /// Announces the new leader, so that members retry their pending writes at once.
-async fn announce(core: &Core) {
-    if let Some(gossip) = &core.gossip {
-        let name = Bytes::from(core.config.node_name.clone());
+async fn announce(local: &LocalServer) {
+    if let Some(gossip) = &local.gossip {
+        let name = Bytes::from(local.config.node_name.clone());
         if let Err(error) = gossip.user_event(NEW_LEADER, name, false).await {
             tracing::warn!("cannot broadcast the new-leader event: {error}");
         }
@@ -153,19 +223,19 @@ async fn announce(core: &Core) {
 const NEW_LEADER: &str = "consul:new-leader";
 
 /// Reconciles the Raft configuration with gossip.
-async fn reconcile_peers(core: &Core) {
-    match &core.gossip {
-        Some(gossip) => peers::run(core, gossip).await,
+async fn reconcile_peers(catalog: &Catalog<'_>, foreign_servers: &mut BTreeSet<NodeId>) {
+    match &catalog.local.gossip {
+        Some(gossip) => peers::run(catalog, gossip, foreign_servers).await,
         None => std::future::pending().await,
     }
 }
 
 /// Reconciles tokens and the whole catalog periodically, and a single member on each of its events.
-async fn reconcile_catalog(core: &Core) {
-    let mut events = core.gossip.as_ref().map(Gossip::subscribe);
+async fn reconcile_catalog(catalog: &Catalog<'_>, resolver: &Resolver) {
+    let mut events = catalog.local.gossip.as_ref().map(Gossip::subscribe);
     let mut sweep = Sweep::default();
     loop {
-        let pause = match reconcile_all(core, &mut sweep).await {
+        let pause = match reconcile_all(catalog, resolver, &mut sweep).await {
             Ok(pause) => pause,
             Err((what, error)) => {
                 tracing::warn!("cannot {what}: {error}; trying again in {RETRY:?}");
@@ -186,13 +256,14 @@ async fn reconcile_catalog(core: &Core) {
                 | Event::Left(member)
                 | Event::Failed(member) => {
                     // Use the current status: a refuted failure must not invalidate sessions.
-                    let now = core.gossip.as_ref().and_then(|pool| pool.member(&member.name));
+                    let now =
+                        catalog.local.gossip.as_ref().and_then(|pool| pool.member(&member.name));
                     let member = now.unwrap_or(member);
-                    CatalogMember::of(&member, &core.config)
-                        .filter(|_| !is_superseded(core, &member))
+                    CatalogMember::of(&member, &catalog.local.config)
+                        .filter(|_| !is_superseded(catalog.local, &member))
                 }
-                Event::Reaped(member) => CatalogMember::reaped(&member, &core.config)
-                    .filter(|_| !is_superseded(core, &member)),
+                Event::Reaped(member) => CatalogMember::reaped(&member, &catalog.local.config)
+                    .filter(|_| !is_superseded(catalog.local, &member)),
                 Event::User(_) => None,
                 Event::Missed(count) => {
                     tracing::warn!("missed {count} member events; reconciling all members");
@@ -200,7 +271,7 @@ async fn reconcile_catalog(core: &Core) {
                 }
             };
             if let Some(subject) = subject
-                && let Err(error) = reconcile::reconcile_member(core, &subject).await
+                && let Err(error) = catalog.reconcile_member(&subject).await
             {
                 tracing::warn!("cannot reconcile a member with the catalog: {error}");
                 next_sweep.as_mut().reset(Instant::now() + RETRY);
@@ -209,8 +280,8 @@ async fn reconcile_catalog(core: &Core) {
     }
 }
 
-fn is_superseded(core: &Core, member: &Member) -> bool {
-    let pool = core.gossip.as_ref();
+fn is_superseded(local: &LocalServer, member: &Member) -> bool {
+    let pool = local.gossip.as_ref();
     member.status != Status::Alive
         && pool
             .is_some_and(|pool| reconcile::is_superseded(member, &pool.members_named(&member.name)))
@@ -226,11 +297,17 @@ async fn next(events: &mut Option<Events>) -> Event {
     std::future::pending().await
 }
 
-async fn reconcile_all(core: &Core, sweep: &mut Sweep) -> Result<Duration, (&'static str, Error)> {
+async fn reconcile_all(
+    catalog: &Catalog<'_>,
+    resolver: &Resolver,
+    sweep: &mut Sweep,
+) -> Result<Duration, (&'static str, Error)> {
     let failed = |what| move |error| (what, error);
-    acl::run(core).await.map_err(failed("create the built-in ACL tokens"))?;
+    acl::run(catalog.local, catalog.proposer, resolver)
+        .await
+        .map_err(failed("create the built-in ACL tokens"))?;
     let started = Instant::now();
-    let swept = sweep.run(core).await;
+    let swept = sweep.run(catalog).await;
     metrics::record(&metrics::RECONCILE, started);
     swept.map_err(failed("reconcile members with the catalog"))
 }

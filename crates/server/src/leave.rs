@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Leaves the WAN pool and the cluster. Both run at once, because a leave after a signal has only 5 s.
 pub(crate) async fn leave(core: &Core) {
     let leave_wan = async {
-        if let Some(wan) = &core.wan {
+        if let Some(wan) = &core.local.wan {
             wan.leave().await;
         }
     };
@@ -32,14 +32,14 @@ pub(crate) async fn leave(core: &Core) {
 /// gossip, and the leader removes it. If the transfer failed, it cannot remove itself.
 async fn leave_cluster(core: &Core) {
     let is_alone = is_alone(core);
-    if !is_alone && core.is_elected() {
-        match core.consensus.transfer_to_any().await {
+    if !is_alone && core.leadership.is_elected() {
+        match core.local.consensus.transfer_to_any().await {
             Ok(_) => tracing::info!("transferred leadership"),
             Err(MembershipError::NotLeader { .. }) => {}
             Err(error) => tracing::error!("cannot transfer leadership before leaving: {error}"),
         }
     }
-    if let Some(gossip) = &core.gossip {
+    if let Some(gossip) = &core.local.gossip {
         gossip.leave().await;
     }
     if !is_alone && timeout(REMOVAL_TIMEOUT, wait_until_removed(core)).await.is_err() {
@@ -49,8 +49,8 @@ async fn leave_cluster(core: &Core) {
 
 /// Whether this server is the only Raft member.
 fn is_alone(core: &Core) -> bool {
-    let status = core.consensus.status();
-    let me = core.consensus.id();
+    let status = core.local.consensus.status();
+    let me = core.local.consensus.id();
     let mut members = status.voters.iter().chain(&status.learners);
     members.all(|peer| peer.id == me)
 }
@@ -58,7 +58,7 @@ fn is_alone(core: &Core) -> bool {
 /// Waits until the leader's configuration omits this server. It asks the leader because a removed
 /// server may never receive the entry that removes it.
 async fn wait_until_removed(core: &Core) {
-    let address = core.config.raft_address();
+    let address = core.local.config.raft_address();
     loop {
         let asked =
             operate(core, Hop::First, Operation::RaftConfiguration, OperateOptions::default());

@@ -14,8 +14,8 @@ use gossip::{Gossip, Member, Status};
 use model::{Error, FeatureLevel};
 use tokio::time::timeout;
 
-use crate::core::Core;
 use crate::directory::{self, ServerInfo};
+use crate::local::LocalServer;
 
 /// The name of the file in the directory of the log. Each line has a Raft id, a level and a name.
 pub(crate) const FILE: &str = "servers";
@@ -69,31 +69,31 @@ impl Levels {
 /// adds them as soon as they are alive.
 ///
 /// Every registration calls this, so it reads only the servers and copies none of their tags.
-pub(crate) fn require(core: &Core, level: FeatureLevel) -> Result<(), Error> {
+pub(crate) fn require(local: &LocalServer, level: FeatureLevel) -> Result<(), Error> {
     if level == FeatureLevel::One {
         return Ok(());
     }
-    let members = core.gossip.as_ref().map(directory::server_members).unwrap_or_default();
-    let servers = started_servers(&members, &core.config.datacenter);
-    let status = core.consensus.status();
-    let mut reports = core.levels.reports();
+    let members = local.gossip.as_ref().map(directory::server_members).unwrap_or_default();
+    let servers = started_servers(&members, &local.config.datacenter);
+    let status = local.consensus.status();
+    let mut reports = local.levels.reports();
     observe(&mut reports, &servers, &status);
     let peers = status.voters.iter().chain(&status.learners);
-    let peers = peers.filter(|peer| peer.id != core.consensus.id());
+    let peers = peers.filter(|peer| peer.id != local.consensus.id());
     let others = servers.iter().filter(|server| server.status != Status::Left);
     let all = others.map(|it| (it.name, it.id)).chain(peers.map(|it| (it.name.as_str(), it.id)));
     level.require(all.map(|(name, id)| (name, reports.get(&id).map(|report| report.level))))
 }
 
 /// Keeps the file and the tag up to date. Never returns.
-pub(crate) async fn run(core: &Core) {
-    let Some(gossip) = &core.gossip else { return std::future::pending().await };
+pub(crate) async fn run(local: &LocalServer) {
+    let Some(gossip) = &local.gossip else { return std::future::pending().await };
     let mut events = gossip.subscribe();
     let (mut saved, mut has_warned) = (String::new(), false);
     loop {
-        let content = update(core, gossip);
+        let content = update(local, gossip);
         if content != saved {
-            match core.levels.file.replace(content.as_bytes()).await {
+            match local.levels.file.replace(content.as_bytes()).await {
                 Ok(()) => (saved, has_warned) = (content, false),
                 Err(error) if !std::mem::replace(&mut has_warned, true) => tracing::warn!(
                     "cannot save the levels of the servers in raft/{FILE}: {error}; retrying"
@@ -110,12 +110,12 @@ pub(crate) async fn run(core: &Core) {
 }
 
 /// Takes in the current reports, publishes those of absent members, and returns the content of the file.
-fn update(core: &Core, gossip: &Gossip) -> String {
+fn update(local: &LocalServer, gossip: &Gossip) -> String {
     let members = directory::server_members(gossip);
-    let servers = started_servers(&members, &core.config.datacenter);
-    let status = core.consensus.status();
+    let servers = started_servers(&members, &local.config.datacenter);
+    let status = local.consensus.status();
     let peers = || status.voters.iter().chain(&status.learners).map(|peer| peer.id);
-    let mut reports = core.levels.reports();
+    let mut reports = local.levels.reports();
     observe(&mut reports, &servers, &status);
     // Raft publishes its configuration shortly after the start.
     if !status.voters.is_empty() {
@@ -124,13 +124,13 @@ fn update(core: &Core, gossip: &Gossip) -> String {
 
     let is_alive =
         |id: &NodeId| servers.iter().any(|it| it.id == *id && it.status == Status::Alive);
-    let absent = peers().filter(|id| *id != core.consensus.id() && !is_alive(id));
+    let absent = peers().filter(|id| *id != local.consensus.id() && !is_alive(id));
     let absent =
         absent.filter_map(|id| Some(format!("{id:016x}:{}", reports.get(&id)?.level.number())));
     let absent = absent.take(ABSENT_MAX).collect::<Vec<_>>().join(",");
     let absent = Some(absent).filter(|it| !it.is_empty());
     if gossip.local().tags.get(ABSENT) != absent.as_ref()
-        && let Err(error) = directory::update_tags(core, gossip, [(ABSENT, absent)])
+        && let Err(error) = directory::update_tags(local, gossip, [(ABSENT, absent)])
     {
         tracing::debug!("cannot publish the levels of absent servers: {error}");
     }

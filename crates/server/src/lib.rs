@@ -4,13 +4,16 @@
 //! access control, blocking queries and consistency modes live in `read.rs` and `write.rs`. The
 //! crate knows neither HTTP nor DNS.
 //!
-//! Start with [`Server`], then read `write.rs` and `read.rs`. A new read request is one line in
-//! `registry.rs`; a new leader duty is a file in `leader/` and a line in `leader.rs`.
+//! Start with [`Server`], then read `write.rs` and `read.rs`; `core.rs` lists the parts that they use.
+//! A new read request is one line in `registry.rs`; a new leader duty is a file in `leader/` and a
+//! line in `leader.rs`.
 
 mod access;
 mod acl;
 mod addresses;
+mod background;
 mod bootstrap;
+mod clock;
 mod comparison;
 mod config;
 mod coordinates;
@@ -23,14 +26,17 @@ mod handlers;
 mod keyring;
 mod lanes;
 mod leader;
+mod leadership;
 mod leave;
 mod levels;
+mod local;
 mod machine;
 mod metrics;
 mod no_peers;
 mod node_locks;
 mod operate;
 mod prepare;
+mod proposer;
 mod read;
 mod read_executor;
 mod recovery;
@@ -40,6 +46,8 @@ mod restore;
 mod restore_preview;
 mod route;
 mod save;
+mod server;
+mod snapshots;
 mod space;
 mod state_age;
 mod timeline;
@@ -48,13 +56,12 @@ mod transport;
 mod wan;
 mod write;
 
+pub use clock::{SystemClock, WallClock};
 pub use config::{Acl, Config, SnapshotExecution};
-pub use core::{
-    BootstrapMode, Dependencies, Server, ServerStatus, StartError, SystemClock, WallClock,
-};
 pub use leader::acl_replication::ReplicationToken;
 pub use leader::kv_replication::KvReplication;
 pub use no_peers::NoPeers;
 pub use recovery::{GossipContext, RecoveryError, read_peers_file, recover, recover_with_gossip};
+pub use server::{BootstrapMode, Dependencies, Server, ServerStatus, StartError};
 pub use store::Digest as StateDigest;
 pub use transport::PoolTransport;

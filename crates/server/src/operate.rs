@@ -6,15 +6,16 @@ use model::{
     Error, Index, NewEvent, Operation, OperationResponse, Peers, RaftConfiguration, RaftServer,
     TokenCheck, Uuid,
 };
-use rpc::{Hop, OperateOptions, Request, Response, ServerError};
+use rpc::{Consistency, Hop, OperateOptions, Request, Response, ServerError};
 
-use crate::access::{self, authorize, source};
-use crate::bootstrap;
+use crate::access::{self, source};
 use crate::core::Core;
-use crate::datacenters;
 use crate::directory::{self, ServerInfo};
 use crate::keyring;
-use crate::leader::{self, acl_replication, autopilot, comparison};
+use crate::leader::{self, acl_replication, comparison};
+use crate::leadership::LeaderTracker;
+use crate::local::LocalServer;
+use crate::read::ensure_consistency;
 use crate::route::{self, ForwardOutcome, LeaderRequest, Target};
 
 /// Executes an operation, on the leader if it needs one.
@@ -24,24 +25,24 @@ pub(crate) async fn operate(
     operation: Operation,
     options: OperateOptions,
 ) -> Result<OperationResponse, ServerError> {
-    if !core.is_local(&options.datacenter) {
-        return Box::pin(datacenters::operate(core, hop, &operation, &options)).await;
+    if !core.local.serves(&options.datacenter) {
+        return Box::pin(core.datacenters.operate(hop, &operation, &options)).await;
     }
     let needs_leader = operation.needs_leader() || source::is_remote_lookup(&operation, &options);
     // The members are in the log, not in the state, and help to find out why there is no leader.
-    let can_answer = || core.has_state() || matches!(operation, Operation::RaftConfiguration);
+    let can_answer = || core.local.has_state() || matches!(operation, Operation::RaftConfiguration);
     let is_barred = core.repair.is_quarantined() && reads_tokens(&operation);
     if !is_barred && (!needs_leader || (options.stale && can_answer())) {
         return match operate_local(core, hop, &operation, &options).await {
             // The token could not be resolved. Members try another server after this error.
-            Err(Error::NoLeader) if !core.has_state() => Err(ServerError::NotLeader),
+            Err(Error::NoLeader) if !core.local.has_state() => Err(ServerError::NotLeader),
             outcome => outcome.map_err(ServerError::Failed),
         };
     }
-    if options.stale && !core.knows_leader() {
+    if options.stale && !core.leadership.knows_leader() {
         return Err(ServerError::NotLeader);
     }
-    let mut routing = LeaderRequest::new(core, hop);
+    let mut routing = LeaderRequest::new(&core.leadership, hop);
     loop {
         let target = routing.target().await?;
         let leader = match &target {
@@ -55,7 +56,7 @@ pub(crate) async fn operate(
             Target::Remote(leader) => leader,
         };
         let request = || Request::Operate(operation.clone(), options.clone());
-        match route::forward_write(core, leader, request).await? {
+        match route::forward_write(&core.leadership, leader, request).await? {
             ForwardOutcome::Response(Response::Operate(outcome)) => return Ok(outcome),
             ForwardOutcome::Response(_) => return Err(route::unexpected_response()),
             ForwardOutcome::NotDone => {}
@@ -80,66 +81,80 @@ async fn operate_local(
     operation: &Operation,
     options: &OperateOptions,
 ) -> Result<OperationResponse, Error> {
-    let view = core.state.view();
-    let permissions = authorize(core, &view, &options.token, operation.token_check()).await?;
+    let view = core.local.state.view();
+    let permissions =
+        core.resolver.authorize(&view, &options.token, operation.token_check()).await?;
     access::log_denial(operation.authorize(&permissions, &view), operation.name())?;
     drop(view);
     match operation {
-        Operation::Peers => peers(core).await.map(OperationResponse::Peers),
-        Operation::Datacenters => Ok(OperationResponse::Datacenters(datacenters::list(core))),
-        Operation::DatacenterCoordinates => {
-            Ok(OperationResponse::DatacenterCoordinates(datacenters::coordinates(core)))
+        Operation::Peers => {
+            peers(&core.local, &core.leadership).await.map(OperationResponse::Peers)
         }
-        Operation::Probe => Ok(OperationResponse::Role(datacenters::role(core))),
+        Operation::Datacenters => Ok(OperationResponse::Datacenters(core.datacenters.list())),
+        Operation::DatacenterCoordinates => {
+            Ok(OperationResponse::DatacenterCoordinates(core.datacenters.coordinates()))
+        }
+        Operation::Probe => Ok(OperationResponse::Role(core.leadership.role())),
         Operation::RaftConfiguration => {
-            let configuration = configuration(core);
-            if !options.stale && !core.leads() {
+            let configuration = configuration(&core.local, &core.leadership);
+            if !options.stale && !core.leadership.leads() {
                 return Err(Error::NoLeader);
             }
             Ok(OperationResponse::RaftConfiguration(configuration))
         }
         Operation::AutopilotConfig => {
-            Ok(OperationResponse::AutopilotConfig(autopilot::config(core)))
+            Ok(OperationResponse::AutopilotConfig(core.duties.autopilot.config()))
         }
-        Operation::Limits => Ok(OperationResponse::Limits(core.lanes.usage(&core.state.view()))),
-        Operation::AutopilotHealth if !core.leads() => Err(Error::NoLeader),
+        Operation::Limits => {
+            Ok(OperationResponse::Limits(core.proposer.lanes.usage(&core.local.state.view())))
+        }
+        Operation::AutopilotHealth if !core.leadership.leads() => Err(Error::NoLeader),
         Operation::AutopilotHealth => {
-            Ok(OperationResponse::AutopilotHealth(autopilot::evaluate(core)))
+            Ok(OperationResponse::AutopilotHealth(core.duties.autopilot.evaluate()))
         }
         Operation::CompareStates => {
-            comparison::compare_now(core).await.map(OperationResponse::StateComparison)
+            comparison::compare_now(&core.local, &core.leadership, &core.duties.comparisons)
+                .await
+                .map(OperationResponse::StateComparison)
         }
         Operation::RequestDigests(request) => {
             core.repair.request(request.clone());
             Ok(OperationResponse::Nothing)
         }
         Operation::ReportDigests(report) => {
-            let verdict = core.comparisons.deliver((**report).clone()).await?;
+            let verdict = core.duties.comparisons.deliver((**report).clone()).await?;
             Ok(OperationResponse::Verdict(Box::new(verdict)))
         }
-        Operation::RaftRemovePeer(address) => remove_peer(core, &resolve_node_id(core, address))
-            .await
-            .map(|()| OperationResponse::Nothing),
+        Operation::RaftRemovePeer(address) => {
+            remove_peer(&core.local, &resolve_node_id(&core.local, address))
+                .await
+                .map(|()| OperationResponse::Nothing)
+        }
         Operation::TransferLeader(address) => {
-            directory::require_level(core, operation.level())?;
-            let address = address.as_deref().map(|address| resolve_node_id(core, address));
-            transfer_leader(core, address.as_deref()).await.map(|()| OperationResponse::Nothing)
+            directory::require_level(&core.local, operation.level())?;
+            let address = address.as_deref().map(|address| resolve_node_id(&core.local, address));
+            transfer_leader(&core.local, address.as_deref())
+                .await
+                .map(|()| OperationResponse::Nothing)
         }
         Operation::Keyring(verb) => {
-            keyring::all_pools(core, verb, &options.token).await.map(OperationResponse::Keyring)
+            let pools = keyring::all_pools(&core.local, &core.datacenters, verb, &options.token);
+            Box::pin(pools).await.map(OperationResponse::Keyring)
         }
         Operation::PoolKeyring { wan, verb } => {
-            let pool = keyring::own_pool(core, *wan, verb).await;
+            let pool = keyring::own_pool(&core.local, *wan, verb).await;
             Ok(OperationResponse::Keyring(pool.into_iter().collect()))
         }
-        Operation::KvReplication => {
-            Ok(OperationResponse::KvReplication(leader::kv_replication::status(core, &permissions)))
-        }
+        Operation::KvReplication => Ok(OperationResponse::KvReplication(
+            leader::kv_replication::status(&core.local, &core.duties.kv_replication, &permissions),
+        )),
         Operation::ResolveToken | Operation::ResolveRules(_) => {
             let resolved = if source::is_remote_lookup(operation, options) {
                 source::grant(core, operation, &options.token).await?
             } else {
-                access::grant(core, hop, &options.token, core.config.datacenter.as_bytes()).await?
+                core.resolver
+                    .grant(hop, &options.token, core.local.config.datacenter.as_bytes())
+                    .await?
             };
             let is_older = matches!(operation, Operation::ResolveToken);
             let resolved = if is_older { resolved.for_older_members() } else { resolved };
@@ -149,15 +164,19 @@ async fn operate_local(
             let version = source::next_version(core, known.as_deref()).await?;
             Ok(OperationResponse::AclVersion(Box::new(version)))
         }
-        Operation::AclReplication => {
-            Ok(OperationResponse::AclReplication(Box::new(acl_replication::status(core))))
-        }
+        Operation::AclReplication => Ok(OperationResponse::AclReplication(Box::new(
+            acl_replication::status(&core.local, &core.duties.acl_replication),
+        ))),
         Operation::AclReplicationAcceptLoss => {
-            acl_replication::accept_loss(core).await.map(|()| OperationResponse::Nothing)
+            leader::acl_replicator(core).accept_loss().await.map(|()| OperationResponse::Nothing)
         }
-        Operation::FireEvent(event) => fire_event(core, event).await.map(OperationResponse::Fired),
+        Operation::FireEvent(event) => {
+            fire_event(&core.local, event).await.map(OperationResponse::Fired)
+        }
         Operation::SessionRenew(id) => {
-            let session = leader::renew(core, *id, &permissions).await?;
+            let (timers, state) = (&core.duties.timers, &core.local.state);
+            let confirm_lease = || ensure_consistency(core, Consistency::Default);
+            let session = leader::renew(timers, state, *id, &permissions, confirm_lease).await?;
             Ok(OperationResponse::Session(session))
         }
         Operation::UpdateCoordinate(coordinate) => {
@@ -165,19 +184,19 @@ async fn operate_local(
             Ok(OperationResponse::Nothing)
         }
         Operation::BootstrapPromise { bootstrapper, server: promiser } => {
-            bootstrap::promise(core, *bootstrapper, *promiser).await?;
+            core.bootstrapper.promise(*bootstrapper, *promiser).await?;
             Ok(OperationResponse::Nothing)
         }
     }
 }
 
 /// Returns this server's view of the Raft configuration.
-fn configuration(core: &Core) -> RaftConfiguration {
-    let status = core.log_status();
+fn configuration(local: &LocalServer, leadership: &LeaderTracker) -> RaftConfiguration {
+    let status = leadership.log_status();
     let index = configuration_index(&status);
     let leader = status.leader.as_ref().map(|peer| peer.id);
-    let known = match &core.gossip {
-        Some(gossip) => directory::servers(gossip, &core.config.datacenter),
+    let known = match &local.gossip {
+        Some(gossip) => directory::servers(gossip, &local.config.datacenter),
         None => Vec::new(),
     };
     let name = |peer: &Peer| {
@@ -204,7 +223,7 @@ fn configuration(core: &Core) -> RaftConfiguration {
         address: peer.address,
         voter,
     };
-    let located = |peer| core.addresses.resolve(peer);
+    let located = |peer| local.addresses.resolve(peer);
     let voters = status.voters.iter().cloned().map(located);
     let learners = status.learners.iter().cloned().map(located);
     let voters = voters.map(|peer| server(peer, true));
@@ -223,8 +242,8 @@ pub(crate) fn configuration_index(status: &consensus::Status) -> Index {
 const _: () = assert!(gossip::USER_EVENT_SIZE_MAX == rpc::event::SIZE_MAX);
 
 /// Gossips a user event to all agents of the datacenter, including this one. Raft is not involved.
-async fn fire_event(core: &Core, event: &NewEvent) -> Result<Uuid, Error> {
-    let Some(gossip) = &core.gossip else {
+async fn fire_event(local: &LocalServer, event: &NewEvent) -> Result<Uuid, Error> {
+    let Some(gossip) = &local.gossip else {
         return Err(Error::Unavailable("gossip is not enabled on this server".to_owned()));
     };
     // The calling agent validated the event too, but it may run a different version.
@@ -233,7 +252,7 @@ async fn fire_event(core: &Core, event: &NewEvent) -> Result<Uuid, Error> {
         let filters = event.filters.clone();
         scheduler::offload(scheduler::Priority::Low, move || filters.check_compiles()).await?;
     }
-    let id = core.generate_id();
+    let id = local.ids.generate();
     let (name, envelope) = rpc::event::encode(&event.with_id(id))
         .map_err(|error| Error::invalid(error.to_string()))?;
     let sent = gossip.user_event(&name, envelope.into(), false).await;
@@ -245,23 +264,23 @@ async fn fire_event(core: &Core, event: &NewEvent) -> Result<Uuid, Error> {
 }
 
 /// Returns the address of the server with this node ID, which is the Raft id in a current Consul. Other texts stay as they are.
-fn resolve_node_id(core: &Core, text: &str) -> String {
+fn resolve_node_id(local: &LocalServer, text: &str) -> String {
     let find = || {
-        let members = directory::server_members(core.gossip.as_ref()?);
+        let members = directory::server_members(local.gossip.as_ref()?);
         let member = members.iter().find(|it| it.tags.get("id").is_some_and(|id| id == text))?;
-        let (id, status) = (ServerInfo::from_member(member)?.id?, core.consensus.status());
+        let (id, status) = (ServerInfo::from_member(member)?.id?, local.consensus.status());
         let peer = status.voters.into_iter().chain(status.learners).find(|peer| peer.id == id)?;
-        Some(core.addresses.resolve(peer).address)
+        Some(local.addresses.resolve(peer).address)
     };
     find().unwrap_or_else(|| text.to_owned())
 }
 
 /// Removes the server at `address` from the Raft configuration.
-async fn remove_peer(core: &Core, address: &str) -> Result<(), Error> {
-    let status = core.consensus.status();
+async fn remove_peer(local: &LocalServer, address: &str) -> Result<(), Error> {
+    let status = local.consensus.status();
     let members = || status.voters.iter().chain(&status.learners);
     // Prefer current addresses: the log may still list another member at this one.
-    let is_there = |peer: &&Peer| core.addresses.resolve((*peer).clone()).address == address;
+    let is_there = |peer: &&Peer| local.addresses.resolve((*peer).clone()).address == address;
     let in_log = || members().find(|peer| peer.address == address);
     let Some(peer) = members().find(is_there).or_else(in_log) else {
         return Err(Error::NotFound(format!(
@@ -269,22 +288,22 @@ async fn remove_peer(core: &Core, address: &str) -> Result<(), Error> {
         )));
     };
     tracing::info!("removing the server at {address} from Raft on operator request");
-    core.consensus.remove(peer.id).await.map_err(membership_error)
+    local.consensus.remove(peer.id).await.map_err(membership_error)
 }
 
 /// Transfers leadership to the voter at `address`, or else to the most up-to-date voter.
-async fn transfer_leader(core: &Core, address: Option<&str>) -> Result<(), Error> {
+async fn transfer_leader(local: &LocalServer, address: Option<&str>) -> Result<(), Error> {
     let Some(address) = address else {
-        let transferred = core.consensus.transfer_to_any().await;
+        let transferred = local.consensus.transfer_to_any().await;
         return transferred.map(drop).map_err(transfer_error);
     };
-    let status = core.consensus.status();
+    let status = local.consensus.status();
     let Some(peer) = status.voters.iter().find(|peer| peer.address == address) else {
         return Err(Error::NotFound(format!(
             "address {address:?} was not found among the voters of the Raft configuration"
         )));
     };
-    let transferred = core.consensus.transfer_leadership(peer.id).await;
+    let transferred = local.consensus.transfer_leadership(peer.id).await;
     transferred.map_err(transfer_error)
 }
 
@@ -307,13 +326,13 @@ fn membership_error(error: MembershipError) -> Error {
 
 /// Returns the Raft peers. Asks Raft for them because its published status lags, and a server that
 /// has just bootstrapped must never report an empty list.
-async fn peers(core: &Core) -> Result<Peers, Error> {
+async fn peers(local: &LocalServer, leadership: &LeaderTracker) -> Result<Peers, Error> {
     let (voters, learners) =
-        (core.consensus.members().await).map_err(|error| Error::Unavailable(error.to_string()))?;
-    let located = |peer| core.addresses.resolve(peer).address;
-    let leader = core.log_status().leader;
+        (local.consensus.members().await).map_err(|error| Error::Unavailable(error.to_string()))?;
+    let located = |peer| local.addresses.resolve(peer).address;
+    let leader = leadership.log_status().leader;
     // Clients wait for a leader and then expect it to serve.
-    let leader = leader.filter(|peer| peer.id != core.consensus.id() || core.leads());
+    let leader = leader.filter(|peer| peer.id != local.consensus.id() || leadership.leads());
     Ok(Peers {
         leader: leader.map(located).unwrap_or_default(),
         ids: voters.iter().chain(&learners).map(|peer| peer.id).collect(),

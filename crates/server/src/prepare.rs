@@ -15,7 +15,7 @@ use store::{View, check_template_size};
 
 use crate::access::{ROOT_IDS, check_new_rules, check_rules, parsing};
 use crate::coordinates;
-use crate::core::Core;
+use crate::local::LocalServer;
 use crate::registration;
 
 /// The longest TTL that a session may have.
@@ -40,22 +40,22 @@ pub(crate) fn resolve_key_path(view: &View, command: &mut Command, permissions: 
 }
 
 /// Validates a command and fills in its ids and defaults.
-pub(crate) async fn prepare(core: &Core, command: &mut Command) -> Result<(), Error> {
+pub(crate) async fn prepare(local: &LocalServer, command: &mut Command) -> Result<(), Error> {
     match command {
         Command::Register(registration) => prepare_registration(registration),
         Command::Deregister(deregistration) => check_deregistration(deregistration),
         Command::SessionCreate(session) => {
-            check_session(session, core.config.session_ttl_min.into())?;
-            registration::resolve_derived_checks(&core.state.view(), session);
-            session.id = core.generate_id();
+            check_session(session, local.config.session_ttl_min.into())?;
+            registration::resolve_derived_checks(&local.state.view(), session);
+            session.id = local.ids.generate();
             Ok(())
         }
         Command::AclSet(token) => {
-            let (view, given) = (core.state.view(), token.clone());
+            let (view, given) = (local.state.view(), token.clone());
             let prepare = move || prepare_token(given, &view);
             *token = Box::pin(parsing(token.rules.len(), prepare)).await?;
             if token.id.is_empty() {
-                token.id = Text::from(core.generate_id().to_string());
+                token.id = Text::from(local.ids.generate().to_string());
             }
             Ok(())
         }
@@ -63,7 +63,7 @@ pub(crate) async fn prepare(core: &Core, command: &mut Command) -> Result<(), Er
             if set.create && !set.query.id.is_nil() {
                 return Err(Error::invalid("ID must be empty when creating a new prepared query"));
             }
-            let (query, version_8) = (set.query.clone(), core.config.acl.enforce_version_8);
+            let (query, version_8) = (set.query.clone(), local.config.acl.enforce_version_8);
             if query.template.kind.is_empty() {
                 check_query(&query, version_8)?;
             } else {
@@ -71,7 +71,7 @@ pub(crate) async fn prepare(core: &Core, command: &mut Command) -> Result<(), Er
                 Box::pin(scheduler::offload(Priority::Low, check)).await?;
             }
             if set.create {
-                set.query.id = core.generate_id();
+                set.query.id = local.ids.generate();
             }
             Ok(())
         }

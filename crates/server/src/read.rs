@@ -4,17 +4,15 @@ use model::{Error, ReadRequest, ReadResponse};
 use rpc::{Consistency, Hop, Meta, ReadOptions, Request, Response, ServerError, WithMeta};
 use tokio::time::{Duration, Instant};
 
-use crate::access::{self, authorize};
+use crate::access;
 use crate::acl;
 use crate::core::Core;
-use crate::datacenters;
 use crate::failover;
 use crate::leader::kv_replication;
 use crate::metrics;
 use crate::read_executor::{Attempt, Outcome};
 use crate::registry;
 use crate::route::{self, ForwardOutcome, LeaderRequest, Target};
-use crate::timeline;
 
 /// A blocking query that was served for this long before it lost its leader gets a new hold
 /// timeout.
@@ -32,24 +30,24 @@ pub(crate) async fn read(
     request: &ReadRequest,
     options: &ReadOptions,
 ) -> Result<WithMeta<ReadResponse>, ServerError> {
-    if !core.is_local(&options.datacenter) {
+    if !core.local.serves(&options.datacenter) {
         // Boxed so that it doesn't enlarge the futures of local requests.
-        return Box::pin(datacenters::read(core, hop, request, options)).await;
+        return Box::pin(core.datacenters.read(hop, request, options)).await;
     }
     let deadline = (options.index > 0).then(|| Instant::now() + options.wait);
     let is_stale = options.consistency == Consistency::Stale;
-    if is_stale && core.has_state() {
+    if is_stale && core.local.has_state() {
         match read_local(core, request, options, deadline).await {
             // The leader answers for a server that must not use its state.
             Err(Error::NoLeader) if core.repair.is_quarantined() => {}
             result => return result.map_err(ServerError::Failed),
         }
     }
-    if is_stale && !core.knows_leader() {
+    if is_stale && !core.leadership.knows_leader() {
         // Members of all releases try another server after this error.
         return Err(ServerError::NotLeader);
     }
-    let mut routing = LeaderRequest::new(core, hop);
+    let mut routing = LeaderRequest::new(&core.leadership, hop);
     loop {
         let target = routing.target().await?;
         let started = Instant::now();
@@ -63,7 +61,7 @@ pub(crate) async fn read(
                 let forwarded =
                     move || Request::Read(request.clone(), ReadOptions { wait, ..options.clone() });
                 // Boxed so that it doesn't enlarge the future of every local blocking query.
-                match Box::pin(route::forward_read(core, leader, forwarded)).await? {
+                match Box::pin(route::forward_read(&core.leadership, leader, forwarded)).await? {
                     ForwardOutcome::Response(Response::Read(result)) => return Ok(result),
                     ForwardOutcome::Response(_) => return Err(route::unexpected_response()),
                     ForwardOutcome::NotDone | ForwardOutcome::Unknown => {}
@@ -84,12 +82,14 @@ pub(crate) async fn read_in_process(
     request: &ReadRequest,
     options: &ReadOptions,
 ) -> Result<WithMeta<ReadResponse>, ServerError> {
-    let can_answer = || (core.has_state() && !core.repair.is_quarantined()) || core.knows_leader();
+    let can_answer = || {
+        (core.local.has_state() && !core.repair.is_quarantined()) || core.leadership.knows_leader()
+    };
     if options.consistency == Consistency::Stale
-        && core.is_local(&options.datacenter)
+        && core.local.serves(&options.datacenter)
         && !can_answer()
     {
-        let deadline = Instant::now() + core.config.rpc_hold_timeout;
+        let deadline = Instant::now() + core.local.config.rpc_hold_timeout;
         while !can_answer() && Instant::now() < deadline {
             tokio::time::sleep(STATE_POLL).await;
         }
@@ -110,13 +110,13 @@ async fn read_local(
         let started = Instant::now();
         metrics::QUERIES.increment(1);
         ensure_consistency(core, options.consistency).await?;
-        let view = core.state.view();
+        let view = core.local.state.view();
         if acl::is_global_read(core, &view, request, &options.token) {
             drop(view);
             return Box::pin(acl::forward_read(core, request, options)).await;
         }
         let token = registry::query_token(request, &view).unwrap_or(&options.token);
-        let permissions = match authorize(core, &view, token, request.token_check()).await {
+        let permissions = match core.resolver.authorize(&view, token, request.token_check()).await {
             Ok(permissions) => permissions,
             Err(error) => {
                 let response = registry::missing_query(request, &view).ok_or(error)?;
@@ -129,10 +129,10 @@ async fn read_local(
             let meta = meta(core, view.index());
             return Ok(WithMeta { response, meta });
         }
-        access::listing::authorize_read(core, &view, request, &permissions)?;
+        access::listing::authorize_read(&core.local, &view, request, &permissions)?;
         let is_due = deadline.is_none_or(|at| Instant::now() >= at);
         let after = if is_due { 0 } else { options.index };
-        let timeline = timeline::for_request(core, request);
+        let timeline = core.timeline.for_request(request);
         let attempt = Attempt { view, timeline, permissions, after, started };
         let mut subscription = match core.reads.execute(request, attempt).await {
             Outcome::Ready { found, is_filtered } => {
@@ -148,8 +148,13 @@ async fn read_local(
             () = tokio::time::sleep_until(deadline) => {}
         }
     };
-    core.timers.add_expiry(&mut result.response);
-    kv_replication::identify_source(core, request, &mut result.response);
+    core.duties.timers.add_expiry(&mut result.response);
+    kv_replication::identify_source(
+        &core.local,
+        &core.duties.kv_replication,
+        request,
+        &mut result.response,
+    );
     failover::fail_over(core, request, options, &mut result).await;
     Ok(result)
 }
@@ -159,15 +164,17 @@ pub(crate) async fn ensure_consistency(core: &Core, consistency: Consistency) ->
     match consistency {
         _ if core.repair.is_quarantined() => Err(Error::NoLeader),
         Consistency::Stale => Ok(()),
-        Consistency::Default if core.leads() && core.consensus.has_lease() => Ok(()),
+        Consistency::Default if core.leadership.leads() && core.local.consensus.has_lease() => {
+            Ok(())
+        }
         // Without a lease, the leader confirms its leadership with a quorum, as for a consistent
         // read.
         Consistency::Default | Consistency::Consistent => {
-            if !core.leads() {
+            if !core.leadership.leads() {
                 return Err(Error::NoLeader);
             }
             let started = Instant::now();
-            let passed = core.consensus.read_barrier().await;
+            let passed = core.local.consensus.read_barrier().await;
             metrics::record(&metrics::CONSISTENT, started);
             passed.map_err(|_| Error::NoLeader)
         }
@@ -178,8 +185,8 @@ pub(crate) async fn ensure_consistency(core: &Core, consistency: Consistency) ->
 pub(crate) fn meta(core: &Core, index: model::Index) -> Meta {
     Meta {
         index,
-        last_contact: core.last_contact(),
-        known_leader: core.knows_leader(),
+        last_contact: core.leadership.last_contact(),
+        known_leader: core.leadership.knows_leader(),
         is_filtered: false,
     }
 }

@@ -11,6 +11,7 @@ use store::{Read, View, WatchSet};
 
 use crate::core::Core;
 use crate::directory;
+use crate::local::LocalServer;
 use crate::read::ensure_consistency;
 
 /// Replaces the node of a registration that must not change it by the stored one.
@@ -55,13 +56,13 @@ pub(crate) fn resolve_derived_checks(view: &View, session: &mut Session) {
 pub(crate) async fn is_redundant(core: &Core, command: &Command) -> Result<bool, Error> {
     let Command::Register(registration) = command else { return Ok(false) };
     if registration.mode() != RegistrationMode::SkipUnchanged
-        || !is_stored(registration, &core.state.view())
+        || !is_stored(registration, &core.local.state.view())
     {
         return Ok(false);
     }
     // The write becomes a read, which a deposed leader must not answer.
     ensure_consistency(core, Consistency::Default).await?;
-    Ok(is_stored(registration, &core.state.view()))
+    Ok(is_stored(registration, &core.local.state.view()))
 }
 
 fn is_stored(registration: &Registration, state: &dyn StateLookup) -> bool {
@@ -87,8 +88,8 @@ fn is_stored(registration: &Registration, state: &dyn StateLookup) -> bool {
 }
 
 /// Removes what an older server would ignore, so that all servers reach the same state.
-pub(crate) fn adapt_to_servers(core: &Core, registration: &mut Registration) {
-    let all_have = |level| directory::require_level(core, level).is_ok();
+pub(crate) fn adapt_to_servers(local: &LocalServer, registration: &mut Registration) {
+    let all_have = |level| directory::require_level(local, level).is_ok();
     let stores_types = all_have(FeatureLevel::Three);
     registration.set_keeps_unchanged_node(stores_types || all_have(FeatureLevel::Two));
     if !stores_types {

@@ -19,15 +19,16 @@ use store::archive::{
 use uuid::Uuid;
 use wire::archive;
 
-use crate::access::{self, authorize};
+use crate::access;
 use crate::config::SnapshotExecution;
 use crate::core::Core;
-use crate::datacenters;
 use crate::directory;
 use crate::leader;
+use crate::local::LocalServer;
+use crate::proposer::Proposer;
 use crate::restore_preview;
 use crate::route::{self, Target};
-use crate::write::propose;
+use crate::snapshots::Snapshots;
 
 /// How much of the state is read from its file at a time.
 pub(crate) const READ_SIZE: usize = 256 * 1024;
@@ -42,15 +43,16 @@ pub(crate) async fn restore(
     options: RestoreOptions,
     archive: ByteStream,
 ) -> Result<RestoreSummary, ServerError> {
-    if !core.is_local(&options.datacenter) {
-        return Box::pin(datacenters::restore(core, hop, &options, archive)).await;
+    if !core.local.serves(&options.datacenter) {
+        return Box::pin(core.datacenters.restore(hop, &options, archive)).await;
     }
-    match route::target_without_hold(core, hop).await? {
+    match route::target_without_hold(&core.leadership, hop).await? {
         Target::Local => restore_local(core, options, archive).await.map_err(ServerError::Failed),
         Target::Remote(leader) => {
-            directory::require_level(core, options.level()).map_err(ServerError::Failed)?;
+            directory::require_level(&core.local, options.level()).map_err(ServerError::Failed)?;
             let dry_run = options.dry_run;
-            let restored = core.rpc.restore(&leader.server, Hop::Forwarded, options, archive).await;
+            let restored =
+                core.local.rpc.restore(&leader.server, Hop::Forwarded, options, archive).await;
             restored.map_err(|error| match error {
                 CallError::OutcomeUnknown(reason) if !dry_run => {
                     tracing::warn!("lost the connection to the leader during a restore: {reason}");
@@ -73,38 +75,30 @@ async fn restore_local(
     options: RestoreOptions,
     archive: ByteStream,
 ) -> Result<RestoreSummary, Error> {
-    let view = core.state.view();
-    let authorized = authorize(core, &view, &options.token, TokenCheck::Management).await;
+    let view = core.local.state.view();
+    let authorized = core.resolver.authorize(&view, &options.token, TokenCheck::Management).await;
     drop(view);
     access::log_denial(authorized, "Restore")?;
     if options.dry_run {
         return restore_preview::preview(core, options, archive).await;
     }
-    let Ok(_slot) = core.uploads.try_acquire() else {
-        return Err(Error::Unavailable(
-            "too many snapshots are being uploaded at the same time; try again later".to_owned(),
-        ));
-    };
+    let _slot = core.snapshots.admit_upload()?;
 
-    let checked = verify_upload(core, options, archive).await?;
+    let checked = verify_upload(&core.local, options, archive).await?;
     if let feature @ Some(_) = checked.verified.feature {
-        crate::directory::require_level(core, checked.verified.level)
+        crate::directory::require_level(&core.local, checked.verified.level)
             .map_err(|error| FeatureLevel::name_feature(error, feature))?;
     }
     // Lock only after verification, so that a slow upload blocks no other restore.
-    let Ok(_one_at_a_time) = core.restoring.try_lock() else {
-        return Err(Error::Unavailable(
-            "another restore is under way; wait until it is done".to_owned(),
-        ));
-    };
+    let _one_at_a_time = core.snapshots.try_lock_restore()?;
     let restored = summarize(&checked.verified);
-    let id = core.generate_id();
-    let mut open = OpenRestore { core, is_closed: false };
-    let sent = send(core, id, checked).await;
-    open.is_closed = sent.is_ok() || abort_open_restore(core).await;
+    let id = core.local.ids.generate();
+    let mut open = core.snapshots.open_restore();
+    let sent = send(&core.proposer, id, checked).await;
+    open.is_closed = sent.is_ok() || abort_open_restore(&core.proposer).await;
     // The snapshot may lack the master token, which the next request may use.
     if sent.is_ok()
-        && let Err(error) = leader::ensure_tokens(core).await
+        && let Err(error) = leader::ensure_tokens(&core.local, &core.proposer).await
     {
         tracing::warn!("cannot create the built-in ACL tokens after a restore: {error}");
     }
@@ -127,15 +121,15 @@ fn summarize(verified: &Verified) -> RestoreSummary {
 
 /// Receives and verifies an archive, off the event loop.
 pub(crate) async fn verify_upload(
-    core: &Core,
+    local: &LocalServer,
     options: RestoreOptions,
     archive: ByteStream,
 ) -> Result<VerifiedArchive, Error> {
-    let scratch = core.config.scratch_dir.clone();
+    let scratch = local.config.scratch_dir.clone();
     let upload = UploadReader { archive, rest: Bytes::new() };
-    let part = options.part.map(|part| resolve_target(&core.state.view(), &part));
+    let part = options.part.map(|part| resolve_target(&local.state.view(), &part));
     let part = part.transpose().map_err(refusal)?;
-    match core.config.snapshot_execution {
+    match local.config.snapshot_execution {
         SnapshotExecution::OnAThread => {
             let checked = tokio::task::spawn_blocking(move || verify(&scratch, upload, part)).await;
             checked.map_err(|_| {
@@ -146,20 +140,6 @@ pub(crate) async fn verify_upload(
     }
 }
 
-/// Guards a restore in progress. If dropped while open, it wakes [`abort_abandoned`].
-struct OpenRestore<'a> {
-    core: &'a Core,
-    is_closed: bool,
-}
-
-impl Drop for OpenRestore<'_> {
-    fn drop(&mut self) {
-        if !self.is_closed {
-            self.core.restore_abandoned.notify_one();
-        }
-    }
-}
-
 /// The delay before a failed abort is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
@@ -167,16 +147,16 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 ///
 /// An open restore blocks checkpoints and holds memory on all servers until the next restore or the
 /// next leader.
-pub(crate) async fn abort_abandoned(core: &Core) {
+pub(crate) async fn abort_abandoned(snapshots: &Snapshots, proposer: &Proposer) {
     loop {
-        core.restore_abandoned.notified().await;
+        snapshots.restore_abandoned().await;
         // If this duty is cancelled here, the guard makes it retry after its restart.
-        let mut open = OpenRestore { core, is_closed: false };
+        let mut open = snapshots.open_restore();
         tracing::warn!("a restore was interrupted; discarding its partial data");
         loop {
             {
-                let _one_at_a_time = core.restoring.lock().await;
-                open.is_closed = abort_open_restore(core).await;
+                let _one_at_a_time = snapshots.lock_restore().await;
+                open.is_closed = abort_open_restore(proposer).await;
             }
             if open.is_closed {
                 break;
@@ -191,10 +171,10 @@ pub(crate) async fn abort_abandoned(core: &Core) {
 ///
 /// The caller must retry on failure. A new leader's first entry also aborts the restore, but a
 /// briefly partitioned leader may continue in the same term.
-async fn abort_open_restore(core: &Core) -> bool {
+async fn abort_open_restore(proposer: &Proposer) -> bool {
     let nothing = RestoreCommit { id: Uuid::nil(), chunks: 0, hash: [0; 32] };
     // The state machine is expected to reject this commit.
-    let refused = propose(core, Command::RestoreCommit(nothing)).await;
+    let refused = proposer.propose(Command::RestoreCommit(nothing)).await;
     // While a majority lacks disk space, the entry is not written.
     !matches!(refused, Err(Error::NoLeader | Error::OutcomeUnknown | Error::Unavailable(_)))
 }
@@ -202,11 +182,11 @@ async fn abort_open_restore(core: &Core) -> bool {
 /// Proposes a restore: begin, chunks, commit.
 ///
 /// If it breaks off before the commit, nothing has changed.
-async fn send(core: &Core, id: Uuid, checked: VerifiedArchive) -> Result<(), Error> {
+async fn send(proposer: &Proposer, id: Uuid, checked: VerifiedArchive) -> Result<(), Error> {
     let VerifiedArchive { state, snapshot_index, verified, part } = checked;
     let begin =
         RestoreBegin { id, last_index: verified.last_index, snapshot_index, part: part.clone() };
-    propose(core, Command::RestoreBegin(begin)).await.map_err(|error| match error {
+    proposer.propose(Command::RestoreBegin(begin)).await.map_err(|error| match error {
         // Nothing has begun.
         Error::NoLeader => error,
         other => interrupted(other),
@@ -223,12 +203,12 @@ async fn send(core: &Core, id: Uuid, checked: VerifiedArchive) -> Result<(), Err
     let mut sequence = 0;
     while let Some(records) = chunks.next_chunk().map_err(unreadable)? {
         let chunk = RestoreChunk { id, sequence, records };
-        propose(core, Command::RestoreChunk(chunk)).await.map_err(interrupted)?;
+        proposer.propose(Command::RestoreChunk(chunk)).await.map_err(interrupted)?;
         sequence += 1;
     }
     // The state machines compare both with what they were sent, so a file that changed in between changes nothing.
     let commit = RestoreCommit { id, chunks: verified.chunks, hash: verified.hash };
-    match propose(core, Command::RestoreCommit(commit)).await {
+    match proposer.propose(Command::RestoreCommit(commit)).await {
         Ok(_) => Ok(()),
         Err(Error::OutcomeUnknown) => Err(unknown_outcome()),
         Err(error) => Err(interrupted(error)),

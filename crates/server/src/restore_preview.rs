@@ -1,7 +1,6 @@
 //! The dry run of a restore: compares an uploaded snapshot with the leader's state.
 
 use std::io::BufReader;
-use std::sync::Arc;
 
 use model::Error;
 use rpc::{ByteStream, Consistency, RestoreOptions, RestoreSummary};
@@ -18,16 +17,12 @@ pub(crate) async fn preview(
     options: RestoreOptions,
     archive: ByteStream,
 ) -> Result<RestoreSummary, Error> {
-    let Ok(permit) = Arc::clone(&core.previews).try_acquire_owned() else {
-        return Err(Error::Unavailable(
-            "too many snapshots are being compared at the same time; try again later".to_owned(),
-        ));
-    };
+    let permit = core.snapshots.admit_preview()?;
     let VerifiedArchive { state, verified, part, .. } =
-        verify_upload(core, options, archive).await?;
+        verify_upload(&core.local, options, archive).await?;
     // The upload may have outlasted this server's leadership.
     ensure_consistency(core, Consistency::Consistent).await?;
-    let live = core.state.view();
+    let live = core.local.state.view();
     let compare = move || {
         // The work holds the permit, because it goes on when the request is cancelled.
         let _permit = permit;
@@ -39,7 +34,7 @@ pub(crate) async fn preview(
             Some(part) => preview_part(&live, state, part, &verified, limits),
         }
     };
-    let changes = match core.config.snapshot_execution {
+    let changes = match core.local.config.snapshot_execution {
         SnapshotExecution::OnAThread => tokio::task::spawn_blocking(compare)
             .await
             .map_err(|_| Error::Internal("the comparison of the snapshot panicked".to_owned()))?,

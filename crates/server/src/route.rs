@@ -4,59 +4,21 @@
 //! outlasts most elections. It wakes on a leader change rather than by polling. A known leader that
 //! does not respond is retried with exponential backoff.
 
-use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use consensus::{Leadership, NodeId};
+use consensus::NodeId;
 use model::Error;
-use rpc::{CallError, Hop, Request, Response, ServerAddress, ServerError};
+use rpc::{CallError, Hop, Request, Response, ServerError};
 use tokio::time::Instant;
 
-use crate::core::Core;
-use crate::{directory, metrics};
+use crate::directory;
+use crate::leadership::{Leader, LeaderTracker};
 
 /// Initial and maximum backoff before the same server is retried.
 const DELAY_MIN: Duration = Duration::from_millis(25);
 const DELAY_MAX: Duration = Duration::from_secs(1);
-
-/// The time between two warnings about an unreachable leader.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-
-/// A remote leader.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Leader {
-    pub(crate) term: u64,
-    pub(crate) id: NodeId,
-    pub(crate) server: ServerAddress,
-}
-
-impl Leader {
-    /// Returns the leader, unless it is unknown, is `me`, or has an invalid address.
-    pub(crate) fn of(leadership: &Leadership, me: NodeId, datacenter: &str) -> Option<Self> {
-        let peer = leadership.leader.as_ref()?;
-        if peer.id == me {
-            return None;
-        }
-        let address: SocketAddr = match peer.address.parse() {
-            Ok(address) => address,
-            Err(error) => {
-                tracing::warn!("invalid leader address {:?}: {error}", peer.address);
-                return None;
-            }
-        };
-        Some(Self {
-            term: leadership.term,
-            id: peer.id,
-            server: ServerAddress {
-                address,
-                node: peer.name.clone(),
-                datacenter: datacenter.to_owned(),
-            },
-        })
-    }
-}
 
 /// The server that should execute a request.
 pub(crate) enum Target {
@@ -68,7 +30,7 @@ pub(crate) enum Target {
 
 /// The routing and retry state of a request that needs the leader.
 pub(crate) struct LeaderRequest<'a> {
-    core: &'a Core,
+    leadership: &'a LeaderTracker,
     hop: Hop,
     /// The end of the hold timeout. Set when the request first has to wait.
     deadline: Option<Instant>,
@@ -78,8 +40,8 @@ pub(crate) struct LeaderRequest<'a> {
 }
 
 impl<'a> LeaderRequest<'a> {
-    pub(crate) fn new(core: &'a Core, hop: Hop) -> Self {
-        Self { core, hop, deadline: None, failed_target: None, delay: DELAY_MIN }
+    pub(crate) fn new(leadership: &'a LeaderTracker, hop: Hop) -> Self {
+        Self { leadership, hop, deadline: None, failed_target: None, delay: DELAY_MIN }
     }
 
     /// Waits for a target to try, until the hold timeout.
@@ -91,7 +53,7 @@ impl<'a> LeaderRequest<'a> {
         }
         let deadline = self.deadline();
         loop {
-            let mut notified = pin!(self.core.leader_changed.notified());
+            let mut notified = pin!(self.leadership.changed());
             // Register before checking, so that no notification is lost.
             notified.as_mut().enable();
             let now = Instant::now();
@@ -122,21 +84,23 @@ impl<'a> LeaderRequest<'a> {
 
     /// Returns the current target, if there is one.
     fn current_target(&self) -> Result<Option<Target>, ServerError> {
-        if self.core.leads() {
+        if self.leadership.leads() {
             return Ok(Some(Target::Local));
         }
         match self.hop {
             Hop::First | Hop::FirstFrom(_) | Hop::Wan | Hop::WanFrom(_) => {
-                Ok(self.core.leader().map(Target::Remote))
+                Ok(self.leadership.leader().map(Target::Remote))
             }
-            Hop::Forwarded | Hop::ForwardedFrom(_) if self.core.is_elected() => Ok(None),
+            Hop::Forwarded | Hop::ForwardedFrom(_) if self.leadership.is_elected() => Ok(None),
             Hop::Forwarded | Hop::ForwardedFrom(_) => Err(ServerError::NotLeader),
         }
     }
 
     fn is_target(&self, target: &Target, term: u64, id: NodeId) -> bool {
         match target {
-            Target::Local => (term, id) == (self.core.term(), self.core.consensus.id()),
+            Target::Local => {
+                (term, id) == (self.leadership.term(), self.leadership.local.consensus.id())
+            }
             Target::Remote(leader) => (term, id) == (leader.term, leader.id),
         }
     }
@@ -144,7 +108,7 @@ impl<'a> LeaderRequest<'a> {
     /// Records that `target` did not execute the request, and backs off.
     pub(crate) fn failed(&mut self, target: &Target) {
         let (term, id) = match target {
-            Target::Local => (self.core.term(), self.core.consensus.id()),
+            Target::Local => (self.leadership.term(), self.leadership.local.consensus.id()),
             Target::Remote(leader) => (leader.term, leader.id),
         };
         let is_same = self
@@ -161,23 +125,26 @@ impl<'a> LeaderRequest<'a> {
     }
 
     fn deadline(&mut self) -> Instant {
-        let hold_max = self.core.config.rpc_hold_timeout;
+        let hold_max = self.leadership.local.config.rpc_hold_timeout;
         *self.deadline.get_or_insert_with(|| Instant::now() + hold_max)
     }
 }
 
 /// Returns the target for a request that fails at once without a leader. It still waits if this
 /// server is elected and catching up.
-pub(crate) async fn target_without_hold(core: &Core, hop: Hop) -> Result<Target, ServerError> {
-    if core.leads() {
+pub(crate) async fn target_without_hold(
+    leadership: &LeaderTracker,
+    hop: Hop,
+) -> Result<Target, ServerError> {
+    if leadership.leads() {
         return Ok(Target::Local);
     }
-    if core.is_elected() {
-        return LeaderRequest::new(core, Hop::Forwarded).target().await;
+    if leadership.is_elected() {
+        return LeaderRequest::new(leadership, Hop::Forwarded).target().await;
     }
-    match (hop, core.leader()) {
+    match (hop, leadership.leader()) {
         (Hop::First | Hop::FirstFrom(_) | Hop::Wan | Hop::WanFrom(_), Some(leader))
-            if core.knows_leader() =>
+            if leadership.knows_leader() =>
         {
             Ok(Target::Remote(leader))
         }
@@ -200,33 +167,33 @@ pub(crate) enum ForwardOutcome {
 
 /// Forwards a read to the leader. Stops waiting as soon as that leader is deposed.
 pub(crate) async fn forward_read(
-    core: &Core,
+    leadership: &LeaderTracker,
     leader: &Leader,
     request: impl Fn() -> Request + Send,
 ) -> Result<ForwardOutcome, ServerError> {
-    let call = call_leader(core, leader, request).map_err(ServerError::Failed)?;
+    let call = call_leader(leadership, leader, request).map_err(ServerError::Failed)?;
     tokio::select! {
         biased;
-        result = call => outcome(core, leader, result),
-        () = core.deposed(leader) => Ok(ForwardOutcome::Unknown),
+        result = call => outcome(leadership, leader, result),
+        () = leadership.deposed(leader) => Ok(ForwardOutcome::Unknown),
     }
 }
 
 /// Forwards a write to the leader. A deposed leader may still know the outcome, so it gets another
 /// `rpc_hold_timeout` to respond.
 pub(crate) async fn forward_write(
-    core: &Core,
+    leadership: &LeaderTracker,
     leader: &Leader,
     request: impl Fn() -> Request + Send,
 ) -> Result<ForwardOutcome, ServerError> {
-    let call = call_leader(core, leader, request).map_err(ServerError::Failed)?;
+    let call = call_leader(leadership, leader, request).map_err(ServerError::Failed)?;
     let too_late = async {
-        core.deposed(leader).await;
-        tokio::time::sleep(core.config.rpc_hold_timeout).await;
+        leadership.deposed(leader).await;
+        tokio::time::sleep(leadership.local.config.rpc_hold_timeout).await;
     };
     tokio::select! {
         biased;
-        result = call => outcome(core, leader, result),
+        result = call => outcome(leadership, leader, result),
         () = too_late => Ok(ForwardOutcome::Unknown),
     }
 }
@@ -235,43 +202,31 @@ pub(crate) async fn forward_write(
 ///
 /// `build` runs a second time only if the leader is older than gossip says.
 pub(crate) fn call_leader<'a>(
-    core: &'a Core,
+    leadership: &'a LeaderTracker,
     leader: &'a Leader,
     build: impl Fn() -> Request + Send + 'a,
 ) -> Result<impl Future<Output = Result<Response, CallError>> + Send + 'a, Error> {
     let (server, request) = (&leader.server, build());
-    let level = directory::level_of(core, &server.node);
+    let level = directory::level_of(&leadership.local, &server.node);
     if !request.tolerates_older_servers() {
-        directory::require_level(core, request.level())?;
+        directory::require_level(&leadership.local, request.level())?;
     } else if level.is_some_and(|level| level < request.level()) {
         let (release, name) = (request.level().release(), &server.node);
         let text = format!("this needs the leader on release {release}; {name} is older");
         return Err(Error::Unavailable(text));
     }
-    Ok(rpc::call_with_level(&*core.rpc, server, level, Hop::Forwarded, request, build))
-}
-
-/// Reports a leader whose heartbeats arrive, but which requests don't reach. Callers only get `No cluster leader`.
-fn report_unreachable(core: &Core, leader: &Leader, reason: &str) {
-    metrics::FORWARDS_FAILED.increment(1);
-    let now = Instant::now();
-    let mut warned = core.forward_warning.lock().unwrap_or_else(PoisonError::into_inner);
-    if warned.is_none_or(|at| now >= at + WARNING_INTERVAL) {
-        *warned = Some(now);
-        let ServerAddress { node, address, .. } = &leader.server;
-        tracing::warn!("cannot forward requests to the leader '{node}' at {address}: {reason}");
-    }
+    Ok(rpc::call_with_level(&*leadership.local.rpc, server, level, Hop::Forwarded, request, build))
 }
 
 fn outcome(
-    core: &Core,
+    leadership: &LeaderTracker,
     leader: &Leader,
     result: Result<Response, CallError>,
 ) -> Result<ForwardOutcome, ServerError> {
     if let Err(CallError::NotSent(reason) | CallError::OutcomeUnknown(reason)) = &result
-        && core.knows_leader()
+        && leadership.knows_leader()
     {
-        report_unreachable(core, leader, reason);
+        leadership.report_unreachable(leader, reason);
     }
     match result {
         Ok(response) => Ok(ForwardOutcome::Response(response)),

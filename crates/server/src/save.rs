@@ -1,7 +1,6 @@
 //! Snapshot save: streams an immutable state view as an archive, without blocking writes.
 
 use std::io::{self, Write};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use model::{Error, TokenCheck};
@@ -10,10 +9,10 @@ use store::View;
 use tokio::sync::OwnedSemaphorePermit;
 use wire::archive;
 
-use crate::access::{self, authorize};
+use crate::access;
 use crate::config::SnapshotExecution;
 use crate::core::Core;
-use crate::datacenters;
+use crate::local::LocalServer;
 use crate::operate;
 use crate::read;
 use crate::route::{self, Target};
@@ -29,24 +28,24 @@ pub(crate) async fn save(
     hop: Hop,
     options: SaveOptions,
 ) -> Result<SnapshotStream, ServerError> {
-    if !core.is_local(&options.datacenter) {
-        return Box::pin(datacenters::save(core, hop, &options)).await;
+    if !core.local.serves(&options.datacenter) {
+        return Box::pin(core.datacenters.save(hop, &options)).await;
     }
-    let can_answer = core.has_state() && !core.repair.is_quarantined();
-    if options.stale && !can_answer && !core.knows_leader() {
+    let can_answer = core.local.has_state() && !core.repair.is_quarantined();
+    if options.stale && !can_answer && !core.leadership.knows_leader() {
         // Members try another server after this error.
         return Err(ServerError::NotLeader);
     }
     if !options.stale || !can_answer {
-        match route::target_without_hold(core, hop).await? {
-            Target::Local => core.consensus.read_barrier().await.map_err(|_| match hop {
+        match route::target_without_hold(&core.leadership, hop).await? {
+            Target::Local => core.local.consensus.read_barrier().await.map_err(|_| match hop {
                 Hop::First | Hop::FirstFrom(_) | Hop::Wan | Hop::WanFrom(_) => {
                     ServerError::Failed(Error::NoLeader)
                 }
                 Hop::Forwarded | Hop::ForwardedFrom(_) => ServerError::NotLeader,
             })?,
             Target::Remote(leader) => {
-                let save = core.rpc.save(&leader.server, Hop::Forwarded, options).await;
+                let save = core.local.rpc.save(&leader.server, Hop::Forwarded, options).await;
                 return save.map_err(route::snapshot_error);
             }
         }
@@ -56,22 +55,21 @@ pub(crate) async fn save(
 
 /// Takes a snapshot of the local state.
 async fn save_local(core: &Core, options: &SaveOptions) -> Result<SnapshotStream, Error> {
-    let view = core.state.view();
-    let authorized = authorize(core, &view, &options.token, TokenCheck::Management).await;
+    let view = core.local.state.view();
+    let authorized = core.resolver.authorize(&view, &options.token, TokenCheck::Management).await;
     access::log_denial(authorized, "Save")?;
     if view.index() == 0 {
         return Err(Error::invalid("Raft error when taking snapshot: nothing new to snapshot"));
     }
-    let Ok(permit) = Arc::clone(&core.saves).try_acquire_owned() else {
-        return Err(Error::Unavailable(
-            "too many snapshots are being saved at the same time; try again later".to_owned(),
-        ));
+    let permit = core.snapshots.admit_save()?;
+    let job = ArchiveJob {
+        mtime: core.local.clock.now_ms() / 1000,
+        meta: archive_meta(&core.local, &view),
+        view,
     };
-    let job =
-        ArchiveJob { mtime: core.clock.now_ms() / 1000, meta: archive_meta(core, &view), view };
     let meta = read::meta(core, job.meta.index);
     let (sender, archive) = byte_stream();
-    if core.config.snapshot_execution == SnapshotExecution::InPlace {
+    if core.local.config.snapshot_execution == SnapshotExecution::InPlace {
         let mut bytes = Vec::new();
         let compression = archive::Compression { workers: 0, ..archive::Compression::default() };
         job.write(&mut bytes, compression).map_err(|error| Error::Internal(error.to_string()))?;
@@ -79,7 +77,7 @@ async fn save_local(core: &Core, options: &SaveOptions) -> Result<SnapshotStream
         return Ok(SnapshotStream { meta, archive });
     }
     let compression = archive::Compression {
-        workers: core.config.compress_threads,
+        workers: core.local.config.compress_threads,
         before_work: || {
             lower_priority();
             scheduler::profile::label_thread("server;save snapshot;compress");
@@ -136,15 +134,15 @@ fn lower_priority() {
 }
 
 /// Builds the archive's `meta.json`. The size is filled in later.
-fn archive_meta(core: &Core, view: &View) -> archive::Meta {
+fn archive_meta(local: &LocalServer, view: &View) -> archive::Meta {
     let (term, index) = (view.term(), view.index());
-    let status = core.consensus.status();
+    let status = local.consensus.status();
     let configuration_index = operate::configuration_index(&status);
     let voters = status.voters.into_iter().map(|peer| peer.address);
     let voters: Vec<String> = voters.collect();
     archive::Meta {
         version: 1,
-        id: format!("{term}-{index}-{}", core.clock.now_ms()),
+        id: format!("{term}-{index}-{}", local.clock.now_ms()),
         index,
         term,
         peers: archive::Meta::encode_peers(voters.iter().map(String::as_str)),

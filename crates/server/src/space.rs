@@ -1,14 +1,12 @@
 //! Refuses writes that the disks of the servers have no space for.
 
-use consensus::Space;
+use consensus::{Consensus, Space};
 use model::{AclOp, CatalogVerb, Command, Error, KvOp, KvVerb, TxnOp};
 
-use crate::core::Core;
-
 /// Fails with the cause unless a majority of the servers can store the command.
-pub(crate) fn require(core: &Core, needed: Space) -> Result<(), Error> {
-    core.consensus.require_space(needed).map_err(|error| {
-        let remedy = match core.consensus.require_space(Space::Short) {
+pub(crate) fn require(consensus: &Consensus, needed: Space) -> Result<(), Error> {
+    consensus.require_space(needed).map_err(|error| {
+        let remedy = match consensus.require_space(Space::Short) {
             Ok(()) => "free space or delete data",
             Err(_) => "free space",
         };

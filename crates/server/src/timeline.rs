@@ -2,12 +2,13 @@
 //!
 //! The state has no wall-clock times, and the log clock stops between leaders. Each server therefore samples its own index.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use model::{ChangeTime, CheckSummary, Index, LastChange, ReadRequest, ReadResponse};
 
-use crate::core::Core;
+use crate::leadership::LeaderTracker;
+use crate::local::LocalServer;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -113,34 +114,54 @@ impl Timeline {
     }
 }
 
-/// Returns the timeline up to the current index, if the response to this request has times.
-pub(crate) fn for_request(core: &Core, request: &ReadRequest) -> Option<Arc<Timeline>> {
-    use ReadRequest::{FailingChecks, KeySummaries, NodeSummaries, ServiceSummaries};
-    matches!(request, ServiceSummaries(_) | NodeSummaries(_) | FailingChecks(_) | KeySummaries(_))
-        .then(|| sample(core))
+/// Keeps this server's timeline up to date.
+pub(crate) struct Sampler {
+    local: Arc<LocalServer>,
+    leadership: Arc<LeaderTracker>,
+    timeline: Mutex<Arc<Timeline>>,
 }
 
-/// Samples the index periodically.
-pub(crate) async fn run(core: &Core) {
-    loop {
-        tokio::time::sleep(SAMPLE_INTERVAL).await;
-        sample(core);
+impl Sampler {
+    pub(crate) fn new(local: Arc<LocalServer>, leadership: Arc<LeaderTracker>) -> Self {
+        Self { local, leadership, timeline: Mutex::default() }
     }
-}
 
-/// Records the current index, and returns the timeline.
-pub(crate) fn sample(core: &Core) -> Arc<Timeline> {
-    let seconds = |ms: u64| u32::try_from(ms / 1000).unwrap_or(u32::MAX);
-    let view = core.state.view();
-    let observation = Observation {
-        index: view.index(),
-        seconds: seconds(core.clock.now_ms()),
-        log_seconds: seconds(view.clock_ms()),
-        is_current: if core.is_elected() { core.leads() } else { core.knows_leader() },
-    };
-    let mut timeline = core.timeline.lock().unwrap_or_else(PoisonError::into_inner);
-    Arc::make_mut(&mut timeline).record(observation);
-    Arc::clone(&timeline)
+    /// Returns the timeline up to the current index, if the response to this request has times.
+    pub(crate) fn for_request(&self, request: &ReadRequest) -> Option<Arc<Timeline>> {
+        use ReadRequest::{FailingChecks, KeySummaries, NodeSummaries, ServiceSummaries};
+        matches!(
+            request,
+            ServiceSummaries(_) | NodeSummaries(_) | FailingChecks(_) | KeySummaries(_)
+        )
+        .then(|| self.sample())
+    }
+
+    /// Samples the index periodically.
+    pub(crate) async fn run(&self) {
+        loop {
+            tokio::time::sleep(SAMPLE_INTERVAL).await;
+            self.sample();
+        }
+    }
+
+    /// Records the current index, and returns the timeline.
+    pub(crate) fn sample(&self) -> Arc<Timeline> {
+        let seconds = |ms: u64| u32::try_from(ms / 1000).unwrap_or(u32::MAX);
+        let view = self.local.state.view();
+        let observation = Observation {
+            index: view.index(),
+            seconds: seconds(self.local.clock.now_ms()),
+            log_seconds: seconds(view.clock_ms()),
+            is_current: if self.leadership.is_elected() {
+                self.leadership.leads()
+            } else {
+                self.leadership.knows_leader()
+            },
+        };
+        let mut timeline = self.timeline.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::make_mut(&mut timeline).record(observation);
+        Arc::clone(&timeline)
+    }
 }
 
 #[cfg(test)]

@@ -10,11 +10,13 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use model::{Command, Index};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::core::Core;
+use crate::leadership::LeaderTracker;
+use crate::local::LocalServer;
 use crate::metrics;
-use crate::write::propose;
+use crate::proposer::Proposer;
 
 /// The minimum lifetime of a tombstone, as in the original.
 const TOMBSTONE_TTL: Duration = Duration::from_secs(15 * 60);
@@ -23,20 +25,25 @@ const TOMBSTONE_TTL: Duration = Duration::from_secs(15 * 60);
 const GRANULARITY: Duration = Duration::from_secs(30);
 
 /// Reaps expired tombstones. Never returns.
-pub(super) async fn run(core: &Core) {
+pub(super) async fn run(
+    local: &LocalServer,
+    leadership: &LeaderTracker,
+    proposer: &Proposer,
+    replaced: &watch::Receiver<u64>,
+) {
     let mut schedule = ReapSchedule::default();
     let mut replacements = 0;
     loop {
         // The indexes of another state say nothing about the tombstones of this one.
-        if std::mem::replace(&mut replacements, *core.replaced.borrow()) != replacements {
+        if std::mem::replace(&mut replacements, *replaced.borrow()) != replacements {
             schedule = ReapSchedule::default();
         }
-        schedule.record(Instant::now(), core.state.view().newest_deletion());
+        schedule.record(Instant::now(), local.state.view().newest_deletion());
         if let Some(index) = schedule.due(Instant::now())
-            && core.leads()
+            && leadership.leads()
         {
             let started = Instant::now();
-            match propose(core, Command::TombstoneReap(index)).await {
+            match proposer.propose(Command::TombstoneReap(index)).await {
                 Ok(_) => schedule.mark_reaped(),
                 Err(error) => tracing::warn!("cannot reap tombstones: {error}; trying again later"),
             }

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use gossip::TagsError;
 
-use crate::core::Core;
+use crate::leadership::LeaderTracker;
+use crate::local::LocalServer;
 
 pub(crate) use ownership::Owners;
 
@@ -19,23 +20,23 @@ pub(crate) use ownership::Owners;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sets this server's tags in the WAN pool, and the filter that refuses a second cluster of one name.
-pub(crate) fn configure(core: &Core) -> Result<(), TagsError> {
-    let Some(wan) = &core.wan else { return Ok(()) };
+pub(crate) fn configure(local: &LocalServer) -> Result<(), TagsError> {
+    let Some(wan) = &local.wan else { return Ok(()) };
     wan.set_join_filter(ownership::check_join);
-    claim::publish(core, wan)
+    claim::publish(local, wan)
 }
 
 /// Maintains the membership. Never completes.
-pub(crate) async fn run(core: &Core) {
-    let Some(wan) = &core.wan else { return std::future::pending().await };
+pub(crate) async fn run(local: &LocalServer, leadership: &LeaderTracker) {
+    let Some(wan) = &local.wan else { return std::future::pending().await };
     let joining = async {
-        if let Some(lan) = &core.gossip {
+        if let Some(lan) = &local.gossip {
             futures::future::join(
-                auto_join::advertise(core, lan, wan),
-                auto_join::run(core, lan, wan),
+                auto_join::advertise(local, lan, wan),
+                auto_join::run(local, lan, wan),
             )
             .await;
         }
     };
-    futures::future::join(claim::run(core, wan), joining).await;
+    futures::future::join(claim::run(local, leadership, wan), joining).await;
 }

@@ -6,16 +6,16 @@ use model::{
 use store::View;
 
 use super::log_denial;
-use crate::core::Core;
+use crate::local::LocalServer;
 
 /// Checks a read.
 pub(crate) fn authorize_read(
-    core: &Core,
+    local: &LocalServer,
     view: &View,
     request: &ReadRequest,
     permissions: &Permissions,
 ) -> Result<(), Error> {
-    if !core.config.acl.enable_key_list_policy {
+    if !local.config.acl.enable_key_list_policy {
         return Ok(());
     }
     let require = |prefix: &Text| permissions.require(Resource::Key, prefix, Access::List);
@@ -33,11 +33,11 @@ pub(crate) fn authorize_read(
 
 /// Checks the reads in a transaction that also writes.
 pub(crate) fn authorize_write(
-    core: &Core,
+    local: &LocalServer,
     command: &Command,
     permissions: &Permissions,
 ) -> Result<(), Error> {
-    if !core.config.acl.enable_key_list_policy {
+    if !local.config.acl.enable_key_list_policy {
         return Ok(());
     }
     let checked = match command {

@@ -15,11 +15,13 @@ use rpc::{Hop, OperateOptions, ServerError};
 use store::View;
 use tokio::time::{Duration, Instant};
 
+use super::Resolver;
 use super::privileges_cache::Scope;
 use super::resolve::{Resolved, evaluate, find};
 use super::token_cache::{Answer, TokenCache};
-use crate::core::Core;
-use crate::{metrics, operate};
+use crate::datacenters::Datacenters;
+use crate::local::LocalServer;
+use crate::metrics;
 
 /// The interval between refreshes of due answers, and between probes during an outage.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -73,13 +75,13 @@ impl RemoteTokens {
 }
 
 /// Whether the last lookup in the ACL datacenter got an answer.
-pub(crate) fn reaches_source(core: &Core) -> bool {
-    core.resolver.remote.is_reachable()
+pub(crate) fn reaches_source(resolver: &Resolver) -> bool {
+    resolver.remote.is_reachable()
 }
 
 /// Returns a global token's permissions, and how long an agent may cache them.
-pub(super) async fn resolve(core: &Core, token: &Text) -> Result<Resolved, Error> {
-    let remote = &core.resolver.remote;
+pub(super) async fn resolve(resolver: &Resolver, token: &Text) -> Result<Resolved, Error> {
+    let remote = &resolver.remote;
     let now = Instant::now();
     if let Some(answer) = remote.cache.get(token, now) {
         let resolved = answer.at(now)?;
@@ -91,49 +93,52 @@ pub(super) async fn resolve(core: &Core, token: &Text) -> Result<Resolved, Error
     metrics::TOKEN_MISSES.increment(1);
     let result = match remote.known_failure() {
         Some(cause) => Err(LookupError::Unreachable(cause)),
-        // Boxed because `operate` calls `authorize`, which makes this future recursive.
-        None => Box::pin(look_up(core, token)).await,
+        // Boxed so that it doesn't enlarge the future of a cache hit.
+        None => Box::pin(look_up(resolver, token)).await,
     };
     match result {
         Ok(answer) => answer.at(Instant::now()),
         Err(LookupError::Rejected(error)) => Err(error),
         Err(LookupError::Unreachable(cause)) => {
-            Ok(Resolved { ttl: INTERVAL, ..apply_down_policy(core, token, &cause).await? })
+            Ok(Resolved { ttl: INTERVAL, ..apply_down_policy(resolver, token, &cause).await? })
         }
     }
 }
 
 /// Refreshes cached answers, and probes the ACL datacenter during an outage. Never returns.
-pub(crate) async fn refresh_tokens(core: &Core) {
-    if !core.config.acl.is_enabled() || core.config.is_acl_datacenter() {
+pub(crate) async fn refresh_tokens(resolver: &Resolver) {
+    if !resolver.local.config.acl.is_enabled() || resolver.local.config.is_acl_datacenter() {
         return std::future::pending().await;
     }
-    let remote = &core.resolver.remote;
+    let remote = &resolver.remote;
     loop {
         tokio::time::sleep(INTERVAL).await;
         if !remote.is_reachable() {
             // The lookup records its own outcome.
-            let _ = look_up(core, &Text::default()).await;
+            let _ = look_up(resolver, &Text::default()).await;
         }
-        let due = remote.cache.due(Instant::now(), core.state.view().acl_replica().modify_index);
+        let due = remote
+            .cache
+            .due(Instant::now(), resolver.local.state.view().acl_replica().modify_index);
         for tokens in due.chunks(REFRESHES_MAX) {
             if !remote.is_reachable() {
                 break;
             }
-            join_all(tokens.iter().map(|token| look_up(core, token))).await;
+            join_all(tokens.iter().map(|token| look_up(resolver, token))).await;
         }
     }
 }
 
 /// Executes an operation in the ACL datacenter.
 pub(crate) async fn ask_source(
-    core: &Core,
+    local: &LocalServer,
+    datacenters: &Datacenters,
     operation: Operation,
     token: Text,
 ) -> Result<OperationResponse, Error> {
-    let datacenter = Text::from(core.config.acl.datacenter.as_str());
+    let datacenter = Text::from(local.config.acl.datacenter.as_str());
     let options = OperateOptions { token, datacenter, ..OperateOptions::default() };
-    within(CALL_TIMEOUT, operate::operate(core, Hop::First, operation, options)).await
+    within(CALL_TIMEOUT, Box::pin(datacenters.operate(Hop::First, &operation, &options))).await
 }
 
 /// Awaits a request to the ACL datacenter for at most `timeout`.
@@ -150,24 +155,34 @@ pub(crate) async fn within<T>(
 }
 
 /// Asks the ACL datacenter about a token, and updates the cache and the outage.
-async fn look_up(core: &Core, token: &Text) -> Result<Answer, LookupError> {
-    let (acl, remote) = (&core.config.acl, &core.resolver.remote);
-    let (asked_at, replica_index) = (Instant::now(), core.state.view().acl_replica().modify_index);
-    let lookup = Operation::ResolveRules(Text::from(core.config.datacenter.as_str()));
-    let mut response = ask_source(core, lookup, token.clone()).await;
+async fn look_up(resolver: &Resolver, token: &Text) -> Result<Answer, LookupError> {
+    let (acl, remote) = (&resolver.local.config.acl, &resolver.remote);
+    let (asked_at, replica_index) =
+        (Instant::now(), resolver.local.state.view().acl_replica().modify_index);
+    let lookup = Operation::ResolveRules(Text::from(resolver.local.config.datacenter.as_str()));
+    let mut response =
+        ask_source(&resolver.local, &resolver.datacenters, lookup, token.clone()).await;
     if response.as_ref().is_err_and(FeatureLevel::is_refusal) {
-        response = ask_source(core, Operation::ResolveToken, token.clone()).await;
+        response = ask_source(
+            &resolver.local,
+            &resolver.datacenters,
+            Operation::ResolveToken,
+            token.clone(),
+        )
+        .await;
     }
     let answered = match response {
         Ok(OperationResponse::Policy(resolved)) if resolved.grant != Grant::Disabled => {
-            Resolved::from_response(core, *resolved).map(|resolved| {
+            Resolved::from_response(&resolver.local, *resolved).map(|resolved| {
                 let Resolved { permissions, ttl, expires_in } = resolved;
                 Answer { permissions, ttl, expires_in, asked_at, replica_index }
             })
         }
-        Ok(_) => return Err(record_outage(core, super::source::not_the_source(&acl.datacenter))),
+        Ok(_) => {
+            return Err(record_outage(resolver, super::source::not_the_source(&acl.datacenter)));
+        }
         Err(error) if matches!(error.kind(), Error::Invalid(_)) => Err(error),
-        Err(error) => return Err(record_outage(core, error)),
+        Err(error) => return Err(record_outage(resolver, error)),
     };
     if remote.outage().take().is_some() {
         tracing::info!("ACL datacenter {:?} can be reached again", acl.datacenter);
@@ -179,14 +194,17 @@ async fn look_up(core: &Core, token: &Text) -> Result<Answer, LookupError> {
     answered.map_err(LookupError::Rejected)
 }
 
-fn record_outage(core: &Core, cause: Error) -> LookupError {
-    let source = core.config.acl.datacenter.as_str();
-    let is_unjoined = !crate::datacenters::known(core).iter().any(|name| *name == source);
-    let mut outage = core.resolver.remote.outage();
+fn record_outage(resolver: &Resolver, cause: Error) -> LookupError {
+    let source = resolver.local.config.acl.datacenter.as_str();
+    let is_unjoined = !resolver.datacenters.known().iter().any(|name| *name == source);
+    let mut outage = resolver.remote.outage();
     let warned_at = match &*outage {
         Some(outage) if outage.warned_at.elapsed() < WARNING_INTERVAL => outage.warned_at,
         Some(_) | None => {
-            tracing::warn!("{}; check `consul members -wan`", describe_outage(core, &cause));
+            tracing::warn!(
+                "{}; check `consul members -wan`",
+                describe_outage(&resolver.local, &cause)
+            );
             Instant::now()
         }
     };
@@ -194,8 +212,8 @@ fn record_outage(core: &Core, cause: Error) -> LookupError {
     LookupError::Unreachable(cause)
 }
 
-fn describe_outage(core: &Core, cause: &Error) -> String {
-    let acl = &core.config.acl;
+fn describe_outage(local: &LocalServer, cause: &Error) -> String {
+    let acl = &local.config.acl;
     format!(
         "ACL datacenter {:?} cannot be reached ({}), and acl_down_policy is {:?}",
         acl.datacenter,
@@ -205,10 +223,14 @@ fn describe_outage(core: &Core, cause: &Error) -> String {
 }
 
 /// Returns the permissions that apply while the ACL datacenter is unreachable.
-async fn apply_down_policy(core: &Core, token: &Text, cause: &Error) -> Result<Resolved, Error> {
-    let acl = &core.config.acl;
+async fn apply_down_policy(
+    resolver: &Resolver,
+    token: &Text,
+    cause: &Error,
+) -> Result<Resolved, Error> {
+    let acl = &resolver.local.config.acl;
     let uniform = |access| {
-        let reason = describe_outage(core, cause);
+        let reason = describe_outage(&resolver.local, cause);
         let permissions = Permissions::unresolved(access, acl.enforce_version_8, reason);
         Ok(Resolved::without_expiry(permissions, INTERVAL))
     };
@@ -216,17 +238,17 @@ async fn apply_down_policy(core: &Core, token: &Text, cause: &Error) -> Result<R
         DownPolicy::Allow => uniform(Access::Write),
         DownPolicy::Deny => uniform(Access::Deny),
         DownPolicy::ExtendCache => {
-            last_known(core, token).await.unwrap_or_else(|| uniform(Access::Deny))
+            last_known(resolver, token).await.unwrap_or_else(|| uniform(Access::Deny))
         }
     }
 }
 
 /// Returns a token's permissions from the cache or from the replica, whichever was updated last.
-async fn last_known(core: &Core, token: &Text) -> Option<Result<Resolved, Error>> {
-    let view = core.state.view();
+async fn last_known(resolver: &Resolver, token: &Text) -> Option<Result<Resolved, Error>> {
+    let view = resolver.local.state.view();
     let replica = view.acl_replica();
-    let scope = replica_scope(core, &view);
-    if let Some(answer) = core.resolver.remote.cache.get(token, Instant::now())
+    let scope = replica_scope(&resolver.local, &view);
+    if let Some(answer) = resolver.remote.cache.get(token, Instant::now())
         && (scope.is_none() || answer.replica_index == replica.modify_index)
     {
         return Some(answer.at(Instant::now()));
@@ -236,21 +258,22 @@ async fn last_known(core: &Core, token: &Text) -> Option<Result<Resolved, Error>
         return None;
     }
     metrics::REPLICA_HITS.increment(1);
-    Some(evaluate(core, &view, row, &scope).await)
+    Some(evaluate(resolver, &view, row, &scope).await)
 }
 
 /// Whether there is a usable replica.
-pub(crate) fn has_replica(core: &Core, view: &View) -> bool {
-    replica_scope(core, view).is_some()
+pub(crate) fn has_replica(local: &LocalServer, view: &View) -> bool {
+    replica_scope(local, view).is_some()
 }
 
 /// Returns this datacenter with the source's default policy; `None` if there is no usable replica.
-pub(super) fn replica_scope(core: &Core, view: &View) -> Option<Scope> {
+pub(super) fn replica_scope(local: &LocalServer, view: &View) -> Option<Scope> {
     let replica = view.acl_replica();
     let version = replica.version.as_ref()?;
-    let is_maintained = core.replicates_acls() && version.datacenter == core.config.acl.datacenter;
+    let is_maintained =
+        local.replicates_acls() && version.datacenter == local.config.acl.datacenter;
     (is_maintained && !replica.is_suspended).then(|| Scope {
-        datacenter: Text::from(core.config.datacenter.as_str()),
+        datacenter: Text::from(local.config.datacenter.as_str()),
         default_policy: version.default_policy,
     })
 }

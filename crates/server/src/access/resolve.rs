@@ -11,8 +11,8 @@ use store::View;
 use tokio::time::{Duration, Instant};
 
 use super::privileges_cache::Scope;
-use super::{ROOT_IDS, remote};
-use crate::core::Core;
+use super::{ROOT_IDS, Resolver, remote};
+use crate::local::LocalServer;
 use crate::route::{LeaderRequest, call_leader};
 use crate::{directory, metrics};
 
@@ -34,13 +34,16 @@ impl Resolved {
     }
 
     /// Converts the response of another server.
-    pub(super) fn from_response(core: &Core, response: ResolvedToken) -> Result<Self, Error> {
+    pub(super) fn from_response(
+        local: &LocalServer,
+        response: ResolvedToken,
+    ) -> Result<Self, Error> {
         let ResolvedToken { grant, ttl, expires_in } = response;
         // This server enforces ACLs even if the other one doesn't.
         if grant == Grant::Disabled {
             return Err(Error::AclNotFound);
         }
-        let permissions = grant.permissions(core.config.acl.enforce_version_8)?;
+        let permissions = grant.permissions(local.config.acl.enforce_version_8)?;
         Ok(Self { permissions, ttl, expires_in })
     }
 }
@@ -52,7 +55,7 @@ pub(super) fn find<'a>(view: &'a View, token: &Text) -> Option<&'a Arc<AclToken>
 
 /// Resolves a token for requests in `datacenter`. Only the ACL datacenter does so for other datacenters.
 pub(super) async fn resolve(
-    core: &Core,
+    resolver: &Resolver,
     hop: Hop,
     view: &View,
     token: &Text,
@@ -63,17 +66,17 @@ pub(super) async fn resolve(
     }
     let started = Instant::now();
     // The boxes keep the rarer cases out of the future of every request.
-    let resolved = if !core.has_state() {
-        Box::pin(resolve_without_state(core, hop, token, datacenter)).await
-    } else if core.config.is_acl_datacenter() {
-        let default_policy = core.config.acl.default_policy;
+    let resolved = if !resolver.local.has_state() {
+        Box::pin(resolve_without_state(resolver, hop, token, datacenter)).await
+    } else if resolver.local.config.is_acl_datacenter() {
+        let default_policy = resolver.local.config.acl.default_policy;
         let scope = Scope { datacenter: Text::from(datacenter), default_policy };
         match find(view, token) {
-            Some(row) => evaluate(core, view, row, &scope).await,
-            None => Box::pin(resolve_missing(core, hop, token, &scope)).await,
+            Some(row) => evaluate(resolver, view, row, &scope).await,
+            None => Box::pin(resolve_missing(resolver, hop, token, &scope)).await,
         }
     } else {
-        Box::pin(resolve_in_secondary(core, hop, view, token)).await
+        Box::pin(resolve_in_secondary(resolver, hop, view, token)).await
     };
     metrics::record(&metrics::TOKENS, started);
     resolved
@@ -81,53 +84,56 @@ pub(super) async fn resolve(
 
 /// Resolves a token on a server that lacks the cluster's state. Only another server can say that it doesn't exist.
 async fn resolve_without_state(
-    core: &Core,
+    resolver: &Resolver,
     hop: Hop,
     token: &Text,
     datacenter: &[u8],
 ) -> Result<Resolved, Error> {
-    if core.is_elected() {
-        let ready = LeaderRequest::new(core, Hop::Forwarded).target().await;
+    if resolver.leadership.is_elected() {
+        let ready = LeaderRequest::new(&resolver.leadership, Hop::Forwarded).target().await;
         ready.map_err(|_| Error::NoLeader)?;
-        return resolve_again(core, hop, token, datacenter).await;
+        return resolve_again(resolver, hop, token, datacenter).await;
     }
-    if !core.config.is_acl_datacenter() {
-        match remote::resolve(core, token).await {
+    if !resolver.local.config.is_acl_datacenter() {
+        match remote::resolve(resolver, token).await {
             // It may be a local token.
             Err(Error::AclNotFound) => {}
             resolved => return resolved,
         }
     }
-    ask_leader(core, hop, token, Error::NoLeader).await
+    ask_leader(resolver, hop, token, Error::NoLeader).await
 }
 
 /// Calls [`resolve`] with the current state. The box breaks the cycle of the two futures.
 fn resolve_again<'a>(
-    core: &'a Core,
+    resolver: &'a Resolver,
     hop: Hop,
     token: &'a Text,
     datacenter: &'a [u8],
 ) -> futures::future::BoxFuture<'a, Result<Resolved, Error>> {
-    Box::pin(async move { resolve(core, hop, &core.state.view(), token, datacenter).await })
+    Box::pin(async move {
+        resolve(resolver, hop, &resolver.local.state.view(), token, datacenter).await
+    })
 }
 
 /// Returns the permissions of a stored token.
 pub(super) async fn evaluate(
-    core: &Core,
+    resolver: &Resolver,
     view: &View,
     row: &Arc<AclToken>,
     scope: &Scope,
 ) -> Result<Resolved, Error> {
-    let (acl, cache) = (&core.config.acl, &core.resolver.privileges);
-    let remaining = |at_ms: u64| Duration::from_millis(at_ms.saturating_sub(core.clock.now_ms()));
+    let (acl, cache) = (&resolver.local.config.acl, &resolver.privileges);
+    let remaining =
+        |at_ms: u64| Duration::from_millis(at_ms.saturating_sub(resolver.local.clock.now_ms()));
     let expires_in = row.expires_ms().map(remaining);
-    let is_foreign = row.is_local() && scope.datacenter != *core.config.datacenter;
+    let is_foreign = row.is_local() && scope.datacenter != *resolver.local.config.datacenter;
     if is_foreign || expires_in == Some(Duration::ZERO) {
         return Err(Error::AclNotFound);
     }
     let permissions = match row.privileges() {
         None if row.kind == MANAGEMENT => Permissions::unlimited(),
-        None => core.resolver.policies.get_with_default(row, scope.default_policy, acl).await?,
+        None => resolver.policies.get_with_default(row, scope.default_policy, acl).await?,
         Some(privileges) => match cache.get(view, row, scope) {
             Some(cached) => cached?,
             None => {
@@ -140,31 +146,32 @@ pub(super) async fn evaluate(
 
 /// Resolves a token that this server of the ACL datacenter doesn't have.
 async fn resolve_missing(
-    core: &Core,
+    resolver: &Resolver,
     hop: Hop,
     token: &Text,
     scope: &Scope,
 ) -> Result<Resolved, Error> {
-    let acl = &core.config.acl;
+    let acl = &resolver.local.config.acl;
     if token.is_empty() {
         // Until the leader creates the anonymous token, treat it as having no rules.
         let policy = Policy::new([], acl.default_policy.access());
         let permissions = Permissions::limited(policy, acl.enforce_version_8);
         return Ok(Resolved::without_expiry(permissions, acl.ttl));
     }
-    if core.is_elected() && !core.leads() {
+    if resolver.leadership.is_elected() && !resolver.leadership.leads() {
         // A new leader creates the master token before it becomes ready.
-        let ready = LeaderRequest::new(core, Hop::Forwarded).target().await;
+        let ready = LeaderRequest::new(&resolver.leadership, Hop::Forwarded).target().await;
         ready.map_err(|_| Error::AclNotFound)?;
-        let view = core.state.view();
-        return evaluate(core, &view, find(&view, token).ok_or(Error::AclNotFound)?, scope).await;
+        let view = resolver.local.state.view();
+        return evaluate(resolver, &view, find(&view, token).ok_or(Error::AclNotFound)?, scope)
+            .await;
     }
-    resolve_on_leader(core, hop, token).await
+    resolve_on_leader(resolver, hop, token).await
 }
 
 /// Resolves a token outside the ACL datacenter. Local tokens use the replica's policies.
 async fn resolve_in_secondary(
-    core: &Core,
+    resolver: &Resolver,
     hop: Hop,
     view: &View,
     token: &Text,
@@ -174,45 +181,50 @@ async fn resolve_in_secondary(
         if hop == Hop::Forwarded {
             return Err(Error::AclNotFound);
         }
-        return match remote::resolve(core, token).await {
-            Err(Error::AclNotFound) if remote::has_replica(core, view) => {
-                resolve_on_leader(core, hop, token).await
+        return match remote::resolve(resolver, token).await {
+            Err(Error::AclNotFound) if remote::has_replica(&resolver.local, view) => {
+                resolve_on_leader(resolver, hop, token).await
             }
             resolved => resolved,
         };
     };
-    let Some(scope) = remote::replica_scope(core, view) else {
+    let Some(scope) = remote::replica_scope(&resolver.local, view) else {
         let reason = "local tokens need a current ACL replica; check `consul acl replication`";
-        let version_8 = core.config.acl.enforce_version_8;
+        let version_8 = resolver.local.config.acl.enforce_version_8;
         let permissions = Permissions::unresolved(Access::Deny, version_8, reason.to_owned());
         return Ok(Resolved::without_expiry(permissions, Duration::ZERO));
     };
-    evaluate(core, view, row, &scope).await
+    evaluate(resolver, view, row, &scope).await
 }
 
 /// Asks the leader about a token, which may be committed and acknowledged but not yet applied on this follower.
-async fn resolve_on_leader(core: &Core, hop: Hop, token: &Text) -> Result<Resolved, Error> {
-    ask_leader(core, hop, token, Error::AclNotFound).await
+async fn resolve_on_leader(resolver: &Resolver, hop: Hop, token: &Text) -> Result<Resolved, Error> {
+    ask_leader(resolver, hop, token, Error::AclNotFound).await
 }
 
 /// Asks the leader about a token. Fails with `unanswered` if no leader responds.
 async fn ask_leader(
-    core: &Core,
+    resolver: &Resolver,
     hop: Hop,
     token: &Text,
     unanswered: Error,
 ) -> Result<Resolved, Error> {
-    let leader = core.leader().filter(|_| hop == Hop::First && core.knows_leader());
+    let leader = resolver
+        .leadership
+        .leader()
+        .filter(|_| hop == Hop::First && resolver.leadership.knows_leader());
     let Some(leader) = leader else { return Err(unanswered) };
-    let operation = match directory::require_level(core, FeatureLevel::Three) {
+    let operation = match directory::require_level(&resolver.local, FeatureLevel::Three) {
         Ok(()) => Operation::ResolveRules(Text::default()),
         Err(_) => Operation::ResolveToken,
     };
     let options = OperateOptions { token: token.clone(), ..OperateOptions::default() };
-    let call = call_leader(core, &leader, || Request::Operate(operation.clone(), options.clone()))?;
+    let call = call_leader(&resolver.leadership, &leader, || {
+        Request::Operate(operation.clone(), options.clone())
+    })?;
     match tokio::time::timeout(LEADER_TIMEOUT, call).await {
         Ok(Ok(Response::Operate(OperationResponse::Policy(resolved)))) => {
-            Resolved::from_response(core, *resolved)
+            Resolved::from_response(&resolver.local, *resolved)
         }
         Ok(Err(CallError::Server(ServerError::Failed(error)))) => Err(error.into_remote()),
         Ok(Ok(_) | Err(_)) | Err(_) => Err(unanswered),

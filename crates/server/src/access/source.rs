@@ -30,14 +30,14 @@ pub(crate) async fn grant(
     let datacenter = match lookup {
         Operation::ResolveRules(datacenter) if !datacenter.is_empty() => datacenter.as_bytes(),
         // Without the caller's datacenter, a `deny` that is limited to it would be missed.
-        _ if find(&core.state.view(), token).is_some_and(|row| !row.fits_original()) => {
+        _ if find(&core.local.state.view(), token).is_some_and(|row| !row.fits_original()) => {
             return Err(Error::invalid(
                 "tokens with policies need all servers of the ACL datacenter on this release",
             ));
         }
         _ => &[],
     };
-    let resolved = super::grant(core, Hop::Forwarded, token, datacenter).await;
+    let resolved = core.resolver.grant(Hop::Forwarded, token, datacenter).await;
     resolved.map_err(|error| Error::Invalid(error.to_string()))
 }
 
@@ -50,12 +50,12 @@ pub(crate) async fn next_version(
     loop {
         ensure_authoritative(core).await?;
         let mut subscription = {
-            let (view, mut watch) = (core.state.view(), WatchSet::enabled());
+            let (view, mut watch) = (core.local.state.view(), WatchSet::enabled());
             let version = version(core, &view, &mut watch);
             if known != Some(&version) || Instant::now() >= deadline {
                 return Ok(version);
             }
-            core.state.subscribe(&view, &watch)
+            core.local.state.subscribe(&view, &watch)
         };
         // The next turn handles both a change and the deadline.
         let _ = tokio::time::timeout_at(deadline, subscription.changed()).await;
@@ -64,17 +64,17 @@ pub(crate) async fn next_version(
 
 fn version(core: &Core, view: &View, watch: &mut WatchSet) -> AclVersion {
     AclVersion {
-        datacenter: core.config.datacenter.clone(),
-        servers: core.consensus.status().voters.iter().map(|peer| peer.id).collect(),
+        datacenter: core.local.config.datacenter.clone(),
+        servers: core.local.consensus.status().voters.iter().map(|peer| peer.id).collect(),
         index: view.acl_index(watch),
         restore_index: view.restore_index(),
-        default_policy: core.config.acl.default_policy,
+        default_policy: core.local.config.acl.default_policy,
     }
 }
 
 async fn ensure_authoritative(core: &Core) -> Result<(), Error> {
-    if !core.config.is_acl_datacenter() {
-        return Err(not_the_source(&core.config.datacenter));
+    if !core.local.config.is_acl_datacenter() {
+        return Err(not_the_source(&core.local.config.datacenter));
     }
     ensure_consistency(core, Consistency::Default).await
 }

@@ -9,18 +9,18 @@ use model::{Access, AclPolicy, AclToken, Error, Index, MANAGEMENT, Resource, Rul
 use scheduler::Priority;
 use store::{View, WatchSet};
 
-use crate::core::Core;
+use crate::local::LocalServer;
 
 /// The most bytes that are read from the reset file.
 const RESET_FILE_MAX: u64 = 64;
 
 /// Fails while a token can manage ACLs, unless the reset file allows it. Returns the index of the ACLs that it checked.
-pub(super) async fn check(core: &Core) -> Result<Index, Error> {
-    let view = core.state.view();
-    let datacenter = Text::from(core.config.datacenter.as_str());
-    let reset_file = core.config.acl.bootstrap_reset_file.clone();
+pub(super) async fn check(local: &LocalServer) -> Result<Index, Error> {
+    let view = local.state.view();
+    let datacenter = Text::from(local.config.datacenter.as_str());
+    let reset_file = local.config.acl.bootstrap_reset_file.clone();
     // The configured token is missing for a moment after a restore.
-    let configured = (!core.config.acl.master_token.is_empty()).then(|| view.index());
+    let configured = (!local.config.acl.master_token.is_empty()).then(|| view.index());
     let work = move || {
         if let Some(reset_index) = newest_manager(&view, &datacenter).or(configured) {
             consume_reset_file(reset_file.as_deref(), reset_index)?;

@@ -9,7 +9,7 @@ use model::{
 
 use super::{BOOTSTRAP_TOKEN_NAME, bootstrap};
 use crate::access;
-use crate::core::Core;
+use crate::local::LocalServer;
 
 /// The largest object in bytes. It must fit into a record of a snapshot.
 const OBJECT_MAX: usize = 512 << 10;
@@ -28,7 +28,7 @@ const TIME_END_MS: u64 = 253_402_300_800_000;
 
 /// Returns the command to propose. `caller` is the token of the request.
 pub(crate) async fn prepare(
-    core: &Core,
+    local: &LocalServer,
     mut op: Box<AclOp>,
     caller: &Text,
 ) -> Result<Command, Error> {
@@ -37,23 +37,23 @@ pub(crate) async fn prepare(
     match &mut *op {
         AclOp::Bootstrap { token, checked_at } => {
             *token = bootstrap_token(token.secret.clone());
-            assign_identity(core, token)?;
-            *checked_at = bootstrap::check(core).await?;
+            assign_identity(local, token)?;
+            *checked_at = bootstrap::check(local).await?;
         }
-        AclOp::TokenCreate { token, ttl } => prepare_new_token(core, token, ttl.take())?,
+        AclOp::TokenCreate { token, ttl } => prepare_new_token(local, token, ttl.take())?,
         AclOp::TokenUpdate(token) => check_token(token)?,
-        AclOp::TokenClone { token, .. } => assign_identity(core, token)?,
-        AclOp::TokenDelete(accessor) => return deletion(core, *accessor, caller),
+        AclOp::TokenClone { token, .. } => assign_identity(local, token)?,
+        AclOp::TokenDelete(accessor) => return deletion(local, *accessor, caller),
         AclOp::TokensExpire { .. } => {
             return Err(Error::invalid("token expiry commands are internal to the leader"));
         }
         AclOp::PolicyCreate(policy) => {
-            assign_id(core, &mut policy.id)?;
-            prepare_policy(core, policy).await?;
+            assign_id(local, &mut policy.id)?;
+            prepare_policy(local, policy).await?;
         }
-        AclOp::PolicyUpdate(policy) => prepare_policy(core, policy).await?,
+        AclOp::PolicyUpdate(policy) => prepare_policy(local, policy).await?,
         AclOp::RoleCreate(role) => {
-            assign_id(core, &mut role.id)?;
+            assign_id(local, &mut role.id)?;
             check_role(role)?;
         }
         AclOp::RoleUpdate(role) => check_role(role)?,
@@ -72,8 +72,8 @@ fn bootstrap_token(secret: TokenId) -> Token {
 }
 
 /// Deletes a legacy token with the legacy command, so that the servers can still be downgraded.
-fn deletion(core: &Core, accessor: Uuid, caller: &Text) -> Result<Command, Error> {
-    let view = core.state.view();
+fn deletion(local: &LocalServer, accessor: Uuid, caller: &Text) -> Result<Command, Error> {
+    let view = local.state.view();
     if let Some(token) = view.token_by_accessor(accessor) {
         let error = "Deletion of the request's authorization token is not permitted";
         ensure(token.id != *caller, error)?;
@@ -85,21 +85,21 @@ fn deletion(core: &Core, accessor: Uuid, caller: &Text) -> Result<Command, Error
 }
 
 /// Callers can't choose ids, since links to a deleted object would come back to life.
-fn assign_id(core: &Core, id: &mut Uuid) -> Result<(), Error> {
+fn assign_id(local: &LocalServer, id: &mut Uuid) -> Result<(), Error> {
     ensure(id.is_nil(), "Cannot specify the ID when creating a new policy or role")?;
-    *id = core.generate_id();
+    *id = local.ids.generate();
     Ok(())
 }
 
 /// Generates or validates the accessor and the secret, and sets the time of creation.
-fn assign_identity(core: &Core, token: &mut Token) -> Result<(), Error> {
+fn assign_identity(local: &LocalServer, token: &mut Token) -> Result<(), Error> {
     if token.details.accessor.is_nil() {
-        token.details.accessor = core.generate_id();
+        token.details.accessor = local.ids.generate();
     }
     if token.secret.0.is_empty() {
-        token.secret = TokenId(core.generate_id().to_string().into());
+        token.secret = TokenId(local.ids.generate().to_string().into());
     }
-    token.details.created_ms = Some(core.clock.now_ms());
+    token.details.created_ms = Some(local.clock.now_ms());
     let secret = parse_uuid(&token.secret.0)
         .ok_or_else(|| Error::invalid("Invalid Token: SecretID is not a valid UUID"))?;
     ensure(
@@ -108,9 +108,13 @@ fn assign_identity(core: &Core, token: &mut Token) -> Result<(), Error> {
     )
 }
 
-fn prepare_new_token(core: &Core, token: &mut Token, ttl: Option<Duration>) -> Result<(), Error> {
+fn prepare_new_token(
+    local: &LocalServer,
+    token: &mut Token,
+    ttl: Option<Duration>,
+) -> Result<(), Error> {
     check_token(token)?;
-    assign_identity(core, token)?;
+    assign_identity(local, token)?;
     ensure(
         token.legacy_rules.is_empty() && token.legacy_type.is_empty(),
         "Rules and Type cannot be specified for this token; put the rules into a policy",
@@ -118,7 +122,7 @@ fn prepare_new_token(core: &Core, token: &mut Token, ttl: Option<Duration>) -> R
     let details = &mut token.details;
     ensure(details.auth_method.is_empty(), "AuthMethod is not supported")?;
     ensure(
-        core.config.is_acl_datacenter() || access::has_replica(core, &core.state.view()),
+        local.config.is_acl_datacenter() || access::has_replica(local, &local.state.view()),
         "Local tokens are disabled: they need ACL replication; check `consul acl replication`",
     )?;
     let now_ms = details.created_ms.unwrap_or_default();
@@ -185,8 +189,8 @@ fn check_role(role: &AclRole) -> Result<(), Error> {
     check_privileges(&role.privileges)
 }
 
-async fn prepare_policy(core: &Core, policy: &mut AclPolicy) -> Result<(), Error> {
-    let stored = core.state.view().acl_definitions().policy(policy.id).cloned();
+async fn prepare_policy(local: &LocalServer, policy: &mut AclPolicy) -> Result<(), Error> {
+    let stored = local.state.view().acl_definitions().policy(policy.id).cloned();
     // Renaming a policy must not change what it allows.
     let has_new_rules = stored.is_none_or(|it| it.rules != policy.rules);
     if has_new_rules && let Some(rules) = acl::policy::with_line_feeds(&policy.rules) {
@@ -197,15 +201,15 @@ async fn prepare_policy(core: &Core, policy: &mut AclPolicy) -> Result<(), Error
         check_comments(policy.rules.clone()).await?;
     }
     // A redundant value would keep the servers from being downgraded.
-    if policy.is_enforced() && !is_unenforced(core, policy.id) {
+    if policy.is_enforced() && !is_unenforced(local, policy.id) {
         policy.enforce = None;
     }
     Ok(())
 }
 
 /// Returns whether this server has the policy, with `"Enforce": false`.
-fn is_unenforced(core: &Core, id: Uuid) -> bool {
-    core.state.view().acl_definitions().policy(id).is_some_and(|policy| !policy.is_enforced())
+fn is_unenforced(local: &LocalServer, id: Uuid) -> bool {
+    local.state.view().acl_definitions().policy(id).is_some_and(|policy| !policy.is_enforced())
 }
 
 async fn check_policy(policy: &AclPolicy) -> Result<(), Error> {

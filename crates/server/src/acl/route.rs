@@ -6,9 +6,9 @@ use model::{
 use rpc::{Hop, ReadOptions, WithMeta, WriteOptions};
 use store::View;
 
+use crate::access;
 use crate::core::Core;
 use crate::handlers::caller_error;
-use crate::{access, datacenters};
 
 fn is_local_token(view: &View, accessor: Uuid) -> bool {
     view.token_by_accessor(accessor).is_some_and(|token| token.is_local())
@@ -17,10 +17,10 @@ fn is_local_token(view: &View, accessor: Uuid) -> bool {
 /// Whether this server must leave a command to the ACL datacenter.
 pub(crate) fn is_global_write(core: &Core, command: &Command) -> bool {
     let Command::Acl(op) = command else { return false };
-    if core.config.is_acl_datacenter() {
+    if core.local.config.is_acl_datacenter() {
         return false;
     }
-    let view = core.state.view();
+    let view = core.local.state.view();
     let is_local = match &**op {
         AclOp::TokenCreate { token, .. } => token.details.is_local,
         AclOp::TokenUpdate(token) => is_local_token(&view, token.details.accessor),
@@ -34,7 +34,7 @@ pub(crate) fn is_global_write(core: &Core, command: &Command) -> bool {
         | AclOp::RoleUpdate(_)
         | AclOp::RoleDelete(_) => false,
     };
-    !(is_local && core.config.acl.is_enabled())
+    !(is_local && core.local.config.acl.is_enabled())
 }
 
 /// Whether this server must leave a read to the ACL datacenter.
@@ -46,12 +46,12 @@ pub(crate) fn is_global_read(
     request: &ReadRequest,
     token: &Text,
 ) -> bool {
-    if core.config.is_acl_datacenter() {
+    if core.local.config.is_acl_datacenter() {
         return false;
     }
     let involves_local_tokens = match request {
         ReadRequest::TokenGet(request) => is_local_token(view, request.0),
-        ReadRequest::TokenList(_) => access::has_replica(core, view),
+        ReadRequest::TokenList(_) => access::has_replica(&core.local, view),
         ReadRequest::TokenSelf(_)
         | ReadRequest::PolicyGet(_)
         | ReadRequest::PolicyList(_)
@@ -61,18 +61,24 @@ pub(crate) fn is_global_read(
     };
     let is_local = involves_local_tokens
         || view.token(token).is_some_and(|caller| caller.is_local())
-        || (access::has_replica(core, view) && !access::reaches_source(core));
-    !(is_local && core.config.acl.is_enabled())
+        || (access::has_replica(&core.local, view) && !access::reaches_source(&core.resolver));
+    !(is_local && core.local.config.acl.is_enabled())
 }
 
 /// Returns the ACL datacenter once it has confirmed its role. Two datacenters that name each other would otherwise pass
 /// a request back and forth.
 async fn source(core: &Core) -> Result<Text, Error> {
-    if !core.config.acl.is_enabled() {
+    if !core.local.config.acl.is_enabled() {
         return Err(Error::invalid("ACL support disabled"));
     }
-    access::ask_source(core, Operation::AclVersion(None), Text::default()).await?;
-    Ok(Text::from(core.config.acl.datacenter.as_str()))
+    access::ask_source(
+        &core.local,
+        &core.datacenters,
+        Operation::AclVersion(None),
+        Text::default(),
+    )
+    .await?;
+    Ok(Text::from(core.local.config.acl.datacenter.as_str()))
 }
 
 /// Executes a command in the ACL datacenter.
@@ -82,7 +88,7 @@ pub(crate) async fn forward_write(
     options: &WriteOptions,
 ) -> Result<CommandResponse, Error> {
     let options = WriteOptions { datacenter: source(core).await?, ..options.clone() };
-    datacenters::write(core, Hop::First, command, &options).await.map_err(caller_error)
+    core.datacenters.write(Hop::First, command, &options).await.map_err(caller_error)
 }
 
 /// Reads in the ACL datacenter.
@@ -92,5 +98,5 @@ pub(crate) async fn forward_read(
     options: &ReadOptions,
 ) -> Result<WithMeta<ReadResponse>, Error> {
     let options = ReadOptions { datacenter: source(core).await?, ..options.clone() };
-    datacenters::read(core, Hop::First, request, &options).await.map_err(caller_error)
+    core.datacenters.read(Hop::First, request, &options).await.map_err(caller_error)
 }

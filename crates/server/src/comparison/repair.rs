@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use consensus::NodeId;
+use consensus::{Consensus, NodeId};
 use model::{
     DigestReport, DigestRequest, FeatureLevel, Operation, OperationResponse, RepairPhase, Verdict,
 };
@@ -13,7 +13,9 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{History, locate, lock};
-use crate::core::Core;
+use crate::leader::comparison::Comparisons;
+use crate::leadership::LeaderTracker;
+use crate::local::LocalServer;
 use crate::metrics;
 
 /// How long a server waits to reach the requested index. The leader waits a little longer for its report.
@@ -103,55 +105,65 @@ impl Repair {
 }
 
 /// Reports to the leader and rebuilds the state when it says so. Never returns.
-pub(crate) async fn run(core: &Core) {
+pub(crate) async fn run(
+    local: &LocalServer,
+    leadership: &LeaderTracker,
+    repair: &Repair,
+    comparisons: &Comparisons,
+) {
     // An alert on the increase needs the value before the first rebuild.
     metrics::REBUILDS.increment(0);
     let reporting = async {
         loop {
-            core.repair.requested.notified().await;
-            let request = lock(&core.repair.state).request.take();
+            repair.requested.notified().await;
+            let request = lock(&repair.state).request.take();
             if let Some(request) = request
-                && let Some(verdict) = send_report(core, &request).await
+                && let Some(verdict) = send_report(local, leadership, repair, &request).await
             {
-                core.repair.obey(verdict);
+                repair.obey(verdict);
                 // Elected since it reported: its duty has to notice the quarantine.
-                if core.leads() && core.repair.is_quarantined() {
-                    core.comparisons.trigger();
+                if leadership.leads() && repair.is_quarantined() {
+                    comparisons.trigger();
                 }
             }
         }
     };
     let rebuilding = async {
         loop {
-            core.repair.rebuild_ordered.notified().await;
-            Box::pin(rebuild(core)).await;
+            repair.rebuild_ordered.notified().await;
+            Box::pin(rebuild(&local.consensus, repair)).await;
         }
     };
     futures::future::join(reporting, rebuilding).await;
 }
 
 /// Sends a report to the leader. The leader logs a report that doesn't arrive.
-async fn send_report(core: &Core, request: &DigestRequest) -> Option<Verdict> {
+async fn send_report(
+    local: &LocalServer,
+    leadership: &LeaderTracker,
+    repair: &Repair,
+    request: &DigestRequest,
+) -> Option<Verdict> {
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;
-    while core.repair.history.newest_index() < request.indexes[0] && Instant::now() < deadline {
+    while repair.history.newest_index() < request.indexes[0] && Instant::now() < deadline {
         sleep(CATCH_UP_POLL).await;
     }
-    let report = Operation::ReportDigests(Box::new(core.repair.report(request)));
-    let leader = core.leader()?;
-    if locate(core, leader.id).is_some_and(|(_, level)| level < FeatureLevel::Five) {
+    let report = Operation::ReportDigests(Box::new(repair.report(request)));
+    let leader = leadership.leader()?;
+    if locate(local, leader.id).is_some_and(|(_, level)| level < FeatureLevel::Five) {
         return None;
     }
     let request = Request::Operate(report, OperateOptions::default());
-    match timeout(VERDICT_TIMEOUT, core.rpc.call(&leader.server, Hop::Forwarded, request)).await {
+    match timeout(VERDICT_TIMEOUT, local.rpc.call(&leader.server, Hop::Forwarded, request)).await {
         Ok(Ok(Response::Operate(OperationResponse::Verdict(verdict)))) => Some(*verdict),
         Ok(_) | Err(_) => None,
     }
 }
 
-async fn rebuild(core: &Core) {
+async fn rebuild(consensus: &Consensus, repair: &Repair) {
     tracing::warn!("rebuilding this server's state from the leader");
-    let result = core.consensus.rebuild_state().await;
-    let mut state = lock(&core.repair.state);
+    let result = consensus.rebuild_state().await;
+    let mut state = lock(&repair.state);
     match result {
         Ok(()) => {
             tracing::warn!("rebuilt this server's state from the leader");
@@ -167,14 +179,14 @@ async fn rebuild(core: &Core) {
 }
 
 /// Transfers leadership for as long as this server is quarantined, preferably to a voter of the majority.
-pub(crate) async fn step_down(core: &Core) {
-    while core.repair.is_quarantined() {
-        let majority = lock(&core.repair.state).majority.clone();
+pub(crate) async fn step_down(consensus: &Consensus, repair: &Repair) {
+    while repair.is_quarantined() {
+        let majority = lock(&repair.state).majority.clone();
         let mut is_transferred = false;
         for id in majority {
-            is_transferred = is_transferred || core.consensus.transfer_leadership(id).await.is_ok();
+            is_transferred = is_transferred || consensus.transfer_leadership(id).await.is_ok();
         }
-        if !is_transferred && let Err(error) = core.consensus.transfer_to_any().await {
+        if !is_transferred && let Err(error) = consensus.transfer_to_any().await {
             tracing::error!(
                 "cannot give up leadership, though this server's state differs: {error}"
             );

@@ -8,9 +8,9 @@ use gossip::Gossip;
 use model::{Coordinate, DatacenterCoordinates, NodeCoordinate, Text};
 use tokio::time::Instant;
 
+use super::Datacenters;
 use super::lock;
 use super::table::{Datacenter, Table};
-use crate::core::Core;
 use crate::directory::{self, ServerInfo};
 
 /// How long an order is reused while the members stay the same.
@@ -52,24 +52,48 @@ impl Ranking {
     }
 }
 
-/// Returns the other datacenters that have a live server, nearest first. Ties and unknown distances
-/// sort by name.
-pub(crate) fn nearest(core: &Core) -> Vec<Text> {
-    let Some(wan) = &core.wan else { return Vec::new() };
-    let (table, now) = (Table::current(core), Instant::now());
-    let mut ranking = lock(&core.datacenters.ranking);
-    if ranking.table.as_ptr() != Arc::as_ptr(&table) || ranking.expires.is_none_or(|at| at <= now) {
-        let alive = table.by_name.iter().filter(|(_, datacenter)| datacenter.is_alive());
-        ranking.update(alive.map(|(name, it)| (name.clone(), median_distance(wan, it))));
-        ranking.table = Arc::downgrade(&table);
-        ranking.expires = Some(now + ORDER_TTL);
+impl Datacenters {
+    /// Returns the other datacenters that have a live server, nearest first. Ties and unknown distances
+    /// sort by name.
+    pub(crate) fn nearest(&self) -> Vec<Text> {
+        let Some(wan) = &self.local.wan else { return Vec::new() };
+        let (table, now) = (Table::current(self), Instant::now());
+        let mut ranking = lock(&self.ranking);
+        if ranking.table.as_ptr() != Arc::as_ptr(&table)
+            || ranking.expires.is_none_or(|at| at <= now)
+        {
+            let alive = table.by_name.iter().filter(|(_, datacenter)| datacenter.is_alive());
+            ranking.update(alive.map(|(name, it)| (name.clone(), median_distance(wan, it))));
+            ranking.table = Arc::downgrade(&table);
+            ranking.expires = Some(now + ORDER_TTL);
+        }
+        ranking.names()
     }
-    ranking.names()
-}
 
-/// Returns this datacenter, followed by the [`nearest`].
-pub(crate) fn list(core: &Core) -> Vec<Text> {
-    std::iter::once(Text::from(core.config.datacenter.as_str())).chain(nearest(core)).collect()
+    /// Returns this datacenter, followed by the [nearest](Self::nearest).
+    pub(crate) fn list(&self) -> Vec<Text> {
+        std::iter::once(Text::from(self.local.config.datacenter.as_str()))
+            .chain(self.nearest())
+            .collect()
+    }
+
+    /// Returns the known WAN coordinates of all live servers, by datacenter.
+    pub(crate) fn coordinates(&self) -> Vec<DatacenterCoordinates> {
+        let mut by_name = BTreeMap::from([(self.local.config.datacenter.clone(), Vec::new())]);
+        if let Some(wan) = &self.local.wan {
+            let members = directory::server_members(wan);
+            let servers = members.iter().filter_map(ServerInfo::from_member);
+            for server in servers.filter(ServerInfo::is_alive) {
+                let coordinate = coordinate_of(wan, &server);
+                by_name.entry(server.datacenter).or_default().extend(coordinate);
+            }
+        }
+        let entry = |(name, coordinates)| DatacenterCoordinates {
+            datacenter: Text::from(name),
+            coordinates,
+        };
+        by_name.into_iter().map(entry).collect()
+    }
 }
 
 /// Returns the median round-trip time to the live servers that have a coordinate.
@@ -80,22 +104,6 @@ fn median_distance(wan: &Gossip, datacenter: &Datacenter) -> f64 {
     let mut distances: Vec<f64> = coordinates.map(|other| own.distance(&other)).collect();
     distances.sort_by(f64::total_cmp);
     distances.get(distances.len() / 2).copied().unwrap_or(f64::INFINITY)
-}
-
-/// Returns the known WAN coordinates of all live servers, by datacenter.
-pub(crate) fn coordinates(core: &Core) -> Vec<DatacenterCoordinates> {
-    let mut by_name = BTreeMap::from([(core.config.datacenter.clone(), Vec::new())]);
-    if let Some(wan) = &core.wan {
-        let members = directory::server_members(wan);
-        let servers = members.iter().filter_map(ServerInfo::from_member);
-        for server in servers.filter(ServerInfo::is_alive) {
-            let coordinate = coordinate_of(wan, &server);
-            by_name.entry(server.datacenter).or_default().extend(coordinate);
-        }
-    }
-    let entry =
-        |(name, coordinates)| DatacenterCoordinates { datacenter: Text::from(name), coordinates };
-    by_name.into_iter().map(entry).collect()
 }
 
 /// Returns a server's coordinate under its node name, which lacks the suffix of the WAN pool.

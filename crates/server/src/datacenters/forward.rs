@@ -14,10 +14,11 @@ use rpc::{
 };
 use tokio::time::{Instant, timeout_at};
 
+use super::Datacenters;
 use super::path::{DemandGuard, Health, Path, Rank};
 use super::table::{Datacenter, Table};
-use crate::core::Core;
 use crate::directory;
+use crate::local::LocalServer;
 use crate::metrics;
 use crate::route::unexpected_response;
 
@@ -27,67 +28,71 @@ const FIRST_PROBE_WAIT: Duration = Duration::from_secs(2);
 /// Time between two checks whether gossip has accepted the certificate of a server.
 const PROOF_POLL: Duration = Duration::from_millis(10);
 
-/// Reads in the datacenter of the options.
-pub(crate) async fn read(
-    core: &Core,
-    hop: Hop,
-    request: &ReadRequest,
-    options: &ReadOptions,
-) -> Result<WithMeta<ReadResponse>, ServerError> {
-    let started = Instant::now();
-    let needs_leader = options.consistency != Consistency::Stale;
-    let attempt = || {
-        let wait = options.wait.saturating_sub(started.elapsed());
-        Request::Read(request.clone(), ReadOptions { wait, ..options.clone() })
-    };
-    let mut routing = WanRequest::new(core, hop, &options.datacenter, needs_leader)?;
-    match routing.call(request.level(), attempt).await.map_err(ServerError::Failed)? {
-        Response::Read(result) => Ok(result),
-        _ => Err(unexpected_response()),
+impl Datacenters {
+    /// Reads in the datacenter of the options.
+    pub(crate) async fn read(
+        &self,
+        hop: Hop,
+        request: &ReadRequest,
+        options: &ReadOptions,
+    ) -> Result<WithMeta<ReadResponse>, ServerError> {
+        let started = Instant::now();
+        let needs_leader = options.consistency != Consistency::Stale;
+        let attempt = || {
+            let wait = options.wait.saturating_sub(started.elapsed());
+            Request::Read(request.clone(), ReadOptions { wait, ..options.clone() })
+        };
+        let mut routing = WanRequest::new(self, hop, &options.datacenter, needs_leader)?;
+        match routing.call(request.level(), attempt).await.map_err(ServerError::Failed)? {
+            Response::Read(result) => Ok(result),
+            _ => Err(unexpected_response()),
+        }
     }
-}
 
-/// Executes a command in the datacenter of the options.
-pub(crate) async fn write(
-    core: &Core,
-    hop: Hop,
-    command: &Command,
-    options: &WriteOptions,
-) -> Result<CommandResponse, ServerError> {
-    let attempt = || Request::Write(command.clone(), options.clone());
-    let mut routing = WanRequest::new(core, hop, &options.datacenter, true)?;
-    match routing.call(command.level(), attempt).await.map_err(ServerError::Failed)? {
-        Response::Write(reply) => Ok(reply),
-        _ => Err(unexpected_response()),
+    /// Executes a command in the datacenter of the options.
+    pub(crate) async fn write(
+        &self,
+        hop: Hop,
+        command: &Command,
+        options: &WriteOptions,
+    ) -> Result<CommandResponse, ServerError> {
+        let attempt = || Request::Write(command.clone(), options.clone());
+        let mut routing = WanRequest::new(self, hop, &options.datacenter, true)?;
+        match routing.call(command.level(), attempt).await.map_err(ServerError::Failed)? {
+            Response::Write(reply) => Ok(reply),
+            _ => Err(unexpected_response()),
+        }
     }
-}
 
-/// Executes an operation in the datacenter of the options.
-pub(crate) async fn operate(
-    core: &Core,
-    hop: Hop,
-    operation: &Operation,
-    options: &OperateOptions,
-) -> Result<OperationResponse, ServerError> {
-    let needs_leader = !options.stale && operation.needs_leader();
-    let attempt = || Request::Operate(operation.clone(), options.clone());
-    let mut routing = WanRequest::new(core, hop, &options.datacenter, needs_leader)?;
-    match routing.call(operation.level(), attempt).await.map_err(ServerError::Failed)? {
-        Response::Operate(outcome) => Ok(outcome),
-        _ => Err(unexpected_response()),
+    /// Executes an operation in the datacenter of the options.
+    pub(crate) async fn operate(
+        &self,
+        hop: Hop,
+        operation: &Operation,
+        options: &OperateOptions,
+    ) -> Result<OperationResponse, ServerError> {
+        let needs_leader = !options.stale && operation.needs_leader();
+        let attempt = || Request::Operate(operation.clone(), options.clone());
+        let mut routing = WanRequest::new(self, hop, &options.datacenter, needs_leader)?;
+        match routing.call(operation.level(), attempt).await.map_err(ServerError::Failed)? {
+            Response::Operate(outcome) => Ok(outcome),
+            _ => Err(unexpected_response()),
+        }
     }
 }
 
 /// Waits for a datacenter whose members have not shown a server's certificate yet, or says what is wrong with it.
-async fn await_certificate(core: &Core, datacenter: &[u8]) -> Result<(), Error> {
-    let (Some(wan), Ok(name)) = (&core.wan, std::str::from_utf8(datacenter)) else { return Ok(()) };
+async fn await_certificate(local: &LocalServer, datacenter: &[u8]) -> Result<(), Error> {
+    let (Some(wan), Ok(name)) = (&local.wan, std::str::from_utf8(datacenter)) else {
+        return Ok(());
+    };
     let claimed = directory::claimed_servers(wan, name);
     let is_unproven = || directory::servers(wan, name).is_empty();
     let Some(server) = claimed.iter().find(|it| it.is_alive() && is_unproven()) else {
         return Ok(());
     };
     if let Err(CallError::NotSent(reason)) =
-        core.rpc.call(&server.address(), Hop::First, Request::Ping).await
+        local.rpc.call(&server.address(), Hop::First, Request::Ping).await
     {
         return Err(Error::Unavailable(reason).into_remote());
     }
@@ -99,7 +104,7 @@ async fn await_certificate(core: &Core, datacenter: &[u8]) -> Result<(), Error> 
 
 /// The routing state of a request to another datacenter. It tries each server at most once.
 pub(super) struct WanRequest<'a> {
-    core: &'a Core,
+    datacenters: &'a Datacenters,
     datacenter: &'a Text,
     needs_leader: bool,
     tried: Vec<SocketAddr>,
@@ -118,7 +123,7 @@ enum Choice<'a> {
 impl<'a> WanRequest<'a> {
     /// Fails for a request that a server has forwarded already, so that none can loop.
     pub(super) fn new(
-        core: &'a Core,
+        datacenters: &'a Datacenters,
         hop: Hop,
         datacenter: &'a Text,
         needs_leader: bool,
@@ -127,7 +132,7 @@ impl<'a> WanRequest<'a> {
             return Err(ServerError::Failed(Error::NoPath));
         }
         Ok(Self {
-            core,
+            datacenters,
             datacenter,
             needs_leader,
             tried: Vec::new(),
@@ -143,7 +148,7 @@ impl<'a> WanRequest<'a> {
     ) -> Result<Response, Error> {
         loop {
             let (path, _demand) = self.next_path(level).await?;
-            let (rpc, server) = (&*self.core.rpc, &path.server);
+            let (rpc, server) = (&*self.datacenters.local.rpc, &path.server);
             let request = attempt();
             let is_idempotent = request.is_idempotent();
             let call = call_with_level(rpc, server, self.server_level, Hop::Wan, request, &attempt);
@@ -179,11 +184,11 @@ impl<'a> WanRequest<'a> {
         &mut self,
         level: FeatureLevel,
     ) -> Result<(Arc<Path>, DemandGuard), Error> {
-        let mut table = Table::current(self.core);
+        let mut table = Table::current(self.datacenters);
         if !table.by_name.contains_key(self.datacenter) {
-            let shown = Box::pin(await_certificate(self.core, self.datacenter));
+            let shown = Box::pin(await_certificate(&self.datacenters.local, self.datacenter));
             tokio::time::timeout(FIRST_PROBE_WAIT, shown).await.unwrap_or(Ok(()))?;
-            table = Table::current(self.core);
+            table = Table::current(self.datacenters);
         }
         let datacenter = table.by_name.get(self.datacenter).ok_or(Error::NoPath)?;
         datacenter.require_level(level)?;
@@ -213,7 +218,7 @@ impl<'a> WanRequest<'a> {
         let mut best: Option<(Rank, &Arc<Path>)> = None;
         let mut has_unknown = false;
         for path in datacenter.paths().filter(|path| !self.tried.contains(&path.server.address)) {
-            match path.activate(self.core) {
+            match path.activate(self.datacenters) {
                 Health::Up(sample) => {
                     let rank = sample.rank(self.needs_leader, now);
                     best = best.filter(|(best, _)| *best <= rank).or(Some((rank, path)));

@@ -14,8 +14,8 @@ use rpc::{
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::Datacenters;
 use super::lock;
-use crate::core::Core;
 
 /// The time between probes of a working path.
 const PROBE_INTERVAL: Duration = Duration::from_millis(750);
@@ -129,11 +129,11 @@ impl Path {
     }
 
     /// Starts to probe the path if it is idle, and returns its health.
-    pub(super) fn activate(self: &Arc<Self>, core: &Core) -> Health {
+    pub(super) fn activate(self: &Arc<Self>, datacenters: &Datacenters) -> Health {
         let mut health = lock(&self.health);
         if matches!(*health, Health::Idle) {
             *health = Health::Unknown;
-            core.datacenters.spawn(Arc::clone(self).monitor(Arc::clone(&core.rpc)));
+            datacenters.spawn(Arc::clone(self).monitor(Arc::clone(&datacenters.local.rpc)));
         }
         health.clone()
     }

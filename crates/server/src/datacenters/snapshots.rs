@@ -8,27 +8,58 @@ use rpc::{
     ServerError, SnapshotStream, StreamError, byte_stream,
 };
 
+use super::Datacenters;
 use super::forward::WanRequest;
 use super::path::{DemandGuard, Path};
-use crate::core::Core;
 
-/// Takes a snapshot in the datacenter of the options.
-pub(crate) async fn save(
-    core: &Core,
-    hop: Hop,
-    options: &SaveOptions,
-) -> Result<SnapshotStream, ServerError> {
-    let mut routing = WanRequest::new(core, hop, &options.datacenter, !options.stale)?;
-    loop {
-        let (path, demand) = routing.next_path(FeatureLevel::One).await.map_err(snapshot_error)?;
-        match path.unless_silent(core.rpc.save(&path.server, Hop::Wan, options.clone())).await {
-            Ok(SnapshotStream { meta, archive: source }) => {
-                let (sender, archive) = byte_stream();
-                core.datacenters.spawn(relay(source, sender.require_finish(), path, demand));
-                return Ok(SnapshotStream { meta, archive });
+impl Datacenters {
+    /// Takes a snapshot in the datacenter of the options.
+    pub(crate) async fn save(
+        &self,
+        hop: Hop,
+        options: &SaveOptions,
+    ) -> Result<SnapshotStream, ServerError> {
+        let mut routing = WanRequest::new(self, hop, &options.datacenter, !options.stale)?;
+        loop {
+            let (path, demand) =
+                routing.next_path(FeatureLevel::One).await.map_err(snapshot_error)?;
+            match path
+                .unless_silent(self.local.rpc.save(&path.server, Hop::Wan, options.clone()))
+                .await
+            {
+                Ok(SnapshotStream { meta, archive: source }) => {
+                    let (sender, archive) = byte_stream();
+                    self.spawn(relay(source, sender.require_finish(), path, demand));
+                    return Ok(SnapshotStream { meta, archive });
+                }
+                Err(error) => routing.failed(&path, error).map_err(snapshot_error)?,
             }
-            Err(error) => routing.failed(&path, error).map_err(snapshot_error)?,
         }
+    }
+
+    /// Restores a snapshot in the datacenter of the options. The archive can be read only once, so
+    /// there is no second attempt.
+    pub(crate) async fn restore(
+        &self,
+        hop: Hop,
+        options: &RestoreOptions,
+        archive: ByteStream,
+    ) -> Result<RestoreSummary, ServerError> {
+        let mut routing = WanRequest::new(self, hop, &options.datacenter, true)?;
+        let (path, _demand) = routing.next_path(options.level()).await.map_err(snapshot_error)?;
+        let call = self.local.rpc.restore(&path.server, Hop::Wan, options.clone(), archive);
+        path.unless_silent(call).await.map_err(|error| {
+        let error = match error {
+            CallError::Server(ServerError::Failed(error)) => error,
+            CallError::Server(ServerError::NotLeader) => Error::NoLeader,
+            CallError::NotSent(reason) => Error::Unavailable(format!("{reason}; nothing was changed")),
+            CallError::OutcomeUnknown(reason) if options.dry_run => Error::Unavailable(reason),
+            CallError::OutcomeUnknown(reason) => Error::Unavailable(format!(
+                "lost the connection to the datacenter during the restore ({reason}): it was applied completely or not at all; it is safe to retry"
+            )),
+        };
+        snapshot_error(error.into_remote())
+    })
     }
 }
 
@@ -51,31 +82,6 @@ async fn relay(
         }
     }
     sender.finish();
-}
-
-/// Restores a snapshot in the datacenter of the options. The archive can be read only once, so
-/// there is no second attempt.
-pub(crate) async fn restore(
-    core: &Core,
-    hop: Hop,
-    options: &RestoreOptions,
-    archive: ByteStream,
-) -> Result<RestoreSummary, ServerError> {
-    let mut routing = WanRequest::new(core, hop, &options.datacenter, true)?;
-    let (path, _demand) = routing.next_path(options.level()).await.map_err(snapshot_error)?;
-    let call = core.rpc.restore(&path.server, Hop::Wan, options.clone(), archive);
-    path.unless_silent(call).await.map_err(|error| {
-        let error = match error {
-            CallError::Server(ServerError::Failed(error)) => error,
-            CallError::Server(ServerError::NotLeader) => Error::NoLeader,
-            CallError::NotSent(reason) => Error::Unavailable(format!("{reason}; nothing was changed")),
-            CallError::OutcomeUnknown(reason) if options.dry_run => Error::Unavailable(reason),
-            CallError::OutcomeUnknown(reason) => Error::Unavailable(format!(
-                "lost the connection to the datacenter during the restore ({reason}): it was applied completely or not at all; it is safe to retry"
-            )),
-        };
-        snapshot_error(error.into_remote())
-    })
 }
 
 fn snapshot_error(error: Error) -> ServerError {

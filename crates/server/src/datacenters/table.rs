@@ -6,9 +6,9 @@ use std::sync::{Arc, Weak};
 use gossip::{Member, Status};
 use model::{Error, FeatureLevel, Text};
 
+use super::Datacenters;
 use super::lock;
 use super::path::{Demand, Health, Path};
-use crate::core::Core;
 use crate::directory::{self, ServerInfo};
 use crate::wan::Owners;
 
@@ -39,12 +39,12 @@ pub(super) struct RemoteServer {
 
 impl Table {
     /// Returns the table for the current members of the WAN pool.
-    pub(super) fn current(core: &Core) -> Arc<Self> {
-        let mut table = lock(&core.datacenters.table);
-        if let Some(members) = core.wan.as_ref().map(directory::server_members)
+    pub(super) fn current(datacenters: &Datacenters) -> Arc<Self> {
+        let mut table = lock(&datacenters.table);
+        if let Some(members) = datacenters.local.wan.as_ref().map(directory::server_members)
             && table.members.as_ptr() != Arc::as_ptr(&members)
         {
-            *table = Arc::new(table.updated(&members, &core.config.datacenter));
+            *table = Arc::new(table.updated(&members, &datacenters.local.config.datacenter));
         }
         Arc::clone(&table)
     }

@@ -3,26 +3,31 @@
 use model::{ANONYMOUS, AclInfo, AclToken, CLIENT, Command, Error, MANAGEMENT, Text};
 use store::{Read, View, WatchSet};
 
-use crate::core::Core;
-use crate::write::propose;
-use crate::{Config, access};
+use crate::Config;
+use crate::access::Resolver;
+use crate::local::LocalServer;
+use crate::proposer::Proposer;
 
 /// The name of the token that `acl_master_token` creates.
 pub(super) const MASTER_TOKEN_NAME: &str = "Master Token";
 
 /// Writes the tokens that are missing.
-pub(crate) async fn ensure_tokens(core: &Core) -> Result<(), Error> {
-    for token in plan(&core.config, &core.state.view()) {
-        propose(core, Command::AclSet(Box::new(token))).await?;
+pub(crate) async fn ensure_tokens(local: &LocalServer, proposer: &Proposer) -> Result<(), Error> {
+    for token in plan(&local.config, &local.state.view()) {
+        proposer.propose(Command::AclSet(Box::new(token))).await?;
     }
     Ok(())
 }
 
 /// Writes the tokens that are missing, and reports those whose rules can't be used.
-pub(super) async fn run(core: &Core) -> Result<(), Error> {
-    ensure_tokens(core).await?;
-    if core.config.is_acl_datacenter() {
-        let broken = access::count_invalid_tokens(core).await;
+pub(super) async fn run(
+    local: &LocalServer,
+    proposer: &Proposer,
+    resolver: &Resolver,
+) -> Result<(), Error> {
+    ensure_tokens(local, proposer).await?;
+    if local.config.is_acl_datacenter() {
+        let broken = resolver.count_invalid_tokens().await;
         if broken > 0 {
             tracing::error!(
                 "{broken} tokens have rules that can't be compiled; requests that use them will fail"

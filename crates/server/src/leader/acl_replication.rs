@@ -25,9 +25,10 @@ use self::status::Reporter;
 pub(crate) use self::status::{Progress, status};
 pub use self::token::ReplicationToken;
 use crate::access::{ask_source, within};
-use crate::core::Core;
-use crate::write::propose;
-use crate::{directory, downgrade, metrics, read};
+use crate::datacenters::Datacenters;
+use crate::local::LocalServer;
+use crate::proposer::Proposer;
+use crate::{directory, downgrade, metrics};
 
 /// The pause between passes, in which changes accumulate.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -38,130 +39,157 @@ const RETRY: Duration = Duration::from_secs(2);
 /// The timeout for fetching all objects.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Replicates while this server leads. Never returns.
-pub(super) async fn run(core: &Core) {
-    if !core.config.is_acl_secondary() {
-        return std::future::pending().await;
-    }
-    let mut reporter = Reporter::new(core);
-    let (mut known, mut had_older_servers) = (None, false);
-    loop {
-        while !core.replicates_acls() {
-            tokio::time::sleep(RETRY).await;
+/// The parts that replication uses.
+pub(crate) struct Replicator<'a> {
+    pub(super) local: &'a LocalServer,
+    pub(super) datacenters: &'a Datacenters,
+    pub(super) proposer: &'a Proposer,
+    pub(super) progress: &'a Progress,
+}
+
+impl Replicator<'_> {
+    /// Replicates while this server leads. Never returns.
+    pub(super) async fn run(&self) {
+        if !self.local.config.is_acl_secondary() {
+            return std::future::pending().await;
         }
-        let has_older_servers = directory::require_level(core, FeatureLevel::Four).is_err();
-        // After an upgrade, the replica gets what older servers could not store.
-        if had_older_servers && !has_older_servers {
-            known = None;
+        let mut reporter = Reporter::new(self.local, self.progress);
+        let (mut known, mut had_older_servers) = (None, false);
+        loop {
+            while !self.local.replicates_acls() {
+                tokio::time::sleep(RETRY).await;
+            }
+            let has_older_servers =
+                directory::require_level(self.local, FeatureLevel::Four).is_err();
+            // After an upgrade, the replica gets what older servers could not store.
+            if had_older_servers && !has_older_servers {
+                known = None;
+            }
+            had_older_servers = has_older_servers;
+            let result = Box::pin(self.pass(known.take(), has_older_servers)).await;
+            reporter.report(&result);
+            known = result.ok();
+            tokio::time::sleep(if known.is_some() { PAUSE } else { RETRY }).await;
         }
-        had_older_servers = has_older_servers;
-        let result = Box::pin(pass(core, known.take(), has_older_servers)).await;
-        reporter.report(&result);
-        known = result.ok();
-        tokio::time::sleep(if known.is_some() { PAUSE } else { RETRY }).await;
     }
-}
 
-/// Deletes the objects that the replica has retained, if there are any.
-pub(crate) async fn accept_loss(core: &Core) -> Result<(), Error> {
-    if !core.replicates_acls() {
-        return Err(Error::invalid(format!(
-            "datacenter {:?} does not replicate ACLs; send the request to one that does",
-            core.config.datacenter
-        )));
+    /// Deletes the objects that the replica has retained, if there are any.
+    pub(crate) async fn accept_loss(&self) -> Result<(), Error> {
+        if !self.local.replicates_acls() {
+            return Err(Error::invalid(format!(
+                "datacenter {:?} does not replicate ACLs; send the request to one that does",
+                self.local.config.datacenter
+            )));
+        }
+        let view = self.local.state.view();
+        let count = view.acl_replica().retained_count();
+        if count > 0 {
+            self.write(view.index(), vec![AclChange::DeleteRetained]).await?;
+            self.progress.clear_error();
+            tracing::info!("deleted {count} retained ACL tokens on operator request");
+        }
+        Ok(())
     }
-    let view = core.state.view();
-    let count = view.acl_replica().retained_count();
-    if count > 0 {
-        write(core, view.index(), vec![AclChange::DeleteRetained]).await?;
-        core.acl_replication.clear_error();
-        tracing::info!("deleted {count} retained ACL tokens on operator request");
-    }
-    Ok(())
-}
 
-/// Brings the replica up to date, and returns its version. `known` is the result of the previous pass.
-async fn pass(
-    core: &Core,
-    known: Option<AclVersion>,
-    has_older_servers: bool,
-) -> Result<AclVersion, Error> {
-    directory::require_level(core, FeatureLevel::Three)?;
-    let version = next_version(core, known.clone()).await?;
-    if known.as_ref() == Some(&version) && core.state.view().acl_replica().version == known {
-        return Ok(version);
+    /// Brings the replica up to date, and returns its version. `known` is the result of the previous pass.
+    async fn pass(
+        &self,
+        known: Option<AclVersion>,
+        has_older_servers: bool,
+    ) -> Result<AclVersion, Error> {
+        directory::require_level(self.local, FeatureLevel::Three)?;
+        let version = self.next_version(known.clone()).await?;
+        if known.as_ref() == Some(&version)
+            && self.local.state.view().acl_replica().version == known
+        {
+            return Ok(version);
+        }
+        let started = Instant::now();
+        let mut objects = match self.fetch().await {
+            Ok(objects) => objects,
+            Err(error) => return Err(self.handle_fetch_error(&version, error).await),
+        };
+        if has_older_servers {
+            downgrade::acl::enforce_all(&mut objects);
+        }
+        // The objects may be newer than the version, but an unnoticed restore or rebuild would look like deletions.
+        if History::between(Some(&version), &self.next_version(None).await?) != History::Continued {
+            return Err(Error::Unavailable("the source was replaced while it was read".to_owned()));
+        }
+        let view = self.local.state.view();
+        let compared_at = view.index();
+        let (target, token) = (version.clone(), self.local.replication_token.get().to_string());
+        let compare = move || plan::batches(plan::changes(&view, target, objects, &token));
+        for changes in scheduler::offload(Priority::Normal, compare).await {
+            self.write(compared_at, changes).await?;
+        }
+        metrics::record(&metrics::REPLICATE_ACLS, started);
+        Ok(version)
     }
-    let started = Instant::now();
-    let mut objects = match fetch(core).await {
-        Ok(objects) => objects,
-        Err(error) => return Err(handle_fetch_error(core, &version, error).await),
-    };
-    if has_older_servers {
-        downgrade::acl::enforce_all(&mut objects);
-    }
-    // The objects may be newer than the version, but an unnoticed restore or rebuild would look like deletions.
-    if History::between(Some(&version), &next_version(core, None).await?) != History::Continued {
-        return Err(Error::Unavailable("the source was replaced while it was read".to_owned()));
-    }
-    let view = core.state.view();
-    let compared_at = view.index();
-    let (target, token) = (version.clone(), core.replication_token.get().to_string());
-    let compare = move || plan::batches(plan::changes(&view, target, objects, &token));
-    for changes in scheduler::offload(Priority::Normal, compare).await {
-        write(core, compared_at, changes).await?;
-    }
-    metrics::record(&metrics::REPLICATE_ACLS, started);
-    Ok(version)
-}
 
-async fn next_version(core: &Core, known: Option<AclVersion>) -> Result<AclVersion, Error> {
-    match ask_source(core, Operation::AclVersion(known.map(Box::new)), Text::default()).await? {
-        OperationResponse::AclVersion(version) => Ok(*version),
-        _ => Err(unexpected_response()),
+    async fn next_version(&self, known: Option<AclVersion>) -> Result<AclVersion, Error> {
+        match ask_source(
+            self.local,
+            self.datacenters,
+            Operation::AclVersion(known.map(Box::new)),
+            Text::default(),
+        )
+        .await?
+        {
+            OperationResponse::AclVersion(version) => Ok(*version),
+            _ => Err(unexpected_response()),
+        }
     }
-}
 
-/// Reads all objects from the source's leader.
-async fn fetch(core: &Core) -> Result<Vec<AclObject>, Error> {
-    let options = ReadOptions {
-        token: core.replication_token.get(),
-        datacenter: Text::from(core.config.acl.datacenter.as_str()),
-        ..ReadOptions::default()
-    };
-    let request = ReadRequest::from(AclObjects);
-    let listed = within(FETCH_TIMEOUT, read::read(core, Hop::First, &request, &options)).await?;
-    AclObjects::from_response(listed.response).ok_or_else(unexpected_response)
-}
-
-/// Suspends the replica if the source refuses to show changes, which may be revocations. Returns the error to report.
-async fn handle_fetch_error(core: &Core, version: &AclVersion, error: Error) -> Error {
-    let refusal = error.kind();
-    if !matches!(
-        refusal,
-        Error::AclNotFound | Error::PermissionDeniedBecause(_) | Error::Invalid(_)
-    ) {
-        return error;
+    /// Reads all objects from the source's leader.
+    async fn fetch(&self) -> Result<Vec<AclObject>, Error> {
+        let options = ReadOptions {
+            token: self.local.replication_token.get(),
+            datacenter: Text::from(self.local.config.acl.datacenter.as_str()),
+            ..ReadOptions::default()
+        };
+        let request = ReadRequest::from(AclObjects);
+        let listed =
+            within(FETCH_TIMEOUT, Box::pin(self.datacenters.read(Hop::First, &request, &options)))
+                .await?;
+        AclObjects::from_response(listed.response).ok_or_else(unexpected_response)
     }
-    let view = core.state.view();
-    let replica = view.acl_replica();
-    let is_outdated = match History::between(replica.version.as_ref(), version) {
-        History::Continued | History::Restored => replica.version.as_ref() != Some(version),
-        History::Rebuilt | History::Unknown => false,
-    };
-    if is_outdated && !replica.is_suspended {
-        if let Err(error) = write(core, view.index(), vec![AclChange::Suspend]).await {
+
+    /// Suspends the replica if the source refuses to show changes, which may be revocations. Returns the error to report.
+    async fn handle_fetch_error(&self, version: &AclVersion, error: Error) -> Error {
+        let refusal = error.kind();
+        if !matches!(
+            refusal,
+            Error::AclNotFound | Error::PermissionDeniedBecause(_) | Error::Invalid(_)
+        ) {
             return error;
         }
-        tracing::warn!("the ACL replica is outdated and won't be used until replication resumes");
+        let view = self.local.state.view();
+        let replica = view.acl_replica();
+        let is_outdated = match History::between(replica.version.as_ref(), version) {
+            History::Continued | History::Restored => replica.version.as_ref() != Some(version),
+            History::Rebuilt | History::Unknown => false,
+        };
+        if is_outdated && !replica.is_suspended {
+            if let Err(error) = self.write(view.index(), vec![AclChange::Suspend]).await {
+                return error;
+            }
+            tracing::warn!(
+                "the ACL replica is outdated and won't be used until replication resumes"
+            );
+        }
+        Error::Unavailable(format!(
+            "failed to retrieve remote ACLs: {error}; acl_replication_token must be a management token of {}",
+            version.datacenter
+        ))
     }
-    Error::Unavailable(format!(
-        "failed to retrieve remote ACLs: {error}; acl_replication_token must be a management token of {}",
-        version.datacenter
-    ))
-}
 
-async fn write(core: &Core, compared_at: Index, changes: Vec<AclChange>) -> Result<(), Error> {
-    propose(core, Command::AclReplicate(AclReplicate { compared_at, changes })).await.map(drop)
+    async fn write(&self, compared_at: Index, changes: Vec<AclChange>) -> Result<(), Error> {
+        self.proposer
+            .propose(Command::AclReplicate(AclReplicate { compared_at, changes }))
+            .await
+            .map(drop)
+    }
 }
 
 fn unexpected_response() -> Error {

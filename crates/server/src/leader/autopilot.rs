@@ -3,7 +3,7 @@
 //! `peers.rs` makes the resulting changes of the Raft configuration.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use consensus::{NodeId, Peer};
@@ -11,8 +11,10 @@ use gossip::{Gossip, Member, Status};
 use model::{AutopilotConfig, ClusterHealth, RaftServer, ServerHealth};
 use tokio::time::Instant;
 
-use crate::core::Core;
 use crate::directory::{self, ServerInfo};
+use crate::leader::comparison::Comparisons;
+use crate::leadership::LeaderTracker;
+use crate::local::LocalServer;
 
 /// The interval between evaluations, as in Consul.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -24,9 +26,14 @@ pub(super) const UNKNOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a healthy server may lack committed entries without acknowledging any.
 const STALL_MAX: Duration = Duration::from_secs(5);
 
-/// The last change of each Raft member's health.
-#[derive(Debug, Default)]
-pub(crate) struct HealthChanges(Mutex<BTreeMap<NodeId, Change>>);
+/// Judges the health of the servers.
+pub(crate) struct Autopilot {
+    local: Arc<LocalServer>,
+    leadership: Arc<LeaderTracker>,
+    comparisons: Arc<Comparisons>,
+    /// The last change of each Raft member's health.
+    changes: Mutex<BTreeMap<NodeId, Change>>,
+}
 
 #[derive(Debug, Clone, Copy)]
 struct Change {
@@ -47,166 +54,178 @@ struct Stall {
     since: Instant,
 }
 
-impl HealthChanges {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Change>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+impl Autopilot {
+    pub(super) fn new(
+        local: Arc<LocalServer>,
+        leadership: Arc<LeaderTracker>,
+        comparisons: Arc<Comparisons>,
+    ) -> Self {
+        Self { local, leadership, comparisons, changes: Mutex::default() }
     }
-}
 
-/// Returns the rules that an operator has written, or else those of this server's configuration.
-pub(crate) fn config(core: &Core) -> AutopilotConfig {
-    core.state.view().autopilot().unwrap_or(core.config.autopilot)
-}
+    fn changes(&self) -> MutexGuard<'_, BTreeMap<NodeId, Change>> {
+        self.changes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 
-/// Whether a new server takes the vote of a dead one. A stored `false` is explicit.
-pub(super) fn replaces_dead_servers(core: &Core) -> bool {
-    let stored = core.state.view().autopilot();
-    stored.map_or(core.config.replace_dead_servers, |rules| rules.cleanup_dead_servers)
-}
+    /// Returns the rules that an operator has written, or else those of this server's configuration.
+    pub(crate) fn config(&self) -> AutopilotConfig {
+        self.local.state.view().autopilot().unwrap_or(self.local.config.autopilot)
+    }
 
-/// Evaluates the servers periodically while this server is the leader.
-pub(super) async fn run(core: &Core) {
-    loop {
-        tokio::time::sleep(INTERVAL).await;
-        let (health, rules) = (evaluate(core), config(core));
-        if rules.cleanup_dead_servers
-            && let Some(gossip) = &core.gossip
-        {
-            clean_up(core, gossip, &health, &rules).await;
+    /// Whether a new server takes the vote of a dead one. A stored `false` is explicit.
+    pub(super) fn replaces_dead_servers(&self) -> bool {
+        let stored = self.local.state.view().autopilot();
+        stored.map_or(self.local.config.replace_dead_servers, |rules| rules.cleanup_dead_servers)
+    }
+
+    /// Evaluates the servers periodically while this server is the leader.
+    pub(super) async fn run(&self) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let (health, rules) = (self.evaluate(), self.config());
+            if rules.cleanup_dead_servers
+                && let Some(gossip) = &self.local.gossip
+            {
+                self.clean_up(gossip, &health, &rules).await;
+            }
         }
     }
-}
 
-/// Removes one dead Raft member, and forces the failed servers outside of the Raft configuration to leave.
-async fn clean_up(core: &Core, gossip: &Gossip, health: &ClusterHealth, rules: &AutopilotConfig) {
-    let status = core.consensus.status();
-    let peers = || status.voters.iter().chain(&status.learners);
-    let may_shrink = may_shrink(health, rules);
-    let mut removable = peers().filter(|peer| may_shrink || !status.voters.contains(peer));
-    if let Some(peer) = removable.find(|peer| is_dead(core, peer)) {
-        tracing::info!("autopilot: removing failed server '{}'", peer.name);
-        if let Err(error) = core.consensus.remove(peer.id).await {
-            tracing::warn!("autopilot: cannot remove failed server '{}': {error}", peer.name);
+    /// Removes one dead Raft member, and forces the failed servers outside of the Raft configuration to leave.
+    async fn clean_up(&self, gossip: &Gossip, health: &ClusterHealth, rules: &AutopilotConfig) {
+        let status = self.local.consensus.status();
+        let peers = || status.voters.iter().chain(&status.learners);
+        let may_shrink = may_shrink(health, rules);
+        let mut removable = peers().filter(|peer| may_shrink || !status.voters.contains(peer));
+        if let Some(peer) = removable.find(|peer| self.is_dead(peer)) {
+            tracing::info!("autopilot: removing failed server '{}'", peer.name);
+            if let Err(error) = self.local.consensus.remove(peer.id).await {
+                tracing::warn!("autopilot: cannot remove failed server '{}': {error}", peer.name);
+            }
+        }
+        let status = self.local.consensus.status();
+        for server in directory::servers(gossip, &self.local.config.datacenter) {
+            let mut peers = status.voters.iter().chain(&status.learners);
+            if server.status == Status::Failed
+                && !peers.any(|peer| Some(peer.id) == server.id || peer.name == server.name)
+            {
+                tracing::info!("autopilot: forcing failed server '{}' to leave", server.name);
+                force_leave(&self.local, gossip, &server.name).await;
+            }
         }
     }
-    let status = core.consensus.status();
-    for server in directory::servers(gossip, &core.config.datacenter) {
-        let mut peers = status.voters.iter().chain(&status.learners);
-        if server.status == Status::Failed
-            && !peers.any(|peer| Some(peer.id) == server.id || peer.name == server.name)
-        {
-            tracing::info!("autopilot: forcing failed server '{}' to leave", server.name);
-            force_leave(core, gossip, &server.name).await;
+
+    /// Whether both gossip and Raft have lost a member.
+    pub(super) fn is_dead(&self, peer: &Peer) -> bool {
+        let Some(gossip) = &self.local.gossip else { return false };
+        if is_responsive(self.local.consensus.progress(peer.id).overdue, &self.config()) {
+            return false;
         }
+        // A server that is starting has neither its id in gossip nor shown its certificate.
+        let is_starting = |it: &ServerInfo| {
+            it.id.is_none() && it.name == peer.name && it.address.to_string() == peer.address
+        };
+        let starting = directory::claimed_servers(gossip, &self.local.config.datacenter);
+        let starting = starting.into_iter().filter(is_starting);
+        let known = directory::servers(gossip, &self.local.config.datacenter);
+        let known = known.into_iter().filter(|it| it.id == Some(peer.id));
+        let statuses: Vec<Status> = known.chain(starting).map(|it| it.status).collect();
+        if !statuses.is_empty() {
+            return statuses.contains(&Status::Failed) && !statuses.contains(&Status::Alive);
+        }
+        let observed_for = || {
+            let change = self.changes().get(&peer.id).copied();
+            change.filter(|it| it.term == self.leadership.term()).map(|it| it.at.elapsed())
+        };
+        self.local.consensus.silence_of(peer.id).or_else(observed_for) >= Some(UNKNOWN_TIMEOUT)
+    }
+
+    /// Returns the current health of the servers, and records its changes. Only the leader knows it.
+    pub(crate) fn evaluate(&self) -> ClusterHealth {
+        let (status, rules) = (self.local.consensus.status(), self.config());
+        let mut changes = self.changes();
+        let before = std::mem::take(&mut *changes);
+        let evaluate = |peer: &Peer| {
+            let health = self.server_health(peer, &status, &rules);
+            let stall = (health.last_index < status.commit_index).then(|| {
+                let last = before.get(&peer.id).filter(|it| it.term == status.term);
+                let last = last.and_then(|it| it.stall).filter(|it| it.index == health.last_index);
+                last.unwrap_or(Stall { index: health.last_index, since: Instant::now() })
+            });
+            let healthy = health.healthy && stall.is_none_or(|it| it.since.elapsed() < STALL_MAX);
+            let term = status.term;
+            let last =
+                before.get(&peer.id).copied().filter(|it| (it.healthy, it.term) == (healthy, term));
+            let change = last.unwrap_or_else(|| Change {
+                healthy,
+                term,
+                at: Instant::now(),
+                wall_ms: self.local.clock.now_ms(),
+                stall,
+            });
+            changes.insert(peer.id, Change { stall, ..change });
+            ServerHealth { healthy, stable_since_ms: change.wall_ms, ..health }
+        };
+        ClusterHealth {
+            servers: status.voters.iter().chain(&status.learners).map(evaluate).collect(),
+        }
+    }
+
+    fn server_health(
+        &self,
+        peer: &Peer,
+        status: &consensus::Status,
+        rules: &AutopilotConfig,
+    ) -> ServerHealth {
+        let members = self.local.gossip.as_ref().map(directory::server_members).unwrap_or_default();
+        let is_peer = |member: &&Member| {
+            ServerInfo::from_member(member).is_some_and(|it| it.id == Some(peer.id))
+        };
+        // A renamed server is known under both names for a while.
+        let member = members
+            .iter()
+            .filter(is_peer)
+            .min_by_key(|it| (it.status != Status::Alive, it.name != peer.name));
+        let progress = self.local.consensus.progress(peer.id);
+        ServerHealth {
+            server: RaftServer {
+                node: member.map_or(&peer.name, |member| &member.name).clone(),
+                address: self.local.addresses.resolve(peer.clone()).address,
+                leader: peer.id == self.local.consensus.id(),
+                voter: status.voters.contains(peer),
+            },
+            serf_status: member
+                .map_or_else(|| "none".to_owned(), |member| member.status.to_string()),
+            version: member.map_or("", directory::version).to_owned(),
+            last_contact: progress.overdue,
+            last_term: progress.term,
+            last_index: progress.index,
+            healthy: member.is_some_and(|member| member.status == Status::Alive)
+                && !self.comparisons.differs(peer.id)
+                && is_responsive(progress.overdue, rules)
+                && progress.term == status.term
+                && status.commit_index.saturating_sub(progress.index) <= rules.max_trailing_logs,
+            stable_since_ms: 0,
+        }
+    }
+
+    /// Returns whether a member has been healthy for this long.
+    pub(super) fn is_stable(&self, id: NodeId, duration: Duration) -> bool {
+        self.evaluate();
+        self.changes().get(&id).is_some_and(|it| it.healthy && it.at.elapsed() >= duration)
     }
 }
 
 /// Forces a server of this datacenter to leave both pools.
-pub(super) async fn force_leave(core: &Core, gossip: &Gossip, name: &str) {
+pub(super) async fn force_leave(local: &LocalServer, gossip: &Gossip, name: &str) {
     gossip.force_leave(name).await;
-    if let Some(wan) = &core.wan {
-        wan.force_leave(&format!("{name}.{}", core.config.datacenter)).await;
-    }
-}
-
-/// Whether both gossip and Raft have lost a member.
-pub(super) fn is_dead(core: &Core, peer: &Peer) -> bool {
-    let Some(gossip) = &core.gossip else { return false };
-    if is_responsive(core.consensus.progress(peer.id).overdue, &config(core)) {
-        return false;
-    }
-    // A server that is starting has neither its id in gossip nor shown its certificate.
-    let is_starting = |it: &ServerInfo| {
-        it.id.is_none() && it.name == peer.name && it.address.to_string() == peer.address
-    };
-    let starting = directory::claimed_servers(gossip, &core.config.datacenter);
-    let starting = starting.into_iter().filter(is_starting);
-    let known = directory::servers(gossip, &core.config.datacenter);
-    let known = known.into_iter().filter(|it| it.id == Some(peer.id));
-    let statuses: Vec<Status> = known.chain(starting).map(|it| it.status).collect();
-    if !statuses.is_empty() {
-        return statuses.contains(&Status::Failed) && !statuses.contains(&Status::Alive);
-    }
-    let observed_for = || {
-        let change = core.health_changes.lock().get(&peer.id).copied();
-        change.filter(|it| it.term == core.term()).map(|it| it.at.elapsed())
-    };
-    core.consensus.silence_of(peer.id).or_else(observed_for) >= Some(UNKNOWN_TIMEOUT)
-}
-
-/// Returns the current health of the servers, and records its changes. Only the leader knows it.
-pub(crate) fn evaluate(core: &Core) -> ClusterHealth {
-    let (status, rules) = (core.consensus.status(), config(core));
-    let mut changes = core.health_changes.lock();
-    let before = std::mem::take(&mut *changes);
-    let evaluate = |peer: &Peer| {
-        let health = server_health(core, peer, &status, &rules);
-        let stall = (health.last_index < status.commit_index).then(|| {
-            let last = before.get(&peer.id).filter(|it| it.term == status.term);
-            let last = last.and_then(|it| it.stall).filter(|it| it.index == health.last_index);
-            last.unwrap_or(Stall { index: health.last_index, since: Instant::now() })
-        });
-        let healthy = health.healthy && stall.is_none_or(|it| it.since.elapsed() < STALL_MAX);
-        let term = status.term;
-        let last =
-            before.get(&peer.id).copied().filter(|it| (it.healthy, it.term) == (healthy, term));
-        let change = last.unwrap_or_else(|| Change {
-            healthy,
-            term,
-            at: Instant::now(),
-            wall_ms: core.clock.now_ms(),
-            stall,
-        });
-        changes.insert(peer.id, Change { stall, ..change });
-        ServerHealth { healthy, stable_since_ms: change.wall_ms, ..health }
-    };
-    ClusterHealth { servers: status.voters.iter().chain(&status.learners).map(evaluate).collect() }
-}
-
-fn server_health(
-    core: &Core,
-    peer: &Peer,
-    status: &consensus::Status,
-    rules: &AutopilotConfig,
-) -> ServerHealth {
-    let members = core.gossip.as_ref().map(directory::server_members).unwrap_or_default();
-    let is_peer =
-        |member: &&Member| ServerInfo::from_member(member).is_some_and(|it| it.id == Some(peer.id));
-    // A renamed server is known under both names for a while.
-    let member = members
-        .iter()
-        .filter(is_peer)
-        .min_by_key(|it| (it.status != Status::Alive, it.name != peer.name));
-    let progress = core.consensus.progress(peer.id);
-    ServerHealth {
-        server: RaftServer {
-            node: member.map_or(&peer.name, |member| &member.name).clone(),
-            address: core.addresses.resolve(peer.clone()).address,
-            leader: peer.id == core.consensus.id(),
-            voter: status.voters.contains(peer),
-        },
-        serf_status: member.map_or_else(|| "none".to_owned(), |member| member.status.to_string()),
-        version: member.map_or("", directory::version).to_owned(),
-        last_contact: progress.overdue,
-        last_term: progress.term,
-        last_index: progress.index,
-        healthy: member.is_some_and(|member| member.status == Status::Alive)
-            && !core.comparisons.differs(peer.id)
-            && is_responsive(progress.overdue, rules)
-            && progress.term == status.term
-            && status.commit_index.saturating_sub(progress.index) <= rules.max_trailing_logs,
-        stable_since_ms: 0,
+    if let Some(wan) = &local.wan {
+        wan.force_leave(&format!("{name}.{}", local.config.datacenter)).await;
     }
 }
 
 fn is_responsive(overdue: Option<Duration>, rules: &AutopilotConfig) -> bool {
     overdue.is_some_and(|overdue| overdue <= rules.last_contact_threshold)
-}
-
-/// Returns whether a member has been healthy for this long.
-pub(super) fn is_stable(core: &Core, id: NodeId, duration: Duration) -> bool {
-    evaluate(core);
-    core.health_changes.lock().get(&id).is_some_and(|it| it.healthy && it.at.elapsed() >= duration)
 }
 
 /// Whether the cleanup may remove a voter.

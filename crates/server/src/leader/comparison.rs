@@ -15,8 +15,10 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
 use crate::comparison::judge::{Judgement, Participant, judge};
+use crate::comparison::repair::Repair;
 use crate::comparison::{locate, lock};
-use crate::core::Core;
+use crate::leadership::LeaderTracker;
+use crate::local::LocalServer;
 use crate::metrics;
 
 /// The interval between comparisons.
@@ -76,14 +78,18 @@ impl Comparisons {
 }
 
 /// Returns the result of a comparison that begins after this call. Concurrent requests share one.
-pub(crate) async fn compare_now(core: &Core) -> Result<StateComparison, Error> {
-    if !core.leads() {
+pub(crate) async fn compare_now(
+    local: &LocalServer,
+    leadership: &LeaderTracker,
+    comparisons: &Comparisons,
+) -> Result<StateComparison, Error> {
+    if !leadership.leads() {
         return Err(Error::NoLeader);
     }
     let (sender, result) = oneshot::channel();
-    lock(&core.comparisons.state).waiting.push(sender);
-    core.comparisons.trigger();
-    timeout(core.config.rpc_hold_timeout, result)
+    lock(&comparisons.state).waiting.push(sender);
+    comparisons.trigger();
+    timeout(local.config.rpc_hold_timeout, result)
         .await
         .ok()
         .and_then(Result::ok)
@@ -91,13 +97,13 @@ pub(crate) async fn compare_now(core: &Core) -> Result<StateComparison, Error> {
 }
 
 /// Compares until this server is quarantined itself.
-pub(super) async fn run(core: &Core) {
-    let mut duty = Duty { core, last_rebuild: None, logged: None };
+pub(super) async fn run(local: &LocalServer, repair: &Repair, comparisons: &Comparisons) {
+    let mut duty = Duty { local, repair, comparisons, last_rebuild: None, logged: None };
     let mut pause = SHORT_INTERVAL;
-    while !core.repair.is_quarantined() {
+    while !repair.is_quarantined() {
         // The next comparison is due in both cases.
-        let _ = timeout(pause, core.comparisons.wanted.notified()).await;
-        let waiting = std::mem::take(&mut lock(&core.comparisons.state).waiting);
+        let _ = timeout(pause, comparisons.wanted.notified()).await;
+        let waiting = std::mem::take(&mut lock(&comparisons.state).waiting);
         let comparison = duty.compare().await;
         duty.log(&comparison);
         for request in waiting {
@@ -113,7 +119,9 @@ fn is_in_repair(server: &ComparedServer) -> bool {
 }
 
 struct Duty<'a> {
-    core: &'a Core,
+    local: &'a LocalServer,
+    repair: &'a Repair,
+    comparisons: &'a Comparisons,
     /// The server that was rebuilding last, and when.
     last_rebuild: Option<(NodeId, Instant)>,
     /// The findings that were logged last, and when.
@@ -122,18 +130,18 @@ struct Duty<'a> {
 
 impl Drop for Duty<'_> {
     fn drop(&mut self) {
-        *lock(&self.core.comparisons.state) = State::default();
+        *lock(&self.comparisons.state) = State::default();
         metrics::MISMATCHES.set(0);
     }
 }
 
 impl Duty<'_> {
     async fn compare(&mut self) -> StateComparison {
-        let core = self.core;
-        let (status, indexes) = (core.consensus.status(), core.repair.history.indexes_to_compare());
+        let Self { local, repair, comparisons, .. } = *self;
+        let (status, indexes) = (local.consensus.status(), repair.history.indexes_to_compare());
         let voters = status.voters.iter().map(|peer| (peer, true));
         let members = voters.chain(status.learners.iter().map(|peer| (peer, false)));
-        let asked = join_all(members.map(|(peer, voter)| ask(core, peer, voter, indexes))).await;
+        let asked = join_all(members.map(|(peer, voter)| self.ask(peer, voter, indexes))).await;
         let (participants, channels): (Vec<_>, Vec<_>) = asked.into_iter().unzip();
         let mut judgement = judge(&participants, indexes);
         self.schedule_rebuild(&participants, &mut judgement);
@@ -143,17 +151,56 @@ impl Duty<'_> {
             match channel {
                 // A server that has stopped waiting gets the verdict of the next comparison.
                 Some(channel) => drop(channel.send(verdict)),
-                None if participant.server.leader => core.repair.obey(verdict),
+                None if participant.server.leader => repair.obey(verdict),
                 None => {}
             }
         }
         let results = participants.iter().zip(&comparison.servers);
         let differing = results.filter(|(_, it)| !it.tables.is_empty() || is_in_repair(it));
-        let mut state = lock(&core.comparisons.state);
+        let mut state = lock(&comparisons.state);
         state.differing = differing.map(|(participant, _)| participant.id).collect();
         state.expected.clear();
         metrics::MISMATCHES.set(state.differing.len() as f64);
         comparison
+    }
+
+    /// Gets a member's report, and the channel for its verdict unless it is this server.
+    async fn ask(
+        &self,
+        peer: &Peer,
+        voter: bool,
+        indexes: [u64; 3],
+    ) -> (Participant, Option<oneshot::Sender<Verdict>>) {
+        let (leader, located) = (peer.id == self.local.consensus.id(), locate(self.local, peer.id));
+        let server = RaftServer {
+            node: located.as_ref().map_or(&peer.name, |(it, _)| &it.node).clone(),
+            address: self.local.addresses.resolve(peer.clone()).address,
+            leader,
+            voter,
+        };
+        let (report, channel) = match located {
+            _ if leader => {
+                (Ok(self.repair.report(&DigestRequest { nonce: Uuid::nil(), indexes })), None)
+            }
+            None => (Err(NotCompared::NoResponse), None),
+            Some((_, level)) if level < FeatureLevel::Five => {
+                (Err(NotCompared::OlderRelease), None)
+            }
+            Some((address, _)) => {
+                let (nonce, (sender, delivery)) = (self.local.ids.generate(), oneshot::channel());
+                lock(&self.comparisons.state).expected.insert(nonce, sender);
+                let operation = Operation::RequestDigests(DigestRequest { nonce, indexes });
+                let request = Request::Operate(operation, OperateOptions::default());
+                let reported = async {
+                    self.local.rpc.call(&address, Hop::Forwarded, request).await.ok()?;
+                    delivery.await.ok()
+                };
+                let (report, channel) =
+                    timeout(REPORT_TIMEOUT, reported).await.ok().flatten().unzip();
+                (report.ok_or(NotCompared::NoResponse), channel)
+            }
+        };
+        (Participant { id: peer.id, server, report }, channel)
     }
 
     /// Orders at most one rebuild at a time. Servers take turns, so that one whose rebuild fails delays no other.
@@ -214,40 +261,4 @@ fn log_finding(ComparedServer { server, status, tables }: &ComparedServer, index
         "the state of server '{name}' differs in {} at log index {index}; {consequence}",
         tables.join(", ")
     );
-}
-
-/// Gets a member's report, and the channel for its verdict unless it is this server.
-async fn ask(
-    core: &Core,
-    peer: &Peer,
-    voter: bool,
-    indexes: [u64; 3],
-) -> (Participant, Option<oneshot::Sender<Verdict>>) {
-    let (leader, located) = (peer.id == core.consensus.id(), locate(core, peer.id));
-    let server = RaftServer {
-        node: located.as_ref().map_or(&peer.name, |(it, _)| &it.node).clone(),
-        address: core.addresses.resolve(peer.clone()).address,
-        leader,
-        voter,
-    };
-    let (report, channel) = match located {
-        _ if leader => {
-            (Ok(core.repair.report(&DigestRequest { nonce: Uuid::nil(), indexes })), None)
-        }
-        None => (Err(NotCompared::NoResponse), None),
-        Some((_, level)) if level < FeatureLevel::Five => (Err(NotCompared::OlderRelease), None),
-        Some((address, _)) => {
-            let (nonce, (sender, delivery)) = (core.generate_id(), oneshot::channel());
-            lock(&core.comparisons.state).expected.insert(nonce, sender);
-            let operation = Operation::RequestDigests(DigestRequest { nonce, indexes });
-            let request = Request::Operate(operation, OperateOptions::default());
-            let reported = async {
-                core.rpc.call(&address, Hop::Forwarded, request).await.ok()?;
-                delivery.await.ok()
-            };
-            let (report, channel) = timeout(REPORT_TIMEOUT, reported).await.ok().flatten().unzip();
-            (report.ok_or(NotCompared::NoResponse), channel)
-        }
-    };
-    (Participant { id: peer.id, server, report }, channel)
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::status::Reporter;
 use crate::core::Core;
-use crate::write::propose;
+use crate::local::LocalServer;
 use crate::{directory, read};
 
 mod cycle;
@@ -62,16 +62,21 @@ impl std::fmt::Debug for KvReplication {
 }
 
 /// Adds this cluster's identity and replications to a page that it serves as a source.
-pub(crate) fn identify_source(core: &Core, request: &ReadRequest, response: &mut ReadResponse) {
+pub(crate) fn identify_source(
+    local: &LocalServer,
+    table: &ProgressTable,
+    request: &ReadRequest,
+    response: &mut ReadResponse,
+) {
     if let (ReadRequest::KvChanges(read), ReadResponse::KvChanges(page)) = (request, response) {
-        page.upstream = cycle::upstream(core, &read.source);
-        page.history.servers = core.consensus.status().voters.iter().map(|peer| peer.id).collect();
+        page.upstream = cycle::upstream(local, table, &read.source);
+        page.history.servers = local.consensus.status().voters.iter().map(|peer| peer.id).collect();
     }
 }
 
 /// Runs all configured replications. Never returns.
 pub(super) async fn run(core: &Core) {
-    let settings = core.config.kv_replication.iter();
+    let settings = core.local.config.kv_replication.iter();
     futures::future::join_all(settings.map(|setting| Replicator::new(core, setting).run())).await;
     std::future::pending().await
 }
@@ -89,7 +94,8 @@ struct Replicator<'a> {
 
 impl<'a> Replicator<'a> {
     fn new(core: &'a Core, setting: &'a KvReplication) -> Self {
-        let (reporter, now) = (Reporter::new(core, setting), Instant::now());
+        let (reporter, now) =
+            (Reporter::new(&core.local, &core.duties.kv_replication, setting), Instant::now());
         Self { core, setting, reporter, unsaved: None, saved_at: now, drift_checked_at: now }
     }
 
@@ -111,7 +117,7 @@ impl<'a> Replicator<'a> {
     }
 
     fn replica(&self) -> KvReplica {
-        self.core.state.view().kv_replica(&self.setting.target_prefix)
+        self.core.local.state.view().kv_replica(&self.setting.target_prefix)
     }
 
     /// Returns the replica's revision and the cursor to continue from. A changed setting starts over.
@@ -126,12 +132,12 @@ impl<'a> Replicator<'a> {
 
     /// Copies one page and returns the new cursor; `None` if another command changed the replica meanwhile.
     async fn copy_page(&mut self) -> Result<Option<KvCursor>, Error> {
-        directory::require_level(self.core, FeatureLevel::Three)?;
+        directory::require_level(&self.core.local, FeatureLevel::Three)?;
         let (revision, cursor) = self.position();
-        let limit = self.core.config.step_rows_max.saturating_mul(2);
+        let limit = self.core.local.config.step_rows_max.saturating_mul(2);
         let page = self.read_page(&cursor, limit).await?;
         self.reporter.set_upstream(&page.upstream);
-        cycle::check(self.core, self.setting, &page)?;
+        cycle::check(&self.core.local, self.setting, &page)?;
         if cursor.from.is_empty() {
             self.reporter.pass_started();
         }
@@ -150,7 +156,7 @@ impl<'a> Replicator<'a> {
         }
         self.unsaved = None;
         let command = Command::KvReplication(KvReplicationOp::Apply(Box::new(batch)));
-        let response = propose(self.core, command).await?;
+        let response = self.core.proposer.propose(command).await?;
         self.saved_at = Instant::now();
         Ok((response == CommandResponse::Applied(true)).then_some(cursor))
     }

@@ -10,24 +10,25 @@ use std::pin::pin;
 use std::time::Duration;
 
 use model::Command;
+use store::StoreReader;
+use tokio::sync::Notify;
 
-use crate::core::Core;
-use crate::write::propose;
+use crate::proposer::Proposer;
 
 /// The delay before a failed proposal is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Starts pending lock-delays. Never returns.
-pub(super) async fn run(core: &Core) {
+pub(super) async fn run(state: &StoreReader, proposer: &Proposer, pending: &Notify) {
     loop {
-        let mut notified = pin!(core.lock_delays_pending.notified());
+        let mut notified = pin!(pending.notified());
         // Register before checking, so that no notification is lost.
         notified.as_mut().enable();
-        let Some(upto) = core.state.view().newest_pending_lock_delay() else {
+        let Some(upto) = state.view().newest_pending_lock_delay() else {
             notified.await;
             continue;
         };
-        if let Err(error) = propose(core, Command::LockDelaysBegin(upto)).await {
+        if let Err(error) = proposer.propose(Command::LockDelaysBegin(upto)).await {
             tracing::warn!("cannot start lock-delays: {error}; trying again in {RETRY:?}");
             tokio::time::sleep(RETRY).await;
         }

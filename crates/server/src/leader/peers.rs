@@ -9,7 +9,6 @@
 //! `consensus` executes it and refuses changes that would leave no responsive quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use consensus::{MembershipError, NodeId, Peer};
@@ -18,30 +17,40 @@ use model::{Operation, OperationResponse, Peers};
 use rpc::{CallError, Hop, OperateOptions, Request, Response};
 
 use super::promotion::{self, PromotionError};
-use super::{INTERVAL, RETRY, autopilot, reconcile};
+use super::reconcile::Catalog;
+use super::{INTERVAL, RETRY};
 use crate::BootstrapMode;
-use crate::core::Core;
 use crate::directory::{self, ServerInfo};
+use crate::leader::autopilot::Autopilot;
+use crate::local::LocalServer;
 
 /// The pause after a change, which may make another one due, and while a promotion waits.
 const SOON: Duration = Duration::from_secs(1);
 
 /// Reconciles the Raft configuration while this server is the leader.
-pub(super) async fn run(core: &Core, gossip: &Gossip) {
+pub(super) async fn run(catalog: &Catalog<'_>, gossip: &Gossip, foreign: &mut BTreeSet<NodeId>) {
+    let Catalog { local, autopilot, .. } = *catalog;
     let mut events = gossip.subscribe();
-    let mut reconciler = PeerReconciler::default();
+    let mut reconciler = PeerReconciler {
+        local,
+        autopilot,
+        catalog,
+        foreign,
+        reaped: BTreeSet::new(),
+        warnings: BTreeSet::new(),
+    };
     loop {
         // A new server can take long to catch up, while a leaving server waits for its removal.
         // Events therefore cancel the current pass, and the next pass plans again.
         let server_changes = tokio::select! {
             biased;
-            server_changes = server_changes(core, &mut events) => server_changes,
-            pause = reconciler.reconcile(core, gossip) => {
+            server_changes = server_changes(local, &mut events) => server_changes,
+            pause = reconciler.reconcile(gossip) => {
                 tokio::select! {
                     biased;
-                    server_changes = server_changes(core, &mut events) => server_changes,
+                    server_changes = server_changes(local, &mut events) => server_changes,
                     () = tokio::time::sleep(pause) => continue,
-                    () = unfinished_change(core) => continue,
+                    () = unfinished_change(local) => continue,
                 }
             }
         };
@@ -54,10 +63,10 @@ pub(super) async fn run(core: &Core, gossip: &Gossip) {
 }
 
 /// Waits for a joint configuration. An operator's request that is cancelled halfway leaves one behind.
-async fn unfinished_change(core: &Core) {
+async fn unfinished_change(local: &LocalServer) {
     loop {
         tokio::time::sleep(SOON).await;
-        if core.consensus.is_changing_voters() {
+        if local.consensus.is_changing_voters() {
             return;
         }
     }
@@ -65,16 +74,16 @@ async fn unfinished_change(core: &Core) {
 
 /// Waits for an event about a server and drains the queue. Returns the ids of reaped servers, or
 /// `None` if gossip has stopped.
-async fn server_changes(core: &Core, events: &mut Events) -> Option<Vec<NodeId>> {
+async fn server_changes(local: &LocalServer, events: &mut Events) -> Option<Vec<NodeId>> {
     let mut reaped = Vec::new();
-    while !concerns_servers(core, events.next().await?, &mut reaped) {}
+    while !concerns_servers(local, events.next().await?, &mut reaped) {}
     while let Some(event) = events.try_next() {
-        concerns_servers(core, event, &mut reaped);
+        concerns_servers(local, event, &mut reaped);
     }
     Some(reaped)
 }
 
-fn concerns_servers(core: &Core, event: Event, reaped: &mut Vec<NodeId>) -> bool {
+fn concerns_servers(local: &LocalServer, event: Event, reaped: &mut Vec<NodeId>) -> bool {
     let (member, is_reaped) = match event {
         Event::Joined(member)
         | Event::Updated(member)
@@ -88,7 +97,7 @@ fn concerns_servers(core: &Core, event: Event, reaped: &mut Vec<NodeId>) -> bool
     let Some(server) = ServerInfo::from_member(&member) else {
         return false;
     };
-    if server.datacenter != core.config.datacenter {
+    if server.datacenter != local.config.datacenter {
         return false;
     }
     if is_reaped {
@@ -98,38 +107,42 @@ fn concerns_servers(core: &Core, event: Event, reaped: &mut Vec<NodeId>) -> bool
 }
 
 /// The state kept between reconciliation passes.
-#[derive(Debug, Default)]
-struct PeerReconciler {
+struct PeerReconciler<'a> {
+    local: &'a LocalServer,
+    autopilot: &'a Autopilot,
+    catalog: &'a Catalog<'a>,
+    /// The servers that were found in another cluster, in any term.
+    foreign: &'a mut BTreeSet<NodeId>,
     /// Raft members that gossip has reaped.
     reaped: BTreeSet<NodeId>,
     /// The previous pass's warnings, which are not logged again.
     warnings: BTreeSet<String>,
 }
 
-impl PeerReconciler {
+impl PeerReconciler<'_> {
     /// Runs one pass. Returns the pause until the next one.
     ///
     /// Cancel-safe.
-    async fn reconcile(&mut self, core: &Core, gossip: &Gossip) -> Duration {
+    async fn reconcile(&mut self, gossip: &Gossip) -> Duration {
         let me = Peer {
-            id: core.consensus.id(),
-            address: core.config.raft_address(),
-            name: core.config.node_name.clone(),
+            id: self.local.consensus.id(),
+            address: self.local.config.raft_address(),
+            name: self.local.config.node_name.clone(),
         };
-        let servers = directory::servers(gossip, &core.config.datacenter);
-        let status = core.consensus.status();
+        let servers = directory::servers(gossip, &self.local.config.datacenter);
+        let status = self.local.consensus.status();
         let members = Members {
             me: &me,
             voters: &status.voters,
             learners: &status.learners,
-            replaces_dead: autopilot::replaces_dead_servers(core),
+            replaces_dead: self.autopilot.replaces_dead_servers(),
         };
         // Clear the mark of a server that is back. Otherwise it could be removed at its next start,
         // when gossip sees it before its id.
         let is_known = |id: &NodeId| servers.iter().any(|server| server.id == Some(*id));
         let is_member = |id: &NodeId| members.all().any(|peer| peer.id == *id);
         self.reaped.retain(|id| is_member(id) && !is_known(id));
-        let mut steps = if core.consensus.is_changing_voters() {
+        let mut steps = if self.local.consensus.is_changing_voters() {
             vec![Step::Finish]
         } else {
             plan(&members, &servers, &self.reaped)
@@ -142,7 +155,7 @@ impl PeerReconciler {
         let mut pause = INTERVAL;
         let mut warnings = BTreeSet::new();
         for step in steps {
-            let result = execute(core, gossip, &members, &step).await;
+            let result = self.execute(gossip, &members, &step).await;
             pause = pause.min(result.as_ref().map_or_else(StepError::pause, |()| SOON));
             if let Err(error) = result {
                 let warning = format!("{step}: {error}");
@@ -154,6 +167,99 @@ impl PeerReconciler {
         }
         self.warnings = warnings;
         pause
+    }
+
+    async fn execute(
+        &mut self,
+        gossip: &Gossip,
+        members: &Members<'_>,
+        step: &Step,
+    ) -> Result<(), StepError> {
+        let (consensus, autopilot) = (&self.local.consensus, self.autopilot);
+        match step {
+            Step::Finish => consensus.finish_change().await?,
+            Step::UpdateAddress(peer) => {
+                tracing::info!("server '{}' is now at {}", peer.name, peer.address);
+                // First, because only the configuration remembers the former name.
+                if let Some(former) =
+                    members.all().find(|it| it.id == peer.id && it.name != peer.name)
+                {
+                    let forgotten = self.catalog.forget_former_name(gossip, former, &peer.name);
+                    forgotten.await.map_err(StepError::FormerName)?;
+                }
+                consensus.update_peer(peer.clone()).await?;
+            }
+            Step::Add(server) => {
+                self.check_same_cluster(members, server).await?;
+                tracing::info!("adding server '{}' at {}", server.name, server.address);
+                if let Some(peer) = server.peer() {
+                    promotion::promote(consensus, autopilot, gossip, peer).await?;
+                }
+            }
+            Step::Promote(peer) => {
+                promotion::promote(consensus, autopilot, gossip, peer.clone()).await?
+            }
+            Step::Replace(old, server) => {
+                if members.learners.iter().all(|learner| Some(learner.id) != server.id) {
+                    self.check_same_cluster(members, server).await?;
+                    tracing::info!(
+                        "server '{}' at {} rejoined without its log; replacing its old Raft id",
+                        server.name,
+                        server.address
+                    );
+                }
+                if let Some(peer) = server.peer() {
+                    consensus.replace(*old, peer).await?;
+                }
+            }
+            Step::Remove(peer) => {
+                let voters = members.voters.iter().filter(|voter| voter.id != peer.id);
+                tracing::info!(
+                    "removing server '{}' at {}, which left or was reaped; {} voters remain",
+                    peer.name,
+                    peer.address,
+                    voters.count()
+                );
+                consensus.remove(peer.id).await?;
+            }
+            Step::Refuse(_, reason) => return Err(StepError::Refused(reason.clone())),
+        }
+        Ok(())
+    }
+
+    /// Fails if `server` belongs to another cluster, whose log would conflict with ours.
+    async fn check_same_cluster(
+        &mut self,
+        members: &Members<'_>,
+        server: &ServerInfo,
+    ) -> Result<(), StepError> {
+        let request = Request::Operate(Operation::Peers, OperateOptions::default());
+        let response = self.local.rpc.call(&server.address(), Hop::First, request).await?;
+        let Response::Operate(OperationResponse::Peers(peers)) = response else {
+            return Err(StepError::UnexpectedResponse);
+        };
+        if !peers.ids.is_empty() && self.is_foreign(server, !is_same_cluster(members, &peers)) {
+            return Err(StepError::OtherCluster(peers.servers));
+        }
+        // Servers of later releases notice themselves that their history was given up.
+        let is_older =
+            directory::level_of(self.local, &server.name) < Some(model::FeatureLevel::Five);
+        let Some(peer) = server.peer().filter(|_| is_older && !peers.ids.is_empty()) else {
+            return Ok(());
+        };
+        match self.local.consensus.predates_recovery(&peer).await {
+            Some(false) => Ok(()),
+            Some(true) => Err(StepError::BeforeRecovery),
+            None => Err(StepError::UnknownHistory),
+        }
+    }
+
+    /// Whether a server is, or ever was, found in another cluster.
+    ///
+    /// Both clusters may add the same new server, and then look like one.
+    fn is_foreign(&mut self, server: &ServerInfo, seems_foreign: bool) -> bool {
+        self.foreign.extend(server.id.filter(|_| seems_foreign));
+        seems_foreign || server.id.is_some_and(|id| self.foreign.contains(&id))
     }
 }
 
@@ -404,96 +510,6 @@ fn also_bootstraps<'a>(server: &ServerInfo, servers: &'a [ServerInfo]) -> Option
     let mut others = servers.iter().filter(|other| !is_same(other));
     let other = others.find(|other| other.bootstrap_mode == BootstrapMode::Bootstrap)?;
     Some(&other.name)
-}
-
-async fn execute(
-    core: &Core,
-    gossip: &Gossip,
-    members: &Members<'_>,
-    step: &Step,
-) -> Result<(), StepError> {
-    let consensus = &core.consensus;
-    match step {
-        Step::Finish => consensus.finish_change().await?,
-        Step::UpdateAddress(peer) => {
-            tracing::info!("server '{}' is now at {}", peer.name, peer.address);
-            // First, because only the configuration remembers the former name.
-            if let Some(former) = members.all().find(|it| it.id == peer.id && it.name != peer.name)
-            {
-                let forgotten = reconcile::forget_former_name(core, gossip, former, &peer.name);
-                forgotten.await.map_err(StepError::FormerName)?;
-            }
-            consensus.update_peer(peer.clone()).await?;
-        }
-        Step::Add(server) => {
-            check_same_cluster(core, members, server).await?;
-            tracing::info!("adding server '{}' at {}", server.name, server.address);
-            if let Some(peer) = server.peer() {
-                promotion::promote(core, gossip, peer).await?;
-            }
-        }
-        Step::Promote(peer) => promotion::promote(core, gossip, peer.clone()).await?,
-        Step::Replace(old, server) => {
-            if members.learners.iter().all(|learner| Some(learner.id) != server.id) {
-                check_same_cluster(core, members, server).await?;
-                tracing::info!(
-                    "server '{}' at {} rejoined without its log; replacing its old Raft id",
-                    server.name,
-                    server.address
-                );
-            }
-            if let Some(peer) = server.peer() {
-                consensus.replace(*old, peer).await?;
-            }
-        }
-        Step::Remove(peer) => {
-            let voters = members.voters.iter().filter(|voter| voter.id != peer.id);
-            tracing::info!(
-                "removing server '{}' at {}, which left or was reaped; {} voters remain",
-                peer.name,
-                peer.address,
-                voters.count()
-            );
-            consensus.remove(peer.id).await?;
-        }
-        Step::Refuse(_, reason) => return Err(StepError::Refused(reason.clone())),
-    }
-    Ok(())
-}
-
-/// Fails if `server` belongs to another cluster, whose log would conflict with ours.
-async fn check_same_cluster(
-    core: &Core,
-    members: &Members<'_>,
-    server: &ServerInfo,
-) -> Result<(), StepError> {
-    let request = Request::Operate(Operation::Peers, OperateOptions::default());
-    let response = core.rpc.call(&server.address(), Hop::First, request).await?;
-    let Response::Operate(OperationResponse::Peers(peers)) = response else {
-        return Err(StepError::UnexpectedResponse);
-    };
-    if !peers.ids.is_empty() && is_foreign(core, server, !is_same_cluster(members, &peers)) {
-        return Err(StepError::OtherCluster(peers.servers));
-    }
-    // Servers of later releases notice themselves that their history was given up.
-    let is_older = directory::level_of(core, &server.name) < Some(model::FeatureLevel::Five);
-    let Some(peer) = server.peer().filter(|_| is_older && !peers.ids.is_empty()) else {
-        return Ok(());
-    };
-    match core.consensus.predates_recovery(&peer).await {
-        Some(false) => Ok(()),
-        Some(true) => Err(StepError::BeforeRecovery),
-        None => Err(StepError::UnknownHistory),
-    }
-}
-
-/// Whether a server is, or ever was, found in another cluster.
-///
-/// Both clusters may add the same new server, and then look like one.
-fn is_foreign(core: &Core, server: &ServerInfo, seems_foreign: bool) -> bool {
-    let mut foreign = core.foreign_servers.lock().unwrap_or_else(PoisonError::into_inner);
-    foreign.extend(server.id.filter(|_| seems_foreign));
-    seems_foreign || server.id.is_some_and(|id| foreign.contains(&id))
 }
 
 /// Whether a server with these peers has no cluster or belongs to this one.

@@ -5,12 +5,11 @@
 
 use std::time::Duration;
 
-use consensus::{MembershipError, Peer};
+use consensus::{Consensus, MembershipError, Peer};
 use gossip::Gossip;
 use tokio::time::{Instant, sleep};
 
-use super::autopilot;
-use crate::core::Core;
+use super::autopilot::Autopilot;
 
 /// How long after its join a server waits for a voter that neither responds nor is declared failed.
 const UNDECIDED_MAX: Duration = Duration::from_secs(60);
@@ -32,27 +31,28 @@ pub(super) enum PromotionError {
 
 /// Makes a server a voter. It stays a learner until it has caught up and has been healthy for the stabilization time.
 pub(super) async fn promote(
-    core: &Core,
+    consensus: &Consensus,
+    autopilot: &Autopilot,
     gossip: &Gossip,
     peer: Peer,
 ) -> Result<(), PromotionError> {
     let joined = gossip.member(&peer.name).map_or_else(Instant::now, |member| member.since);
-    core.consensus.add_learner(peer.clone()).await?;
-    let time = autopilot::config(core).server_stabilization_time;
-    if !time.is_zero() && !autopilot::is_stable(core, peer.id, time) {
+    consensus.add_learner(peer.clone()).await?;
+    let time = autopilot.config().server_stabilization_time;
+    if !time.is_zero() && !autopilot.is_stable(peer.id, time) {
         return Err(PromotionError::Unstable(time));
     }
     let started = Instant::now();
     loop {
-        match seat(&voters(core), joined.elapsed()) {
-            Seat::Additional => return Ok(core.consensus.add_voter(peer).await?),
+        match seat(&voters(consensus, autopilot), joined.elapsed()) {
+            Seat::Additional => return Ok(consensus.add_voter(peer).await?),
             Seat::Of(dead) => {
                 tracing::info!(
                     "server '{}' takes the vote of failed server '{}'",
                     peer.name,
                     dead.name
                 );
-                return Ok(core.consensus.replace(dead.id, peer).await?);
+                return Ok(consensus.replace(dead.id, peer).await?);
             }
             Seat::Undecided(silent) if started.elapsed() >= RESPONSE_WAIT => {
                 return Err(PromotionError::Undecided(silent.name));
@@ -70,16 +70,16 @@ struct Voter {
     is_dead: bool,
 }
 
-fn voters(core: &Core) -> Vec<Voter> {
-    if !autopilot::replaces_dead_servers(core) {
+fn voters(consensus: &Consensus, autopilot: &Autopilot) -> Vec<Voter> {
+    if !autopilot.replaces_dead_servers() {
         return Vec::new();
     }
     let voter = |peer: Peer| Voter {
-        silence: core.consensus.silence_of(peer.id),
-        is_dead: autopilot::is_dead(core, &peer),
+        silence: consensus.silence_of(peer.id),
+        is_dead: autopilot.is_dead(&peer),
         peer,
     };
-    core.consensus.status().voters.into_iter().map(voter).collect()
+    consensus.status().voters.into_iter().map(voter).collect()
 }
 
 /// The vote that a new server gets.

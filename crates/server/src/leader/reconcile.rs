@@ -29,12 +29,13 @@ use scheduler::{Priority, offload};
 use store::{Read, ReadContext, RowBudget, View, WatchSet};
 use tokio::time::Instant;
 
-use super::{INTERVAL, autopilot};
+use super::INTERVAL;
+use super::autopilot::{self, Autopilot};
 use crate::Config;
-use crate::core::Core;
 use crate::directory::{self, ServerInfo};
+use crate::local::LocalServer;
 use crate::metrics;
-use crate::write::propose;
+use crate::proposer::Proposer;
 
 /// Members that a sweep reconciles in one step of the event loop. Each costs a read of its node's
 /// services and checks.
@@ -127,94 +128,118 @@ impl CatalogMember {
     }
 }
 
-/// Updates the catalog for one member.
-pub(super) async fn reconcile_member(core: &Core, subject: &CatalogMember) -> Result<(), Error> {
-    let started = Instant::now();
-    let mut planned = plan(subject, &core.state.view());
-    let mut node_lock = None;
-    if planned.is_some()
-        && subject.state == State::Alive
-        && let Some(gossip) = &core.gossip
-    {
-        if !may_mark_alive(core, gossip, subject).await {
+/// The leader's access to the members' entries in the catalog.
+pub(super) struct Catalog<'a> {
+    pub(super) local: &'a LocalServer,
+    pub(super) proposer: &'a Proposer,
+    pub(super) autopilot: &'a Autopilot,
+}
+
+impl Catalog<'_> {
+    /// Updates the catalog for one member.
+    pub(super) async fn reconcile_member(&self, subject: &CatalogMember) -> Result<(), Error> {
+        let started = Instant::now();
+        let mut planned = plan(subject, &self.local.state.view());
+        let mut node_lock = None;
+        if planned.is_some()
+            && subject.state == State::Alive
+            && let Some(gossip) = &self.local.gossip
+        {
+            if !self.may_mark_alive(gossip, subject).await {
+                return Ok(());
+            }
+            if subject.server_port.is_none() && gossip.requires_proof() {
+                self.deregister_server_service(&subject.name).await?;
+            }
+        }
+        if let Some(Command::Register(registration)) = &planned {
+            node_lock = Some(self.proposer.node_locks.of(&registration.node.name).write().await);
+            planned = plan(subject, &self.local.state.view());
+        }
+        if let Some(command) = planned {
+            match &command {
+                Command::Register(_) if subject.state == State::Failed => {
+                    tracing::info!("member '{}' failed, marking health critical", subject.name);
+                }
+                Command::Register(_) => {
+                    tracing::info!("member '{}' joined, marking health alive", subject.name);
+                }
+                _ => tracing::info!("member '{}' left, deregistering", subject.name),
+            }
+            self.proposer.propose(command).await?;
+        }
+        drop(node_lock);
+        metrics::record(&metrics::MEMBER, started);
+        Ok(())
+    }
+
+    /// Whether gossip is reason enough to register this member as alive.
+    async fn may_mark_alive(&self, gossip: &Gossip, subject: &CatalogMember) -> bool {
+        if subject.name == self.local.config.node_name {
+            return true;
+        }
+        if gossip.member(&subject.name).is_some_and(|member| gossip.owes_proof(&member)) {
+            return false;
+        }
+        // An agent that restarts at another address registers there before gossip has noticed its end at the former one.
+        let (node, health) = stored(&subject.name, &self.local.state.view());
+        let is_disputed = health.is_some_and(|check| check.is_passing())
+            && node.is_some_and(|row| row.node.address != Text::from(subject.address.to_string()));
+        !is_disputed || gossip.ping(&subject.name, CONFIRM_TIMEOUT).await
+    }
+
+    /// Removes the service `consul` from a node, so that a client agent with the name of a server doesn't inherit it.
+    async fn deregister_server_service(&self, name: &str) -> Result<(), Error> {
+        let (row, _) = stored(name, &self.local.state.view());
+        if row.is_some_and(|row| row.services.iter().any(|service| service.id == CONSUL)) {
+            let target = DeregisterTarget::Service(Text::from(CONSUL));
+            self.proposer
+                .propose(Command::Deregister(Deregistration { node: name.into(), target }))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the former name of a server that is now called `name` from gossip and from the catalog, unless another agent
+    /// has taken it.
+    pub(super) async fn forget_former_name(
+        &self,
+        gossip: &Gossip,
+        former: &Peer,
+        name: &str,
+    ) -> Result<(), Error> {
+        // The catalog ignores case.
+        if Text::from(name).to_lowercase() == Text::from(former.name.as_str()).to_lowercase() {
             return Ok(());
         }
-        if subject.server_port.is_none() && gossip.requires_proof() {
-            deregister_server_service(core, &subject.name).await?;
-        }
-    }
-    if let Some(Command::Register(registration)) = &planned {
-        node_lock = Some(core.node_locks.of(&registration.node.name).write().await);
-        planned = plan(subject, &core.state.view());
-    }
-    if let Some(command) = planned {
-        match &command {
-            Command::Register(_) if subject.state == State::Failed => {
-                tracing::info!("member '{}' failed, marking health critical", subject.name);
+        if let Some(member) = gossip.member(&former.name) {
+            if ServerInfo::from_member(&member).is_none_or(|server| server.id != Some(former.id)) {
+                return Ok(());
             }
-            Command::Register(_) => {
-                tracing::info!("member '{}' joined, marking health alive", subject.name);
-            }
-            _ => tracing::info!("member '{}' left, deregistering", subject.name),
+            autopilot::force_leave(self.local, gossip, &former.name).await;
         }
-        propose(core, command).await?;
-    }
-    drop(node_lock);
-    metrics::record(&metrics::MEMBER, started);
-    Ok(())
-}
-
-/// Whether gossip is reason enough to register this member as alive.
-async fn may_mark_alive(core: &Core, gossip: &Gossip, subject: &CatalogMember) -> bool {
-    if subject.name == core.config.node_name {
-        return true;
-    }
-    if gossip.member(&subject.name).is_some_and(|member| gossip.owes_proof(&member)) {
-        return false;
-    }
-    // An agent that restarts at another address registers there before gossip has noticed its end at the former one.
-    let (node, health) = stored(&subject.name, &core.state.view());
-    let is_disputed = health.is_some_and(|check| check.is_passing())
-        && node.is_some_and(|row| row.node.address != Text::from(subject.address.to_string()));
-    !is_disputed || gossip.ping(&subject.name, CONFIRM_TIMEOUT).await
-}
-
-/// Removes the service `consul` from a node, so that a client agent with the name of a server doesn't inherit it.
-async fn deregister_server_service(core: &Core, name: &str) -> Result<(), Error> {
-    let (row, _) = stored(name, &core.state.view());
-    if row.is_some_and(|row| row.services.iter().any(|service| service.id == CONSUL)) {
-        let target = DeregisterTarget::Service(Text::from(CONSUL));
-        propose(core, Command::Deregister(Deregistration { node: name.into(), target })).await?;
-    }
-    Ok(())
-}
-
-/// Removes the former name of a server that is now called `name` from gossip and from the catalog, unless another agent
-/// has taken it.
-pub(super) async fn forget_former_name(
-    core: &Core,
-    gossip: &Gossip,
-    former: &Peer,
-    name: &str,
-) -> Result<(), Error> {
-    // The catalog ignores case.
-    if Text::from(name).to_lowercase() == Text::from(former.name.as_str()).to_lowercase() {
-        return Ok(());
-    }
-    if let Some(member) = gossip.member(&former.name) {
-        if ServerInfo::from_member(&member).is_none_or(|server| server.id != Some(former.id)) {
-            return Ok(());
+        let address = former.address.parse().map(|it: SocketAddr| Text::from(it.ip().to_string()));
+        let (row, _) = stored(&former.name, &self.local.state.view());
+        if row.is_some_and(|row| address.is_ok_and(|address| row.node.address == address)) {
+            tracing::info!("server '{}' is now called '{name}', deregistering", former.name);
+            let (node, target) = (Text::from(former.name.as_str()), DeregisterTarget::Node);
+            self.proposer.propose(Command::Deregister(Deregistration { node, target })).await?;
         }
-        autopilot::force_leave(core, gossip, &former.name).await;
+        Ok(())
     }
-    let address = former.address.parse().map(|it: SocketAddr| Text::from(it.ip().to_string()));
-    let (row, _) = stored(&former.name, &core.state.view());
-    if row.is_some_and(|row| address.is_ok_and(|address| row.node.address == address)) {
-        tracing::info!("server '{}' is now called '{name}', deregistering", former.name);
-        let (node, target) = (Text::from(former.name.as_str()), DeregisterTarget::Node);
-        propose(core, Command::Deregister(Deregistration { node, target })).await?;
+
+    /// Whether gossip sees a majority of the voters as alive.
+    fn gossip_sees_quorum(&self, gossip: &Gossip) -> bool {
+        let servers = directory::servers(gossip, &self.local.config.datacenter);
+        let alive: BTreeSet<_> = servers
+            .iter()
+            .filter(|server| server.is_alive())
+            .filter_map(|server| server.id)
+            .collect();
+        let voters = self.local.consensus.status().voters;
+        let seen = voters.iter().filter(|peer| alive.contains(&peer.id)).count();
+        seen * 2 > voters.len()
     }
-    Ok(())
 }
 
 /// Returns a node with its services, and its `serfHealth`.
@@ -319,12 +344,12 @@ pub(super) struct Sweep {
 
 impl Sweep {
     /// Reconciles all members and deregisters unknown nodes. Returns the pause until the next sweep.
-    pub(super) async fn run(&mut self, core: &Core) -> Result<Duration, Error> {
-        let Some(gossip) = &core.gossip else {
-            reconcile_member(core, &CatalogMember::local(&core.config)).await?;
+    pub(super) async fn run(&mut self, catalog: &Catalog<'_>) -> Result<Duration, Error> {
+        let Some(gossip) = &catalog.local.gossip else {
+            catalog.reconcile_member(&CatalogMember::local(&catalog.local.config)).await?;
             return Ok(INTERVAL);
         };
-        let rows_max = core.config.step_rows_max;
+        let rows_max = catalog.local.config.step_rows_max;
         let names = member_names(gossip, rows_max).await;
         for (done, name) in names.iter().enumerate() {
             if done > 0 && done.is_multiple_of(MEMBERS_PER_STEP) {
@@ -332,27 +357,27 @@ impl Sweep {
             }
             // Use the current status: a refuted failure must not invalidate sessions.
             if let Some(member) = gossip.member(name)
-                && let Some(subject) = CatalogMember::of(&member, &core.config)
-                && !super::is_superseded(core, &member)
+                && let Some(subject) = CatalogMember::of(&member, &catalog.local.config)
+                && !super::is_superseded(catalog.local, &member)
             {
-                reconcile_member(core, &subject).await?;
+                catalog.reconcile_member(&subject).await?;
             }
         }
-        let mut unknown = find_unknown(names, core.state.view(), rows_max).await;
+        let mut unknown = find_unknown(names, catalog.local.state.view(), rows_max).await;
         let mut pause = INTERVAL;
-        let status = core.consensus.status();
+        let status = catalog.local.consensus.status();
         for peer in status.voters.iter().chain(&status.learners) {
             let is_unlisted = unknown.remove(&Text::from(peer.name.as_str()).to_lowercase());
             let is_claimed = gossip.member(&peer.name).is_some_and(|it| gossip.owes_proof(&it));
             if !is_unlisted && !is_claimed {
                 continue;
             }
-            match CatalogMember::failed_peer(peer).filter(|_| autopilot::is_dead(core, peer)) {
-                Some(subject) => reconcile_member(core, &subject).await?,
+            match CatalogMember::failed_peer(peer).filter(|_| catalog.autopilot.is_dead(peer)) {
+                Some(subject) => catalog.reconcile_member(&subject).await?,
                 None => pause = autopilot::UNKNOWN_TIMEOUT,
             }
         }
-        if !gossip_sees_quorum(core, gossip) {
+        if !catalog.gossip_sees_quorum(gossip) {
             // Gossip may be partitioned, so a missing member proves nothing.
             self.unknown.clear();
             return Ok(pause);
@@ -364,7 +389,7 @@ impl Sweep {
             }
             tracing::info!("member '{}' is unknown, deregistering", name.to_str_lossy());
             let gone = Deregistration { node: name, target: DeregisterTarget::Node };
-            propose(core, Command::Deregister(gone)).await?;
+            catalog.proposer.propose(Command::Deregister(gone)).await?;
         }
         Ok(pause)
     }
@@ -437,16 +462,6 @@ fn unknown(members: &[String], view: &View, budget: &RowBudget) -> BTreeSet<Text
         nodes.remove(&Text::from(member.as_str()).to_lowercase());
     }
     nodes
-}
-
-/// Whether gossip sees a majority of the voters as alive.
-fn gossip_sees_quorum(core: &Core, gossip: &Gossip) -> bool {
-    let servers = directory::servers(gossip, &core.config.datacenter);
-    let alive: BTreeSet<_> =
-        servers.iter().filter(|server| server.is_alive()).filter_map(|server| server.id).collect();
-    let voters = core.consensus.status().voters;
-    let seen = voters.iter().filter(|peer| alive.contains(&peer.id)).count();
-    seen * 2 > voters.len()
 }
 
 #[cfg(test)]

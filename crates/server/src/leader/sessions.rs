@@ -30,15 +30,13 @@ use futures::stream::FuturesUnordered;
 use model::{
     Command, CommandResponse, Error, Permissions, ReadResponse, Session, Uuid, authorize_session,
 };
-use rpc::Consistency;
+use store::StoreReader;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::access;
-use crate::core::Core;
 use crate::metrics;
-use crate::read::ensure_consistency;
-use crate::write::propose;
+use crate::proposer::Proposer;
 
 /// How many TTLs a session lives after a renewal; the original does the same.
 const TTL_MULTIPLIER: u32 = 2;
@@ -374,8 +372,12 @@ impl SessionTimers {
 }
 
 /// Runs the timers until the future is dropped on loss of leadership.
-pub(super) async fn run(core: &Core, term: u64) {
-    let timers = &*core.timers;
+pub(super) async fn run(
+    timers: &SessionTimers,
+    state: &StoreReader,
+    proposer: &Proposer,
+    term: u64,
+) {
     timers.begin(term);
     let _stop = StopOnDrop(timers);
     let mut expirations = FuturesUnordered::new();
@@ -384,14 +386,14 @@ pub(super) async fn run(core: &Core, term: u64) {
         // Register before checking, so that no notification is lost.
         changed.as_mut().enable();
         while timers.is_loading() {
-            let view = core.state.view();
-            let lifetime = |id| core.state.view().session(id)?.lifetime();
+            let view = state.view();
+            let lifetime = |id| state.view().session(id)?.lifetime();
             timers.load(session_ids(&view), lifetime).await;
         }
         while expirations.len() < EXPIRING_MAX
             && let Some(id) = timers.due()
         {
-            expirations.push(expire(core, id, term));
+            expirations.push(expire(state, proposer, id, term));
         }
         // At the in-flight limit, overdue timers must wait for an expiration to complete.
         let next_wakeup = if expirations.len() < EXPIRING_MAX {
@@ -403,7 +405,7 @@ pub(super) async fn run(core: &Core, term: u64) {
             biased;
             Some((id, ended)) = expirations.next(), if !expirations.is_empty() => match ended {
                 Ok(_) => {
-                    let view = core.state.view();
+                    let view = state.view();
                     timers.done(id, view.session(id).and_then(|session| session.lifetime()));
                 }
                 Err(error) => {
@@ -427,13 +429,18 @@ fn session_ids(view: &store::View) -> impl Iterator<Item = Uuid> + Send {
 }
 
 /// Proposes the expiration of a session.
-async fn expire(core: &Core, id: Uuid, term: u64) -> (Uuid, Result<CommandResponse, Error>) {
-    if core.state.view().session(id).is_none() {
+async fn expire(
+    state: &StoreReader,
+    proposer: &Proposer,
+    id: Uuid,
+    term: u64,
+) -> (Uuid, Result<CommandResponse, Error>) {
+    if state.view().session(id).is_none() {
         return (id, Ok(CommandResponse::Nothing));
     }
     tracing::info!("session {id} was not renewed in time; invalidating it");
     let started = Instant::now();
-    let ended = propose(core, Command::SessionExpire { id, term }).await;
+    let ended = proposer.propose(Command::SessionExpire { id, term }).await;
     metrics::record(&metrics::EXPIRE, started);
     (id, ended)
 }
@@ -456,26 +463,28 @@ impl Drop for StopOnDrop<'_> {
 
 /// Renews a session if `permissions` allow it, and returns it. [`Error::NoLeader`] means that the
 /// request must go to another server.
-pub(crate) async fn renew(
-    core: &Core,
+pub(crate) async fn renew<F: Future<Output = Result<(), Error>>>(
+    timers: &SessionTimers,
+    state: &StoreReader,
     id: Uuid,
     permissions: &Permissions,
+    confirm_lease: impl Fn() -> F,
 ) -> Result<Option<Arc<Session>>, Error> {
     let started = Instant::now();
     let mut was_missing = false;
     loop {
-        let mut settled = pin!(core.timers.settled.notified());
+        let mut settled = pin!(timers.settled.notified());
         settled.as_mut().enable();
         // Confirm the lease before resetting the timer: the next leader's timers start after this
         // lease ends.
-        ensure_consistency(core, Consistency::Default).await?;
-        let Some(mut session) = core.state.view().session(id).cloned() else {
+        confirm_lease().await?;
+        let Some(mut session) = state.view().session(id).cloned() else {
             return Ok(None);
         };
         access::log_denial(authorize_session(&session, permissions), "SessionRenew")?;
-        core.state.view().add_service_checks(&mut session);
+        state.view().add_service_checks(&mut session);
         if session.lifetime().is_some() {
-            match core.timers.renew(id) {
+            match timers.renew(id) {
                 Renewal::Renewed => {}
                 Renewal::Expiring => {
                     settled.await;
@@ -487,7 +496,7 @@ pub(crate) async fn renew(
                     was_missing = true;
                     continue;
                 }
-                Renewal::NotRunning if core.timers.is_loading() => {
+                Renewal::NotRunning if timers.is_loading() => {
                     settled.await;
                     continue;
                 }

@@ -9,8 +9,8 @@ use gossip::{Gossip, Status};
 use tokio::time::sleep;
 
 use super::CHECK_INTERVAL;
-use crate::core::Core;
 use crate::directory::{is_agent_of, server_members, update_tags};
+use crate::local::LocalServer;
 
 /// The LAN tag with a server's WAN gossip address.
 const WAN_ADDRESS: &str = "_wan";
@@ -19,14 +19,14 @@ const WAN_ADDRESS: &str = "_wan";
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(8);
 
 /// Advertises this server's WAN address while it knows another member there.
-pub(super) async fn advertise(core: &Core, lan: &Gossip, wan: &Gossip) {
+pub(super) async fn advertise(local: &LocalServer, lan: &Gossip, wan: &Gossip) {
     loop {
         sleep(CHECK_INTERVAL).await;
-        let (local, stats) = (wan.local(), wan.stats());
+        let (member, stats) = (wan.local(), wan.stats());
         let has_others = stats.members > stats.left + 1;
-        let is_wanted = local.status == Status::Alive && has_others;
-        let address = is_wanted.then(|| local.address.to_string());
-        if let Err(error) = update_tags(core, lan, [(WAN_ADDRESS, address)]) {
+        let is_wanted = member.status == Status::Alive && has_others;
+        let address = is_wanted.then(|| member.address.to_string());
+        if let Err(error) = update_tags(local, lan, [(WAN_ADDRESS, address)]) {
             tracing::error!(
                 "cannot advertise the WAN address: {error}; run `consul join -wan` on every server"
             );
@@ -36,12 +36,12 @@ pub(super) async fn advertise(core: &Core, lan: &Gossip, wan: &Gossip) {
 }
 
 /// Joins the advertised servers that are missing from this server's WAN pool.
-pub(super) async fn run(core: &Core, lan: &Gossip, wan: &Gossip) {
+pub(super) async fn run(local: &LocalServer, lan: &Gossip, wan: &Gossip) {
     let mut delay = CHECK_INTERVAL;
     let mut has_warned = false;
     loop {
         sleep(delay).await;
-        let missing = missing_servers(&core.config.datacenter, lan, wan);
+        let missing = missing_servers(&local.config.datacenter, lan, wan);
         // A join would undo a leave.
         if missing.is_empty() || wan.local().status != Status::Alive {
             (delay, has_warned) = (CHECK_INTERVAL, false);

@@ -79,7 +79,7 @@ async fn a_partitioned_server_reports_no_leader() {
 async fn a_leader_that_requests_cannot_reach_is_named_once_a_minute() {
     let env = TestServers::start(3).await;
     let (leader, follower) = (env.leader().await, env.follower().await);
-    let log = testkit::Log::begin("server::route");
+    let log = testkit::Log::begin("server::leadership");
     env.rpc_network.cut(address(follower), address(leader));
     for _ in 0..3 {
         assert_eq!(env.write(follower, set("k", "v")).await.unwrap_err(), Error::NoLeader);

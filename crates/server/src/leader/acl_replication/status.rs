@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use model::{AclReplicationStatus, AclVersion, DefaultPolicy, Error};
 use tokio::time::{Duration, Instant};
 
-use crate::core::Core;
+use crate::local::LocalServer;
 
 /// The interval between repetitions of a warning.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -26,44 +26,45 @@ impl Progress {
 }
 
 /// Returns the status of replication on this server.
-pub(crate) fn status(core: &Core) -> AclReplicationStatus {
-    if !core.replicates_acls() {
+pub(crate) fn status(local: &LocalServer, progress: &Progress) -> AclReplicationStatus {
+    if !local.replicates_acls() {
         return AclReplicationStatus::default();
     }
     AclReplicationStatus {
         enabled: true,
-        source_datacenter: core.config.acl.datacenter.clone(),
-        retained_tokens: core.state.view().acl_replica().retained_count() as u64,
-        ..core.acl_replication.lock().clone()
+        source_datacenter: local.config.acl.datacenter.clone(),
+        retained_tokens: local.state.view().acl_replica().retained_count() as u64,
+        ..progress.lock().clone()
     }
 }
 
 /// Records and logs the results of passes. Dropping it resets the status.
 pub(super) struct Reporter<'a> {
-    core: &'a Core,
+    local: &'a LocalServer,
+    progress: &'a Progress,
     warned_at: Instant,
     source_policy: Option<DefaultPolicy>,
 }
 
 impl<'a> Reporter<'a> {
-    pub(super) fn new(core: &'a Core) -> Self {
-        Self { core, warned_at: Instant::now(), source_policy: None }
+    pub(super) fn new(local: &'a LocalServer, progress: &'a Progress) -> Self {
+        Self { local, progress, warned_at: Instant::now(), source_policy: None }
     }
 
     pub(super) fn report(&mut self, result: &Result<AclVersion, Error>) {
-        let core = self.core;
-        let mut status = core.acl_replication.lock();
+        let Self { local, progress, .. } = *self;
+        let mut status = progress.lock();
         status.running = true;
         let problem = match result {
             Ok(version) => {
                 status.replicated_index = version.index;
                 self.compare_default_policy(version);
-                describe_loss(core)
+                describe_loss(local)
             }
             Err(error) => Some(error.to_string()),
         };
         let Some(problem) = problem else {
-            status.last_success_ms = Some(core.clock.now_ms());
+            status.last_success_ms = Some(local.clock.now_ms());
             status.last_error_message.clear();
             return;
         };
@@ -71,12 +72,12 @@ impl<'a> Reporter<'a> {
             self.warned_at = Instant::now();
             tracing::warn!("ACL replication error (will retry if still leader): {problem}");
         }
-        status.last_error_ms = Some(core.clock.now_ms());
+        status.last_error_ms = Some(local.clock.now_ms());
         status.last_error_message = problem;
     }
 
     fn compare_default_policy(&mut self, version: &AclVersion) {
-        let (ours, theirs) = (self.core.config.acl.default_policy, version.default_policy);
+        let (ours, theirs) = (self.local.config.acl.default_policy, version.default_policy);
         if self.source_policy.replace(theirs) != Some(theirs) && ours != theirs {
             tracing::warn!(
                 "acl_default_policy is {:?} here but {:?} in ACL datacenter {:?}, whose value applies",
@@ -90,17 +91,17 @@ impl<'a> Reporter<'a> {
 
 impl Drop for Reporter<'_> {
     fn drop(&mut self) {
-        *self.core.acl_replication.lock() = AclReplicationStatus::default();
+        *self.progress.lock() = AclReplicationStatus::default();
     }
 }
 
-fn describe_loss(core: &Core) -> Option<String> {
-    let count = core.state.view().acl_replica().retained_count();
+fn describe_loss(local: &LocalServer) -> Option<String> {
+    let count = local.state.view().acl_replica().retained_count();
     (count > 0).then(|| {
         format!(
             "ACL datacenter {:?} looks empty, so the replica keeps the {count} token(s) missing there; \
              restore them there, or delete them here with `consul acl replication -accept-loss -datacenter={}`",
-            core.config.acl.datacenter, core.config.datacenter
+            local.config.acl.datacenter, local.config.datacenter
         )
     })
 }

@@ -6,25 +6,33 @@ use std::collections::BTreeSet;
 
 use model::{Error, KvPage, KvSource, Text};
 
-use super::KvReplication;
-use crate::core::Core;
+use super::{KvReplication, ProgressTable};
+use crate::local::LocalServer;
 
 /// The most replications that a page names.
 const UPSTREAM_MAX: usize = 1024;
 
 /// Returns [`KvPage::upstream`] for a read of these keys.
-pub(super) fn upstream(core: &Core, keys: &KvSource) -> Vec<(Text, Text)> {
+pub(super) fn upstream(
+    local: &LocalServer,
+    table: &ProgressTable,
+    keys: &KvSource,
+) -> Vec<(Text, Text)> {
     let mut all = BTreeSet::new();
-    for setting in core.config.kv_replication.iter().filter(|setting| writes_to(setting, keys)) {
-        all.insert(id(core, setting));
-        all.extend(core.kv_replication.upstream(&setting.target_prefix));
+    for setting in local.config.kv_replication.iter().filter(|setting| writes_to(setting, keys)) {
+        all.insert(id(local, setting));
+        all.extend(table.upstream(&setting.target_prefix));
     }
     all.into_iter().take(UPSTREAM_MAX).collect()
 }
 
 /// Fails if the page may contain this replication's own copies.
-pub(super) fn check(core: &Core, setting: &KvReplication, page: &KvPage) -> Result<(), Error> {
-    if !page.upstream.contains(&id(core, setting)) {
+pub(super) fn check(
+    local: &LocalServer,
+    setting: &KvReplication,
+    page: &KvPage,
+) -> Result<(), Error> {
+    if !page.upstream.contains(&id(local, setting)) {
         return Ok(());
     }
     Err(Error::invalid(format!(
@@ -34,8 +42,8 @@ pub(super) fn check(core: &Core, setting: &KvReplication, page: &KvPage) -> Resu
     )))
 }
 
-fn id(core: &Core, setting: &KvReplication) -> (Text, Text) {
-    (Text::from(core.config.datacenter.as_str()), setting.target_prefix.clone())
+fn id(local: &LocalServer, setting: &KvReplication) -> (Text, Text) {
+    (Text::from(local.config.datacenter.as_str()), setting.target_prefix.clone())
 }
 
 /// Whether a copy that this replication makes can be among these keys.

@@ -9,7 +9,7 @@ use model::{Error, Filter, Index, KvReplicationState, KvReplicationStatus, Permi
 use tokio::time::Instant;
 
 use super::KvReplication;
-use crate::core::Core;
+use crate::local::LocalServer;
 
 /// The minimum time between two warnings about a failing replication.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -49,8 +49,12 @@ impl Progress {
 }
 
 /// Returns the status of all configured or recorded replications, sorted by target prefix.
-pub(crate) fn status(core: &Core, permissions: &Permissions) -> Vec<KvReplicationStatus> {
-    let (view, settings) = (core.state.view(), &core.config.kv_replication);
+pub(crate) fn status(
+    local: &LocalServer,
+    table: &ProgressTable,
+    permissions: &Permissions,
+) -> Vec<KvReplicationStatus> {
+    let (view, settings) = (local.state.view(), &local.config.kv_replication);
     let configured = settings.iter().map(|setting| &setting.target_prefix);
     let prefixes: BTreeSet<&Text> = configured.chain(view.kv_replica_prefixes()).collect();
     let status = |prefix: &Text| {
@@ -59,7 +63,7 @@ pub(crate) fn status(core: &Core, permissions: &Permissions) -> Vec<KvReplicatio
         if let Some(setting) = settings.iter().find(|setting| setting.target_prefix == *prefix) {
             status.source = setting.source.clone();
         }
-        if let Some(progress) = core.kv_replication.lock().get(prefix) {
+        if let Some(progress) = table.lock().get(prefix) {
             status.state = progress.state;
             status.replicated_index = progress.index.unwrap_or(status.replicated_index);
             status.lag = progress.lag();
@@ -72,7 +76,8 @@ pub(crate) fn status(core: &Core, permissions: &Permissions) -> Vec<KvReplicatio
 
 /// Publishes the progress of one replication until it is dropped.
 pub(super) struct Reporter<'a> {
-    core: &'a Core,
+    local: &'a LocalServer,
+    table: &'a ProgressTable,
     setting: &'a KvReplication,
     progress: Progress,
     pass_started_at: Instant,
@@ -82,7 +87,11 @@ pub(super) struct Reporter<'a> {
 }
 
 impl<'a> Reporter<'a> {
-    pub(super) fn new(core: &'a Core, setting: &'a KvReplication) -> Self {
+    pub(super) fn new(
+        local: &'a LocalServer,
+        table: &'a ProgressTable,
+        setting: &'a KvReplication,
+    ) -> Self {
         let (state, now) = (KvReplicationState::Copying, Instant::now());
         let progress = Progress {
             state,
@@ -91,8 +100,15 @@ impl<'a> Reporter<'a> {
             error: String::new(),
             upstream: Vec::new(),
         };
-        let mut reporter =
-            Self { core, setting, progress, pass_started_at: now, warned_at: None, held: 0 };
+        let mut reporter = Self {
+            local,
+            table,
+            setting,
+            progress,
+            pass_started_at: now,
+            warned_at: None,
+            held: 0,
+        };
         reporter.pass_continues();
         reporter
     }
@@ -163,7 +179,7 @@ impl<'a> Reporter<'a> {
         self.progress.error = error;
         self.set_gauges(self.progress.lag(), self.count_held());
         let prefix = self.setting.target_prefix.clone();
-        self.core.kv_replication.lock().insert(prefix, self.progress.clone());
+        self.table.lock().insert(prefix, self.progress.clone());
     }
 
     fn set_gauges(&self, lag: Duration, held: usize) {
@@ -172,7 +188,7 @@ impl<'a> Reporter<'a> {
     }
 
     fn count_held(&self) -> usize {
-        self.core.state.view().kv_replica(&self.setting.target_prefix).held()
+        self.local.state.view().kv_replica(&self.setting.target_prefix).held()
     }
 
     fn prefix(&self) -> String {
@@ -183,6 +199,6 @@ impl<'a> Reporter<'a> {
 impl Drop for Reporter<'_> {
     fn drop(&mut self) {
         self.set_gauges(Duration::ZERO, 0);
-        self.core.kv_replication.lock().remove(&self.setting.target_prefix);
+        self.table.lock().remove(&self.setting.target_prefix);
     }
 }

@@ -1,0 +1,70 @@
+//! This server's settings and its handles to the layers below. All other parts build on it.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use consensus::Consensus;
+use gossip::Gossip;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use rpc::RpcClient;
+use store::StoreReader;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::addresses::Addresses;
+use crate::levels::Levels;
+use crate::{BootstrapMode, Config, ReplicationToken, WallClock};
+
+/// This server as a member of its cluster. It knows no request and no duty.
+pub(crate) struct LocalServer {
+    pub(crate) config: Config,
+    pub(crate) start: BootstrapMode,
+    pub(crate) replication_token: ReplicationToken,
+    pub(crate) consensus: Consensus,
+    pub(crate) state: StoreReader,
+    /// Sends requests to other servers.
+    pub(crate) rpc: Arc<dyn RpcClient>,
+    /// The LAN gossip pool.
+    pub(crate) gossip: Option<Gossip>,
+    /// The WAN gossip pool.
+    pub(crate) wan: Option<Gossip>,
+    /// The current addresses of the other servers.
+    pub(crate) addresses: Addresses,
+    pub(crate) levels: Levels,
+    pub(crate) clock: Arc<dyn WallClock>,
+    pub(crate) started: Instant,
+    pub(crate) ids: IdGenerator,
+}
+
+impl LocalServer {
+    /// Whether this server has the cluster's state, however old. Without it, "not found" would mean "unknown".
+    pub(crate) fn has_state(&self) -> bool {
+        self.consensus.has_state()
+    }
+
+    /// Whether a request that names this datacenter is for the server's own.
+    pub(crate) fn serves(&self, datacenter: &[u8]) -> bool {
+        datacenter.is_empty() || datacenter == self.config.datacenter.as_bytes()
+    }
+
+    /// Whether this server's datacenter keeps a replica of the ACL datacenter's objects.
+    pub(crate) fn replicates_acls(&self) -> bool {
+        self.config.is_acl_secondary() && !self.replication_token.get().is_empty()
+    }
+}
+
+/// A seeded source of random ids.
+pub(crate) struct IdGenerator(Mutex<StdRng>);
+
+impl IdGenerator {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self(Mutex::new(StdRng::seed_from_u64(seed)))
+    }
+
+    /// Returns a new random id.
+    pub(crate) fn generate(&self) -> Uuid {
+        let mut bytes = [0; 16];
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).fill_bytes(&mut bytes);
+        uuid::Builder::from_random_bytes(bytes).into_uuid()
+    }
+}

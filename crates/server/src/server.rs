@@ -1,0 +1,251 @@
+//! The server's startup, its handle and its shutdown.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus::{Consensus, Disk, Transport};
+use gossip::Gossip;
+use model::Error;
+use rpc::{Cluster, RpcClient, RpcHandler};
+use store::Store;
+use tokio::sync::{Mutex, Notify, watch};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use crate::addresses::{Addresses, ResolvingTransport};
+use crate::comparison::repair::Repair;
+use crate::core::Core;
+use crate::handlers::{LocalBackend, MemberHandler};
+use crate::leader::{MachineSignals, SessionTimers};
+use crate::levels::{self, Levels};
+use crate::local::{IdGenerator, LocalServer};
+use crate::machine::Machine;
+use crate::{Config, ReplicationToken, WallClock, background, directory, leave, state_age};
+
+/// Why a server could not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// Raft or its state machine failed to start.
+    #[error(transparent)]
+    Log(#[from] consensus::StartError),
+    /// Bootstrapping a single-server cluster failed.
+    #[error("cannot bootstrap: {0}")]
+    Bootstrap(consensus::MembershipError),
+    /// The server's gossip tags exceed the size limit.
+    #[error("cannot set the gossip tags of this server: {0}")]
+    Tags(gossip::TagsError),
+}
+
+/// A server's status, as shown by `consul info`.
+#[derive(Debug, Clone, Default)]
+pub struct ServerStatus {
+    /// The Raft status.
+    pub log: consensus::Status,
+    /// The index that users see.
+    pub index: model::Index,
+    /// Whether this server leads.
+    pub is_leader: bool,
+    /// The most rows that a client's read has visited on the event loop.
+    pub longest_inline_read: usize,
+}
+
+/// How a server with an empty log gets its first Raft configuration. Ignored if it has a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum BootstrapMode {
+    /// Wait until the leader of an existing cluster adds this server.
+    #[default]
+    Join,
+    /// Bootstrap a cluster with this server as its only member.
+    Bootstrap,
+    /// Like `Bootstrap`, but first look for other servers for this long, and join if one has a
+    /// cluster. Used when join addresses are configured: the server may be a former member that
+    /// lost its disk.
+    BootstrapUnlessFound(Duration),
+    /// Wait for this many servers with the same `-bootstrap-expect`, then bootstrap with them.
+    Expect(usize),
+}
+
+/// A server's I/O dependencies. The simulator substitutes each of them.
+pub struct Dependencies {
+    /// Storage for the Raft log.
+    pub disk: Arc<dyn Disk>,
+    /// Carries Raft messages to the peers.
+    pub transport: Arc<dyn Transport>,
+    /// Carries requests to other servers.
+    pub calls: Arc<dyn RpcClient>,
+    /// The wall clock.
+    pub clock: Arc<dyn WallClock>,
+    /// The LAN gossip pool. Without it, the server knows only the peers in its Raft configuration.
+    pub gossip: Option<Gossip>,
+    /// The WAN gossip pool, in which this server is named `<node>.<datacenter>`. Without it, the
+    /// server knows no other datacenter.
+    pub wan: Option<Gossip>,
+}
+
+impl std::fmt::Debug for Dependencies {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Dependencies").finish_non_exhaustive()
+    }
+}
+
+/// A running server.
+pub struct Server {
+    core: Arc<Core>,
+    shutdown: watch::Sender<bool>,
+    duties: Mutex<Option<JoinHandle<()>>>,
+}
+
+impl std::fmt::Debug for Server {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Server").field("config", &self.core.local.config).finish_non_exhaustive()
+    }
+}
+
+impl Server {
+    /// Opens the data directory and starts the server on the current Tokio runtime.
+    ///
+    /// # Errors
+    /// [`StartError`] says what is wrong with the data directory and what to do.
+    pub async fn start(
+        config: Config,
+        log: consensus::Config,
+        dependencies: Dependencies,
+        start: BootstrapMode,
+    ) -> Result<Self, StartError> {
+        let Dependencies { disk, transport, calls: rpc, clock, gossip, wan } = dependencies;
+        let store = Store::new();
+        let state = store.reader();
+        let replaced = Arc::new(watch::Sender::new(0));
+        let timers = Arc::new(SessionTimers::default());
+        let signals = MachineSignals {
+            replaced: replaced.subscribe(),
+            lock_delays_pending: Arc::new(Notify::new()),
+        };
+        let machine = Machine::new(
+            store,
+            config.step_rows_max,
+            replaced,
+            Arc::clone(&timers),
+            Arc::clone(&signals.lock_delays_pending),
+        );
+        let repair = Repair::new(machine.history());
+        let machine = Box::new(machine);
+        let peer_config = log.clone();
+        let levels_file = consensus::SideFile::new(Arc::clone(&disk), levels::FILE);
+        let addresses = Addresses::default();
+        let transport = Arc::new(ResolvingTransport { transport, addresses: addresses.clone() });
+        let consensus = Consensus::start(log, disk, machine, transport).await?;
+        // Without gossip, other servers cannot be discovered.
+        let is_first = match start {
+            BootstrapMode::Bootstrap => true,
+            BootstrapMode::BootstrapUnlessFound(_) => gossip.is_none(),
+            BootstrapMode::Join | BootstrapMode::Expect(_) => false,
+        };
+        if is_first && !consensus.initialized().await {
+            let me = peer_config.peer(consensus.id());
+            consensus.bootstrap(vec![me]).await.map_err(StartError::Bootstrap)?;
+        }
+        if let Some(gossip) = &gossip {
+            let tags = directory::tags(gossip.local().tags, &config, start, consensus.id());
+            gossip.set_tags(tags).map_err(StartError::Tags)?;
+        }
+        let local = LocalServer {
+            replication_token: ReplicationToken::new(&config.acl.replication_token),
+            ids: IdGenerator::new(config.seed),
+            config,
+            start,
+            consensus,
+            state,
+            rpc,
+            gossip,
+            wan,
+            addresses,
+            levels: Levels::load(levels_file),
+            clock,
+            started: Instant::now(),
+        };
+        let core = Arc::new(Core::new(local, peer_config.election_timeout_max, repair, timers));
+        crate::wan::configure(&core.local).map_err(StartError::Tags)?;
+        let (shutdown, stop) = watch::channel(false);
+        let duties = tokio::spawn(scheduler::profile::label(
+            "server",
+            background::run(Arc::clone(&core), signals, stop),
+        ));
+        Ok(Self { core, shutdown, duties: Mutex::new(Some(duties)) })
+    }
+
+    /// Returns the handle for in-process requests to this server.
+    pub fn cluster(&self) -> Cluster {
+        Cluster::new(LocalBackend(Arc::clone(&self.core)))
+    }
+
+    /// Returns the handle through which the token for ACL replication is replaced.
+    pub fn replication_token(&self) -> ReplicationToken {
+        self.core.local.replication_token.clone()
+    }
+
+    /// Returns the handler for RPCs from other members. It uses the same pipelines as
+    /// [`cluster`](Self::cluster).
+    pub fn serve(&self) -> Arc<dyn RpcHandler> {
+        Arc::new(MemberHandler(Arc::clone(&self.core)))
+    }
+
+    /// Returns the server's current status.
+    pub fn status(&self) -> ServerStatus {
+        ServerStatus {
+            log: self.core.leadership.log_status(),
+            index: self.core.local.state.view().index(),
+            is_leader: self.core.leadership.leads(),
+            longest_inline_read: self.core.reads.longest_inline(),
+        }
+    }
+
+    /// Returns the index of the last applied log entry, and the digest of the state at that entry.
+    pub fn state_digest(&self) -> (u64, store::Digest) {
+        let view = self.core.local.state.view();
+        (view.log_index(), view.digest())
+    }
+
+    /// Returns the budget and the load of each lane. Only the leader has a load.
+    pub fn lane_usage(&self) -> Vec<model::LaneUsage> {
+        self.core.proposer.lanes.usage(&self.core.local.state.view())
+    }
+
+    /// Waits until this server is the leader and serves requests.
+    ///
+    /// # Errors
+    /// [`Error::NoLeader`] if `timeout` elapses first.
+    pub async fn wait_for_leader(&self, timeout: Duration) -> Result<(), Error> {
+        tokio::time::timeout(timeout, self.core.leadership.wait_until_leader())
+            .await
+            .map_err(|_| Error::NoLeader)
+    }
+
+    /// Returns this server's Raft node, for peer messages and for tests.
+    pub fn consensus(&self) -> &Consensus {
+        &self.core.local.consensus
+    }
+
+    /// Leaves the cluster gracefully: transfers leadership, leaves the gossip pools, and waits up to
+    /// 5 s to be removed from the Raft configuration.
+    ///
+    /// The server keeps running until [`shutdown`](Self::shutdown). A single server only leaves the
+    /// gossip pools.
+    pub async fn leave(&self) {
+        leave::leave(&self.core).await;
+    }
+
+    /// Stops; returns when everything is on disk and nothing runs any more.
+    pub async fn shutdown(&self) {
+        self.shutdown.send_replace(true);
+        if let Some(duties) = self.duties.lock().await.take()
+            && let Err(error) = duties.await
+            && error.is_panic()
+        {
+            tracing::error!("the server's background task panicked");
+        }
+        self.core.datacenters.shutdown().await;
+        state_age::save(&self.core.local);
+        self.core.local.consensus.shutdown().await;
+    }
+}
