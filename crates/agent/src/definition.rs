@@ -1,58 +1,25 @@
 //! Definitions of services and checks, from the HTTP API or a configuration file.
 //!
-//! The HTTP API and the configuration parse their own syntax into these types.
+//! `service.rs` and `check.rs` declare each field once. The HTTP API, the configuration, `consul services` and the
+//! agent's files go through the fields by their [`Slot`], so a new field needs no change in any of them.
 
 use std::fmt;
 use std::time::Duration;
 
-use model::{Check, Service, Text};
+use model::{Check, Text};
 
-mod fields;
+mod check;
+mod field;
+mod service;
+#[cfg(test)]
+mod tests;
 
-pub use fields::{
-    CheckFields, HttpRequest, TlsOptions, unsupported_field, unsupported_field_error,
+pub use check::{
+    CheckDefinition, CheckFields, CheckKind, CommonFields, HttpRequest, InvalidCheck, KindFields,
+    TlsOptions, unsupported_field, unsupported_field_error,
 };
-
-/// The definition of a service.
-#[derive(Clone, PartialEq, Eq, Default)]
-pub struct ServiceDefinition {
-    /// The service. Its indexes are ignored, and an empty id defaults to the name.
-    pub service: Service,
-    /// The checks of the service. Empty ids and names are derived from the service's.
-    pub checks: Vec<CheckDefinition>,
-    /// The ACL token for the registration; empty for the agent's own.
-    pub token: Text,
-}
-
-/// The definition of a check.
-#[derive(Clone, PartialEq, Eq, Default)]
-pub struct CheckDefinition {
-    /// The id, unique on this node. An empty one defaults to the name.
-    pub id: Text,
-    /// The human-readable name.
-    pub name: Text,
-    /// Human-readable notes.
-    pub notes: Text,
-    /// The service that the check belongs to; empty for a check of the node.
-    pub service_id: Text,
-    /// The initial status; `None` for critical.
-    pub status: Option<Status>,
-    /// The ACL token for the registration; empty for the agent's own.
-    pub token: Text,
-    /// How the check is run; `None` if the definition is incomplete, in which case the check cannot
-    /// be registered.
-    pub kind: Option<CheckKind>,
-    /// How long the check may be critical before its service is deregistered; zero for no limit.
-    pub deregister_after: Duration,
-    /// The number of consecutive successes until the status is passing; 0 counts as 1.
-    pub success_before_passing: u32,
-    /// The number of consecutive failures until the status is critical; 0 counts as 1.
-    pub failures_before_critical: u32,
-    /// The number of consecutive failures until the status is warning; 0 for no such stage.
-    pub failures_before_warning: u32,
-    /// The number of bytes of the output that are stored, up to the agent's limit; 0 for that limit.
-    pub output_max_size: u32,
-}
+pub use field::{Field, Header, MESH_KEYS, Slot};
+pub use service::{ServiceDefinition, ServiceFields};
 
 impl CheckDefinition {
     /// Whether the check sends an HTTP request with a body.
@@ -64,78 +31,6 @@ impl CheckDefinition {
     pub fn runs_scripts(&self) -> bool {
         self.kind.as_ref().is_some_and(CheckKind::runs_scripts)
     }
-}
-
-/// The kinds of checks.
-#[derive(Clone, PartialEq, Eq)]
-pub enum CheckKind {
-    /// A client reports the status at least once per TTL.
-    Ttl(Duration),
-    /// Runs a program on this machine.
-    Script {
-        /// The script to run.
-        script: Script,
-        /// Interval and timeout.
-        timing: Timing,
-    },
-    /// Sends an HTTP request.
-    Http {
-        /// The URL to request.
-        url: String,
-        /// Method, headers and body.
-        request: Box<HttpRequest>,
-        /// The settings for `https` URLs.
-        tls: TlsOptions,
-        /// Interval and timeout.
-        timing: Timing,
-    },
-    /// Opens a TCP connection.
-    Tcp {
-        /// The address as `host:port`.
-        address: String,
-        /// The settings of TLS; `None` for plain text.
-        tls: Option<TlsOptions>,
-        /// Interval and timeout.
-        timing: Timing,
-    },
-    /// Sends a UDP datagram.
-    Udp {
-        /// The address as `host:port`.
-        address: String,
-        /// Interval and timeout.
-        timing: Timing,
-    },
-    /// Calls the standard gRPC health service.
-    Grpc {
-        /// `host:port` for the whole server, or `host:port/service`.
-        target: String,
-        /// The settings of TLS; `None` for plain text.
-        tls: Option<TlsOptions>,
-        /// Interval and timeout.
-        timing: Timing,
-    },
-    /// Sends an HTTP/2 ping.
-    H2Ping {
-        /// The address as `host:port`.
-        address: String,
-        /// The settings of TLS; `None` for plain text.
-        tls: Option<TlsOptions>,
-        /// Interval and timeout.
-        timing: Timing,
-    },
-    /// Follows the health of another service or node.
-    Alias(Alias),
-    /// Runs a program in a Docker container.
-    Docker {
-        /// The id or name of the container.
-        container: String,
-        /// The shell that runs the script; empty for the value of the agent's `SHELL`.
-        shell: String,
-        /// The script to run.
-        script: Script,
-        /// Interval and timeout.
-        timing: Timing,
-    },
 }
 
 /// The target of an alias check.
@@ -228,6 +123,33 @@ impl CheckKind {
             | Self::Grpc { .. }
             | Self::H2Ping { .. }
             | Self::Alias(_) => false,
+        }
+    }
+
+    /// Whether the original has this kind of check.
+    pub(crate) fn is_in_original(&self) -> bool {
+        match self {
+            Self::Ttl(_)
+            | Self::Script { .. }
+            | Self::Http { .. }
+            | Self::Tcp { .. }
+            | Self::Docker { .. } => true,
+            Self::Udp { .. } | Self::Grpc { .. } | Self::H2Ping { .. } | Self::Alias(_) => false,
+        }
+    }
+
+    /// The documented name of the field that selects this kind.
+    fn selected_by(&self) -> &'static str {
+        match self {
+            Self::Ttl(_) => "TTL",
+            Self::Script { .. } | Self::Docker { .. } => "Args",
+            Self::Http { .. } => "HTTP",
+            Self::Tcp { .. } => "TCP",
+            Self::Udp { .. } => "UDP",
+            Self::Grpc { .. } => "GRPC",
+            Self::H2Ping { .. } => "H2PING",
+            Self::Alias(alias) if alias.service.is_empty() => "AliasNode",
+            Self::Alias(_) => "AliasService",
         }
     }
 

@@ -21,9 +21,9 @@
 //!
 //! [`checks`] runs the checks and reports their results.
 //!
-//! To add a kind of check: add a variant to [`definition::CheckKind`], and its fields to
-//! [`definition::CheckFields`]; a file in `checks/` that runs the check once, and its line in
-//! `checks.rs`; its fields in `local/files/`. `CONTRIBUTING.md` lists the other places.
+//! To add a kind of check: add a variant to [`definition::CheckKind`] and its fields to
+//! [`definition::KindFields`], and a file in `checks/` that runs the check once. The compiler
+//! reports the other places.
 //! Thresholds, deferred updates, persistence and anti-entropy work for every kind.
 //!
 //! ```

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use agent::definition::{
-    Alias, CheckDefinition, CheckFields, HttpRequest, Script, ServiceDefinition, Status,
+    CheckDefinition, CheckFields, Field, Script, ServiceDefinition, ServiceFields, Slot,
 };
 use gocompat::GoDuration;
 use model::{Service, Text};
@@ -94,19 +94,12 @@ fn service(
     definition: Definition<'_>,
     warnings: &mut Vec<String>,
 ) -> Result<ServiceDefinition, Problem> {
-    // `unknown_keys` reports the fields that are left out here.
-    let mut service = Service {
-        id: definition.text("id")?.into(),
-        name: definition.text("name")?.into(),
-        tags: tags(definition)?,
-        address: definition.text("address")?.into(),
-        port: definition.int("port")?,
-        enable_tag_override: definition.boolean("enabletagoverride")?,
-        meta: definition.meta().unwrap_or_default(),
-        ..Service::default()
-    };
-    service.set_weights(definition.weights().unwrap_or_default());
-    service.set_tagged_addresses(definition.tagged_addresses().unwrap_or_default());
+    let mut fields = ServiceFields::default();
+    definition.read(fields.slots())?;
+    // Only files have the legacy field `tag`.
+    let tag = definition.text("tag")?;
+    fields.tags = fields.tags.or_else(|| (!tag.is_empty()).then(|| vec![tag.to_owned()]));
+    let service = Service::from(fields);
     let failed = |reason: &str| {
         Problem::from(format!("Failed to register service '{}': {reason}", service.id))
     };
@@ -150,92 +143,21 @@ pub(super) fn incomplete_checks(document: &Document) -> impl Iterator<Item = Pro
     })
 }
 
-/// Decodes `tags`, or else the legacy field `tag`.
-fn tags(definition: Definition<'_>) -> Result<Option<Vec<Text>>, Problem> {
-    let single = definition.text("tag")?;
-    let tags = definition.strings("tags")?;
-    let tags = tags.or_else(|| (!single.is_empty()).then(|| vec![single.to_owned()]));
-    Ok(tags.map(|tags| tags.into_iter().map(Text::from).collect()))
-}
-
 fn check(definition: Definition<'_>) -> Result<CheckDefinition, Problem> {
-    let name = definition.text("name")?;
     definition.refuse_unsupported()?;
-    let status = match definition.text("status")? {
-        "" => None,
-        status => Some(Status::from_name(status.as_bytes()).ok_or_else(|| {
-            let reason = format!(
-                "Failed to register check '{name}': status must be 'passing', 'warning' or 'critical', not '{status}'"
-            );
-            problem("status", reason)
-        })?),
-    };
-    let fields = check_fields(definition)?;
-    fields.validate()?;
-    let id = match definition.text("id")? {
-        "" => definition.text("checkid")?,
-        id => id,
-    };
-    let deregister_after = definition.duration("deregistercriticalserviceafter")?;
-    Ok(CheckDefinition {
-        id: id.into(),
-        name: name.into(),
-        notes: definition.text("notes")?.into(),
-        service_id: definition.text("serviceid")?.into(),
-        status,
-        token: definition.text("token")?.into(),
-        kind: fields.kind(),
-        deregister_after: deregister_after.to_std(),
-        success_before_passing: definition.count("successbeforepassing")?,
-        failures_before_critical: definition.count("failuresbeforecritical")?,
-        failures_before_warning: definition.count("failuresbeforewarning")?,
-        output_max_size: definition.count("outputmaxsize")?,
-    })
-}
-
-fn check_fields(definition: Definition<'_>) -> Result<CheckFields, Problem> {
-    Ok(CheckFields {
-        ttl: definition.duration("ttl")?,
-        interval: definition.duration("interval")?,
-        timeout: definition.duration("timeout")?,
-        script: script(definition)?,
-        http: definition.text("http")?.to_owned(),
-        tls_skip_verify: definition.boolean("tlsskipverify")?,
-        tcp: definition.text("tcp")?.to_owned(),
-        docker_container: definition.text("dockercontainerid")?.to_owned(),
-        shell: definition.text("shell")?.to_owned(),
-        request: HttpRequest {
-            method: definition.text("method")?.to_owned(),
-            body: definition.text("body")?.to_owned(),
-            header: definition.header()?,
-            disable_redirects: definition.boolean("disableredirects")?,
-        },
-        tls_server_name: definition.text("tlsservername")?.to_owned(),
-        udp: definition.text("udp")?.to_owned(),
-        grpc: definition.text("grpc")?.to_owned(),
-        h2ping: definition.text("h2ping")?.to_owned(),
-        tcp_use_tls: definition.boolean("tcpusetls")?,
-        grpc_use_tls: definition.boolean("grpcusetls")?,
-        h2ping_use_tls: definition
-            .member("h2pingusetls")
-            .and(Some(definition.boolean("h2pingusetls")?)),
-        alias: Alias {
-            node: definition.text("aliasnode")?.into(),
-            service: definition.text("aliasservice")?.into(),
-        },
-    })
-}
-
-/// Decodes a check's command. `args`, from later releases, takes precedence over `script`, which
-/// may be a command line or a list.
-fn script(definition: Definition<'_>) -> Result<Option<Script>, Problem> {
-    let args = definition.strings("args")?.or(definition.strings("scriptargs")?);
-    let args = args.filter(|args| !args.is_empty());
-    let script = match definition.member("script") {
-        Some(Value::Array(_)) => definition.strings("script")?.map(Script::Args),
-        _ => Some(Script::Shell(definition.text("script")?.to_owned())),
-    };
-    Ok(args.map(Script::Args).or(script))
+    let mut fields = CheckFields::default();
+    // Beside an `id`, a `check_id` of any type is ignored.
+    let has_id = !definition.text("id")?.is_empty();
+    definition.read(fields.slots().filter(|(field, _)| !(has_id && field.has_key(b"check_id"))))?;
+    if !fields.has_valid_status() {
+        let (name, status) = (&fields.common.name, &fields.common.status);
+        let reason = format!(
+            "Failed to register check '{name}': status must be 'passing', 'warning' or 'critical', not '{status}'"
+        );
+        return Err(problem("status", reason));
+    }
+    fields.kind.validate().map_err(|error| error.to_string())?;
+    Ok(fields.into_definition(definition.text("token")?.into()))
 }
 
 /// The fields of one definition. Missing and null fields decode to their zero value.
@@ -243,6 +165,44 @@ fn script(definition: Definition<'_>) -> Result<Option<Script>, Problem> {
 struct Definition<'a>(&'a Map<String, Value>);
 
 impl<'a> Definition<'a> {
+    /// Decodes these fields. A key takes precedence over its aliases.
+    fn read<'s>(
+        self,
+        slots: impl Iterator<Item = (&'static Field, Slot<'s>)>,
+    ) -> Result<(), Problem> {
+        for (field, mut slot) in slots {
+            for key in field.keys.iter().rev() {
+                let name: String = keys::letters(key).collect();
+                if self.member(&name).is_some() {
+                    self.read_value(&name, &mut slot)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn read_value(self, name: &str, slot: &mut Slot<'_>) -> Result<(), Problem> {
+        match slot {
+            Slot::Text(text) => self.text(name)?.clone_into(text),
+            Slot::Flag(flag) => **flag = self.boolean(name)?,
+            Slot::OptionalFlag(flag) => **flag = Some(self.boolean(name)?),
+            Slot::Count(count) => **count = self.count(name)?,
+            Slot::Integer(number) => **number = self.int(name)?,
+            Slot::Duration(duration) => **duration = self.duration(name)?,
+            Slot::List(list) => **list = self.strings(name)?,
+            Slot::Script(script) if self.member(name).is_some_and(Value::is_array) => {
+                **script = self.strings(name)?.map(Script::Args);
+            }
+            Slot::Script(script) => **script = Some(Script::Shell(self.text(name)?.to_owned())),
+            Slot::Header(header) => **header = self.header(name)?,
+            // `unknown_keys` reports invalid values of these.
+            Slot::Meta(meta) => **meta = self.meta(name).unwrap_or_default(),
+            Slot::Weights(weights) => **weights = self.weights(name).unwrap_or_default(),
+            Slot::Addresses(addresses) => **addresses = self.addresses(name).unwrap_or_default(),
+        }
+        Ok(())
+    }
+
     fn member(self, name: &str) -> Option<&'a Value> {
         let found = self.0.iter().find(|(key, _)| keys::letters(key).eq(name.chars()));
         found.map(|(_, value)| value).filter(|value| !value.is_null())

@@ -34,54 +34,49 @@ const TYPE_OPT: u16 = 41;
 /// The largest number of questions in a message. If there are several, the first is answered, as in the original.
 const QUESTIONS_MAX: u16 = 4;
 
-/// The type of a resource record, or the types that a question asks for (TYPE and QTYPE in RFC 1035, section 3.2).
-///
-/// Match it without `_`: each new type then has to be considered everywhere.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RecordType {
-    A,
-    Ns,
-    Cname,
-    Soa,
-    Ptr,
-    Aaaa,
-    Srv,
-    /// All types, `*` in RFC 1035.
-    Any,
-    /// A type of which the domain has no records, such as TXT or MX, by its number.
-    Other(u16),
+/// Declares [`RecordType`], so that no type can lack its number in either direction.
+macro_rules! record_types {
+    ($($(#[$doc:meta])* $name:ident = $code:literal,)*) => {
+        /// The type of a resource record, or the types that a question asks for (TYPE and QTYPE in RFC 1035, section 3.2).
+        ///
+        /// Match it without `_`: each new type then has to be considered everywhere.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub(crate) enum RecordType {
+            $($(#[$doc])* $name,)*
+            /// A type of which the domain has no records, such as TXT or MX, by its number.
+            Other(u16),
+        }
+
+        impl RecordType {
+            /// Returns the type with this number.
+            pub(crate) fn from_code(code: u16) -> Self {
+                match code {
+                    $($code => Self::$name,)*
+                    code => Self::Other(code),
+                }
+            }
+
+            /// The number of this type in messages.
+            pub(crate) fn code(self) -> u16 {
+                match self {
+                    $(Self::$name => $code,)*
+                    Self::Other(code) => code,
+                }
+            }
+        }
+    };
 }
 
-impl RecordType {
-    /// Returns the type with this number.
-    pub(crate) fn from_code(code: u16) -> Self {
-        match code {
-            1 => Self::A,
-            2 => Self::Ns,
-            5 => Self::Cname,
-            6 => Self::Soa,
-            12 => Self::Ptr,
-            28 => Self::Aaaa,
-            33 => Self::Srv,
-            255 => Self::Any,
-            code => Self::Other(code),
-        }
-    }
-
-    /// The number of this type in messages.
-    pub(crate) fn code(self) -> u16 {
-        match self {
-            Self::A => 1,
-            Self::Ns => 2,
-            Self::Cname => 5,
-            Self::Soa => 6,
-            Self::Ptr => 12,
-            Self::Aaaa => 28,
-            Self::Srv => 33,
-            Self::Any => 255,
-            Self::Other(code) => code,
-        }
-    }
+record_types! {
+    A = 1,
+    Ns = 2,
+    Cname = 5,
+    Soa = 6,
+    Ptr = 12,
+    Aaaa = 28,
+    Srv = 33,
+    /// All types, `*` in RFC 1035.
+    Any = 255,
 }
 
 /// The response code (RCODE) of an answer.

@@ -23,7 +23,7 @@ impl<'a> RequestParts<'a> {
         request: &'a HttpRequest,
         server_name: Option<&'a str>,
     ) -> Result<Self, String> {
-        let (method, mut headers) = request.head()?;
+        let (method, mut headers) = request.head().map_err(|error| error.to_string())?;
         // The body determines the framing.
         headers.remove(CONTENT_LENGTH);
         headers.remove(TRANSFER_ENCODING);

@@ -21,16 +21,16 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use md5::{Digest, Md5};
-use model::{Check, Service, ServiceAddress, Text, Weights};
+use model::{Check, Service, Text};
 use serde::{Deserialize, Serialize};
 
 use super::results::{self, LastResult};
 use super::state::ITEMS_MAX;
 use crate::definition::{CheckDefinition, CheckKind, ServiceDefinition, Status};
 
-mod check_type;
+mod shape;
 
-use check_type::KindShape;
+use shape::{KindShape, ServiceShape};
 
 /// The largest file that is read. The agent writes no file of this size.
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -402,42 +402,10 @@ fn unix_now() -> u64 {
 struct ServiceFile<'a> {
     #[serde(default, borrow)]
     token: Cow<'a, str>,
-    #[serde(borrow)]
-    service: ServiceShape<'a>,
+    service: ServiceShape,
     /// Releases before 0.4.0 ignore it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     defined_checks: Vec<String>,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct ServiceShape<'a> {
-    /// Set by a current Consul for proxies and gateways.
-    #[serde(default, skip_serializing)]
-    kind: String,
-    #[serde(rename = "ID", default, borrow)]
-    id: Cow<'a, str>,
-    #[serde(borrow)]
-    service: Cow<'a, str>,
-    #[serde(default)]
-    tags: Option<Vec<String>>,
-    #[serde(default, borrow)]
-    address: Cow<'a, str>,
-    #[serde(default)]
-    port: i64,
-    #[serde(default)]
-    enable_tag_override: bool,
-    /// Not in 0.7.1; written only if present. So are the next two.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    meta: Option<BTreeMap<String, String>>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    weights: Option<WeightsShape>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    tagged_addresses: Option<BTreeMap<String, AddressShape>>,
-    #[serde(default)]
-    create_index: u64,
-    #[serde(default)]
-    modify_index: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -476,20 +444,6 @@ struct CheckShape<'a> {
     modify_index: u64,
 }
 
-#[derive(Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct WeightsShape {
-    passing: i64,
-    warning: i64,
-}
-
-#[derive(Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct AddressShape {
-    address: String,
-    port: i64,
-}
-
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct StateFile<'a> {
@@ -513,32 +467,10 @@ fn text(text: &str) -> Text {
 }
 
 pub(super) fn service_json(service: &Service, token: &Text, defined_checks: &[Text]) -> Vec<u8> {
-    let tags = service.tags.as_ref();
-    let pairs = service.meta.iter();
-    let meta: BTreeMap<_, _> =
-        pairs.map(|(name, value)| (name.to_string(), value.to_string())).collect();
-    let weights = Some(service.weights()).filter(|weights| *weights != Weights::default());
-    let tagged = service.tagged_addresses().iter().map(|(tag, it)| {
-        (tag.to_string(), AddressShape { address: it.address.to_string(), port: it.port })
-    });
     json(&ServiceFile {
         defined_checks: defined_checks.iter().map(Text::to_string).collect(),
         token: token.to_str_lossy(),
-        service: ServiceShape {
-            kind: String::new(),
-            id: service.id.to_str_lossy(),
-            service: service.name.to_str_lossy(),
-            tags: tags.map(|tags| tags.iter().map(Text::to_string).collect()),
-            address: service.address.to_str_lossy(),
-            port: service.port,
-            enable_tag_override: service.enable_tag_override,
-            meta: (!meta.is_empty()).then_some(meta),
-            weights: weights
-                .map(|it| WeightsShape { passing: it.passing.into(), warning: it.warning.into() }),
-            tagged_addresses: (tagged.len() > 0).then(|| tagged.collect()),
-            create_index: 0,
-            modify_index: 0,
-        },
+        service: ServiceShape { fields: service.into(), kind: String::new() },
     })
 }
 
@@ -548,29 +480,11 @@ fn parse_service(bytes: &[u8]) -> Result<(Text, (ServiceDefinition, Vec<Text>)),
     if !shape.kind.is_empty() {
         return Err(format!("its Kind is {:?}, and there is no service mesh", shape.kind));
     }
-    let name = text(&shape.service);
-    let id = match &*shape.id {
-        "" => name.clone(),
-        id => text(id),
-    };
-    let tags = shape.tags;
-    let meta = shape.meta.unwrap_or_default();
-    let mut service = Service {
-        id: id.clone(),
-        name,
-        tags: tags.map(|tags| tags.into_iter().map(Text::from).collect()),
-        address: text(&shape.address),
-        port: shape.port,
-        enable_tag_override: shape.enable_tag_override,
-        meta: meta.into_iter().map(|(name, value)| (Text::from(name), Text::from(value))).collect(),
-        ..Service::default()
-    };
-    let weights = shape.weights.unwrap_or_default();
-    service.set_weights(Weights::new(weights.passing, weights.warning)?);
-    let tagged = shape.tagged_addresses.into_iter().flatten().map(|(tag, it)| {
-        (Text::from(tag), ServiceAddress { address: it.address.into(), port: it.port })
-    });
-    service.set_tagged_addresses(tagged.collect());
+    let mut service = Service::from(shape.fields);
+    if service.id.is_empty() {
+        service.id = service.name.clone();
+    }
+    let id = service.id.clone();
     let definition = ServiceDefinition { service, checks: Vec::new(), token: text(&file.token) };
     Ok((id, (definition, file.defined_checks.into_iter().map(Text::from).collect())))
 }
@@ -606,7 +520,7 @@ fn parse_check(bytes: &[u8]) -> Result<(Text, CheckDefinition), String> {
         ..CheckDefinition::default()
     };
     if let Some(shape) = file.chk_type {
-        definition = shape.complete(definition)?;
+        definition = shape.complete(definition).ok_or("incomplete check definition")?;
     }
     Ok((id, definition))
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use agent::definition::{CheckFields, ServiceFields};
 use serde_json::Value;
 use testkit::released;
 
@@ -139,7 +140,10 @@ fn subject(file: &str) -> &str {
 
 /// The fields that the decoders match. They are in lower case, since their case doesn't matter.
 pub(crate) fn request_fields() -> BTreeSet<String> {
-    let mut fields = BTreeSet::new();
+    let (mut service, mut check) = (ServiceFields::default(), CheckFields::default());
+    let keys = service.slots().chain(check.slots()).flat_map(|(field, _)| field.keys);
+    let keys = keys.flat_map(|key| [(*key).to_owned(), key.replace('_', "")]);
+    let mut fields: BTreeSet<_> = keys.map(|key| format!("definition {key}")).collect();
     for (file, code) in released::code("api") {
         for text in code.split("b\"").skip(1) {
             let Some((name, after)) = text.split_once('"') else {

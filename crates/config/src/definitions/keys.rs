@@ -1,6 +1,10 @@
 //! The keys of service and check definitions: which are known, and which are refused.
 
-use agent::definition::{unsupported_field, unsupported_field_error};
+use std::sync::LazyLock;
+
+use agent::definition::{
+    CheckFields, MESH_KEYS, ServiceFields, unsupported_field, unsupported_field_error,
+};
 use serde_json::{Map, Value};
 
 use super::{Definition, list, problem};
@@ -9,16 +13,29 @@ use crate::location::{Problem, Step};
 use crate::spelling::nearest;
 use crate::unsupported::is_set;
 
-const SERVICE: &str = "id name tag tags address port enable_tag_override token meta weights \
-    tagged_addresses check checks kind proxy proxy_destination connect locality socket_path ports \
-    namespace partition";
+/// The keys of a service: its fields, those that only files have, and those that are refused by name.
+static SERVICE: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let mut fields = ServiceFields::default();
+    let keys = fields.slots().flat_map(|(field, _)| field.keys).copied();
+    let others = ["socket_path", "ports", "namespace", "partition"];
+    ["tag"]
+        .into_iter()
+        .chain(keys)
+        .chain(["token", "check", "checks"])
+        .chain(MESH_KEYS)
+        .chain(others)
+        .collect()
+});
 
-const CHECK: &str = "id check_id name notes service_id token status ttl interval timeout script \
-    args script_args docker_container_id shell http method header body disable_redirects \
-    tls_skip_verify tls_server_name tcp tcp_use_tls udp grpc grpc_use_tls h2ping h2ping_use_tls \
-    alias_node alias_service os_service output_max_size success_before_passing \
-    failures_before_warning failures_before_critical deregister_critical_service_after namespace \
-    partition";
+/// The keys of a check, likewise.
+static CHECK: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let mut fields = CheckFields::default();
+    let keys = fields.slots().flat_map(|(field, _)| field.keys).copied();
+    keys.chain(["token", "os_service", "namespace", "partition"]).collect()
+});
+
+/// The keys that an object may have.
+type Known = &'static [&'static str];
 
 /// The most unknown keys of one file that are reported.
 const UNKNOWN_MAX: usize = 20;
@@ -31,11 +48,13 @@ pub(crate) fn unknown_keys(document: &Document) -> Vec<Problem> {
         let nested = nested.into_iter().flatten().flat_map(|(steps, object, known)| {
             unknown_in(object, known).map(move |problem| problem.below(steps.clone()))
         });
-        unknown_in(service, SERVICE).chain(nested).map(move |it| it.in_element("services", service))
+        unknown_in(service, &SERVICE)
+            .chain(nested)
+            .map(move |it| it.in_element("services", service))
     });
     let in_checks = list(document, "checks")
         .iter()
-        .flat_map(|check| unknown_in(check, CHECK).map(move |it| it.in_element("checks", check)));
+        .flat_map(|check| unknown_in(check, &CHECK).map(move |it| it.in_element("checks", check)));
     let unusable = in_definitions(document, |it| it.unusable_fields().collect());
     in_services.chain(in_checks).chain(unusable).take(UNKNOWN_MAX).collect()
 }
@@ -58,12 +77,12 @@ fn in_definitions(
     })
 }
 
-/// Returns a problem for each key of the object but the known ones, which blanks separate.
-fn unknown_in(object: &Value, known: &'static str) -> impl Iterator<Item = Problem> {
-    let is_known = move |key: &str| known.split(' ').any(|name| letters(name).eq(letters(key)));
+/// Returns a problem for each key of the object but the known ones.
+fn unknown_in(object: &Value, known: Known) -> impl Iterator<Item = Problem> {
+    let is_known = move |key: &str| known.iter().any(|name| letters(name).eq(letters(key)));
     let keys = object.as_object().into_iter().flat_map(Map::keys);
     keys.filter(move |key| !is_known(key)).map(move |key| {
-        let remedy = nearest(&key.to_ascii_lowercase(), known.split(' '))
+        let remedy = nearest(&key.to_ascii_lowercase(), known.iter().copied())
             .map_or_else(|| "remove it".to_owned(), |name| format!("did you mean {name}?"));
         problem(key, format!("unknown key '{key}' in a definition; {remedy}"))
     })
@@ -75,15 +94,16 @@ fn member(name: &str) -> Step {
 
 impl<'a> Definition<'a> {
     /// The objects with fixed keys inside a service: location, value and known keys.
-    fn nested_objects(self) -> Vec<(Vec<Step>, &'a Value, &'static str)> {
+    fn nested_objects(self) -> Vec<(Vec<Step>, &'a Value, Known)> {
         let checks = self.embedded_checks().into_iter().flatten();
-        let checks = checks.map(|(steps, check)| (steps, check, CHECK));
-        let weights =
-            self.member("weights").map(|it| (vec![member("weights")], it, "passing warning"));
+        let checks = checks.map(|(steps, check)| (steps, check, CHECK.as_slice()));
+        let weights = self
+            .member("weights")
+            .map(|it| (vec![member("weights")], it, &["passing", "warning"][..]));
         let addresses = self.member("taggedaddresses").and_then(Value::as_object).into_iter();
-        let addresses = addresses
-            .flatten()
-            .map(|(tag, it)| (vec![member("tagged_addresses"), member(tag)], it, "address port"));
+        let addresses = addresses.flatten().map(|(tag, it)| {
+            (vec![member("tagged_addresses"), member(tag)], it, &["address", "port"][..])
+        });
         checks.chain(weights).chain(addresses).collect()
     }
 
@@ -100,9 +120,7 @@ impl<'a> Definition<'a> {
         self.0.iter().filter_map(|(key, value)| {
             // Even an empty block asks for a sidecar.
             let sidecar = value.as_object().and_then(|it| Definition(it).member("sidecarservice"));
-            let name: String = letters(key).collect();
-            let is_mesh =
-                ["kind", "proxy", "proxydestination", "connect", "locality"].contains(&&*name);
+            let is_mesh = MESH_KEYS.iter().any(|name| letters(name).eq(letters(key)));
             (is_mesh && value != "typical" && (is_set(value) || sidecar.is_some())).then(|| {
                 problem(
                     key,
@@ -122,7 +140,11 @@ impl<'a> Definition<'a> {
                 };
                 Some(problem(key, format!("a definition's '{key}' {reason}")))
             });
-        let invalid = [self.meta().err(), self.weights().err(), self.tagged_addresses().err()];
+        let invalid = [
+            self.meta("meta").err(),
+            self.weights("weights").err(),
+            self.addresses("taggedaddresses").err(),
+        ];
         unsupported.chain(invalid.into_iter().flatten())
     }
 

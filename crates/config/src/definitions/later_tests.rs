@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use agent::definition::{CheckKind, Timing, TlsOptions};
+use agent::definition::{Alias, CheckKind, HttpRequest, Timing, TlsOptions};
 use model::Weights;
 use serde_json::json;
 

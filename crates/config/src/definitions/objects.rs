@@ -9,29 +9,29 @@ use super::{Definition, problem, type_error};
 use crate::location::{Problem, Step};
 
 impl Definition<'_> {
-    pub(super) fn meta(self) -> Result<TextMap, Problem> {
-        let meta = self.map("meta", |key, value| match value {
+    pub(super) fn meta(self, name: &str) -> Result<TextMap, Problem> {
+        let meta = self.map(name, |key, value| match value {
             Value::String(text) => Ok(text.as_str().into()),
             Value::Number(_) | Value::Bool(_) => Ok(value.to_string().into()),
             Value::Null => Ok("".into()),
             Value::Array(_) | Value::Object(_) => Err(type_error(key, value)),
         })?;
-        node_meta::validate_service(&meta).map_err(|reason| problem("meta", reason))?;
+        node_meta::validate_service(&meta).map_err(|reason| problem(name, reason))?;
         Ok(meta)
     }
 
     /// Decodes `weights`. Unlike over HTTP, a missing weight is 1.
-    pub(super) fn weights(self) -> Result<Weights, Problem> {
-        let Some(value) = self.member("weights") else { return Ok(Weights::default()) };
-        nested("weights", value, |weights| {
+    pub(super) fn weights(self, name: &str) -> Result<Weights, Problem> {
+        let Some(value) = self.member(name) else { return Ok(Weights::default()) };
+        nested(name, value, |weights| {
             let weight = |name| weights.member(name).map_or(Ok(1), |_| weights.lenient_int(name));
             Weights::new(weight("passing")?, weight("warning")?)
                 .map_err(|reason| format!("invalid weights: {reason}").into())
         })
     }
 
-    pub(super) fn tagged_addresses(self) -> Result<ServiceAddresses, Problem> {
-        self.map("taggedaddresses", |tag, value| {
+    pub(super) fn addresses(self, name: &str) -> Result<ServiceAddresses, Problem> {
+        self.map(name, |tag, value| {
             nested(tag, value, |entry| {
                 let address = entry.text("address")?.into();
                 Ok(ServiceAddress { address, port: entry.lenient_int("port")? })
@@ -40,8 +40,8 @@ impl Definition<'_> {
     }
 
     /// Decodes `header`. Errors omit the values, which may be secret.
-    pub(super) fn header(self) -> Result<BTreeMap<String, Vec<String>>, Problem> {
-        self.map("header", |name, value| {
+    pub(super) fn header(self, name: &str) -> Result<BTreeMap<String, Vec<String>>, Problem> {
+        self.map(name, |name, value| {
             let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
             let texts: Option<_> = values.iter().map(|it| it.as_str().map(str::to_owned)).collect();
             texts.ok_or_else(|| problem(name, format!("header '{name}' must be a list of strings")))

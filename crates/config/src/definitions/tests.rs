@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use agent::definition::{CheckKind, Timing, TlsOptions};
+use agent::definition::{CheckKind, Status, Timing, TlsOptions};
 use serde_json::json;
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use agent::definition::ServiceDefinition;
+use agent::definition::{CheckFields, MESH_KEYS, ServiceDefinition, ServiceFields, Slot};
 use serde_json::{Map, Value as Json, json};
 
 use super::{http, usage_error};
@@ -58,15 +58,6 @@ pub(super) const DEREGISTER: Syntax = Syntax {
     example: "consul services deregister -id=web\nconsul services deregister web.hcl",
     flags: &[DeregisterFlags::TABLE, http::AGENT],
 };
-
-/// The numbers that a file may quote.
-const NUMBERS: [&str; 5] = [
-    "port",
-    "outputmaxsize",
-    "successbeforepassing",
-    "failuresbeforewarning",
-    "failuresbeforecritical",
-];
 
 /// A service from a file or from flags.
 #[derive(Default)]
@@ -176,8 +167,8 @@ fn from_definition((written, decoded): (&Map<String, Json>, &ServiceDefinition))
         );
     }
     // Reading the file has warned about these.
-    for field in ["kind", "proxy", "proxydestination", "connect", "locality"] {
-        body.remove(field);
+    for key in MESH_KEYS {
+        body.remove(&key.replace('_', ""));
     }
     // Files have other defaults than the API, and looser types.
     let weights = service.weights();
@@ -214,11 +205,19 @@ fn convert_checks(checks: &mut Json) {
 fn api_fields(fields: &Map<String, Json>) -> Map<String, Json> {
     let renamed = fields.iter().map(|(name, value)| {
         let name = name.replace('_', "").to_lowercase();
-        let quoted = value.as_str().filter(|_| NUMBERS.contains(&name.as_str()));
+        let quoted = value.as_str().filter(|_| is_number(&name));
         let number = quoted.and_then(|text| text.parse::<i64>().ok());
         (name, number.map_or_else(|| value.clone(), Json::from))
     });
     renamed.filter(|(name, _)| name != "token").collect()
+}
+
+/// Whether the field is a number, which a file may quote.
+fn is_number(name: &str) -> bool {
+    let (mut service, mut check) = (ServiceFields::default(), CheckFields::default());
+    service.slots().chain(check.slots()).any(|(field, slot)| {
+        field.has_key(name.as_bytes()) && matches!(slot, Slot::Count(_) | Slot::Integer(_))
+    })
 }
 
 #[cfg(test)]

@@ -361,3 +361,39 @@ fn a_proxy_of_a_current_consul_is_not_loaded() {
     let file = br#"{"Service":{"Kind":"connect-proxy","Service":"web-sidecar-proxy"}}"#;
     assert!(parse_service(file).unwrap_err().contains("no service mesh"));
 }
+
+/// Saved results are discarded when the digest of their check changes.
+#[test]
+fn later_fields_keep_their_place() {
+    let timing = Timing { interval: Duration::from_nanos(2), timeout: Duration::from_nanos(1) };
+    let tls = || TlsOptions { skip_verify: false, server_name: "n".into() };
+    let (method, header) = ("PUT".into(), [("A".into(), vec!["b".into()])].into());
+    let request =
+        Box::new(HttpRequest { method, header, body: "c".into(), disable_redirects: true });
+    let expected = |args: &str, http: &str, ttl: i64, later: &str| {
+        format!(
+            r#"{{"Script":"",{args}"HTTP":"{http}","TCP":"","Interval":2,"DockerContainerID":"","Shell":"","TLSSkipVerify":false,"Timeout":1,"TTL":{ttl},"DeregisterCriticalServiceAfter":0,"Status":"","Notes":""{later}}}"#
+        )
+    };
+    let http = r#","Method":"PUT","Header":{"A":["b"]},"Body":"c","DisableRedirects":true,"TLSServerName":"n""#;
+    for (kind, expected) in [
+        (
+            CheckKind::Script { script: crate::definition::Script::Args(vec!["a".into()]), timing },
+            expected(r#""Args":["a"],"#, "", 0, ""),
+        ),
+        (
+            CheckKind::Http { url: "u".into(), request, tls: tls(), timing },
+            expected("", "u", 0, http),
+        ),
+        (
+            CheckKind::Grpc { target: "g".into(), tls: Some(tls()), timing },
+            expected("", "", -1, r#","TLSServerName":"n","GRPC":"g","GRPCUseTLS":true"#),
+        ),
+        (
+            CheckKind::H2Ping { address: "h".into(), tls: None, timing },
+            expected("", "", -1, r#","H2PING":"h","H2PingUseTLS":false"#),
+        ),
+    ] {
+        assert_eq!(digest(&kind), md5(expected.as_bytes()), "{expected}");
+    }
+}

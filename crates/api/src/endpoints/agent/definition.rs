@@ -3,14 +3,15 @@
 //! The case of field names doesn't matter. As in the original, some fields have a second name with underscores.
 
 use agent::definition::{
-    CheckDefinition, CheckFields, Script, ServiceDefinition, Status, unsupported_field,
-    unsupported_field_error,
+    CheckDefinition, CheckFields, Field, KindFields, Script, ServiceDefinition, ServiceFields,
+    Slot, unsupported_field, unsupported_field_error,
 };
-use gocompat::GoDuration;
 use http_server::Response;
 use model::{Service, Text};
 
-use crate::endpoints::catalog::fields::{read_header, read_service_field, skip_or_refuse};
+use crate::endpoints::catalog::fields::{
+    read_addresses, read_header, read_meta, read_weights, skip_or_refuse, skip_or_refuse_in_service,
+};
 use crate::error::bad_request;
 use crate::json::{DecodeError, Reader, decode};
 
@@ -20,19 +21,7 @@ const CHECKS_MAX: usize = 1_000;
 /// The body of a check registration.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct CheckBody {
-    id: Text,
-    /// The id of a check inside of a service.
-    check_id: Text,
-    name: Text,
-    notes: Text,
-    service_id: Text,
-    status: Text,
     fields: CheckFields,
-    deregister_after: GoDuration,
-    success_before_passing: u32,
-    failures_before_critical: u32,
-    failures_before_warning: u32,
-    output_max_size: u32,
     /// A field of later releases that changes the result of the check and isn't supported.
     unsupported: Option<&'static str>,
 }
@@ -46,8 +35,10 @@ pub(crate) struct ServiceBody {
 
 impl CheckBody {
     /// Validates the body and converts it into a check definition.
-    pub(crate) fn definition(self, token: Text) -> Result<CheckDefinition, Response> {
-        if self.name.is_empty() {
+    pub(crate) fn definition(mut self, token: Text) -> Result<CheckDefinition, Response> {
+        // `CheckID` is the id of a check inside of a service.
+        self.fields.common.check_id.clear();
+        if self.fields.common.name.is_empty() {
             return Err(bad_request("Missing check name"));
         }
         self.reject_unsupported()?;
@@ -64,20 +55,22 @@ impl CheckBody {
     fn reject_unsupported(&self) -> Result<(), Response> {
         match self.unsupported {
             Some(field) => Err(bad_request(unsupported_field_error(field))),
-            None => self.fields.validate().map_err(bad_request),
+            None => self.fields.kind.validate().map_err(|error| bad_request(error.to_string())),
         }
     }
 
     /// Rejects a check of a service that is neither complete nor empty. The texts begin like those of a current Consul.
     fn reject_incomplete(&self) -> Result<(), Response> {
-        let fields = &self.fields;
+        let fields = &self.fields.kind;
         // Clients that send unset fields have this one as `false`.
-        let unset = CheckFields { h2ping_use_tls: fields.h2ping_use_tls, ..CheckFields::default() };
-        if fields.clone().kind().is_some() || *self == (Self { fields: unset, ..Self::default() }) {
+        let kind = KindFields { h2ping_use_tls: fields.h2ping_use_tls, ..KindFields::default() };
+        if fields.kind().is_some()
+            || self.fields == (CheckFields { kind, ..CheckFields::default() })
+        {
             return Ok(());
         }
-        let has_target =
-            fields.script.is_some() || !fields.http.is_empty() || !fields.tcp.is_empty();
+        let has_script = fields.script.is_some() || fields.args.is_some();
+        let has_target = has_script || !fields.http.is_empty() || !fields.tcp.is_empty();
         Err(bad_request(if has_target {
             "Invalid check: Interval must be > 0 for Script, HTTP, or TCP checks"
         } else {
@@ -87,25 +80,10 @@ impl CheckBody {
 
     /// Converts the body into a check definition without validating its name and its kind.
     fn into_definition(self, token: Text, bad_status: &str) -> Result<CheckDefinition, Response> {
-        let status = match (self.status.is_empty(), Status::from_name(&self.status)) {
-            (true, _) => None,
-            (false, Some(status)) => Some(status),
-            (false, None) => return Err(bad_request(bad_status)),
-        };
-        Ok(CheckDefinition {
-            id: self.id,
-            name: self.name,
-            notes: self.notes,
-            service_id: self.service_id,
-            status,
-            token,
-            kind: self.fields.kind(),
-            deregister_after: self.deregister_after.to_std(),
-            success_before_passing: self.success_before_passing,
-            failures_before_critical: self.failures_before_critical,
-            failures_before_warning: self.failures_before_warning,
-            output_max_size: self.output_max_size,
-        })
+        if !self.fields.has_valid_status() {
+            return Err(bad_request(bad_status));
+        }
+        Ok(self.fields.into_definition(token))
     }
 }
 
@@ -128,17 +106,17 @@ impl ServiceBody {
         }
         let name = &self.service.name;
         let complete = |check: &CheckBody| {
-            let is_complete = check.fields.clone().kind().is_some();
-            if is_legacy && !is_complete && check.fields != CheckFields::default() {
+            let is_complete = check.fields.kind.kind().is_some();
+            if is_legacy && !is_complete && check.fields.kind != KindFields::default() {
                 tracing::warn!(
                     "ignoring a check of service {name:?}: it needs a TTL, or an Interval and a target such as HTTP"
                 );
             }
             is_complete
         };
-        let checks = self.checks.into_iter().filter(complete).map(|check| {
-            let check =
-                CheckBody { id: check.check_id.clone(), service_id: Text::default(), ..check };
+        let checks = self.checks.into_iter().filter(complete).map(|mut check| {
+            check.fields.common.id.clear();
+            check.fields.common.service_id.clear();
             check.into_definition(
                 token.clone(),
                 "Status for checks must 'passing', 'warning', 'critical'",
@@ -155,107 +133,29 @@ impl ServiceBody {
 /// Decodes a check.
 pub(crate) fn read_check(reader: &mut Reader<'_>) -> Result<CheckBody, DecodeError> {
     let mut check = CheckBody::default();
-    let (mut line, mut list) = (None, None);
     reader.object(|reader, name| {
-        match name {
-            b"id" => check.id = reader.text()?.unwrap_or_default(),
-            b"checkid" | b"check_id" => check.check_id = reader.text()?.unwrap_or_default(),
-            b"name" => check.name = reader.text()?.unwrap_or_default(),
-            b"notes" => check.notes = reader.text()?.unwrap_or_default(),
-            b"serviceid" | b"service_id" => check.service_id = reader.text()?.unwrap_or_default(),
-            b"status" => check.status = reader.text()?.unwrap_or_default(),
-            b"script" => {
-                line = if reader.is_list()? {
-                    read_args(reader)?
-                } else {
-                    reader.string()?.map(|line| Script::Shell(line.into_owned()))
-                };
+        match (find(check.fields.slots(), name), unsupported_field(name)) {
+            (Some(slot), _) => read_value(reader, slot),
+            (None, Some(field)) => {
+                check.unsupported = reader.skip_is_set()?.then_some(field).or(check.unsupported);
+                Ok(())
             }
-            b"args" | b"scriptargs" | b"script_args" => list = read_args(reader)?,
-            b"deregistercriticalserviceafter" | b"deregister_critical_service_after" => {
-                check.deregister_after = reader.duration()?.unwrap_or_default();
-            }
-            b"successbeforepassing" | b"success_before_passing" => {
-                check.success_before_passing = read_count(reader)?;
-            }
-            b"failuresbeforecritical" | b"failures_before_critical" => {
-                check.failures_before_critical = read_count(reader)?;
-            }
-            b"failuresbeforewarning" | b"failures_before_warning" => {
-                check.failures_before_warning = read_count(reader)?;
-            }
-            b"outputmaxsize" | b"output_max_size" => check.output_max_size = read_count(reader)?,
-            // The field `Token` is ignored: the token of the request is used.
-            _ => match unsupported_field(name) {
-                Some(field) if reader.skip_is_set()? => check.unsupported = Some(field),
-                Some(_) => {}
-                None => read_kind_field(reader, name, &mut check.fields)?,
-            },
+            // This skips `Token`: the token of the request is used.
+            (None, None) => skip_or_refuse(reader, name),
         }
-        Ok(())
     })?;
-    // A list of arguments takes precedence over a shell command.
-    let list = list.filter(|list| !list.is_empty());
-    check.fields.script = list.or(line).filter(|script| !script.is_empty());
+    // Clients send these for unset fields.
+    check.fields.kind.args.take_if(|args| args.is_empty());
+    check.fields.kind.script.take_if(|script| script.is_empty());
     Ok(check)
-}
-
-/// Decodes a field that says how a check is run, or skips it.
-fn read_kind_field(
-    reader: &mut Reader<'_>,
-    name: &[u8],
-    fields: &mut CheckFields,
-) -> Result<(), DecodeError> {
-    match name {
-        b"http" => fields.http = read_string(reader)?,
-        b"tcp" => fields.tcp = read_string(reader)?,
-        b"dockercontainerid" | b"docker_container_id" => {
-            fields.docker_container = read_string(reader)?;
-        }
-        b"shell" => fields.shell = read_string(reader)?,
-        b"tlsskipverify" | b"tls_skip_verify" => fields.tls_skip_verify = read_flag(reader)?,
-        b"interval" => fields.interval = reader.duration()?.unwrap_or_default(),
-        b"timeout" => fields.timeout = reader.duration()?.unwrap_or_default(),
-        b"ttl" => fields.ttl = reader.duration()?.unwrap_or_default(),
-        b"method" => fields.request.method = read_string(reader)?,
-        b"body" => fields.request.body = read_string(reader)?,
-        b"disableredirects" | b"disable_redirects" => {
-            fields.request.disable_redirects = read_flag(reader)?
-        }
-        b"tlsservername" | b"tls_server_name" => fields.tls_server_name = read_string(reader)?,
-        b"tcpusetls" | b"tcp_use_tls" => fields.tcp_use_tls = read_flag(reader)?,
-        b"udp" => fields.udp = read_string(reader)?,
-        b"grpc" => fields.grpc = read_string(reader)?,
-        b"grpcusetls" | b"grpc_use_tls" => fields.grpc_use_tls = read_flag(reader)?,
-        b"h2ping" => fields.h2ping = read_string(reader)?,
-        b"h2pingusetls" | b"h2ping_use_tls" => fields.h2ping_use_tls = reader.bool()?,
-        b"aliasnode" | b"alias_node" => fields.alias.node = read_string(reader)?.into(),
-        b"aliasservice" | b"alias_service" => fields.alias.service = read_string(reader)?.into(),
-        b"header" => {
-            let header = read_header(reader)?.into_iter().map(|(name, values)| {
-                (name.to_string(), values.iter().map(Text::to_string).collect())
-            });
-            fields.request.header = header.collect();
-        }
-        _ => skip_or_refuse(reader, name)?,
-    }
-    Ok(())
 }
 
 /// Decodes a service. Its checks are those of `Checks`, followed by `Check`.
 pub(crate) fn read_service(reader: &mut Reader<'_>) -> Result<ServiceBody, DecodeError> {
-    let mut service = Service::default();
+    let mut fields = ServiceFields::default();
     let (mut check, mut checks) = (None, Vec::new());
     reader.object(|reader, name| {
         match name {
-            b"id" => service.id = reader.text()?.unwrap_or_default(),
-            b"name" => service.name = reader.text()?.unwrap_or_default(),
-            b"tags" => service.tags = reader.texts()?,
-            b"address" => service.address = reader.text()?.unwrap_or_default(),
-            b"port" => service.port = reader.i64()?.unwrap_or_default(),
-            b"enabletagoverride" | b"enable_tag_override" => {
-                service.enable_tag_override = reader.bool()?.unwrap_or_default();
-            }
             b"check" => check = Some(read_check(reader)?),
             b"checks" => {
                 checks.clear();
@@ -269,10 +169,14 @@ pub(crate) fn read_service(reader: &mut Reader<'_>) -> Result<ServiceBody, Decod
                     Ok(())
                 })?;
             }
-            _ => read_service_field(reader, name, &mut service)?,
+            _ => match find(fields.slots(), name) {
+                Some(slot) => read_value(reader, slot)?,
+                None => skip_or_refuse_in_service(reader, name)?,
+            },
         }
         Ok(())
     })?;
+    let mut service = Service::from(fields);
     if service.id.is_empty() {
         service.id = service.name.clone();
     }
@@ -280,28 +184,42 @@ pub(crate) fn read_service(reader: &mut Reader<'_>) -> Result<ServiceBody, Decod
     Ok(ServiceBody { service, checks })
 }
 
-fn read_flag(reader: &mut Reader<'_>) -> Result<bool, DecodeError> {
-    Ok(reader.bool()?.unwrap_or_default())
+fn find<'a>(
+    mut slots: impl Iterator<Item = (&'static Field, Slot<'a>)>,
+    name: &[u8],
+) -> Option<Slot<'a>> {
+    slots.find_map(|(field, slot)| field.has_key(name).then_some(slot))
 }
 
-fn read_string(reader: &mut Reader<'_>) -> Result<String, DecodeError> {
-    Ok(reader.string()?.unwrap_or_default().into_owned())
+fn read_value(reader: &mut Reader<'_>, slot: Slot<'_>) -> Result<(), DecodeError> {
+    match slot {
+        Slot::Text(text) => *text = reader.string()?.unwrap_or_default().into_owned(),
+        Slot::Flag(flag) => *flag = reader.bool()?.unwrap_or_default(),
+        Slot::OptionalFlag(flag) => *flag = reader.bool()?,
+        Slot::Count(count) => *count = reader.u64()?.unwrap_or(0).try_into().unwrap_or(u32::MAX),
+        Slot::Integer(number) => *number = reader.i64()?.unwrap_or_default(),
+        Slot::Duration(duration) => *duration = reader.duration()?.unwrap_or_default(),
+        Slot::List(list) => *list = reader.texts()?.as_deref().map(strings),
+        Slot::Script(script) => {
+            *script = if reader.is_list()? {
+                reader.texts()?.map(|args| Script::Args(strings(&args)))
+            } else {
+                reader.string()?.map(|line| Script::Shell(line.into_owned()))
+            };
+        }
+        Slot::Header(header) => {
+            let pairs = read_header(reader)?.into_iter();
+            *header = pairs.map(|(name, values)| (name.to_string(), strings(&values))).collect();
+        }
+        Slot::Meta(meta) => *meta = read_meta(reader)?,
+        Slot::Weights(weights) => *weights = read_weights(reader)?,
+        Slot::Addresses(addresses) => *addresses = read_addresses(reader)?,
+    }
+    Ok(())
 }
 
-/// Decodes a program and its arguments.
-fn read_args(reader: &mut Reader<'_>) -> Result<Option<Script>, DecodeError> {
-    let mut arguments = Vec::new();
-    let is_present = reader.list(|reader| {
-        arguments.push(read_string(reader)?);
-        Ok(())
-    })?;
-    Ok(is_present.then_some(Script::Args(arguments)))
-}
-
-/// Decodes a number of results or bytes. Larger numbers than `u32::MAX` are reduced to it.
-fn read_count(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
-    let count = reader.u64()?.unwrap_or_default();
-    Ok(u32::try_from(count).unwrap_or(u32::MAX))
+fn strings(texts: &[Text]) -> Vec<String> {
+    texts.iter().map(Text::to_string).collect()
 }
 
 pub(crate) fn fuzz(bytes: &[u8]) {

@@ -3,29 +3,37 @@
 use std::collections::BTreeMap;
 
 use model::{
-    DEFINITION_FIELDS, DefinitionType, DefinitionValue, Service, ServiceAddress, StoredDefinition,
-    Text, Weights, node_meta,
+    DEFINITION_FIELDS, DefinitionType, DefinitionValue, Service, ServiceAddress, ServiceAddresses,
+    StoredDefinition, Text, TextMap, Weights, node_meta,
 };
 
 use crate::json::{DecodeError, Reader};
 
 const NO_MESH: &str = "the service mesh is not supported; remove this field";
 
-/// Decodes a field of a service that all endpoints share, refuses it, or skips it.
+/// Decodes a later field of a service in the catalog, refuses it, or skips it.
 pub(crate) fn read_service_field(
     reader: &mut Reader<'_>,
     name: &[u8],
     service: &mut Service,
 ) -> Result<(), DecodeError> {
     match name {
-        b"meta" => {
-            service.meta = reader.loose_pairs()?.unwrap_or_default();
-            node_meta::validate_service(&service.meta).map_err(DecodeError::Value)?;
-        }
+        b"meta" => service.meta = read_meta(reader)?,
         b"weights" => service.set_weights(read_weights(reader)?),
         b"taggedaddresses" | b"tagged_addresses" => {
-            service.set_tagged_addresses(reader.map(read_address)?.unwrap_or_default());
+            service.set_tagged_addresses(read_addresses(reader)?);
         }
+        _ => skip_or_refuse_in_service(reader, name)?,
+    }
+    Ok(())
+}
+
+/// Skips an unknown field of a service, unless it asks for something unsupported.
+pub(crate) fn skip_or_refuse_in_service(
+    reader: &mut Reader<'_>,
+    name: &[u8],
+) -> Result<(), DecodeError> {
+    match name {
         b"kind" => refuse_unless(reader, "typical", NO_MESH)?,
         b"proxy" | b"proxydestination" => refuse_if_set(reader, NO_MESH)?,
         b"connect" => {
@@ -70,7 +78,17 @@ fn refuse_unless(reader: &mut Reader<'_>, default: &str, reason: &str) -> Result
     refuse_if(reader.string()?.is_some_and(|text| !text.is_empty() && text != default), reason)
 }
 
-fn read_weights(reader: &mut Reader<'_>) -> Result<Weights, DecodeError> {
+pub(crate) fn read_meta(reader: &mut Reader<'_>) -> Result<TextMap, DecodeError> {
+    let meta = reader.loose_pairs()?.unwrap_or_default();
+    node_meta::validate_service(&meta).map_err(DecodeError::Value)?;
+    Ok(meta)
+}
+
+pub(crate) fn read_addresses(reader: &mut Reader<'_>) -> Result<ServiceAddresses, DecodeError> {
+    Ok(reader.map(read_address)?.unwrap_or_default())
+}
+
+pub(crate) fn read_weights(reader: &mut Reader<'_>) -> Result<Weights, DecodeError> {
     let (mut passing, mut warning) = (None, None);
     reader.object(|reader, name| match name {
         b"passing" => reader.i64().map(|weight| passing = weight),

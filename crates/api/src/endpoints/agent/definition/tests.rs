@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use agent::definition::{Alias, CheckKind, HttpRequest, Timing, TlsOptions};
+use agent::definition::{CheckKind, Status, Timing, TlsOptions};
 use http_server::ResponseBody;
 
 use super::*;
@@ -254,13 +254,11 @@ fn later_fields_in_both_spellings() {
         "Header":{"A":["x","y"]},"Disable_Redirects":true,"TLS_Server_Name":"n","TCP_Use_TLS":true,"UDP":"u",
         "GRPC":"g","GRPC_Use_TLS":true,"H2PING":"h","H2Ping_Use_TLS":false,"Alias_Node":"an","Alias_Service":"as"}"#;
     let header = [("A".into(), vec!["x".into(), "y".into()])].into();
-    let expected = CheckFields {
-        request: HttpRequest {
-            method: "PUT".into(),
-            header,
-            body: "b".into(),
-            disable_redirects: true,
-        },
+    let expected = KindFields {
+        method: "PUT".into(),
+        header,
+        body: "b".into(),
+        disable_redirects: true,
         tls_server_name: "n".into(),
         tcp_use_tls: true,
         udp: "u".into(),
@@ -268,12 +266,14 @@ fn later_fields_in_both_spellings() {
         grpc_use_tls: true,
         h2ping: "h".into(),
         h2ping_use_tls: Some(false),
-        alias: Alias { node: "an".into(), service: "as".into() },
-        ..CheckFields::default()
+        alias_node: "an".into(),
+        alias_service: "as".into(),
+        ..KindFields::default()
     };
     for body in [body.to_owned(), body.replace('_', "")] {
-        let check = decode(body.as_bytes(), read_check).unwrap();
-        assert_eq!(check.fields, expected, "{body}");
+        let CheckFields { common: check, kind } =
+            decode(body.as_bytes(), read_check).unwrap().fields;
+        assert_eq!(kind, expected, "{body}");
         assert_eq!(check.check_id, "c");
         assert_eq!((check.failures_before_warning, check.output_max_size), (2, 9));
     }

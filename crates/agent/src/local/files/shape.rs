@@ -1,0 +1,253 @@
+//! The fields of services and checks in their files.
+//!
+//! The fields of the original come first, in its order. Each other field is written only if it is set, so that a new
+//! one changes neither the files nor the digests of existing checks.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use gocompat::GoDuration;
+use model::{ServiceAddress, Text, Weights};
+use serde::de::{self, IgnoredAny, MapAccess, Visitor};
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::definition::{
+    CheckDefinition, CheckFields, CheckKind, CommonFields, Field, KindFields, Script,
+    ServiceFields, Slot,
+};
+
+/// The TTL of the kinds that releases before 0.2.0 lack. After a downgrade such a check is an expired
+/// TTL check. Without it the file would be invalid, and the service healthy for lack of a check.
+const EXPIRED_TTL: GoDuration = GoDuration(-1);
+
+/// The fields of a service in the original.
+const SERVICE_ORDER: &[&str] = &["ID", "Service", "Tags", "Address", "Port", "EnableTagOverride"];
+
+/// The fields of a check in the original, and [`ARGS`].
+const CHECK_ORDER: &[&str] = &[
+    "Script",
+    ARGS,
+    "HTTP",
+    "TCP",
+    "Interval",
+    "DockerContainerID",
+    "Shell",
+    "TLSSkipVerify",
+    "Timeout",
+    "TTL",
+    "DeregisterCriticalServiceAfter",
+    "Status",
+    "Notes",
+];
+
+/// The one later field that stands among those of the original.
+const ARGS: &str = "Args";
+
+/// The field `Service` in the file of a service.
+#[derive(Default)]
+pub(super) struct ServiceShape {
+    pub(super) fields: ServiceFields,
+    /// Set by a current Consul for proxies and gateways, and never written.
+    pub(super) kind: String,
+}
+
+/// The field `ChkType` in the file of a check.
+#[derive(Default)]
+pub(super) struct KindShape(CheckFields);
+
+impl From<&CheckKind> for KindShape {
+    fn from(kind: &CheckKind) -> Self {
+        let mut fields = KindFields::from(kind.clone());
+        if !kind.is_in_original() {
+            fields.ttl = EXPIRED_TTL;
+        }
+        Self(CheckFields { common: CommonFields::default(), kind: fields })
+    }
+}
+
+impl KindShape {
+    /// Converts a definition; `None` for a check with a fixed status.
+    pub(super) fn of(definition: &CheckDefinition) -> Option<Self> {
+        let Self(fields) = Self::from(definition.kind.as_ref()?);
+        // The field `Check` has these.
+        let (id, name, service_id) = Default::default();
+        let common = CommonFields { id, name, service_id, ..definition.into() };
+        Some(Self(CheckFields { common, ..fields }))
+    }
+
+    /// Completes a definition that has its ids, name, notes and token; `None` if the kind is incomplete.
+    pub(super) fn complete(self, definition: CheckDefinition) -> Option<CheckDefinition> {
+        let CheckDefinition { id, name, notes, service_id, token, .. } = definition;
+        let check =
+            CheckDefinition { id, name, notes, service_id, ..self.0.into_definition(token) };
+        check.kind.is_some().then_some(check)
+    }
+}
+
+impl Serialize for ServiceShape {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        let mut map = out.serialize_map(None)?;
+        write_fields(&mut map, self.fields.clone().slots(), SERVICE_ORDER)?;
+        map.serialize_entry("CreateIndex", &0)?;
+        map.serialize_entry("ModifyIndex", &0)?;
+        map.end()
+    }
+}
+
+impl Serialize for KindShape {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        let mut map = out.serialize_map(None)?;
+        write_fields(&mut map, self.0.clone().slots(), CHECK_ORDER)?;
+        map.end()
+    }
+}
+
+fn write_fields<'a, M: SerializeMap>(
+    map: &mut M,
+    slots: impl Iterator<Item = (&'static Field, Slot<'a>)>,
+    order: &[&str],
+) -> Result<(), M::Error> {
+    let mut slots: Vec<_> = slots.map(|(field, slot)| (field.stored_name, slot)).collect();
+    slots.retain(|(name, slot)| slot.is_set() || (order.contains(name) && *name != ARGS));
+    slots.sort_by_key(|(name, _)| order.iter().position(|it| it == name).unwrap_or(order.len()));
+    slots.into_iter().try_for_each(|(name, slot)| write_value(map, name, slot))
+}
+
+fn write_value<M: SerializeMap>(map: &mut M, name: &str, slot: Slot<'_>) -> Result<(), M::Error> {
+    match slot {
+        Slot::Text(text) | Slot::Script(Some(Script::Shell(text))) => {
+            map.serialize_entry(name, text)
+        }
+        // `KindFields::from` puts a list into `args`.
+        Slot::Script(Some(Script::Args(_)) | None) => map.serialize_entry(name, ""),
+        Slot::Flag(flag) => map.serialize_entry(name, flag),
+        Slot::OptionalFlag(flag) => map.serialize_entry(name, flag),
+        Slot::Count(count) => map.serialize_entry(name, count),
+        Slot::Integer(number) | Slot::Duration(GoDuration(number)) => {
+            map.serialize_entry(name, number)
+        }
+        Slot::List(list) => map.serialize_entry(name, list),
+        Slot::Header(header) => map.serialize_entry(name, header),
+        Slot::Meta(meta) => {
+            let pairs = meta.iter().map(|(key, value)| (key.to_string(), value.to_string()));
+            map.serialize_entry(name, &BTreeMap::from_iter(pairs))
+        }
+        Slot::Weights(weights) => {
+            let (passing, warning) = (weights.passing.into(), weights.warning.into());
+            map.serialize_entry(name, &WeightsShape { passing, warning })
+        }
+        Slot::Addresses(addresses) => {
+            let pairs = addresses.iter().map(|(tag, it)| {
+                (tag.to_string(), AddressShape { address: it.address.to_string(), port: it.port })
+            });
+            map.serialize_entry(name, &BTreeMap::from_iter(pairs))
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for ServiceShape {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        input.deserialize_map(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for ServiceShape {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("struct ServiceShape")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        let mut has_name = false;
+        while let Some(name) = map.next_key::<String>()? {
+            has_name |= name == "Service";
+            if name == "Kind" {
+                self.kind = map.next_value()?;
+            } else {
+                read_value(&mut map, &name, self.fields.slots())?;
+            }
+        }
+        if has_name { Ok(self) } else { Err(de::Error::missing_field("Service")) }
+    }
+}
+
+impl<'de> Deserialize<'de> for KindShape {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        input.deserialize_map(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for KindShape {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("struct KindShape")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some(name) = map.next_key::<String>()? {
+            read_value(&mut map, &name, self.0.slots())?;
+        }
+        Ok(self)
+    }
+}
+
+/// Reads the next value into the field with this name, or skips it.
+fn read_value<'a, 'de, A: MapAccess<'de>>(
+    map: &mut A,
+    name: &str,
+    mut slots: impl Iterator<Item = (&'static Field, Slot<'a>)>,
+) -> Result<(), A::Error> {
+    let Some((_, slot)) = slots.find(|(field, _)| field.stored_name == name) else {
+        return map.next_value::<IgnoredAny>().map(drop);
+    };
+    match slot {
+        Slot::Text(text) => *text = map.next_value()?,
+        Slot::Script(script) => *script = Some(Script::Shell(map.next_value()?)),
+        Slot::Flag(flag) => *flag = map.next_value()?,
+        Slot::OptionalFlag(flag) => *flag = map.next_value()?,
+        Slot::Count(count) => *count = map.next_value()?,
+        Slot::Integer(number) | Slot::Duration(GoDuration(number)) => *number = map.next_value()?,
+        Slot::List(list) => *list = map.next_value()?,
+        Slot::Header(header) => *header = nullable(map)?,
+        Slot::Meta(meta) => {
+            let pairs: BTreeMap<String, String> = nullable(map)?;
+            *meta = pairs.into_iter().map(|(key, it)| (Text::from(key), Text::from(it))).collect();
+        }
+        Slot::Weights(weights) => {
+            let WeightsShape { passing, warning } = nullable(map)?;
+            *weights = Weights::new(passing, warning).map_err(de::Error::custom)?;
+        }
+        Slot::Addresses(addresses) => {
+            let pairs: BTreeMap<String, AddressShape> = nullable(map)?;
+            let pairs = pairs.into_iter().map(|(tag, it)| {
+                (Text::from(tag), ServiceAddress { address: it.address.into(), port: it.port })
+            });
+            *addresses = pairs.collect();
+        }
+    }
+    Ok(())
+}
+
+/// Reads a value for which `null` is the default.
+fn nullable<'de, A: MapAccess<'de>, T: Deserialize<'de> + Default>(
+    map: &mut A,
+) -> Result<T, A::Error> {
+    map.next_value().map(Option::unwrap_or_default)
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct WeightsShape {
+    passing: i64,
+    warning: i64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct AddressShape {
+    address: String,
+    port: i64,
+}
