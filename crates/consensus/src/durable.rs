@@ -1,4 +1,6 @@
 //! Small files that are replaced atomically: the identity, the vote, the manifest, the marker of a lost tail.
+//!
+//! They don't use `platform::file`, because the simulation must be able to delay, fail and lose each step through [`Disk`].
 
 use std::io;
 use std::time::Duration;

@@ -22,8 +22,8 @@ use aes_gcm::aes::Aes192;
 use aes_gcm::{AeadInOut, Aes128Gcm, Aes256Gcm, AesGcm, KeyInit, Nonce, Tag};
 use rand::Rng;
 
-use crate::atomic_write::write_atomically;
 use crate::handle::KeyOperation;
+use crate::private_file::write_atomically;
 
 /// Size of a key made by `keygen`, in bytes. Keys of 24 and 32 bytes are accepted, too.
 pub const KEY_BYTES: usize = 16;

@@ -37,10 +37,10 @@ mod pool;
 mod sockets;
 mod verification;
 
-mod atomic_write;
 pub mod coordinate;
 pub mod keyring;
 pub mod member_file;
+mod private_file;
 #[cfg(feature = "sim")]
 pub mod sim;
 

@@ -31,8 +31,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::atomic_write::write_atomically;
 use crate::coordinate::Coordinate;
+use crate::private_file::write_atomically;
 
 /// Minimum time between two writes.
 pub const WRITE_INTERVAL: Duration = Duration::from_millis(500);

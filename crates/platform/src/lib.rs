@@ -1,7 +1,8 @@
-//! Facts and services of the operating system that Linux and macOS provide in different ways.
+//! Facts and services of the operating system: what Linux and macOS provide in different ways, and atomic writes of files.
 //!
-//! Both modules have the same functions. `docs/start/install.md` lists what macOS lacks.
+//! The modules of both systems have the same functions. `docs/start/install.md` lists what macOS lacks.
 
+pub mod file;
 #[cfg(target_os = "linux")]
 mod linux;
 #[cfg(target_os = "macos")]

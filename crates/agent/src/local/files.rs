@@ -22,6 +22,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use md5::{Digest, Md5};
 use model::{Check, Service, Text};
+use platform::file::{Readers, create_parents, replace_in_batch};
 use serde::{Deserialize, Serialize};
 
 use super::results::{self, LastResult};
@@ -207,13 +208,8 @@ fn write_file(path: &Path, content: &FileContent) -> io::Result<()> {
         return overwrite(path, bytes);
     }
     // Only one batch is written at a time, so the temporary name is free.
-    let quarantine = path.with_extension("tmp");
-    let mut file = create(&quarantine)?;
-    file.set_len(0)?;
-    file.write_all(bytes)?;
-    file.sync_data()?;
-    drop(file);
-    fs::rename(&quarantine, path)
+    create_parents(path)?;
+    replace_in_batch(path, bytes, Readers::Owner)
 }
 
 /// Overwrites a file in place with a single write, padded with blanks instead of truncated.
@@ -243,12 +239,12 @@ fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
 pub(super) fn create(path: &Path) -> io::Result<File> {
     let open =
         || OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path);
-    match (open(), path.parent()) {
-        (Err(error), Some(directory)) if error.kind() == io::ErrorKind::NotFound => {
-            DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    match open() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            create_parents(path)?;
             open()
         }
-        (opened, _) => opened,
+        opened => opened,
     }
 }
 

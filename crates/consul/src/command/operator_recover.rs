@@ -1,13 +1,13 @@
 //! `consul operator recover`.
 
-use std::fs::{self, File, Permissions};
+use std::fs;
+use std::io;
 use std::io::ErrorKind::{QuotaExceeded, StorageFull};
-use std::io::{self, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use doctor::facts::{DataDir, Peer};
+use platform::file::{Readers, replace};
 
 use super::table::Table;
 use super::{OK, http, usage_error};
@@ -129,23 +129,17 @@ fn addresses<'a>(log: &'a DataDir, own: &Peer, servers: &[String]) -> anyhow::Re
 
 /// Writes the file atomically, in the form that all releases read.
 fn write(path: &Path, addresses: &[&str]) -> io::Result<()> {
-    let temporary = path.with_extension("json.tmp");
-    let write = || {
-        let mut file = File::create(&temporary)?;
-        // The server may run as another user than the operator.
-        file.set_permissions(Permissions::from_mode(0o644))?;
-        writeln!(file, "{}", serde_json::to_string(addresses)?)?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)
-    };
-    let mut written = write();
+    let content = serde_json::to_string(addresses)? + "\n";
+    // The server may run as another user than the operator.
+    let write = || replace(path, content.as_bytes(), Readers::All);
+    let written = write();
     // The server's reserve is there for a full disk, and its next start removes it anyway.
     if written.as_ref().is_err_and(|it| matches!(it.kind(), StorageFull | QuotaExceeded))
         && fs::remove_file(path.with_file_name(daemon::doctor::RESERVE_FILE)).is_ok()
     {
-        written = write();
+        return write();
     }
-    written.inspect_err(|_| drop(fs::remove_file(&temporary)))
+    written
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! Persists the node ID in the data directory.
 
 use std::fs;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read as _};
 use std::path::Path;
 
 use anyhow::Context as _;
+use platform::file::{Readers, replace};
 
 /// The file name, as in the original.
 pub(super) const FILE: &str = "node-id";
@@ -35,19 +36,11 @@ pub(super) fn resolve(
     if let (Some(path), Some(id)) = (&path, &id)
         && read(path).ok().flatten().is_none_or(|stored| !stored.eq_ignore_ascii_case(id))
     {
-        write(path, id).with_context(|| format!("writing the node ID to {}", path.display()))?;
+        // A partial file would prevent the next start.
+        replace(path, id.as_bytes(), Readers::ByUmask)
+            .with_context(|| format!("writing the node ID to {}", path.display()))?;
     }
     Ok(id)
-}
-
-/// Replaces the file atomically, because a partial one would prevent the next start.
-fn write(path: &Path, id: &str) -> io::Result<()> {
-    let temporary = path.with_extension("tmp");
-    let mut file = fs::File::create(&temporary)?;
-    file.write_all(id.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(temporary, path)?;
-    path.parent().map_or(Ok(()), |directory| fs::File::open(directory)?.sync_all())
 }
 
 pub(super) fn read(path: &Path) -> anyhow::Result<Option<String>> {

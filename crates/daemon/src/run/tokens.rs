@@ -1,14 +1,14 @@
 //! Combines the agent's configured tokens with those set over HTTP, and persists the latter.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use agent::{SharedToken, TokenKind};
 use anyhow::Context as _;
 use config::settings::AclConfig;
+use platform::file::{Readers, replace};
 use server::ReplicationToken;
 
 /// The file in the data directory. Name and format are those of a current Consul.
@@ -132,17 +132,12 @@ fn read(path: &Path) -> anyhow::Result<Tokens> {
 fn write(dir: &Path, tokens: &Tokens) -> io::Result<()> {
     let set = tokens.iter().filter(|(_, token)| !token.is_empty());
     let by_name: BTreeMap<_, _> = set.map(|(kind, token)| (kind.as_str(), token)).collect();
-    let temporary = dir.join(FILE).with_extension("tmp");
-    let mut file =
-        File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    file.write_all(&serde_json::to_vec(&by_name)?)?;
-    file.sync_data()?;
-    fs::rename(temporary, dir.join(FILE))?;
-    File::open(dir)?.sync_all()
+    replace(&dir.join(FILE), &serde_json::to_vec(&by_name)?, Readers::Owner)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
