@@ -14,7 +14,7 @@ use model::{AclToken, Text};
 use store::archive::{Loader, Record, RecordFilter, RecordValidator, TypeName, Warnings};
 use wire::msgpack::RecordReader;
 
-use crate::items::{SnapshotError, rejection_text};
+use crate::items::{SnapshotError, rejection};
 use crate::pipe::{PipeReader, repack, unpack};
 
 /// The release that is to restore a snapshot.
@@ -64,20 +64,20 @@ fn rewrite(
     release: Release,
     datacenter: &Text,
 ) -> Result<Vec<String>, ConvertError> {
-    let mut reader = RecordReader::open(state).map_err(invalid)?;
+    let mut reader = RecordReader::open(state).map_err(SnapshotError::state)?;
     out.write_all(reader.header())?;
     let (mut filter, mut validator) = (RecordFilter::default(), RecordValidator::default());
     let (mut acls, mut catalog) = (Loader::new(0), current::Catalog::default());
     let (mut losses, mut bytes) = (Losses::default(), Vec::new());
-    while let Some(raw) = reader.next_record().map_err(invalid)? {
-        if !filter.keeps(&raw).map_err(invalid)? {
+    while let Some(raw) = reader.next_record().map_err(SnapshotError::state)? {
+        if !filter.keeps(&raw).map_err(SnapshotError::state)? {
             losses.count(&format!("records of type {}", TypeName(raw.kind)));
             continue;
         }
         let record = validator.validate(raw.kind, raw.bytes);
-        match (record.map_err(|error| invalid(rejection_text(&raw, error)))?, release) {
+        match (record.map_err(|error| rejection(&raw, error))?, release) {
             (Record::Acl(_) | Record::AclPolicy(_) | Record::AclRole(_), _) => {
-                acls.add(raw.kind, raw.bytes).map_err(invalid)?;
+                acls.add(raw.kind, raw.bytes).map_err(SnapshotError::state)?;
             }
             (Record::ReplicatedKey(_), _) => losses.count("replication state of keys"),
             (Record::Register(row), Release::Current) => {
@@ -108,10 +108,6 @@ fn rewrite(
     out.write_all(&bytes)?;
     out.flush()?;
     Ok(losses.into_lines().chain(filter.into_warnings()).collect())
-}
-
-fn invalid(cause: impl ToString) -> SnapshotError {
-    SnapshotError::State(cause.to_string())
 }
 
 /// What the converted snapshot lacks.

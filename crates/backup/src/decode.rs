@@ -45,12 +45,11 @@ pub fn decode(input: impl Read, output: impl Write + Send) -> Result<(), DecodeE
 }
 
 fn decode_records(state: &mut PipeReader, mut output: impl Write) -> Result<(), DecodeError> {
-    let refused = |reason: &dyn ToString| SnapshotError::State(reason.to_string());
-    let mut reader = RecordReader::open(state).map_err(|reason| refused(&reason))?;
-    while let Some(record) = reader.next_record().map_err(|reason| refused(&reason))? {
+    let mut reader = RecordReader::open(state).map_err(SnapshotError::state)?;
+    while let Some(record) = reader.next_record().map_err(SnapshotError::state)? {
         let is_key = record.kind == RecordKind::Kvs.byte();
         let mut object = unwrap_config_entry(&record).unwrap_or_else(|| Decoder::new(record.bytes));
-        let data = value(&mut object, is_key, DEPTH_MAX).map_err(|reason| refused(&reason))?;
+        let data = value(&mut object, is_key, DEPTH_MAX)?;
         let line = json!({"Data": data, "Type": TypeName(record.kind).to_string()});
         serde_json::to_writer(&mut output, &line).map_err(io::Error::from)?;
         output.write_all(b"\n")?;
@@ -69,34 +68,34 @@ fn unwrap_config_entry<'a>(record: &wire::msgpack::Record<'a>) -> Option<Decoder
 }
 
 /// Decodes the next value. The value of a key is binary; old snapshots don't distinguish binary from text.
-fn value(input: &mut Decoder<'_>, is_key: bool, depth: usize) -> Result<Value, String> {
-    let wrong = |reason: wire::msgpack::DecodeError| reason.to_string();
+fn value(input: &mut Decoder<'_>, is_key: bool, depth: usize) -> Result<Value, SnapshotError> {
     let Some(first) = input.peek() else {
-        return Err(DecodeErrorKind::Eof.to_string());
+        return Err(SnapshotError::state(DecodeErrorKind::Eof));
     };
     Ok(match first {
         0xc0 => {
             input.nil();
             Value::Null
         }
-        0xc2 | 0xc3 => Value::Bool(input.bool().map_err(wrong)?),
-        0xca | 0xcb => json!(input.f64().map_err(wrong)?),
-        0xa0..=0xbf | 0xd9..=0xdb => text(input.raw().map_err(wrong)?),
-        0xc4..=0xc6 => base64(input.bytes().map_err(wrong)?),
-        0xd0..=0xd3 | 0xe0..=0xff => json!(input.int().map_err(wrong)?),
-        0x00..=0x7f | 0xcc..=0xcf => json!(input.uint().map_err(wrong)?),
+        0xc2 | 0xc3 => Value::Bool(input.bool().map_err(SnapshotError::state)?),
+        0xca | 0xcb => json!(input.f64().map_err(SnapshotError::state)?),
+        0xa0..=0xbf | 0xd9..=0xdb => text(input.raw().map_err(SnapshotError::state)?),
+        0xc4..=0xc6 => base64(input.bytes().map_err(SnapshotError::state)?),
+        0xd0..=0xd3 | 0xe0..=0xff => json!(input.int().map_err(SnapshotError::state)?),
+        0x00..=0x7f | 0xcc..=0xcf => json!(input.uint().map_err(SnapshotError::state)?),
         0x80..=0x9f | 0xdc..=0xdf => {
-            let deeper = (depth.checked_sub(1)).ok_or("a record is nested too deeply")?;
-            match input.shape().map_err(wrong)? {
+            let deeper = (depth.checked_sub(1))
+                .ok_or_else(|| SnapshotError::state("a record is nested too deeply"))?;
+            match input.shape().map_err(SnapshotError::state)? {
                 None => Value::Null,
                 Some(Shape::Map(count)) => {
                     let mut fields = Map::new();
                     for _ in 0..count {
-                        let name = lossy(input.raw().map_err(wrong)?);
+                        let name = lossy(input.raw().map_err(SnapshotError::state)?);
                         let is_bytes = is_key && depth == DEPTH_MAX && name == "Value";
                         let is_raw = matches!(input.peek(), Some(0xa0..=0xbf | 0xd9..=0xdb));
                         let value = if is_bytes && is_raw {
-                            base64(input.raw().map_err(wrong)?)
+                            base64(input.raw().map_err(SnapshotError::state)?)
                         } else {
                             value(input, is_key, deeper)?
                         };
@@ -115,7 +114,7 @@ fn value(input: &mut Decoder<'_>, is_key: bool, depth: usize) -> Result<Value, S
         }
         // Extension types have no defined meaning, so they are skipped.
         0xc1 | 0xc7..=0xc9 | 0xd4..=0xd8 => {
-            input.skip().map_err(wrong)?;
+            input.skip().map_err(SnapshotError::state)?;
             Value::Null
         }
     })
@@ -171,7 +170,7 @@ mod tests {
             (b"\x92\xc4\x01x\xd4\x01x", json!(["eA==", null])),
         ] {
             let found = value(&mut Decoder::new(bytes), true, DEPTH_MAX);
-            assert_eq!(found.as_ref(), Ok(&expected), "{bytes:x?}");
+            assert_eq!(found.unwrap(), expected, "{bytes:x?}");
         }
         let deep = [0x91; 1000];
         assert!(value(&mut Decoder::new(&deep), true, DEPTH_MAX).is_err());

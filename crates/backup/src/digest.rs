@@ -96,8 +96,8 @@ pub(crate) fn verify_with(
 ) -> Result<Verification, SnapshotError> {
     let (contents, loaded) = unpack(input, |state| load(state, each));
     let Contents { meta, state_size } = contents?;
-    meta.check_restorable(state_size).map_err(|error| SnapshotError::State(error.to_string()))?;
-    let (verified, digest) = loaded.map_err(|error| SnapshotError::State(error.to_string()))?;
+    meta.check_restorable(state_size).map_err(SnapshotError::state)?;
+    let (verified, digest) = loaded.map_err(SnapshotError::state)?;
     let skipped = verified.skipped.into_iter().map(|(kind, stats)| (TypeName(kind), stats.count));
     Ok(Verification {
         loaded: SnapshotDigest { meta, state_size, digest },

@@ -9,7 +9,7 @@ use std::sync::mpsc::SyncSender;
 use std::thread;
 
 use bytes::Bytes;
-use store::archive::{RecordKind, TypeName, UnknownRecords};
+use store::archive::{RecordKind, StateError, TypeName, UnknownRecords};
 use wire::archive::{self, ArchiveError, Contents, Meta};
 use wire::msgpack::{DecodeError, Decoder, RecordError, RecordReader};
 
@@ -85,7 +85,7 @@ pub fn inspect(input: impl Read, options: &Options) -> Result<Report, ArchiveErr
         Ok(Report {
             meta,
             state_size,
-            fault: fault.or_else(|| verdict.as_ref().err().cloned()),
+            fault: fault.or_else(|| verdict.as_ref().err().map(ToString::to_string)),
             warnings: verdict.unwrap_or_default(),
             types: sorted(types.into_iter().map(named)),
             skipped: sorted(skipped.into_iter().map(named)),
@@ -105,10 +105,10 @@ fn sorted(tallies: impl IntoIterator<Item = Usage>) -> Vec<Usage> {
 }
 
 /// Returns the warnings of a restore, or why it would reject the state.
-fn verify_state(mut state: PipeReader) -> Result<Vec<String>, String> {
+fn verify_state(mut state: PipeReader) -> Result<Vec<String>, StateError> {
     let verdict = store::archive::verify(&mut state, UnknownRecords::Skip);
     state.drain();
-    verdict.map(|verified| verified.warnings).map_err(|error| error.to_string())
+    verdict.map(|verified| verified.warnings)
 }
 
 #[derive(Debug)]

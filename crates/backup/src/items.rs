@@ -22,6 +22,12 @@ pub enum SnapshotError {
     RestoreRejected(String),
 }
 
+impl SnapshotError {
+    pub(crate) fn state(reason: impl std::fmt::Display) -> Self {
+        Self::State(reason.to_string())
+    }
+}
+
 /// Verifies an archive and calls `each` with every object in it. Records of unknown types, from later releases, are skipped.
 pub(crate) fn for_each_item(
     input: impl Read,
@@ -29,28 +35,31 @@ pub(crate) fn for_each_item(
 ) -> Result<Contents, SnapshotError> {
     let (contents, read) = unpack(input, |state| read_records(state, &mut each));
     let contents = contents?;
-    read.map_err(SnapshotError::State)?;
+    read?;
     Ok(contents)
 }
 
-fn read_records(state: &mut PipeReader, each: &mut impl FnMut(Item<'_>)) -> Result<(), String> {
-    let mut reader = RecordReader::open(state).map_err(|error| error.to_string())?;
+fn read_records(
+    state: &mut PipeReader,
+    each: &mut impl FnMut(Item<'_>),
+) -> Result<(), SnapshotError> {
+    let mut reader = RecordReader::open(state).map_err(SnapshotError::state)?;
     let mut items = ItemReader::default();
     let mut filter = RecordFilter::default();
-    while let Some(record) = reader.next_record().map_err(|error| error.to_string())? {
-        if !filter.keeps(&record).map_err(|error| error.to_string())? {
+    while let Some(record) = reader.next_record().map_err(SnapshotError::state)? {
+        if !filter.keeps(&record).map_err(SnapshotError::state)? {
             continue;
         }
         items
             .read(record.kind, record.bytes, each)
-            .map_err(|refusal| rejection_text(&record, refusal))?;
+            .map_err(|refusal| rejection(&record, refusal))?;
     }
     Ok(())
 }
 
 /// Describes why a restore would reject a record, with the record's position.
-pub(crate) fn rejection_text(record: &Record<'_>, refusal: InvalidRecord) -> String {
+pub(crate) fn rejection(record: &Record<'_>, refusal: InvalidRecord) -> SnapshotError {
     let position =
         RecordPosition { number: record.number, kind: record.kind, offset: record.offset };
-    StateError::Invalid { error: refusal, position }.to_string()
+    SnapshotError::state(StateError::Invalid { error: refusal, position })
 }

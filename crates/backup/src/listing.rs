@@ -56,19 +56,20 @@ impl Listed {
     /// Reads the notes of these snapshots, and keeps their order.
     pub async fn read_all(store: &dyn Store, snapshots: Vec<StoredSnapshot>) -> Vec<Self> {
         let read = |stored: StoredSnapshot| async move {
-            let mut note = if stored.has_note {
+            let note = if stored.has_note {
                 NoteState::read(store, stored.name).await
             } else {
                 NoteState::Missing
             };
-            if let NoteState::Present(note) = &mut note
-                && note.size != stored.size
+            let mut listed = Self { stored, note };
+            if listed.has_changed()
+                && let NoteState::Present(note) = &mut listed.note
             {
                 let (saved, found) = (note.size, stored.size);
                 note.failure =
                     Some(format!("it was saved with {saved} bytes, but has {found} now"));
             }
-            Self { stored, note }
+            listed
         };
         stream::iter(snapshots).map(read).buffered(READS).collect().await
     }

@@ -42,7 +42,7 @@ fn rejection(error: impl Display) -> SnapshotError {
 fn load_archive(input: impl Read, part: Option<&RestorePart>) -> Result<Loader, SnapshotError> {
     let (contents, loaded) = unpack(input, |state| load(state, UnknownRecords::Skip, part));
     contents?;
-    loaded.map_err(|error| SnapshotError::State(error.to_string()))
+    loaded.map_err(SnapshotError::state)
 }
 
 #[cfg(test)]

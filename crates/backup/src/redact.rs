@@ -21,10 +21,10 @@ use rand::Rng;
 use sha2::{Digest, Sha256};
 use store::archive::{Record, RecordFilter, RecordValidator};
 use wire::archive::{Contents, Meta};
-use wire::msgpack::{RecordError, RecordReader};
+use wire::msgpack::RecordReader;
 use zeroize::Zeroizing;
 
-use crate::items::{SnapshotError, rejection_text};
+use crate::items::{SnapshotError, rejection};
 use crate::pipe::{PipeReader, repack, unpack};
 
 /// The result of redacting a snapshot.
@@ -65,22 +65,21 @@ pub fn redact(input: impl Read, output: impl Write) -> Result<Redacted, RedactEr
 
 /// Writes the redacted state, and returns the number of omitted records by type.
 fn rewrite(state: &mut PipeReader, mut out: impl Write) -> Result<BTreeMap<u8, u64>, RedactError> {
-    let cut = |reason: RecordError| SnapshotError::State(reason.to_string());
-    let mut reader = RecordReader::open(state).map_err(cut)?;
+    let mut reader = RecordReader::open(state).map_err(SnapshotError::state)?;
     let mut rules = RecordValidator::default();
     let mut redactor = Redactor::new();
     let mut omitted = BTreeMap::new();
     out.write_all(reader.header())?;
     let mut bytes = Vec::new();
     let mut filter = RecordFilter::default();
-    while let Some(record) = reader.next_record().map_err(cut)? {
-        if !filter.keeps(&record).map_err(|error| SnapshotError::State(error.to_string()))? {
+    while let Some(record) = reader.next_record().map_err(SnapshotError::state)? {
+        if !filter.keeps(&record).map_err(SnapshotError::state)? {
             *omitted.entry(record.kind).or_default() += 1;
             continue;
         }
         let mut taken = rules
             .validate(record.kind, record.bytes)
-            .map_err(|refusal| SnapshotError::State(rejection_text(&record, refusal)))?;
+            .map_err(|refusal| rejection(&record, refusal))?;
         bytes.clear();
         redactor.redact_record(&mut taken, &mut bytes);
         out.write_all(&bytes)?;

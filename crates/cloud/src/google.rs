@@ -227,8 +227,7 @@ impl TokenRequest<'_> {
                 let url = account.token_uri.as_ref();
                 let url = url.unwrap_or(&self.environment.token_url);
                 let now = jiff::Timestamp::now().as_second();
-                let assertion =
-                    account.assertion(self.scope, url, now).map_err(Error::Credentials)?;
+                let assertion = account.assertion(self.scope, url, now)?;
                 let fields = [
                     ("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"),
                     ("assertion", &assertion),
@@ -337,7 +336,7 @@ impl TokenRequest<'_> {
 
 impl ServiceAccount {
     /// Creates the signed JWT that the account exchanges for a token (RFC 7523). It is valid for ten minutes.
-    fn assertion(&self, scope: &str, audience: &str, now: i64) -> Result<String, String> {
+    fn assertion(&self, scope: &str, audience: &str, now: i64) -> Result<String, Error> {
         let mut header = serde_json::json!({"alg": "RS256", "typ": "JWT"});
         if let Some(id) = &self.private_key_id {
             header["kid"] = id.as_str().into();

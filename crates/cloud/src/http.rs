@@ -80,31 +80,32 @@ impl HttpClient {
         url: &str,
     ) -> Result<reqwest::RequestBuilder, Error> {
         let client = if url.starts_with("https://") {
-            client(encrypted, true, use_proxy)
+            client(service, encrypted, true, use_proxy)
         } else {
-            client(&self.plain, false, false)
+            client(service, &self.plain, false, false)
         };
-        let client = client.map_err(|error| Error::Unreachable { service, reason: error })?;
-        Ok(client.request(method, url))
+        Ok(client?.request(method, url))
     }
 }
 
-fn client(
-    cell: &OnceLock<reqwest::Client>,
+fn client<'a>(
+    service: &'static str,
+    cell: &'a OnceLock<reqwest::Client>,
     encrypted: bool,
     use_proxy: bool,
-) -> Result<&reqwest::Client, String> {
+) -> Result<&'a reqwest::Client, Error> {
     if let Some(client) = cell.get() {
         return Ok(client);
     }
-    let tls = tls_config(encrypted).map_err(|error| error.to_string())?;
+    let unreachable = |reason| Error::Unreachable { service, reason };
+    let tls = tls_config(encrypted).map_err(|error| unreachable(error.to_string()))?;
     let builder = reqwest::Client::builder()
         // A signature is valid for one host, and credentials must not be sent to another one.
         .redirect(reqwest::redirect::Policy::none())
         .connect_timeout(CONNECT_TIMEOUT)
         .tls_backend_preconfigured(tls);
     let builder = if use_proxy { builder } else { builder.no_proxy() };
-    let made = builder.build().map_err(|error| root_cause(&error))?;
+    let made = builder.build().map_err(|error| unreachable(root_cause(&error)))?;
     Ok(cell.get_or_init(|| made))
 }
 

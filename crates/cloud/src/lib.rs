@@ -9,7 +9,7 @@
 
 pub mod aws;
 pub mod azure;
-pub mod command;
+mod command;
 mod credential_cache;
 mod error;
 pub mod google;

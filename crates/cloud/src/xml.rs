@@ -3,20 +3,39 @@
 use quick_xml::XmlVersion;
 use quick_xml::events::Event;
 
+/// The maximum nesting depth of elements.
+const DEPTH_MAX: usize = 32;
+
+/// Why a document can't be parsed.
+#[derive(Debug, thiserror::Error)]
+pub enum XmlError {
+    /// It isn't well-formed.
+    #[error(transparent)]
+    Syntax(#[from] quick_xml::Error),
+    /// It exceeds the nesting limit.
+    #[error("elements are nested more than {DEPTH_MAX} levels deep")]
+    TooDeep,
+    /// It refers to an entity that XML doesn't define.
+    #[error("custom entities are not supported")]
+    CustomEntity,
+    /// It ends before its root element does.
+    #[error("unexpected end of the document")]
+    Truncated,
+}
+
 /// Parses an XML document and calls `leaf` at the end of each element, with its path below the root and its text.
 ///
 /// # Errors
-/// A description, if it isn't well-formed XML, is truncated, or is nested too deeply.
-pub fn for_each_element(xml: &[u8], mut leaf: impl FnMut(&[String], &str)) -> Result<(), String> {
-    const DEPTH_MAX: usize = 32;
+/// If it isn't well-formed XML, is truncated, or is nested too deeply.
+pub fn for_each_element(xml: &[u8], mut leaf: impl FnMut(&[String], &str)) -> Result<(), XmlError> {
     let mut reader = quick_xml::Reader::from_reader(xml);
     let (mut path, mut text) = (Vec::new(), String::new());
     let mut seen_root = false;
     loop {
-        match reader.read_event().map_err(|error| error.to_string())? {
+        match reader.read_event()? {
             Event::Start(start) => {
                 if path.len() == DEPTH_MAX {
-                    return Err(format!("elements are nested more than {DEPTH_MAX} levels deep"));
+                    return Err(XmlError::TooDeep);
                 }
                 seen_root = true;
                 path.push(start.local_name().into_inner().to_owned());
@@ -32,9 +51,9 @@ pub fn for_each_element(xml: &[u8], mut leaf: impl FnMut(&[String], &str)) -> Re
                     "gt" => Some('>'),
                     "quot" => Some('"'),
                     "apos" => Some('\''),
-                    _ => reference.resolve_char_ref().map_err(|error| error.to_string())?,
+                    _ => reference.resolve_char_ref()?,
                 };
-                text.push(character.ok_or("custom entities are not supported")?);
+                text.push(character.ok_or(XmlError::CustomEntity)?);
             }
             Event::End(_) => {
                 leaf(path.get(1..).unwrap_or_default(), text.trim());
@@ -42,7 +61,7 @@ pub fn for_each_element(xml: &[u8], mut leaf: impl FnMut(&[String], &str)) -> Re
                 text.clear();
             }
             Event::Eof if seen_root && path.is_empty() => return Ok(()),
-            Event::Eof => return Err("unexpected end of the document".to_owned()),
+            Event::Eof => return Err(XmlError::Truncated),
             Event::Empty(_)
             | Event::CData(_)
             | Event::Comment(_)

@@ -57,9 +57,9 @@ pub fn diagnose_files(
 }
 
 /// Joins the first names with commas, and counts the rest.
-fn list(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+fn list(names: impl IntoIterator<Item = impl ToString>) -> String {
     let mut names = names.into_iter();
-    let first: Vec<_> = names.by_ref().take(NAMES_MAX).map(|it| it.as_ref().to_owned()).collect();
+    let first: Vec<_> = names.by_ref().take(NAMES_MAX).map(|it| it.to_string()).collect();
     match names.count() {
         0 => first.join(", "),
         more => format!("{} and {more} more", first.join(", ")),

@@ -20,7 +20,7 @@ use crate::keyring::{KeyChange, KeyChangeResult};
 use crate::member_file::{self, MemberFile, RejoinAfterLeave, WriteResult};
 use crate::metrics;
 use crate::network::{Incoming, Network, NetworkFuture};
-use crate::pool::{Output, Pool, Purpose, RequestAction, ResponseOutcome};
+use crate::pool::{Output, Pool, Purpose, RequestAction, ResponseOutcome, SyncError};
 
 /// Maximum number of outgoing requests in progress; further ones are queued.
 const EXCHANGES_MAX: usize = 32;
@@ -425,7 +425,7 @@ impl Driver {
         now: Instant,
         caller: u64,
         to: SocketAddr,
-        result: Result<(), String>,
+        result: Result<(), SyncError>,
     ) {
         let Some(join) = self.joins.get_mut(&caller) else {
             return;
@@ -433,7 +433,7 @@ impl Driver {
         join.missing -= 1;
         match result {
             Ok(()) => join.joined.reached += 1,
-            Err(reason) => join.joined.failures.push((to, reason)),
+            Err(reason) => join.joined.failures.push((to, reason.to_string())),
         }
         if join.missing > 0 {
             return;

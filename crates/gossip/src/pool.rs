@@ -51,7 +51,7 @@ use crate::name_conflict::NameConflict;
 use crate::network::RequestFilter;
 use crate::packet::Envelope;
 
-pub(crate) use self::sync::{RequestAction, ResponseOutcome};
+pub(crate) use self::sync::{RequestAction, ResponseOutcome, SyncError};
 
 /// Interval at which members past their timeout are reaped.
 const REAP_INTERVAL: Duration = Duration::from_secs(15);

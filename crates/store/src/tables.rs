@@ -17,6 +17,7 @@ pub(crate) mod kv;
 pub(crate) mod kv_replication;
 mod lanes;
 pub(crate) mod lock_delay;
+mod op_error;
 pub(crate) mod query;
 mod rows;
 pub(crate) mod session;

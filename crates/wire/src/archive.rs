@@ -12,9 +12,10 @@ mod tar;
 mod writer;
 
 pub use gzip::GzipError;
-pub use meta::{Configuration, Meta, RestoreError, Server, Suffrage};
+pub use meta::{Configuration, Meta, MetaError, RestoreError, Server, Suffrage};
 pub use reader::{ArchiveError, Contents, unpack, verify};
 pub use sums::SumsError;
+pub use tar::TarError;
 pub use writer::{Compression, Writer};
 
 /// File with the metadata.

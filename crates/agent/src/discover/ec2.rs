@@ -225,7 +225,8 @@ impl Search<'_> {
         let signer = Signer { credentials, region, service: "ec2" };
         let request = aws::query_request(&self.http, API, &url, &fields, Some(signer))?;
         let answer = send_with_retries(API, request, PAGE_SIZE_MAX, refusal, RETRY_PERIOD).await?;
-        parse_page(&answer, self.of.config.address_type).map_err(malformed)
+        parse_page(&answer, self.of.config.address_type)
+            .map_err(|error| malformed(error.to_string()))
     }
 }
 
@@ -268,7 +269,7 @@ impl Instance {
     }
 }
 
-fn parse_page(xml: &[u8], address_type: AddressType) -> Result<Page, String> {
+fn parse_page(xml: &[u8], address_type: AddressType) -> Result<Page, xml::XmlError> {
     let mut page = Page::default();
     let mut instance = Instance::default();
     xml::for_each_element(xml, |path, text| {

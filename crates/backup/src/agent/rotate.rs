@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use tokio::time::{Instant, timeout};
 
 use super::leader_lock::LeaderLock;
-use super::take::{LONG_STORE_TIMEOUT, STORE_TIMEOUT, with_timeout};
+use super::take::{DestinationError, LONG_STORE_TIMEOUT, STORE_TIMEOUT, with_timeout};
 use super::verify::read_stored;
 use super::{Destination, VerifyMode, identity};
 use crate::digest::verify_with;
@@ -39,7 +39,7 @@ pub(super) struct Rotated {
     /// The held snapshots; `None` if not all snapshots could be examined.
     pub(super) holds: Option<BTreeMap<Name, HoldReason>>,
     /// Why snapshots remain that may have expired.
-    pub(super) failures: Vec<String>,
+    pub(super) failures: Vec<DestinationError>,
 }
 
 /// The snapshots that were examined, oldest first.
@@ -49,7 +49,7 @@ struct Examined {
     /// The files without a note that are no valid archives, so that nothing can be restored from them.
     damaged: Vec<Name>,
     /// Why the older snapshots are missing here. They stay, since any snapshot can be the reason to hold older ones.
-    failure: Option<String>,
+    failure: Option<DestinationError>,
 }
 
 /// What a file without a note turns out to be.
@@ -102,16 +102,19 @@ impl Rotation<'_> {
         let store = &self.place.store;
         let mut examined = Examined::default();
         let begun = Instant::now();
-        let out_of_time = || format!("{}: timeout while examining the snapshots", store.describe());
+        let out_of_time = || DestinationError::ExaminationTimedOut(store.describe());
         let Ok(listed) = timeout(ROTATION_TIMEOUT, Listed::read_all(&**store, stored)).await else {
             return Examined { failure: Some(out_of_time()), ..examined };
         };
         for Listed { stored, note } in listed.into_iter().rev() {
-            let content = match &note {
+            let content = match note {
                 NoteState::Present(_) | NoteState::Unreadable(StoreError::AccessDenied { .. }) => {
                     Ok(None)
                 }
-                NoteState::Unreadable(error) => Err(format!("{}: {error}", store.describe())),
+                NoteState::Unreadable(error) => {
+                    examined.failure = Some(DestinationError::Store(store.describe(), error));
+                    break;
+                }
                 NoteState::Missing | NoteState::Invalid(_)
                     if begun.elapsed() > ROTATION_TIMEOUT =>
                 {
@@ -140,7 +143,7 @@ impl Rotation<'_> {
     }
 
     /// Downloads and loads a snapshot.
-    async fn read(&self, stored: StoredSnapshot) -> Result<Content, String> {
+    async fn read(&self, stored: StoredSnapshot) -> Result<Content, DestinationError> {
         if stored.name.encrypted {
             return Ok(Content::Unknown);
         }
@@ -166,14 +169,14 @@ impl Rotation<'_> {
         let store = &self.place.store;
         match read_stored(store, stored.name, self.checking, load).await {
             Ok((content, size)) if size == stored.size => Ok(content),
-            Ok((_, size)) => Err(format!(
-                "{}: {} has {} bytes, but {size} were received",
-                store.describe(),
-                stored.name,
-                stored.size
-            )),
+            Ok((_, received)) => Err(DestinationError::Size {
+                store: store.describe(),
+                name: stored.name,
+                listed: stored.size,
+                received,
+            }),
             Err(StoreError::AccessDenied { .. }) => Ok(Content::Unknown),
-            Err(error) => Err(format!("{}: {error}", store.describe())),
+            Err(error) => Err(DestinationError::Store(store.describe(), error)),
         }
     }
 
@@ -184,7 +187,7 @@ impl Rotation<'_> {
         &self,
         listed: &[Listed],
         holds: &BTreeMap<Name, HoldReason>,
-    ) -> Result<(), String> {
+    ) -> Result<(), DestinationError> {
         for snapshot in listed.iter().rev() {
             let Some(&reason) = holds.get(&snapshot.stored.name) else { continue };
             let is_evident = snapshot.note.present().is_some_and(|note| {
@@ -201,13 +204,13 @@ impl Rotation<'_> {
         Ok(())
     }
 
-    async fn write_note(&self, name: Name, note: &Note) -> Result<(), String> {
+    async fn write_note(&self, name: Name, note: &Note) -> Result<(), DestinationError> {
         let store = &self.place.store;
         with_timeout(STORE_TIMEOUT, store, store.write_note(name, Bytes::from(note.encode()))).await
     }
 
     /// Removes snapshots, and returns the errors.
-    async fn remove(&self, names: Vec<Name>) -> Vec<String> {
+    async fn remove(&self, names: Vec<Name>) -> Vec<DestinationError> {
         let store = &self.place.store;
         let mut failures = Vec::new();
         let begun = Instant::now();

@@ -13,7 +13,9 @@ use super::leader_lock::LeaderLock;
 use super::observe::{self, Found};
 use super::rng::SeededRng;
 use super::rotate::{Rotated, Rotation, describe_holds};
-use super::take::{STORE_TIMEOUT, SnapshotRequest, TakeError, TakenSnapshot, with_timeout};
+use super::take::{
+    DestinationError, STORE_TIMEOUT, SnapshotRequest, TakeError, TakenSnapshot, with_timeout,
+};
 use super::takeover::{self, Observation, Takeover};
 use super::verify::{Expected, verify};
 use super::{
@@ -229,18 +231,20 @@ impl<'a> Saver<'a> {
         let published = positions.iter().zip(&destinations).filter(|(_, result)| result.is_ok());
         self.published.extend(published.map(|(position, _)| (*position, id)));
         let at_destination =
-            |(destination, outcome): (&Destination, Result<(), String>)| DestinationOutcome {
-                destination: destination.store.describe(),
-                outcome: match outcome {
-                    Ok(()) => Outcome::Unverified("not verified yet".to_owned()),
-                    Err(error) => {
-                        tracing::error!(
-                            "Snapshot {} is missing at a destination: {error}",
-                            name.id
-                        );
-                        Outcome::Failed(error)
-                    }
-                },
+            |(destination, outcome): (&Destination, Result<(), DestinationError>)| {
+                DestinationOutcome {
+                    destination: destination.store.describe(),
+                    outcome: match outcome {
+                        Ok(()) => Outcome::Unverified("not verified yet".to_owned()),
+                        Err(error) => {
+                            tracing::error!(
+                                "Snapshot {} is missing at a destination: {error}",
+                                name.id
+                            );
+                            Outcome::Failed(error.to_string())
+                        }
+                    },
+                }
             };
         let destinations = places.into_iter().zip(destinations);
         Ok(NewSnapshot {

@@ -43,6 +43,17 @@ pub(super) enum TakeError {
     MaybePublished(String),
 }
 
+/// Why an operation at a destination has failed. Each variant begins with the description of its store.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DestinationError {
+    #[error("{0}: {1}")]
+    Store(String, StoreError),
+    #[error("{0}: timeout while examining the snapshots")]
+    ExaminationTimedOut(String),
+    #[error("{store}: {name} has {listed} bytes, but {received} were received")]
+    Size { store: String, name: Name, listed: u64, received: u64 },
+}
+
 /// A snapshot that was published at one destination at least.
 #[derive(Debug)]
 pub(super) struct TakenSnapshot {
@@ -52,14 +63,14 @@ pub(super) struct TakenSnapshot {
     /// The identity of the cluster, if the snapshot contains one.
     pub(super) cluster: Option<ClusterId>,
     /// The result for each destination.
-    pub(super) destinations: Vec<Result<(), String>>,
+    pub(super) destinations: Vec<Result<(), DestinationError>>,
 }
 
 /// The upload to one destination.
 struct DestinationUpload {
     store: Arc<dyn Store>,
     /// The upload, or the error that ended it.
-    upload: Result<Box<dyn Upload>, String>,
+    upload: Result<Box<dyn Upload>, DestinationError>,
 }
 
 /// The parameters of a snapshot.
@@ -118,7 +129,7 @@ impl SnapshotRequest<'_> {
         lock: &LeaderLock<'_>,
         uploads: &mut Vec<DestinationUpload>,
     ) -> Result<(u64, SnapshotDigest, Option<ClusterId>), TakeError> {
-        let download = self.download().await.map_err(TakeError::Failed)?;
+        let download = self.download().await?;
         let begun = self.destinations.iter().map(|to| begin_upload(to, self.name));
         uploads.extend(join_all(begun).await);
 
@@ -135,7 +146,7 @@ impl SnapshotRequest<'_> {
         drop(content);
         let (received, cluster) = verifier.finish().await;
         // A transfer error also makes the archive invalid, so it is reported first.
-        let size = sent.map_err(TakeError::Failed)?;
+        let size = sent?;
         let received = received.map_err(|error| {
             TakeError::Failed(format!("the servers sent an invalid snapshot: {error}"))
         })?;
@@ -148,7 +159,7 @@ impl SnapshotRequest<'_> {
         }
     }
 
-    async fn download(&self) -> Result<SnapshotDownload, String> {
+    async fn download(&self) -> Result<SnapshotDownload, TakeError> {
         let consistency =
             if self.settings.stale { Consistency::Stale } else { Consistency::Leader };
         let options = QueryOptions {
@@ -164,7 +175,7 @@ impl SnapshotRequest<'_> {
                 }
                 _ => "",
             };
-            format!("cannot get a snapshot from the servers: {error}{hint}")
+            TakeError::Failed(format!("cannot get a snapshot from the servers: {error}{hint}"))
         })
     }
 }
@@ -190,19 +201,20 @@ async fn begin_upload(place: &Destination, name: Name) -> DestinationUpload {
 async fn upload_all(
     content: &mut Content,
     uploads: &mut [DestinationUpload],
-) -> Result<u64, String> {
+) -> Result<u64, TakeError> {
     let mut size = 0;
     loop {
         let remaining = uploads.iter().filter(|destination| destination.upload.is_ok()).count();
         if remaining == 0 {
-            let failures: Vec<_> = uploads.iter().map(DestinationUpload::result).collect();
-            return Err(join_errors(&failures));
+            return Err(TakeError::Failed(join_errors(uploads.iter().map(|to| &to.upload))));
         }
         let piece = match content.next().await {
             None => return Ok(size),
             Some(Ok(piece)) => piece,
             Some(Err(reason)) => {
-                return Err(format!("the download of the snapshot was interrupted: {reason}"));
+                return Err(TakeError::Failed(format!(
+                    "the download of the snapshot was interrupted: {reason}"
+                )));
             }
         };
         size += piece.len() as u64;
@@ -213,10 +225,6 @@ async fn upload_all(
 }
 
 impl DestinationUpload {
-    fn result(&self) -> Result<(), String> {
-        self.upload.as_ref().map(drop).map_err(Clone::clone)
-    }
-
     async fn write(&mut self, piece: Bytes, time: Duration) {
         let Ok(upload) = &mut self.upload else {
             return;
@@ -231,7 +239,7 @@ impl DestinationUpload {
     }
 }
 
-async fn publish_all(uploads: Vec<DestinationUpload>) -> Vec<Result<(), String>> {
+async fn publish_all(uploads: Vec<DestinationUpload>) -> Vec<Result<(), DestinationError>> {
     let publish = |destination: DestinationUpload| async move {
         let upload = destination.upload?;
         with_timeout(LONG_STORE_TIMEOUT, &destination.store, upload.publish()).await
@@ -250,8 +258,8 @@ pub(super) async fn with_timeout<T>(
     time: Duration,
     store: &Arc<dyn Store>,
     work: impl Future<Output = Result<T, StoreError>>,
-) -> Result<T, String> {
-    within(time, work).await.map_err(|error| format!("{}: {error}", store.describe()))
+) -> Result<T, DestinationError> {
+    within(time, work).await.map_err(|error| DestinationError::Store(store.describe(), error))
 }
 
 /// Runs an operation on a store with a timeout.
@@ -268,8 +276,9 @@ pub(super) async fn within<T>(
 }
 
 /// Joins all errors in one line.
-pub(super) fn join_errors(places: &[Result<(), String>]) -> String {
-    let failures: Vec<&str> =
-        (places.iter()).filter_map(|place| place.as_ref().err().map(String::as_str)).collect();
-    failures.join("; ")
+fn join_errors<'a, T: 'a>(
+    results: impl IntoIterator<Item = &'a Result<T, DestinationError>>,
+) -> String {
+    let errors = results.into_iter().filter_map(|result| result.as_ref().err());
+    errors.map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }

@@ -113,7 +113,7 @@ fn load(
         None => verify_restore(input),
         Some(_) => {
             let opened = SnapshotReader::new(input, identities);
-            verify_restore(opened.map_err(|error| SnapshotError::State(error.to_string()))?)
+            verify_restore(opened.map_err(SnapshotError::state)?)
         }
     }
 }

@@ -57,17 +57,28 @@ pub(super) fn write_acls(view: &View, datacenter: &Text, out: &mut Vec<u8>, loss
     }
 }
 
+/// Why a token has no equivalent in 0.7.1.
+#[derive(Debug, thiserror::Error)]
+enum LeftOut {
+    #[error("it would never expire")]
+    Expires,
+    #[error("it would be valid in all datacenters")]
+    Local,
+    #[error("policy {0:?} is invalid")]
+    InvalidPolicy(Text),
+}
+
 fn type_and_rules(
     view: &View,
     token: &AclToken,
     datacenter: &Text,
     losses: &mut Losses,
-) -> Result<(Text, Text), String> {
+) -> Result<(Text, Text), LeftOut> {
     if token.expires_ms().is_some() {
-        return Err("it would never expire".to_owned());
+        return Err(LeftOut::Expires);
     }
     if token.is_local() {
-        return Err("it would be valid in all datacenters".to_owned());
+        return Err(LeftOut::Local);
     }
     let Some(privileges) = token.privileges() else {
         return Ok((token.kind.clone(), token.rules.clone()));
@@ -76,7 +87,7 @@ fn type_and_rules(
     let mut rules = Vec::from_iter(sources.identities);
     for row in sources.policies.values() {
         let parsed = policy::parse(&row.rules);
-        rules.extend(parsed.map_err(|_| format!("policy {:?} is invalid", row.name))?.rules);
+        rules.extend(parsed.map_err(|_| LeftOut::InvalidPolicy(row.name.clone()))?.rules);
     }
     if sources.depends_on_datacenter {
         losses.token(token, &format!("gets its rules for {datacenter:?} in all datacenters"));

@@ -1,4 +1,7 @@
 //! Turns errors of stores and the network into one-line messages that say what to do.
+//!
+//! `object_store` keeps its types of HTTP errors private and has the store's response only in their text. This file is the one
+//! place that reads that text.
 
 use std::error::Error;
 
@@ -43,6 +46,19 @@ pub(super) fn credentials_error(store: &'static str, reason: &cloud::Error) -> o
         text = format!("{text}; {advice}");
     }
     object_store::Error::Generic { store, source: UserMessage(text).into() }
+}
+
+/// Returns whether the store rejected the credentials, which may have expired.
+pub(super) fn is_unauthenticated(why: &object_store::Error) -> bool {
+    matches!(why, object_store::Error::Unauthenticated { .. })
+        || error_chain(why).contains("status code: 401")
+}
+
+/// Returns whether a deletion got a 5xx status inside an Azure batch. The batch itself gets 202, so the library doesn't
+/// retry it, and its error type is private.
+pub(super) fn is_batch_server_error(why: &object_store::Error) -> bool {
+    let text = error_chain(why);
+    text.contains("Bulk delete request failed") && text.contains("(code: 5")
 }
 
 /// Returns the message for users, and whether it includes a hint.

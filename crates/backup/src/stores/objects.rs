@@ -15,7 +15,7 @@ use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use tokio::time::{sleep, timeout};
 
-use super::errors::{error_chain, store_error};
+use super::errors::{is_batch_server_error, is_unauthenticated, store_error};
 use super::parts::{MultipartUploader, Target};
 use super::{Content, Store, StoreError, StoredSnapshot, Timeouts, Upload, check_note_size};
 use crate::Name;
@@ -368,19 +368,6 @@ where
 /// The delays before a request is signed again.
 pub(super) const REAUTH_DELAYS: [Duration; 2] =
     [Duration::from_millis(200), Duration::from_secs(2)];
-
-/// Returns whether the store rejected the credentials, which may have expired.
-fn is_unauthenticated(why: &object_store::Error) -> bool {
-    matches!(why, object_store::Error::Unauthenticated { .. })
-        || error_chain(why).contains("status code: 401")
-}
-
-/// Returns whether a deletion got a 5xx status inside an Azure batch. The batch itself gets 202, so the library doesn't
-/// retry it, and its error type is private.
-fn is_batch_server_error(why: &object_store::Error) -> bool {
-    let text = error_chain(why);
-    text.contains("Bulk delete request failed") && text.contains("(code: 5")
-}
 
 /// Returns whether the response was cut off, which the library doesn't retry.
 fn is_interrupted(reason: &object_store::Error) -> bool {

@@ -73,7 +73,7 @@ impl Provider {
                     };
                     let output = command::run(line, &[], PROCESS_TIMEOUT)
                         .await
-                        .map_err(failed)?;
+                        .map_err(|reason| failed(reason.to_string()))?;
                     parse_output(&output).map_err(|reason| failed(reason.to_string()))
                 }
                 Source::Container(container) => fetch_from_container(http, container).await,

@@ -149,7 +149,7 @@ fn parse_credentials(answer: &[u8]) -> Result<Expiring<Credentials>, Error> {
             *field = Some(text.to_owned());
         }
     })
-    .map_err(malformed)?;
+    .map_err(|error| malformed(error.to_string()))?;
     let (Some(access_key_id), Some(secret)) = (id, secret) else {
         return Err(malformed("no credentials".to_owned()));
     };

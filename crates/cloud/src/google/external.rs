@@ -238,11 +238,11 @@ impl ExternalAccount {
         let time_max = Duration::from_millis(time_max.clamp(5_000, 120_000));
         let output = command::run(&executable.command, &variables, time_max)
             .await
-            .map_err(Error::Credentials)?;
+            .map_err(|error| Error::Credentials(error.to_string()))?;
         let output: Value = serde_json::from_slice(&output).map_err(|_| {
             Error::Credentials("the output of the executable is not JSON".to_owned())
         })?;
-        parse_subject_token(&output, now).map_err(Error::Credentials)
+        parse_subject_token(&output, now)
     }
 }
 
@@ -316,25 +316,29 @@ fn signed_caller_identity(
 }
 
 /// Parses the output of an executable and returns its token, unless it has expired.
-fn parse_subject_token(output: &Value, now: i64) -> Result<Secret, String> {
+fn parse_subject_token(output: &Value, now: i64) -> Result<Secret, Error> {
     if output["version"].as_i64() != Some(1) {
-        return Err("unsupported version in the output of the executable: expected 1".to_owned());
+        return Err(Error::Credentials(
+            "unsupported version in the output of the executable: expected 1".to_owned(),
+        ));
     }
     if output["success"] != true {
         let text = |name: &str| output[name].as_str().unwrap_or_default().to_owned();
-        return Err(format!(
+        return Err(Error::Credentials(format!(
             "the executable failed: {:.64} {:.200}",
             text("code"),
             text("message")
-        ));
+        )));
     }
     if output["expiration_time"].as_i64().is_some_and(|at| at < now) {
-        return Err("the token of the executable has expired".to_owned());
+        return Err(Error::Credentials("the token of the executable has expired".to_owned()));
     }
     let field = match output["token_type"].as_str() {
         Some("urn:ietf:params:oauth:token-type:saml2") => "saml_response",
         _ => "id_token",
     };
     let token = output[field].as_str().filter(|token| !token.is_empty());
-    token.map(Secret::new).ok_or_else(|| format!("the output of the executable has no {field}"))
+    token
+        .map(Secret::new)
+        .ok_or_else(|| Error::Credentials(format!("the output of the executable has no {field}")))
 }

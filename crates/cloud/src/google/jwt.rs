@@ -2,13 +2,13 @@
 
 use ring::{rand, signature};
 
-use crate::Secret;
+use crate::{Error, Secret};
 
 /// Creates a JSON Web Token with these claims, signed with RS256.
 ///
 /// # Errors
 /// If `private_key` isn't a valid RSA key in PEM format. The message doesn't quote it.
-pub(super) fn sign(header: &str, claims: &str, private_key: &Secret) -> Result<String, String> {
+pub(super) fn sign(header: &str, claims: &str, private_key: &Secret) -> Result<String, Error> {
     let key = rsa_key(private_key.reveal())?;
     let encode = |bytes: &[u8]| base64_simd::URL_SAFE_NO_PAD.encode_to_string(bytes);
     let signed = format!("{}.{}", encode(header.as_bytes()), encode(claims.as_bytes()));
@@ -19,12 +19,13 @@ pub(super) fn sign(header: &str, claims: &str, private_key: &Secret) -> Result<S
         signed.as_bytes(),
         &mut signature,
     )
-    .map_err(|_| "signing with the private key failed".to_owned())?;
+    .map_err(|_| Error::Credentials("signing with the private key failed".to_owned()))?;
     Ok(format!("{signed}.{}", encode(&signature)))
 }
 
-fn rsa_key(pem: &str) -> Result<signature::RsaKeyPair, String> {
-    let refused = || "the private key is not an RSA key in PEM format".to_owned();
+fn rsa_key(pem: &str) -> Result<signature::RsaKeyPair, Error> {
+    let refused =
+        || Error::Credentials("the private key is not an RSA key in PEM format".to_owned());
     let (kind, rest) = pem
         .split_once("-----BEGIN ")
         .and_then(|(_, rest)| rest.split_once("-----"))
@@ -37,7 +38,7 @@ fn rsa_key(pem: &str) -> Result<signature::RsaKeyPair, String> {
         "RSA PRIVATE KEY" => signature::RsaKeyPair::from_der(&der),
         _ => return Err(refused()),
     }
-    .map_err(|error| format!("invalid private key: {error}"))
+    .map_err(|error| Error::Credentials(format!("invalid private key: {error}")))
 }
 
 #[cfg(test)]
@@ -72,7 +73,7 @@ pub(super) mod tests {
             "-----BEGIN CERTIFICATE-----\nc2VjcmV0\n-----END CERTIFICATE-----",
             &PRIVATE_KEY[..400],
         ] {
-            let reason = sign("{}", "{}", &Secret::new(broken)).unwrap_err();
+            let reason = sign("{}", "{}", &Secret::new(broken)).unwrap_err().to_string();
             assert!(!reason.contains("c2VjcmV0"), "{reason}");
         }
     }

@@ -112,27 +112,45 @@ fn bootstrap(facts: &Agent) -> Finding {
     )
 }
 
+/// Why the named voter cannot vote.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CannotVote<'a> {
+    #[error("{0} came back with another data directory")]
+    OtherData(&'a str),
+    #[error("{0} runs, but accepts no requests")]
+    RefusesRequests(&'a str),
+    #[error("{0} does not respond")]
+    Unreachable(&'a str),
+    #[error("the disk of {0} is full")]
+    DiskFull(&'a str),
+    #[error("the disk of {0} hangs")]
+    DiskHangs(&'a str),
+    #[error("{0} has lost the tail of its log")]
+    TailLost(&'a str),
+}
+
 /// Returns the running server of a voter that can vote, or the reason why it cannot.
-pub(super) fn able_voter<'a>(facts: &'a Agent, voter: &Peer) -> Result<&'a Server, String> {
+pub(super) fn able_voter<'a>(
+    facts: &'a Agent,
+    voter: &'a Peer,
+) -> Result<&'a Server, CannotVote<'a>> {
     let known = facts.servers.iter().find(|it| it.peer.id == voter.id);
     let name = known.map_or(&voter.name, |it| &it.peer.name);
     let up = || facts.servers.iter().filter(|it| facts.is_up(it));
     let Some(server) = up().find(|it| it.peer.id == voter.id) else {
         let mut identified = up().filter(|it| it.peer.id != 0);
         return Err(if identified.any(|it| it.peer.name == voter.name) {
-            format!("{name} came back with another data directory")
+            CannotVote::OtherData(name)
         } else if known.is_some_and(|it| facts.refuses_rpc(it)) {
-            format!("{name} runs, but accepts no requests")
+            CannotVote::RefusesRequests(name)
         } else {
-            format!("{name} does not respond")
+            CannotVote::Unreachable(name)
         });
     };
     match server.raft() {
-        Some(raft) if raft.shortage == Some(Shortage::Full) => {
-            Err(format!("the disk of {name} is full"))
-        }
-        Some(raft) if raft.stalled_ms >= STALL_MS => Err(format!("the disk of {name} hangs")),
-        Some(raft) if raft.tail_lost => Err(format!("{name} has lost the tail of its log")),
+        Some(raft) if raft.shortage == Some(Shortage::Full) => Err(CannotVote::DiskFull(name)),
+        Some(raft) if raft.stalled_ms >= STALL_MS => Err(CannotVote::DiskHangs(name)),
+        Some(raft) if raft.tail_lost => Err(CannotVote::TailLost(name)),
         _ => Ok(server),
     }
 }

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use tokio::time::Instant;
 
-use super::{Pool, Purpose};
+use super::{Pool, Purpose, SyncError};
 use crate::exchange::{KnownMember, Request, Response, SwimState};
 use crate::item::{Alive, Record};
 use crate::member::{JoinFilter, MemberRef, Status};
@@ -23,7 +23,7 @@ impl Pool {
         now: Instant,
         peer: &Alive,
         members: &[KnownMember],
-    ) -> Result<(), String> {
+    ) -> Result<(), SyncError> {
         let Some(filter) = self.join_filter else { return Ok(()) };
         let mut ours = vec![view(&self.local.record, self.local.identity.address, Status::Alive)];
         for entry in self.entries.values() {
@@ -39,7 +39,9 @@ impl Pool {
             theirs.push(view(&alive.record, alive.identity.address, status));
         }
         let result = filter(&ours, &theirs);
-        result.inspect_err(|reason| self.log_refused_join(now, peer.identity.address, reason))
+        result
+            .inspect_err(|reason| self.log_refused_join(now, peer.identity.address, reason))
+            .map_err(SyncError::Refused)
     }
 
     /// Checks the response to this member's join, and reports a refusal to the contacted member.
@@ -48,11 +50,11 @@ impl Pool {
         now: Instant,
         to: SocketAddr,
         response: Response,
-    ) -> Result<Response, String> {
+    ) -> Result<Response, SyncError> {
         if let Response::Sync(sync) = &response
             && let Err(reason) = self.check_join(now, &sync.own, &sync.delta.members)
         {
-            self.request(to, &Request::AbortJoin(reason.clone()).encode(), Purpose::Push);
+            self.request(to, &Request::AbortJoin(reason.to_string()).encode(), Purpose::Push);
             return Err(reason);
         }
         if let Response::Refused(reason) = &response {

@@ -34,6 +34,32 @@ const EARLY_SYNC_DELAY: Duration = Duration::from_secs(1);
 const JOINS_MIN: usize = 4;
 const JOINS_DIVISOR: usize = 32;
 
+/// Why a request to another member, or a state sync with it, has failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SyncError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    #[error("it belongs to another pool, '{0}'")]
+    OtherPool(String),
+    #[error("its pool is not encrypted, but this one is")]
+    NotEncrypted,
+    #[error("its pool is encrypted, but this one is not")]
+    Encrypted,
+    #[error("its pool is encrypted with another key")]
+    OtherKey,
+    #[error("member name '{0}' is taken by {1}")]
+    NameTaken(String, SocketAddr),
+    #[error("it has the same name as this member")]
+    SameName,
+    /// One side has refused the other. Members exchange the reason as text.
+    #[error("{0}")]
+    Refused(String),
+    #[error("unexpected response")]
+    UnexpectedResponse,
+}
+
 /// What the driver does with another member's request.
 #[derive(Debug)]
 pub(crate) enum RequestAction {
@@ -51,7 +77,7 @@ pub(crate) enum ResponseOutcome {
     /// No caller waits for it.
     Done,
     /// The result of a caller's join.
-    Joined { caller: u64, result: Result<(), String> },
+    Joined { caller: u64, result: Result<(), SyncError> },
     /// A member's response to a key operation; `None` if the request failed.
     Keys { caller: u64, name: String, response: Option<KeyResponse> },
 }
@@ -102,7 +128,7 @@ impl Pool {
             }
             Request::Sync(request) => match self.sync_response(now, &request) {
                 Ok(response) => Response::Sync(Box::new(response)),
-                Err(reason) => Response::Refused(reason),
+                Err(reason) => Response::Refused(reason.to_string()),
             },
             Request::AbortJoin(reason) => {
                 self.log_refused_join(now, from, &reason);
@@ -110,7 +136,7 @@ impl Pool {
             }
             Request::Push(delta) => match self.merge(now, &delta, None) {
                 Ok(()) => Response::Accepted,
-                Err(reason) => Response::Refused(reason),
+                Err(reason) => Response::Refused(reason.to_string()),
             },
         };
         RequestAction::Respond(self.envelope.wrap(&response.encode(), &mut self.rng))
@@ -138,7 +164,7 @@ impl Pool {
                 if let Err(reason) =
                     self.handle_sync_response(now, to, response, true, LTIME_STEP_MAX)
                 {
-                    tracing::debug!(%to, reason, "state sync failed");
+                    tracing::debug!(%to, %reason, "state sync failed");
                 }
                 ResponseOutcome::Done
             }
@@ -170,24 +196,22 @@ impl Pool {
         }
     }
 
-    fn read_response(&mut self, result: io::Result<Bytes>) -> Result<Response, String> {
-        let bytes = result.map_err(|error| error.to_string())?;
+    fn read_response(&mut self, result: io::Result<Bytes>) -> Result<Response, SyncError> {
+        let bytes = result?;
         let content = self.envelope.unwrap(&bytes).map_err(|error| {
             let theirs = packet::parse_header(&bytes);
             let is_keyed = self.envelope.keyring.is_some();
             match (error, theirs) {
-                (DecodeError::Label, Some(front)) => {
-                    format!("it belongs to another pool, '{}'", front.label)
-                }
+                (DecodeError::Label, Some(front)) => SyncError::OtherPool(front.label.to_string()),
                 (_, Some(front)) if front.is_header_only => match (is_keyed, front.is_sealed) {
-                    (true, false) => String::from("its pool is not encrypted, but this one is"),
-                    (false, true) => String::from("its pool is encrypted, but this one is not"),
-                    _ => String::from("its pool is encrypted with another key"),
+                    (true, false) => SyncError::NotEncrypted,
+                    (false, true) => SyncError::Encrypted,
+                    _ => SyncError::OtherKey,
                 },
-                _ => error.to_string(),
+                _ => error.into(),
             }
         })?;
-        Response::decode(&content).map_err(|error| error.to_string())
+        Ok(Response::decode(&content)?)
     }
 
     /// Joins the pool of the member at this address.
@@ -288,16 +312,16 @@ impl Pool {
         &mut self,
         now: Instant,
         request: &SyncRequest,
-    ) -> Result<SyncResponse, String> {
+    ) -> Result<SyncResponse, SyncError> {
         if request.is_join {
             self.check_join(now, &request.own, &[])?;
         }
         let sender = request.own.identity.id;
         if sender == self.local.identity.id {
             self.handle_alive(now, &request.own, request.own.identity.generation);
-            return Err(format!(
-                "member name '{}' is taken by {}",
-                self.local.record.name, self.local.identity.address
+            return Err(SyncError::NameTaken(
+                self.local.record.name.to_string(),
+                self.local.identity.address,
             ));
         }
         self.check_admission(&request.own)?;
@@ -368,19 +392,19 @@ impl Pool {
         &mut self,
         now: Instant,
         to: SocketAddr,
-        response: Result<Response, String>,
+        response: Result<Response, SyncError>,
         replay_events: bool,
         step: u64,
-    ) -> Result<(), String> {
+    ) -> Result<(), SyncError> {
         let response = match response? {
             Response::Sync(response) => response,
             // The address was this member's own.
             Response::Accepted => return Ok(()),
-            Response::Refused(reason) => return Err(reason),
-            _ => return Err(String::from("unexpected response")),
+            Response::Refused(reason) => return Err(SyncError::Refused(reason)),
+            _ => return Err(SyncError::UnexpectedResponse),
         };
         if response.own.identity.id == self.local.identity.id {
-            return Err(String::from("it has the same name as this member"));
+            return Err(SyncError::SameName);
         }
         self.check_admission(&response.own)?;
         for member in &response.delta.members {
@@ -437,7 +461,7 @@ impl Pool {
     }
 
     /// Checks whether a member may be in this pool.
-    fn check_admission(&self, alive: &Alive) -> Result<(), String> {
+    fn check_admission(&self, alive: &Alive) -> Result<(), SyncError> {
         if alive.identity.id == self.local.identity.id {
             return Ok(());
         }
@@ -447,7 +471,7 @@ impl Pool {
             status: Status::Alive,
             since: self.local.since,
         };
-        (self.admit)(&shown.member())
+        (self.admit)(&shown.member()).map_err(SyncError::Refused)
     }
 
     /// Merges another member's state. If any member in it is refused, nothing is merged.
@@ -456,7 +480,7 @@ impl Pool {
         now: Instant,
         delta: &StateDelta,
         from: Option<Id>,
-    ) -> Result<(), String> {
+    ) -> Result<(), SyncError> {
         for member in &delta.members {
             self.check_admission(&member.alive)?;
         }

@@ -1,6 +1,5 @@
 //! The table of keys and values.
 
-use gocompat::go_quoted;
 use imbl::OrdSet;
 use model::{
     ApplyResult, CommandResponse, Error, KvEntry, KvOp, KvParts, KvVerb, Text, TxnError,
@@ -12,6 +11,7 @@ use crate::budget::RowBudget;
 use crate::digest::{RowSum, hash_entry};
 use crate::state::State;
 use crate::tables::Table;
+use crate::tables::op_error::KeyError;
 use crate::tables::rows::Rows;
 
 use reads::read_in_txn;
@@ -120,12 +120,12 @@ impl Applier<'_> {
             return Err(Error::invalid("read operation in a write command"));
         }
         if lacks_key(op) {
-            return Err(Error::invalid("Must provide key"));
+            return Err(Error::invalid(KeyError::NoKey.to_string()));
         }
         if self.is_lock_delayed(op) {
             return Ok(CommandResponse::Applied(false));
         }
-        match self.write_key(op).map_err(Error::Invalid)? {
+        match self.write_key(op).map_err(|error| Error::invalid(error.to_string()))? {
             OpOutcome::Applied(_) => Ok(CommandResponse::Applied(true)),
             OpOutcome::ConditionFailed => Ok(CommandResponse::Applied(false)),
         }
@@ -136,11 +136,9 @@ impl Applier<'_> {
         let mut outcome = TxnOutcome::default();
         for (op_index, op) in ops.iter().enumerate() {
             if lacks_key(op) {
-                push_error(&mut outcome, op_index, "Must provide key".to_owned());
+                push_error(&mut outcome, op_index, KeyError::NoKey);
             } else if self.is_lock_delayed(op) {
-                let key = go_quoted(&op.key);
-                let what = format!("failed to lock key {key} due to lock delay");
-                push_error(&mut outcome, op_index, what);
+                push_error(&mut outcome, op_index, KeyError::LockDelay(op.key.clone()));
             }
         }
         if !outcome.errors.is_empty() {
@@ -176,7 +174,7 @@ impl Applier<'_> {
         outcome
     }
 
-    fn write_in_txn(&mut self, op: &KvOp) -> Result<Vec<TxnResult>, String> {
+    fn write_in_txn(&mut self, op: &KvOp) -> Result<Vec<TxnResult>, KeyError> {
         match self.write_key(op)? {
             OpOutcome::Applied(None) => Ok(Vec::new()),
             OpOutcome::Applied(Some(entry)) => Ok(vec![TxnResult { entry, with_value: false }]),
@@ -189,7 +187,7 @@ impl Applier<'_> {
         matches!(op.verb, KvVerb::Lock(_)) && self.state.lock_delays.contains(&op.key)
     }
 
-    fn write_key(&mut self, op: &KvOp) -> Result<OpOutcome, String> {
+    fn write_key(&mut self, op: &KvOp) -> Result<OpOutcome, KeyError> {
         let existing = self.state.kv.get(&op.key).map(KvEntry::parts);
         let modified = existing.map_or(0, |entry| entry.modify_index);
         let holder = existing.and_then(|entry| entry.session);
@@ -217,7 +215,7 @@ impl Applier<'_> {
             }
             KvVerb::Unlock(session) => {
                 if session.is_empty() {
-                    return Err("missing session".to_owned());
+                    return Err(KeyError::NoSession);
                 }
                 if holder.is_none() || holder != model::parse_uuid(session) {
                     return Ok(OpOutcome::ConditionFailed);
@@ -247,15 +245,15 @@ impl Applier<'_> {
     }
 
     /// Parses the session id of a lock operation. The session must exist.
-    fn session_to_lock_with(&self, typed: &Text) -> Result<Uuid, String> {
+    fn session_to_lock_with(&self, typed: &Text) -> Result<Uuid, KeyError> {
         if typed.is_empty() {
-            return Err("missing session".to_owned());
+            return Err(KeyError::NoSession);
         }
         let Some(id) = model::parse_uuid(typed) else {
-            return Err("failed session lookup: index error: UUID must be 36 characters".to_owned());
+            return Err(KeyError::MalformedSession);
         };
         if self.state.sessions.get(id).is_none() {
-            return Err(format!("invalid session {}", go_quoted(typed)));
+            return Err(KeyError::UnknownSession(typed.clone()));
         }
         Ok(id)
     }
@@ -319,8 +317,8 @@ impl Applier<'_> {
     }
 }
 
-fn push_error(outcome: &mut TxnOutcome, op_index: usize, what: String) {
-    outcome.errors.push(TxnError { op_index, what });
+fn push_error(outcome: &mut TxnOutcome, op_index: usize, error: KeyError) {
+    outcome.errors.push(TxnError { op_index, what: error.to_string() });
 }
 
 /// Returns whether a required key is missing. Only the deletion of a tree may have an empty one, for all keys.
@@ -347,16 +345,14 @@ fn can_fail(verb: &KvVerb) -> bool {
     }
 }
 
-/// Returns the original's error text for a write in a transaction whose condition did not hold.
-fn condition_error(op: &KvOp) -> String {
-    let key = go_quoted(&op.key);
+/// Returns the error of a write in a transaction whose condition did not hold.
+fn condition_error(op: &KvOp) -> KeyError {
+    let key = op.key.clone();
     match op.verb {
-        KvVerb::Cas(_) => format!("failed to set key {key}, index is stale"),
-        KvVerb::Lock(_) => format!("failed to lock key {key}, lock is already held"),
-        KvVerb::Unlock(_) => {
-            format!("failed to unlock key {key}, lock isn't held, or is held by another session")
-        }
-        KvVerb::DeleteCas(_) => format!("failed to delete key {key}, index is stale"),
+        KvVerb::Cas(_) => KeyError::Stale { action: "set", key },
+        KvVerb::Lock(_) => KeyError::Locked(key),
+        KvVerb::Unlock(_) => KeyError::NotHolder(key),
+        KvVerb::DeleteCas(_) => KeyError::Stale { action: "delete", key },
         KvVerb::Set
         | KvVerb::Delete
         | KvVerb::DeleteTree
@@ -365,6 +361,6 @@ fn condition_error(op: &KvOp) -> String {
         | KvVerb::CheckIndex(_)
         | KvVerb::CheckSession(_)
         | KvVerb::GetOrEmpty
-        | KvVerb::CheckNotExists => format!("failed to write key {key}"),
+        | KvVerb::CheckNotExists => KeyError::NotWritten(key),
     }
 }

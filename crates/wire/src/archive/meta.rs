@@ -154,13 +154,12 @@ impl Meta {
 
     /// Decodes the first JSON value of `bytes` like the original's decoder: ignores unknown keys, treats absent and null
     /// values as zero, and compares keys case-insensitively.
-    /// The error is the text after `failed to decode snapshot metadata: `.
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, String> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, MetaError> {
         let mut values = serde_json::Deserializer::from_slice(bytes).into_iter::<Value>();
         let value = match values.next() {
-            None => return Err("EOF".into()),
-            Some(Err(error)) if error.is_eof() => return Err("unexpected EOF".into()),
-            Some(Err(error)) => return Err(error.to_string()),
+            None => return Err(MetaError::Empty),
+            Some(Err(error)) if error.is_eof() => return Err(MetaError::Truncated),
+            Some(Err(error)) => return Err(MetaError::Syntax(error.to_string())),
             Some(Ok(value)) => value,
         };
         let mut meta = Self::default();
@@ -186,21 +185,38 @@ impl Meta {
     }
 }
 
-fn configuration(value: &Value) -> Result<Configuration, String> {
+/// Why `meta.json` can't be decoded.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum MetaError {
+    /// The file has no JSON value.
+    #[error("EOF")]
+    Empty,
+    /// The file ends within its value.
+    #[error("unexpected EOF")]
+    Truncated,
+    /// The file is not JSON.
+    #[error("{0}")]
+    Syntax(String),
+    /// The named field doesn't have the expected type.
+    #[error("{0} is not {1}")]
+    Type(&'static str, &'static str),
+}
+
+fn configuration(value: &Value) -> Result<Configuration, MetaError> {
     let mut configuration = Configuration::default();
     for (key, value) in object(value, "Configuration")?.into_iter().flatten() {
         if key.eq_ignore_ascii_case("servers") {
             configuration.servers = match value {
                 Value::Null => Vec::new(),
                 Value::Array(servers) => servers.iter().map(server).collect::<Result<_, _>>()?,
-                _ => return Err("Servers is not an array".into()),
+                _ => return Err(MetaError::Type("Servers", "an array")),
             };
         }
     }
     Ok(configuration)
 }
 
-fn server(value: &Value) -> Result<Server, String> {
+fn server(value: &Value) -> Result<Server, MetaError> {
     let mut server = Server::default();
     for (key, value) in object(value, "a server")?.into_iter().flatten() {
         match key.to_ascii_lowercase().as_str() {
@@ -213,34 +229,37 @@ fn server(value: &Value) -> Result<Server, String> {
     Ok(server)
 }
 
-fn object<'a>(value: &'a Value, name: &str) -> Result<Option<&'a Map<String, Value>>, String> {
+fn object<'a>(
+    value: &'a Value,
+    name: &'static str,
+) -> Result<Option<&'a Map<String, Value>>, MetaError> {
     match value {
         Value::Null => Ok(None),
         Value::Object(fields) => Ok(Some(fields)),
-        _ => Err(format!("{name} is not an object")),
+        _ => Err(MetaError::Type(name, "an object")),
     }
 }
 
-fn text(value: &Value, name: &str) -> Result<String, String> {
+fn text(value: &Value, name: &'static str) -> Result<String, MetaError> {
     match value {
         Value::Null => Ok(String::new()),
         Value::String(text) => Ok(text.clone()),
-        _ => Err(format!("{name} is not a string")),
+        _ => Err(MetaError::Type(name, "a string")),
     }
 }
 
-fn signed(value: &Value, name: &str) -> Result<i64, String> {
+fn signed(value: &Value, name: &'static str) -> Result<i64, MetaError> {
     if value.is_null() {
         return Ok(0);
     }
-    value.as_i64().ok_or_else(|| format!("{name} is not an integer of 64 bits"))
+    value.as_i64().ok_or(MetaError::Type(name, "an integer of 64 bits"))
 }
 
-fn unsigned(value: &Value, name: &str) -> Result<u64, String> {
+fn unsigned(value: &Value, name: &'static str) -> Result<u64, MetaError> {
     if value.is_null() {
         return Ok(0);
     }
-    value.as_u64().ok_or_else(|| format!("{name} is not an unsigned integer of 64 bits"))
+    value.as_u64().ok_or(MetaError::Type(name, "an unsigned integer of 64 bits"))
 }
 
 fn null_if_empty<S: serde::Serializer>(servers: &[Server], to: S) -> Result<S::Ok, S::Error> {

@@ -5,7 +5,7 @@ use std::io::{self, BufReader, Read, Write};
 use super::gzip::{self, GzipError};
 use super::sums::{self, Hasher, SumsError};
 use super::tar::{Files, TarError};
-use super::{META, META_SIZE_MAX, Meta, STATE, SUMS, SUMS_SIZE_MAX};
+use super::{META, META_SIZE_MAX, Meta, MetaError, STATE, SUMS, SUMS_SIZE_MAX};
 
 /// Size of a read.
 const READ_SIZE: usize = 64 << 10;
@@ -33,7 +33,7 @@ pub enum ArchiveError {
     Source(io::Error),
     /// The tar layer is invalid, or ends too early.
     #[error("failed to read snapshot file: failed reading snapshot: {0}")]
-    Tar(String),
+    Tar(TarError),
     /// There is data other than zeros after the end of the tar.
     #[error("failed to read snapshot file: unexpected data after the end of the tar")]
     TrailingData,
@@ -48,10 +48,10 @@ pub enum ArchiveError {
     TooLong(&'static str, u64),
     /// The metadata is invalid.
     #[error("failed to read snapshot file: failed to decode snapshot metadata: {0}")]
-    Meta(String),
+    Meta(MetaError),
     /// The state ends too early, or could not be written to its destination.
-    #[error("failed to read snapshot file: failed to read or write snapshot data: {0}")]
-    State(String),
+    #[error("failed to read snapshot file: failed to read or write snapshot data: {}", text(.0))]
+    State(io::Error),
     /// The hashes don't match.
     #[error("failed to read snapshot file: failed checking integrity of snapshot: {0}")]
     Sums(#[from] SumsError),
@@ -68,7 +68,7 @@ pub fn unpack(input: impl Read, state: &mut impl Write) -> Result<Contents, Arch
     let mut meta = None;
     let mut sums = None;
     let mut state_hash = None;
-    while let Some(file) = files.next_file().map_err(tar_error)? {
+    while let Some(file) = files.next_file().map_err(ArchiveError::Tar)? {
         match file.name.as_slice() {
             name if name == META.as_bytes() => {
                 let bytes = small_file(&mut files, META, META_SIZE_MAX)?;
@@ -135,7 +135,7 @@ fn small_file(
 ) -> Result<Vec<u8>, ArchiveError> {
     let mut bytes = Vec::new();
     let mut limited = files.take(size_max + 1);
-    limited.read_to_end(&mut bytes).map_err(|error| ArchiveError::Tar(text(&error)))?;
+    limited.read_to_end(&mut bytes).map_err(|error| ArchiveError::Tar(error.into()))?;
     if bytes.len() as u64 > size_max {
         return Err(ArchiveError::TooLong(name, size_max));
     }
@@ -146,7 +146,6 @@ fn copy_state(
     files: &mut Files<impl Read>,
     state: &mut impl Write,
 ) -> Result<(sums::Hash, u64), ArchiveError> {
-    let failed = |error: io::Error| ArchiveError::State(text(&error));
     let mut hasher = Hasher::default();
     let mut size = 0;
     let mut buffer = vec![0; READ_SIZE];
@@ -155,10 +154,10 @@ fn copy_state(
             Ok(0) => return Ok((hasher.finish(), size)),
             Ok(read) => read,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => return Err(failed(error)),
+            Err(error) => return Err(ArchiveError::State(error)),
         };
         hasher.update(&buffer[..read]);
-        state.write_all(&buffer[..read]).map_err(failed)?;
+        state.write_all(&buffer[..read]).map_err(ArchiveError::State)?;
         size += read as u64;
     }
 }
@@ -185,13 +184,6 @@ fn gzip_error(error: io::Error) -> ArchiveError {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<GzipError>()) {
         Some(gzip) => ArchiveError::Gzip(*gzip),
         None => ArchiveError::Source(error),
-    }
-}
-
-fn tar_error(error: TarError) -> ArchiveError {
-    match error {
-        TarError::Header => ArchiveError::Tar(error.to_string()),
-        TarError::Io(error) => ArchiveError::Tar(text(&error)),
     }
 }
 

@@ -80,13 +80,27 @@ pub(super) struct File {
     pub(super) size: u64,
 }
 
-/// Error of [`Files::next_file`].
+/// Why the tar layer of an archive can't be read.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum TarError {
+pub enum TarError {
+    /// A header is invalid.
     #[error("archive/tar: invalid tar header")]
     Header,
+    /// The input ends too early. The text is the original's.
+    #[error("unexpected EOF")]
+    Truncated,
+    /// The layer below has failed.
     #[error("{0}")]
-    Io(#[from] io::Error),
+    Io(io::Error),
+}
+
+impl From<io::Error> for TarError {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::UnexpectedEof => Self::Truncated,
+            _ => Self::Io(error),
+        }
+    }
 }
 
 impl<R: Read> Files<R> {

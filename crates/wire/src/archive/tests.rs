@@ -479,8 +479,8 @@ fn metadata_is_read_leniently() {
     for (text, expected) in table {
         let decoded = Meta::decode(text.as_bytes());
         assert_eq!(
-            decoded.as_ref().map_err(String::as_str),
-            expected.as_ref().map_err(|text| *text),
+            decoded.as_ref().map_err(ToString::to_string),
+            expected.as_ref().map_err(|text| (*text).to_owned()),
             "{text}"
         );
     }

@@ -359,7 +359,7 @@ fn damaged_pages_are_refused_or_read() {
         {
             let mut damaged = whole.clone();
             damaged[at] = replacement;
-            let _ = parse_page(&damaged, AddressType::Private).map_err(|error| error.len());
+            let _ = parse_page(&damaged, AddressType::Private).map_err(|error| error.to_string());
             let _ = refusal(&damaged);
         }
     }

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use backup::{ArchiveError, KeyDetails, Location, Options, Report, Usage};
 use serde_json::json;
-use wire::archive::GzipError;
+use wire::archive::{GzipError, TarError};
 
 use super::source::{self, Source};
 use super::{FORMAT, describe_with_file, file_argument, human_size, printable, wants_json};
@@ -74,8 +74,7 @@ fn explain(error: &ArchiveError, location: &Location) -> String {
     let verdict = match error {
         ArchiveError::Gzip(GzipError::Empty | GzipError::TruncatedHeader | GzipError::Header)
         | ArchiveError::UnexpectedFile(_) => "is not a Consul snapshot",
-        // Other texts of this variant may come from a failed read.
-        ArchiveError::Tar(text) if text.ends_with("tar header") || text == "unexpected EOF" => {
+        ArchiveError::Tar(TarError::Header | TarError::Truncated) => {
             "is not a Consul snapshot, or is damaged"
         }
         _ => return error.to_string(),

@@ -14,9 +14,10 @@ use crate::apply::Applier;
 use crate::budget::RowBudget;
 use crate::state::State;
 use crate::tables::kv::read_only_txn;
+use crate::tables::op_error::RowError;
 
-/// The rows of one operation, or its error text.
-type OpResult = Result<Vec<TxnRow>, String>;
+/// The rows of one operation, or its error.
+type OpResult = Result<Vec<TxnRow>, RowError>;
 
 impl Applier<'_> {
     /// Executes operations on keys and on the catalog atomically. Each sees the changes of the previous ones.
@@ -36,11 +37,11 @@ impl Applier<'_> {
 
     fn catalog_op(&mut self, verb: CatalogVerb, row: &CatalogRow) -> OpResult {
         if verb != CatalogVerb::Get && row.node().is_empty() {
-            return Err("Must provide node".to_owned());
+            return Err(RowError::NoNode);
         }
         let budget = RowBudget::unlimited();
         let modified = || self.state.catalog.find(row, &budget).map(|(index, _)| index);
-        let stale = |action| Err(format!("failed to {action} {}, index is stale", describe(row)));
+        let stale = |action| Err(RowError::Stale { action, row: describe(row) });
         match verb {
             CatalogVerb::Get => {}
             CatalogVerb::Cas(index) if modified().unwrap_or(0) != index => return stale("set"),
@@ -54,7 +55,7 @@ impl Applier<'_> {
         self.state.catalog.get_row(row, &budget)
     }
 
-    fn set_row(&mut self, row: &CatalogRow) -> Result<(), String> {
+    fn set_row(&mut self, row: &CatalogRow) -> Result<(), RowError> {
         let node = row.node().to_lowercase();
         self.state.catalog.validate_row(&node, row)?;
         match row {
@@ -92,9 +93,7 @@ impl State {
             TxnOp::Catalog(CatalogVerb::Get, row) => {
                 self.catalog.get_visible_row(row, permissions, budget)
             }
-            TxnOp::Catalog(_, row) => {
-                Err(format!("write operation on {} in a read-only transaction", describe(row)))
-            }
+            TxnOp::Catalog(_, row) => Err(RowError::ReadOnly { row: describe(row) }),
         })
     }
 }
@@ -144,27 +143,24 @@ impl Catalog {
     }
 
     /// Checks that a row is complete, and that its node and service exist.
-    fn validate_row(&self, node_lower: &Text, row: &CatalogRow) -> Result<(), &'static str> {
+    fn validate_row(&self, node_lower: &Text, row: &CatalogRow) -> Result<(), RowError> {
         let require = |holds: bool, error| if holds { Ok(()) } else { Err(error) };
-        let has_node = require(self.node(node_lower).is_some(), "Missing node registration");
+        let has_node = require(self.node(node_lower).is_some(), RowError::UnknownNode);
         match row {
             CatalogRow::Node(node) => require(
                 node.id.is_empty() || parse_uuid(&node.id).is_some(),
-                "Bad node ID: not a UUID",
+                RowError::MalformedNodeId,
             ),
             CatalogRow::Service(_, service) => {
                 has_node?;
-                require(
-                    !service.id.is_empty() && !service.name.is_empty(),
-                    "Must provide service name",
-                )
+                require(!service.id.is_empty() && !service.name.is_empty(), RowError::NoServiceName)
             }
             CatalogRow::Check(check) => {
                 has_node?;
-                require(!check.check_id.is_empty(), "Must provide CheckID or Name")?;
+                require(!check.check_id.is_empty(), RowError::NoCheckId)?;
                 let id = check.service_id.to_lowercase();
                 let has_service = id.is_empty() || self.service(node_lower, &id).is_some();
-                require(has_service, "Missing service registration")
+                require(has_service, RowError::UnknownService)
             }
         }
     }
@@ -176,7 +172,7 @@ fn execute_all(ops: &[TxnOp], execute: impl FnMut(&TxnOp) -> OpResult) -> Catalo
     for (op_index, result) in ops.iter().map(execute).enumerate() {
         match result {
             Ok(rows) => outcome.results.extend(rows),
-            Err(what) => outcome.errors.push(TxnError { op_index, what }),
+            Err(error) => outcome.errors.push(TxnError { op_index, what: error.to_string() }),
         }
     }
     if !outcome.errors.is_empty() {
@@ -188,13 +184,13 @@ fn execute_all(ops: &[TxnOp], execute: impl FnMut(&TxnOp) -> OpResult) -> Catalo
 /// Converts the outcome of a single operation on keys.
 fn key_rows(mut outcome: TxnOutcome) -> OpResult {
     match outcome.errors.pop() {
-        Some(error) => Err(error.what),
+        Some(error) => Err(RowError::Key(error)),
         None => Ok(outcome.results.into_iter().map(TxnRow::Kv).collect()),
     }
 }
 
-fn not_found(row: &CatalogRow) -> String {
-    format!("{} doesn't exist", describe(row))
+fn not_found(row: &CatalogRow) -> RowError {
+    RowError::NotFound { row: describe(row) }
 }
 
 /// Names a row in error texts, which clients match on.

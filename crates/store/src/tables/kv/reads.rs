@@ -1,10 +1,10 @@
 //! The operations of transactions that read keys.
 
-use gocompat::go_quoted;
 use model::{Access, KvEntry, KvOp, KvParts, KvVerb, Permissions, Resource, TxnOutcome, TxnResult};
 
 use super::{Kv, lacks_key, push_error};
 use crate::budget::RowBudget;
+use crate::tables::op_error::KeyError;
 
 /// Executes a read-only transaction. A `get` of a key that the caller may not read has no result, and never fails.
 pub(crate) fn read_only_txn(
@@ -16,7 +16,7 @@ pub(crate) fn read_only_txn(
     let mut outcome = TxnOutcome::default();
     for (op_index, op) in ops.iter().enumerate() {
         if lacks_key(op) {
-            push_error(&mut outcome, op_index, "Must provide key".to_owned());
+            push_error(&mut outcome, op_index, KeyError::NoKey);
         }
     }
     if !outcome.errors.is_empty() {
@@ -44,8 +44,8 @@ pub(super) fn read_in_txn(
     kv: &Kv,
     op: &KvOp,
     budget: &RowBudget,
-) -> Result<Vec<TxnResult>, String> {
-    let key = || go_quoted(&op.key);
+) -> Result<Vec<TxnResult>, KeyError> {
+    let key = || op.key.clone();
     let entry = kv.get(&op.key);
     let (entry, with_value) = match &op.verb {
         KvVerb::GetTree => {
@@ -55,7 +55,7 @@ pub(super) fn read_in_txn(
                 .collect());
         }
         KvVerb::Get => {
-            let entry = entry.ok_or_else(|| format!("key {} doesn't exist", key()))?;
+            let entry = entry.ok_or_else(|| KeyError::NotFound(key()))?;
             (entry, true)
         }
         KvVerb::GetOrEmpty => {
@@ -65,31 +65,27 @@ pub(super) fn read_in_txn(
                 with_value: true,
             }]);
         }
-        KvVerb::CheckNotExists if entry.is_some() => return Err(format!("key {} exists", key())),
+        KvVerb::CheckNotExists if entry.is_some() => return Err(KeyError::Exists(key())),
         KvVerb::CheckNotExists => return Ok(Vec::new()),
         KvVerb::CheckIndex(index) => {
-            let entry = entry
-                .ok_or_else(|| format!("failed to check index, key {} doesn't exist", key()))?;
+            let entry =
+                entry.ok_or_else(|| KeyError::NothingToCheck { what: "index", key: key() })?;
             let current = entry.modify_index();
             if current != *index {
-                return Err(format!(
-                    "failed index check for key {}, current modify index {current} != {index}",
-                    key()
-                ));
+                return Err(KeyError::OtherIndex { key: key(), current, expected: *index });
             }
             (entry, false)
         }
         KvVerb::CheckSession(session) => {
-            let entry = entry
-                .ok_or_else(|| format!("failed to check session, key {} doesn't exist", key()))?;
+            let entry =
+                entry.ok_or_else(|| KeyError::NothingToCheck { what: "session", key: key() })?;
             let current = entry.session().map(|id| id.to_string()).unwrap_or_default();
             if *session != *current.as_str() {
-                return Err(format!(
-                    "failed session check for key {}, current session {} != {}",
-                    key(),
-                    go_quoted(current.as_bytes()),
-                    go_quoted(session)
-                ));
+                return Err(KeyError::OtherSession {
+                    key: key(),
+                    current,
+                    expected: session.clone(),
+                });
             }
             (entry, false)
         }
@@ -100,7 +96,7 @@ pub(super) fn read_in_txn(
         | KvVerb::Delete
         | KvVerb::DeleteTree
         | KvVerb::DeleteCas(_) => {
-            return Err(format!("write operation on key {} in a read-only transaction", key()));
+            return Err(KeyError::ReadOnly(key()));
         }
     };
     Ok(vec![TxnResult { entry: entry.clone(), with_value }])
