@@ -61,19 +61,28 @@ struct BootstrapPromise {
     given: Option<(NodeId, Instant)>,
 }
 
+/// Why a server gives no promise.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("this server has only just started")]
+    Starting,
+    #[error("this server is waiting for another server to bootstrap")]
+    AlreadyPromised,
+}
+
 impl BootstrapPromise {
     fn new() -> Self {
         Self { started: Instant::now(), given: None }
     }
 
     /// Gives the promise to `bootstrapper`, or returns the reason for refusing.
-    fn give(&mut self, bootstrapper: NodeId, now: Instant) -> Result<(), String> {
+    fn give(&mut self, bootstrapper: NodeId, now: Instant) -> Result<(), Refusal> {
         if now < self.started + STARTUP_DELAY {
-            return Err("this server has only just started".to_owned());
+            return Err(Refusal::Starting);
         }
         match self.given {
             Some((other, until)) if other != bootstrapper && now < until => {
-                Err("this server is waiting for another server to bootstrap".to_owned())
+                Err(Refusal::AlreadyPromised)
             }
             _ => {
                 self.given = Some((bootstrapper, now + PROMISE_DURATION));
@@ -134,7 +143,8 @@ impl Bootstrapper {
         if self.local.consensus.initialized().await {
             return refused("this server already belongs to a cluster");
         }
-        self.lock_promise().give(bootstrapper, Instant::now()).map_err(Error::Unavailable)
+        let given = self.lock_promise().give(bootstrapper, Instant::now());
+        given.or_else(|refusal| refused(&refusal.to_string()))
     }
 
     /// Waits for the expected servers and bootstraps with them. Returns once this server has a cluster
@@ -229,7 +239,7 @@ impl Bootstrapper {
     async fn bootstrap(&self, gossip: &Gossip, members: &[ServerInfo]) -> Attempt {
         let me = self.local.consensus.id();
         if let Err(reason) = self.lock_promise().give(me, Instant::now()) {
-            return Attempt::Failed(reason);
+            return Attempt::Failed(reason.to_string());
         }
         let attempt = self.try_bootstrap(gossip, members).await;
         if attempt != Attempt::Bootstrapped {

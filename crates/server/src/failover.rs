@@ -140,16 +140,26 @@ where
     last_meta
 }
 
+/// Why a datacenter has no result.
+#[derive(Debug, thiserror::Error)]
+enum FailoverError {
+    #[error("no response in time")]
+    Timeout,
+    #[error(transparent)]
+    Request(#[from] ServerError),
+    #[error(transparent)]
+    Query(#[from] model::Error),
+}
+
 /// Extracts the result from a datacenter's response, which is `None` after a timeout.
 fn remote_result(
     response: Option<Result<WithMeta<ReadResponse>, ServerError>>,
-) -> Result<(QueryResult, Meta), String> {
-    let response = response.ok_or("no response in time")?;
-    let WithMeta { response, meta } = response.map_err(|error| error.to_string())?;
+) -> Result<(QueryResult, Meta), FailoverError> {
+    let WithMeta { response, meta } = response.ok_or(FailoverError::Timeout)??;
     let ReadResponse::QueryExecuteRemote(result) = response else {
-        return Err(route::unexpected_response().to_string());
+        return Err(route::unexpected_response().into());
     };
-    Ok((result.map_err(|error| error.to_string())?, meta))
+    Ok((result?, meta))
 }
 
 #[cfg(test)]

@@ -118,7 +118,8 @@ async fn wan_of(
         vec![KeyringPool {
             wan: true,
             datacenter: server.datacenter.clone(),
-            messages: [(format!("{}.{}", server.name, server.datacenter), reason)].into(),
+            messages: [(format!("{}.{}", server.name, server.datacenter), reason.to_string())]
+                .into(),
             members: 1,
             ..KeyringPool::default()
         }]
@@ -151,7 +152,8 @@ async fn remote_lan(
     let call = async {
         datacenters.operate(Hop::First, &operation, &options).await.map(Response::Operate)
     };
-    reports(call).await.unwrap_or_else(|mut error| {
+    reports(call).await.unwrap_or_else(|error| {
+        let mut error = error.to_string();
         if *verb != KeyringVerb::List {
             error = format!(
                 "{error}; the keys of {datacenter} may be unchanged: repeat this change there before the next one"
@@ -162,14 +164,24 @@ async fn remote_lan(
     })
 }
 
-/// Waits for another server's reports, or returns why there are none.
-async fn reports<E: ToString>(
+/// Why another server has sent no reports.
+#[derive(Debug, thiserror::Error)]
+enum ReportError<E> {
+    #[error("{0}")]
+    Call(E),
+    #[error("{}", route::unexpected_response())]
+    UnexpectedResponse,
+    #[error("no response within {SERVER_TIMEOUT:?}")]
+    Timeout,
+}
+
+/// Waits for another server's reports.
+async fn reports<E>(
     call: impl Future<Output = Result<Response, E>>,
-) -> Result<Vec<KeyringPool>, String> {
-    match timeout(SERVER_TIMEOUT, call).await {
-        Ok(Ok(Response::Operate(OperationResponse::Keyring(pools)))) => Ok(pools),
-        Ok(Ok(_)) => Err(route::unexpected_response().to_string()),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no response within {SERVER_TIMEOUT:?}")),
+) -> Result<Vec<KeyringPool>, ReportError<E>> {
+    let response = timeout(SERVER_TIMEOUT, call).await.map_err(|_| ReportError::Timeout)?;
+    match response.map_err(ReportError::Call)? {
+        Response::Operate(OperationResponse::Keyring(pools)) => Ok(pools),
+        _ => Err(ReportError::UnexpectedResponse),
     }
 }

@@ -61,7 +61,9 @@ pub use config::{Acl, Config, SnapshotExecution};
 pub use leader::acl_replication::ReplicationToken;
 pub use leader::kv_replication::KvReplication;
 pub use no_peers::NoPeers;
-pub use recovery::{GossipContext, RecoveryError, read_peers_file, recover, recover_with_gossip};
+pub use recovery::{
+    GossipContext, PeersError, RecoveryError, read_peers_file, recover, recover_with_gossip,
+};
 pub use server::{BootstrapMode, Dependencies, Server, ServerStatus, StartError};
 pub use store::Digest as StateDigest;
 pub use transport::PoolTransport;

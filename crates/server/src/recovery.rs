@@ -38,11 +38,57 @@ pub enum RecoveryError {
         /// The path of the file.
         path: PathBuf,
         /// What is wrong.
-        reason: String,
+        reason: PeersError,
     },
     /// The Raft log cannot be read or recovered.
     #[error(transparent)]
     Log(#[from] consensus::StartError),
+}
+
+/// What is wrong with the list in `peers.json`.
+#[derive(Debug, thiserror::Error)]
+pub enum PeersError {
+    /// The file is no text.
+    #[error(transparent)]
+    Text(#[from] wire::text::TextError),
+    /// The text is no JSON list.
+    #[error("{FORMS}: {0}")]
+    Syntax(#[from] serde_json::Error),
+    /// An entry has no address.
+    #[error("{FORMS}, found {0}")]
+    Entry(Value),
+    /// The entry with this address has an invalid `non_voter`.
+    #[error("non_voter of {0} is {1}: expected true or false")]
+    NonVoter(String, Value),
+    /// An address is no `ip:port`.
+    #[error("invalid address {0:?}: expected \"ip:port\"")]
+    Address(String),
+    /// Two entries have this address.
+    #[error("the file lists {0} twice")]
+    DuplicateAddress(SocketAddr),
+    /// Two addresses belong to the server with this name.
+    #[error("the file lists server '{0}' twice")]
+    DuplicateServer(String),
+    /// No entry is a voter.
+    #[error("the file lists no servers that vote")]
+    NoVoters,
+    /// No entry is this server, which has this address.
+    #[error(
+        "the file does not name this server, {0}; servers that are not listed must stay stopped"
+    )]
+    OmitsThisServer(String),
+    /// The server with this name and address is none of these members of the log.
+    #[error(
+        "server '{0}' at {1} is not in the log, whose members are {members}; add new servers after a leader is elected",
+        members = list(.2)
+    )]
+    Stranger(String, SocketAddr, Vec<Peer>),
+    /// Neither gossip nor these members of the log have a server at this address.
+    #[error(
+        "no server found at {0} in gossip or in the log, whose members are {members}; start the listed servers together, and add new servers after a leader is elected",
+        members = list(.1)
+    )]
+    NotFound(SocketAddr, Vec<Peer>),
 }
 
 /// The inputs for locating the surviving servers through gossip.
@@ -224,10 +270,9 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 const FORMS: &str = r#"expected a JSON list of "ip:port", or of objects with such an "address""#;
 
 /// The addresses of the voters in the file.
-fn parse(text: &[u8]) -> Result<Vec<SocketAddr>, String> {
-    let text = wire::text::decode(text).map_err(|error| error.to_string())?;
-    let entries: Vec<Value> =
-        serde_json::from_str(&text).map_err(|error| format!("{FORMS}: {error}"))?;
+fn parse(text: &[u8]) -> Result<Vec<SocketAddr>, PeersError> {
+    let text = wire::text::decode(text)?;
+    let entries: Vec<Value> = serde_json::from_str(&text)?;
     let mut addresses = Vec::with_capacity(entries.len());
     for entry in &entries {
         // A current Consul ignores the case of keys. Its `id` is a node ID, which the log doesn't have.
@@ -236,23 +281,22 @@ fn parse(text: &[u8]) -> Result<Vec<SocketAddr>, String> {
             fields.find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value)
         };
         let text = field("address").unwrap_or(entry).as_str();
-        let text = text.ok_or_else(|| format!("{FORMS}, found {entry}"))?;
+        let text = text.ok_or_else(|| PeersError::Entry(entry.clone()))?;
         match field("non_voter") {
             None | Some(Value::Null | Value::Bool(false)) => {}
             Some(Value::Bool(true)) => continue,
             Some(other) => {
-                return Err(format!("non_voter of {text} is {other}: expected true or false"));
+                return Err(PeersError::NonVoter(text.to_owned(), other.clone()));
             }
         }
-        let address: SocketAddr =
-            text.parse().map_err(|_| format!("invalid address {text:?}: expected \"ip:port\""))?;
+        let address: SocketAddr = text.parse().map_err(|_| PeersError::Address(text.to_owned()))?;
         if addresses.contains(&address) {
-            return Err(format!("the file lists {address} twice"));
+            return Err(PeersError::DuplicateAddress(address));
         }
         addresses.push(address);
     }
     if addresses.is_empty() {
-        return Err("the file lists no servers that vote".to_owned());
+        return Err(PeersError::NoVoters);
     }
     Ok(addresses)
 }
@@ -266,18 +310,14 @@ fn voters(
     me: &Peer,
     known: &[Peer],
     present: &BTreeMap<SocketAddr, Peer>,
-) -> Result<Vec<Peer>, String> {
+) -> Result<Vec<Peer>, PeersError> {
     let is_known = |id: NodeId| id == me.id || known.iter().any(|peer| peer.id == id);
     let mut voters: Vec<Option<Peer>> = Vec::with_capacity(addresses.len());
     for address in addresses {
         let voter =
             if socket_address(me) == Some(*address) { Some(me) } else { present.get(address) };
         if let Some(stranger) = voter.filter(|peer| !is_known(peer.id)) {
-            return Err(format!(
-                "server '{}' at {address} is not in the log, whose members are {}; add new servers after a leader is elected",
-                stranger.name,
-                list(known)
-            ));
+            return Err(PeersError::Stranger(stranger.name.clone(), *address, known.to_vec()));
         }
         voters.push(voter.cloned());
     }
@@ -295,10 +335,7 @@ fn voters(
         }
     }
     if !is_named(&voters, me.id) {
-        return Err(format!(
-            "the file does not name this server, {}; servers that are not listed must stay stopped",
-            me.address
-        ));
+        return Err(PeersError::OmitsThisServer(me.address.clone()));
     }
     let remaining = known.iter().filter(|peer| !is_named(&voters, peer.id));
     let remaining: Vec<Peer> = remaining.cloned().collect();
@@ -308,14 +345,10 @@ fn voters(
     let mut ids = BTreeSet::new();
     let mut named = Vec::with_capacity(voters.len());
     for (voter, address) in voters.into_iter().zip(addresses) {
-        let peer = voter.or_else(|| remaining.next()).ok_or_else(|| {
-            format!(
-                "no server found at {address} in gossip or in the log, whose members are {}; start the listed servers together, and add new servers after a leader is elected",
-                list(known)
-            )
-        })?;
+        let peer = voter.or_else(|| remaining.next());
+        let peer = peer.ok_or_else(|| PeersError::NotFound(*address, known.to_vec()))?;
         if !ids.insert(peer.id) {
-            return Err(format!("the file lists server '{}' twice", peer.name));
+            return Err(PeersError::DuplicateServer(peer.name));
         }
         named.push(peer);
     }
@@ -349,13 +382,13 @@ mod tests {
             {"Address": "[::1]:8300"}
         ]"#;
         for text in ["[\"10.0.0.1:8300\",\n\"[::1]:8300\"]\n", current] {
-            assert_eq!(parse(text.as_bytes()).as_ref(), Ok(&good));
+            assert_eq!(parse(text.as_bytes()).unwrap(), good);
             // As Windows editors write it.
             let marked = format!("\u{feff}{}", text.replace('\n', "\r\n"));
-            assert_eq!(parse(marked.as_bytes()).as_ref(), Ok(&good));
+            assert_eq!(parse(marked.as_bytes()).unwrap(), good);
             for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
                 let utf16: Vec<u8> = marked.encode_utf16().flat_map(bytes).collect();
-                assert_eq!(parse(&utf16).as_ref(), Ok(&good));
+                assert_eq!(parse(&utf16).unwrap(), good);
             }
         }
         let bad: &[(&[u8], &str)] = &[
@@ -372,7 +405,7 @@ mod tests {
             (br#"["10.0.0.1:8300", "10.0.0.1:8300"]"#, "twice"),
         ];
         for (text, reason) in bad {
-            let error = parse(text).unwrap_err();
+            let error = parse(text).unwrap_err().to_string();
             assert!(error.contains(reason), "{error}");
         }
     }
@@ -387,8 +420,8 @@ mod tests {
         };
         assert_eq!(of(&[1]).unwrap(), [peer(1)]);
         assert_eq!(of(&[3, 1]).unwrap(), [peer(3), peer(1)]);
-        assert!(of(&[2, 3]).unwrap_err().contains("does not name this server"));
-        assert!(of(&[1, 4]).unwrap_err().contains("10.0.0.4:8300"));
+        assert!(of(&[2, 3]).unwrap_err().to_string().contains("does not name this server"));
+        assert!(of(&[1, 4]).unwrap_err().to_string().contains("10.0.0.4:8300"));
         // As many as there are in the log, two of them at addresses that it doesn't know.
         assert_eq!(of(&[4, 1, 5]).unwrap(), [peer(2), peer(1), peer(3)]);
         // This server is at another address than the log says.
@@ -410,10 +443,10 @@ mod tests {
         assert_eq!(swapped.unwrap(), [peer(2), now(1, 2)]);
         let present = BTreeMap::from([(at(4), now(4, 4))]);
         let stranger = voters(&[at(9), at(4)], &moved, &known, &present).unwrap_err();
-        assert!(stranger.contains("'server-4' at 10.0.0.4:8300 is not in the log"));
+        assert!(stranger.to_string().contains("'server-4' at 10.0.0.4:8300 is not in the log"));
         let present = BTreeMap::from([(at(4), now(2, 4)), (at(5), now(2, 5))]);
         let twice = voters(&[at(9), at(4), at(5)], &moved, &known, &present).unwrap_err();
-        assert_eq!(twice, "the file lists server 'server-2' twice");
+        assert_eq!(twice.to_string(), "the file lists server 'server-2' twice");
     }
 
     #[tokio::test]

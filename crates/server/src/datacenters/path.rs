@@ -110,6 +110,14 @@ impl Sample {
     }
 }
 
+/// Why a probe has failed.
+enum ProbeError {
+    /// Nothing has arrived for [`SILENCE_MAX`].
+    Silent,
+    UnexpectedResponse,
+    Call(CallError),
+}
+
 /// The path to one server.
 pub(super) struct Path {
     pub(super) server: ServerAddress,
@@ -146,16 +154,23 @@ impl Path {
         tokio::select! {
             biased;
             // First, because the call fails too when its connection is closed, with a vaguer reason.
-            () = self.silent.notified() => Err(CallError::OutcomeUnknown(self.silence())),
+            () = self.silent.notified() => {
+                Err(CallError::OutcomeUnknown(self.describe(ProbeError::Silent)))
+            }
             result = call => result,
         }
     }
 
-    fn silence(&self) -> String {
-        self.failure(&format!("did not answer pings for {} s", SILENCE_MAX.as_secs()))
-    }
-
-    fn failure(&self, what: &str) -> String {
+    fn describe(&self, error: ProbeError) -> String {
+        let what = match error {
+            ProbeError::Call(CallError::NotSent(reason)) => return reason,
+            ProbeError::Silent => format!("did not answer pings for {} s", SILENCE_MAX.as_secs()),
+            ProbeError::UnexpectedResponse => "sent a response of the wrong type".to_owned(),
+            ProbeError::Call(CallError::Server(ServerError::NotLeader)) => {
+                "was replaced by a server of another datacenter".to_owned()
+            }
+            ProbeError::Call(error) => format!("failed: {error}"),
+        };
         format!("No path to datacenter: {} at {} {what}", self.server.node, self.server.address)
     }
 
@@ -165,11 +180,11 @@ impl Path {
             let started = Instant::now();
             let result = self.probe(&*rpc).await;
             let (interval, idle_after) = match result {
-                Some(Ok(_)) => (PROBE_INTERVAL, IDLE_AFTER),
-                Some(Err(_)) | None => (RETRY_INTERVAL, DOWN_IDLE_AFTER),
+                Ok(_) => (PROBE_INTERVAL, IDLE_AFTER),
+                Err(_) => (RETRY_INTERVAL, DOWN_IDLE_AFTER),
             };
-            let is_silent = result.is_none();
-            self.record(result.unwrap_or_else(|| Err(self.silence())), started);
+            let is_silent = matches!(result, Err(ProbeError::Silent));
+            self.record(result, started);
             if is_silent {
                 self.silent.notify_waiters();
                 // TCP backs off exponentially, so a new connection notices a recovery sooner.
@@ -184,8 +199,8 @@ impl Path {
         }
     }
 
-    /// Sends one probe. Returns `None` if the path stays silent.
-    async fn probe(&self, rpc: &dyn RpcClient) -> Option<Result<ServerRole, String>> {
+    /// Sends one probe.
+    async fn probe(&self, rpc: &dyn RpcClient) -> Result<ServerRole, ProbeError> {
         let datacenter = Text::from(self.server.datacenter.as_str());
         let options = OperateOptions { datacenter, ..OperateOptions::default() };
         let mut call =
@@ -202,22 +217,17 @@ impl Path {
                 Some(received) if now < received + SILENCE_MAX => received + SILENCE_MAX,
                 // This process was stalled, so the response may be waiting in the socket.
                 _ if now > deadline + TOLERANCE => now + TOLERANCE,
-                _ => return None,
+                _ => return Err(ProbeError::Silent),
             };
         };
-        Some(match result {
-            Ok(Response::Operate(OperationResponse::Role(role))) => Ok(role),
-            Ok(_) => Err(self.failure("sent a response of the wrong type")),
-            Err(CallError::NotSent(reason)) => Err(reason),
-            Err(CallError::Server(ServerError::NotLeader)) => {
-                Err(self.failure("was replaced by a server of another datacenter"))
-            }
-            Err(error) => Err(self.failure(&format!("failed: {error}"))),
-        })
+        match result.map_err(ProbeError::Call)? {
+            Response::Operate(OperationResponse::Role(role)) => Ok(role),
+            _ => Err(ProbeError::UnexpectedResponse),
+        }
     }
 
     /// Publishes the result of the probe that was sent at `started`.
-    fn record(&self, result: Result<ServerRole, String>, started: Instant) {
+    fn record(&self, result: Result<ServerRole, ProbeError>, started: Instant) {
         let (node, was_down) = (&self.server.node, matches!(self.health(), Health::Down(_)));
         let health = match result {
             Ok(role) => {
@@ -228,7 +238,8 @@ impl Path {
                 let next_due = started + PROBE_INTERVAL + 2 * round_trip + TOLERANCE;
                 Health::Up(Sample { role, round_trip, next_due })
             }
-            Err(reason) => {
+            Err(error) => {
+                let reason = self.describe(error);
                 if !was_down {
                     tracing::warn!("cannot send requests to server {node}: {reason}");
                 }
