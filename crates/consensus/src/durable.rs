@@ -85,6 +85,19 @@ pub(crate) fn read(disk: &dyn Disk, name: &str) -> io::Result<Read> {
     })
 }
 
+/// Returns the cause that a marker file records, if it exists. A damaged marker still counts, with `fallback`.
+pub(crate) fn read_marker(
+    disk: &dyn Disk,
+    name: &str,
+    fallback: &str,
+) -> io::Result<Option<String>> {
+    Ok(match read(disk, name)? {
+        Read::Missing => None,
+        Read::Content(cause) => Some(String::from_utf8_lossy(&cause).into_owned()),
+        Read::Damaged(_) => Some(fallback.to_owned()),
+    })
+}
+
 /// Replaces a file atomically and durably: after a crash it has the old content or the new.
 pub(crate) async fn replace(disk: &dyn Disk, name: &str, content: &[u8]) -> io::Result<()> {
     write(disk, name, content).await?;

@@ -98,10 +98,8 @@ impl Fence {
 
 /// Sets the log and the checkpoints aside at the start of a server that was fenced off. It keeps its id and its vote.
 pub(crate) async fn give_up_history(disk: &dyn Disk) -> io::Result<()> {
-    let cause = match durable::read(disk, FENCED_FILE)? {
-        durable::Read::Missing => return Ok(()),
-        durable::Read::Content(cause) => String::from_utf8_lossy(&cause).into_owned(),
-        durable::Read::Damaged(_) => String::from("this server was fenced off"),
+    let Some(cause) = durable::read_marker(disk, FENCED_FILE, "this server was fenced off")? else {
+        return Ok(());
     };
     tracing::warn!(
         directory = disk.location(),

@@ -70,7 +70,7 @@ pub use machine::{
 pub use peer::{NodeId, Peer};
 pub use progress::Progress;
 pub use rebuild::RebuildError;
-pub use recovery::DirectoryInfo;
+pub use recovery::{DirectoryInfo, describe_gap};
 pub use side_file::SideFile;
 pub use space::{NoSpace, Space};
 pub use transport::{NoTransport, Transport, TransportError, TransportFuture};

@@ -247,11 +247,7 @@ async fn open(config: &Config, disk: &Arc<dyn Disk>) -> Result<Directory, StartE
 
 /// Returns the cause that a marker file records, if it exists.
 fn marker(disk: &dyn Disk, name: &str) -> io::Result<Option<String>> {
-    Ok(match durable::read(disk, name)? {
-        durable::Read::Missing => None,
-        durable::Read::Content(cause) => Some(String::from_utf8_lossy(&cause).into_owned()),
-        durable::Read::Damaged(_) => Some(format!("the file {name} exists")),
-    })
+    durable::read_marker(disk, name, &format!("the file {name} exists"))
 }
 
 /// Returns the entries after the newest good checkpoint that the log doesn't hold, although this server had them.
@@ -271,7 +267,8 @@ fn find_gap(disk: &dyn Disk, log: &Log) -> io::Result<Option<RangeInclusive<u64>
     Ok(last.filter(|last| *last >= first).map(|last| first..=last))
 }
 
-fn describe_gap(gap: &RangeInclusive<u64>) -> String {
+/// Describes entries that a server had and has lost.
+pub fn describe_gap(gap: &RangeInclusive<u64>) -> String {
     format!("entries {} to {} are in neither a good checkpoint nor the log", gap.start(), gap.end())
 }
 

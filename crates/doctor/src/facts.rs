@@ -384,8 +384,8 @@ pub struct DataDir {
     pub fenced: Option<String>,
     /// Why it has lost the end of its log, if an earlier start found that.
     pub lost_tail: Option<String>,
-    /// The entries that are in neither a good checkpoint nor the log.
-    pub gap: Option<std::ops::RangeInclusive<u64>>,
+    /// Describes the entries that it has lost, if no state can be loaded without them.
+    pub gap: Option<String>,
     /// Whether `raft/peers.json` waits for the next start.
     pub has_peers_file: bool,
 }

@@ -16,7 +16,7 @@ use crate::machine::StateMachine;
 use crate::peer::NodeId;
 use crate::raft::Vote;
 use crate::raft::machine::{CheckpointTracker, LoadError, Machine};
-use crate::recovery::RecoveredMembership;
+use crate::recovery::{RecoveredMembership, describe_gap};
 use crate::tasks::{self, Tasks};
 use crate::{durable, fence, identity, manifest, salvage};
 
@@ -247,7 +247,7 @@ fn entries_missing(disk: &Arc<dyn Disk>, first: u64, last: u64) -> StartError {
     StartError::Missing {
         directory: disk.location(),
         file: format!("{} or the checkpoint that replaced it", segment::file_name(before)),
-        reason: format!("entries {first} to {last} are in neither a good checkpoint nor the log"),
+        reason: describe_gap(&(first..=last)),
         // No recovery can go on without the beginning of the history.
         remedy: "put it back, or, to rejoin a cluster, move the data directory away and start this server empty as a \
                  new member; if no server has the missing entries, restore a snapshot",

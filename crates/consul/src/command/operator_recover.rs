@@ -70,10 +70,7 @@ fn recover(dir: &Path, servers: &[String], console: &mut Console<'_>) -> anyhow:
     }
     if let Some(gap) = &log.gap {
         bail!(
-            "this server has lost its state: entries {} to {} are in neither a good checkpoint nor the log; \
-             recover another server, or restore a snapshot into a new cluster",
-            gap.start(),
-            gap.end()
+            "this server has lost its state: {gap}; recover another server, or restore a snapshot into a new cluster"
         );
     }
     let own =

@@ -108,7 +108,7 @@ fn stopped(raft: &Path, info: DirectoryInfo, repairs: Vec<String>) -> DataDir {
         last_entry: (info.last_log_term, info.last_log_index),
         fenced: info.fenced,
         lost_tail: info.lost_tail,
-        gap: info.gap,
+        gap: info.gap.as_ref().map(consensus::describe_gap),
         has_peers_file: raft.join("peers.json").exists(),
     }
 }
