@@ -250,9 +250,9 @@ pub(super) const TOKEN_CLONE: Syntax = Syntax {
 flags! {
     /// Flags of `acl token create`.
     pub(super) struct NewToken {
-        /// Accessor Id::TABLE, instead of a generated one.
+        /// Accessor ID, instead of a generated one.
         accessor: Option<String> as "uuid",
-        /// Secret Id::TABLE, instead of a generated one.
+        /// Secret ID, instead of a generated one.
         secret: Option<String> as "uuid",
         /// Make the token valid only in this datacenter.
         local: bool,
@@ -338,7 +338,7 @@ pub(super) const TOKEN_UPDATE: Syntax = Syntax {
 
 pub(super) const WHO_CAN: Syntax = Syntax {
     name: "acl who-can",
-    arguments: "RESOURCE ACCESS [Name::TABLE]",
+    arguments: "RESOURCE ACCESS [NAME]",
     summary: "List the tokens that allow an action",
     about: "List the tokens that allow an action, each with the rule that decides. The arguments are those of consul acl why.",
     example: "consul acl who-can kv write app/x\nconsul acl who-can -format=json operator write",
@@ -347,10 +347,10 @@ pub(super) const WHO_CAN: Syntax = Syntax {
 
 pub(super) const WHY: Syntax = Syntax {
     name: "acl why",
-    arguments: "RESOURCE ACCESS [Name::TABLE]",
+    arguments: "RESOURCE ACCESS [NAME]",
     summary: "Explain why a token allows or denies an action",
     about: "Show the rule that decides an action and, if it is denied, the smallest policy that would allow it. RESOURCE is kv, \
-            service, node, session, agent, event or query with a Name::TABLE, or keyring, operator or acl. ACCESS is read or write, \
+            service, node, session, agent, event or query with a NAME, or keyring, operator or acl. ACCESS is read or write, \
             and for kv also list, or write-prefix for the deletion of a tree. The exit status is 0 for either verdict.",
     example: "consul acl why -accessor-id=6a12 kv write app/x\n\
               consul acl why -accessor-id=6a12 kv write-prefix app/",
