@@ -17,6 +17,7 @@ use std::time::Duration;
 pub use cloud::Secret;
 use cloud::Variables;
 use futures::future::BoxFuture;
+pub use provider_string::ProviderStringError;
 
 /// The timeout of a search, with all its requests.
 pub const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -47,9 +48,40 @@ pub struct Provider {
     pub string_name: &'static str,
     /// The supported options.
     pub options: &'static [&'static str],
-    /// Parses the options. `None` if they don't enable this provider; a message for the user if
-    /// they are invalid.
-    pub read: fn(&Options<'_>) -> Result<Option<Config>, String>,
+    /// Parses the options. `None` if they don't enable this provider.
+    pub read: fn(&Options<'_>) -> Result<Option<Config>, OptionsError>,
+}
+
+/// Why the options of a provider are invalid. No text quotes a secret.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum OptionsError {
+    /// Only one of the tag's key and value is set.
+    #[error("tag key and value are both required for EC2 retry-join")]
+    IncompleteTag,
+    /// In the group with this name, only one of the two options is set.
+    #[error("{0}: {1} and {2} must be set together")]
+    IncompletePair(&'static str, &'static str, &'static str),
+    /// An option has an invalid value.
+    #[error("{group}.{option}: {reason}")]
+    Value {
+        /// The name of the provider's options, such as `retry_join_ec2`.
+        group: &'static str,
+        /// The name of the option.
+        option: &'static str,
+        /// What is wrong with the value.
+        reason: String,
+    },
+}
+
+impl OptionsError {
+    /// Replaces the name of the group.
+    fn in_group(mut self, name: &'static str) -> Self {
+        match &mut self {
+            Self::IncompletePair(group, ..) | Self::Value { group, .. } => *group = name,
+            Self::IncompleteTag => {}
+        }
+        self
+    }
 }
 
 /// All providers.

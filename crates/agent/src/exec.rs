@@ -188,12 +188,25 @@ enum Program {
     Script(Vec<u8>),
 }
 
+/// Why a job cannot be read.
+#[derive(Debug, thiserror::Error)]
+enum JobError {
+    #[error(transparent)]
+    Read(#[from] model::Error),
+    #[error("the key does not exist, or the agent's token may not read it")]
+    NotFound,
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("the script is not base64")]
+    Script,
+}
+
 impl JobSpec {
-    fn parse(job: &[u8]) -> Result<Self, String> {
-        let spec: JobJson = serde_json::from_slice(job).map_err(|error| error.to_string())?;
+    fn parse(job: &[u8]) -> Result<Self, JobError> {
+        let spec: JobJson = serde_json::from_slice(job)?;
         let script = spec.script.unwrap_or_default();
         let script = STANDARD.decode_to_vec(script.as_bytes());
-        let script = script.map_err(|_| "the script is not base64".to_owned())?;
+        let script = script.map_err(|_| JobError::Script)?;
         let command = spec.command.unwrap_or_default();
         let what =
             if script.is_empty() { Program::Command(command) } else { Program::Script(script) };
@@ -253,7 +266,7 @@ impl Job {
     }
 
     /// Reads the job from any server, and from the leader if that server doesn't have it yet.
-    async fn fetch(&self) -> Result<JobSpec, String> {
+    async fn fetch(&self) -> Result<JobSpec, JobError> {
         for consistency in [Consistency::Stale, Consistency::Default] {
             let query = KvGet { key: Text::from(format!("{}/job", self.key_prefix)) };
             let options = ReadOptions {
@@ -262,12 +275,12 @@ impl Job {
                 ..ReadOptions::default()
             };
             let response = self.exec.cluster.read(query, options).await;
-            let answered = response.map_err(|error| error.to_string())?;
+            let answered = response?;
             if let Some(entry) = answered.response {
                 return JobSpec::parse(entry.value());
             }
         }
-        Err("the key does not exist, or the agent's token may not read it".to_owned())
+        Err(JobError::NotFound)
     }
 
     async fn start(

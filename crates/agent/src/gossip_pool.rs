@@ -67,7 +67,7 @@ impl Membership for GossipPool {
             for address in &addresses {
                 match JoinAddress::parse(address, port) {
                     Ok(address) => known.push(address),
-                    Err(error) => reasons.push(error),
+                    Err(error) => reasons.push(error.to_string()),
                 }
             }
             let (found, problems) = join::resolve(&known, &SystemResolver).await;

@@ -40,13 +40,18 @@ pub enum JoinHost {
     Name(String),
 }
 
+/// A text that is no [`JoinAddress`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid join address {0:?}")]
+pub struct InvalidJoinAddress(String);
+
 impl JoinAddress {
     /// Parses `ip`, `ip:port`, `name`, `name:port`, `[v6]`, `[v6]:port` or a bare IPv6 address.
     ///
     /// # Errors
-    /// A message for the user if the text has none of these forms.
-    pub fn parse(text: &str, port_default: u16) -> Result<Self, String> {
-        let none = || format!("invalid join address {text:?}");
+    /// If the text has none of these forms.
+    pub fn parse(text: &str, port_default: u16) -> Result<Self, InvalidJoinAddress> {
+        let none = || InvalidJoinAddress(text.to_owned());
         if let Ok(ip) = text.parse() {
             return Ok(Self { host: JoinHost::Ip(ip), port: port_default });
         }
@@ -221,12 +226,26 @@ impl fmt::Debug for Sources<'_> {
     }
 }
 
+/// Why an attempt to join failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AttemptError<E> {
+    /// The sources have no address.
+    #[error("No servers to join")]
+    NoServers,
+    /// No address was found, and these lookups failed.
+    #[error("{}", .0.join("; "))]
+    NotFound(Vec<String>),
+    /// No address was reached.
+    #[error("{0}")]
+    Unreachable(E),
+}
+
 impl Sources<'_> {
     /// Queries the providers and resolves the names.
     ///
     /// # Errors
     /// Why no address was found.
-    async fn find(&self) -> Result<Vec<SocketAddr>, String> {
+    async fn find<E>(&self) -> Result<Vec<SocketAddr>, AttemptError<E>> {
         let mut found = UniqueAddresses::default();
         let mut problems = Vec::new();
         for provider in self.providers {
@@ -255,9 +274,9 @@ impl Sources<'_> {
             }
             Ok(found.in_order)
         } else if problems.is_empty() {
-            Err("No servers to join".to_owned())
+            Err(AttemptError::NoServers)
         } else {
-            Err(problems.join("; "))
+            Err(AttemptError::NotFound(problems))
         }
     }
 }
@@ -266,14 +285,13 @@ impl Sources<'_> {
 ///
 /// # Errors
 /// If no address was found or reached.
-pub async fn join_once<J, F, E>(sources: &Sources<'_>, join: J) -> Result<usize, String>
+pub async fn join_once<J, F, E>(sources: &Sources<'_>, join: J) -> Result<usize, AttemptError<E>>
 where
     J: FnOnce(Vec<SocketAddr>) -> F,
     F: Future<Output = Result<usize, E>>,
-    E: fmt::Display,
 {
     let addresses = sources.find().await?;
-    join(addresses).await.map_err(|error| error.to_string())
+    join(addresses).await.map_err(AttemptError::Unreachable)
 }
 
 /// Tries to join until it succeeds, and returns how many addresses were reached.
@@ -309,7 +327,7 @@ where
             return Err(RetriesExhausted);
         };
         let shown = gocompat::GoDuration::from(wait);
-        tracing::warn!("Join failed: {}, retrying in {shown}", one_line(&error));
+        tracing::warn!("Join failed: {}, retrying in {shown}", one_line(error));
         tokio::time::sleep(wait).await;
     }
 }
@@ -326,7 +344,7 @@ pub async fn retry_join_wan<F: Future<Output = Result<usize, E>>, E: fmt::Displa
             Ok(reached) => break reached,
             Err(error) => {
                 let shown = gocompat::GoDuration::from(interval);
-                tracing::error!("Join -wan failed: {}, retrying in {shown}", one_line(&error));
+                tracing::error!("Join -wan failed: {}, retrying in {shown}", one_line(error));
             }
         }
         tokio::time::sleep(interval).await;
@@ -335,7 +353,8 @@ pub async fn retry_join_wan<F: Future<Output = Result<usize, E>>, E: fmt::Displa
 }
 
 /// Joins the lines of an error message for the log.
-fn one_line(error: &str) -> String {
+fn one_line(error: impl fmt::Display) -> String {
+    let error = error.to_string();
     let lines = error.lines().map(str::trim).filter(|line| !line.is_empty());
     lines.collect::<Vec<_>>().join(" ")
 }

@@ -102,7 +102,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::{mpsc, oneshot};
 
 pub use acl::{AclResolver, Authorization};
-pub use control::ControlRequest;
+pub use control::{ControlError, ControlReply, ControlRequest};
 pub use events::{EventBuffer, EventList};
 pub use exec::{RemoteExec, RemoteExecConfig};
 pub use gossip::Versions;
@@ -318,7 +318,7 @@ impl Agent {
     ///
     /// # Errors
     /// Why the agent could not leave gracefully. It shuts down all the same.
-    pub async fn leave(&self) -> Result<(), String> {
+    pub async fn leave(&self) -> Result<(), ControlError> {
         self.request(ControlRequest::Leave).await
     }
 
@@ -326,7 +326,7 @@ impl Agent {
     ///
     /// # Errors
     /// What is wrong with the configuration. Nothing has changed in that case.
-    pub async fn reload(&self) -> Result<(), String> {
+    pub async fn reload(&self) -> Result<(), ControlError> {
         self.request(ControlRequest::Reload).await
     }
 
@@ -334,19 +334,22 @@ impl Agent {
     ///
     /// # Errors
     /// Why it could not be persisted. Nothing has changed in that case.
-    pub async fn set_token(&self, kind: TokenKind, token: model::TokenId) -> Result<(), String> {
+    pub async fn set_token(
+        &self,
+        kind: TokenKind,
+        token: model::TokenId,
+    ) -> Result<(), ControlError> {
         self.request(|reply| ControlRequest::SetToken(kind, token, reply)).await
     }
 
     async fn request(
         &self,
-        request: impl FnOnce(oneshot::Sender<Result<(), String>>) -> ControlRequest,
-    ) -> Result<(), String> {
+        request: impl FnOnce(ControlReply) -> ControlRequest,
+    ) -> Result<(), ControlError> {
         let (reply, response) = oneshot::channel();
-        let stopping = || "the agent is shutting down".to_owned();
         let sent = self.0.parts.control.send(request(reply)).await;
-        sent.map_err(|_| stopping())?;
-        response.await.unwrap_or_else(|_| Err(stopping()))
+        sent.map_err(|_| ControlError::Stopping)?;
+        response.await.map_err(|_| ControlError::Stopping)?.map_err(ControlError::Failed)
     }
 
     /// The node's name.

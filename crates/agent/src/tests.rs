@@ -55,7 +55,7 @@ impl Membership for NoMembers {
 #[tokio::test]
 async fn control_request_fails_during_shutdown() {
     let outcome = agent(Role::Client).leave().await;
-    assert_eq!(outcome, Err("the agent is shutting down".to_owned()));
+    assert_eq!(outcome.unwrap_err().to_string(), "the agent is shutting down");
 }
 
 #[test]

@@ -33,6 +33,25 @@ pub(super) type AddressFilter = fn(IpAddr) -> Option<String>;
 /// Keeps the addresses that are on the same host as a peer; see [`LocalAddresses::on_same_host`].
 pub(super) type SameHostFilter = fn(IpAddr, Vec<SocketAddr>) -> Vec<SocketAddr>;
 
+/// An address that HTTP checks must not connect to.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{address} is {what}; set enable_link_local_checks to allow it")]
+pub(super) struct Blocked {
+    address: IpAddr,
+    what: String,
+}
+
+/// Why a text is no `host:port`.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AddressError {
+    #[error("missing port in address {0}")]
+    NoPort(String),
+    #[error("too many colons in address {0}")]
+    TooManyColons(String),
+    #[error("not a port number in address {0}")]
+    Port(String),
+}
+
 /// Resolves names for all checks.
 #[derive(Debug)]
 pub(super) struct HostResolver {
@@ -103,7 +122,7 @@ impl HostResolver {
     ///
     /// # Errors
     /// If all are blocked; the message names the first one.
-    pub(super) fn permitted(&self, addresses: Vec<SocketAddr>) -> Result<Vec<SocketAddr>, String> {
+    pub(super) fn permitted(&self, addresses: Vec<SocketAddr>) -> Result<Vec<SocketAddr>, Blocked> {
         permitted(addresses, self.filter)
     }
 }
@@ -112,13 +131,11 @@ impl HostResolver {
 fn permitted(
     mut addresses: Vec<SocketAddr>,
     guard: AddressFilter,
-) -> Result<Vec<SocketAddr>, String> {
+) -> Result<Vec<SocketAddr>, Blocked> {
     let first = addresses.first().map(SocketAddr::ip);
     addresses.retain(|address| guard(address.ip()).is_none());
     match first.and_then(|first| guard(first).map(|what| (first, what))) {
-        Some((first, what)) if addresses.is_empty() => {
-            Err(format!("{first} is {what}; set enable_link_local_checks to allow it"))
-        }
+        Some((first, what)) if addresses.is_empty() => Err(Blocked { address: first, what }),
         Some(_) | None => Ok(addresses),
     }
 }
@@ -165,18 +182,17 @@ impl LocalAddresses {
 }
 
 /// Splits `address` into host and port, and removes the brackets around the host.
-pub(super) fn split_host_port(address: &str) -> Result<(&str, u16), String> {
-    let unusable = |error: &str| format!("{error} {address}");
+pub(super) fn split_host_port(address: &str) -> Result<(&str, u16), AddressError> {
     let (host, port) = address
         .rsplit_once(':')
         .filter(|(_, port)| !port.ends_with(']'))
-        .ok_or_else(|| unusable("missing port in address"))?;
+        .ok_or_else(|| AddressError::NoPort(address.to_owned()))?;
     let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
         Some(bare) => bare,
-        None if host.contains(':') => return Err(unusable("too many colons in address")),
+        None if host.contains(':') => return Err(AddressError::TooManyColons(address.to_owned())),
         None => host,
     };
-    let port = port.parse().map_err(|_| unusable("not a port number in address"))?;
+    let port = port.parse().map_err(|_| AddressError::Port(address.to_owned()))?;
     Ok((host, port))
 }
 
@@ -255,7 +271,7 @@ mod tests {
             (at("100.100.100.200"), "100.100.100.200 is the metadata service of Alibaba Cloud"),
         ] {
             let error = format!("{what}; set enable_link_local_checks to allow it");
-            assert_eq!(permitted(&[address]), Err(error));
+            assert_eq!(permitted(&[address]).unwrap_err().to_string(), error);
         }
     }
 
@@ -312,7 +328,11 @@ mod tests {
             ("a:65536", Err("not a port number in address a:65536")),
             ("", Err("missing port in address ")),
         ] {
-            assert_eq!(split_host_port(address), split_up.map_err(str::to_owned), "{address}");
+            assert_eq!(
+                split_host_port(address).map_err(|error| error.to_string()),
+                split_up.map_err(str::to_owned),
+                "{address}"
+            );
         }
     }
 

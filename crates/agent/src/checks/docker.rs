@@ -8,6 +8,7 @@
 //! The API cannot end a running exec instance. On timeout (the script's, 30 s by default; the
 //! original has none here) the check is critical, and the program in the container continues.
 
+use std::io;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -89,6 +90,50 @@ pub(super) fn command(script: &Script, shell: &str, config: &Config) -> Vec<Stri
     }
 }
 
+/// The step at which a run failed.
+#[derive(Debug, thiserror::Error)]
+enum ExecError {
+    #[error("Unable to create Exec, error: {0}")]
+    Create(EngineError),
+    #[error("Unable to start Exec: {0}")]
+    Start(EngineError),
+    #[error("Unable to inspect Exec: {0}")]
+    Inspect(EngineError),
+}
+
+/// Why a request to the engine failed.
+#[derive(Debug, thiserror::Error)]
+enum EngineError {
+    #[error("{0}")]
+    Host(String),
+    #[error(transparent)]
+    Address(#[from] dial::AddressError),
+    #[error("dial unix {}: {}", path.display(), dial::error_text(cause))]
+    DialUnix { path: PathBuf, cause: io::Error },
+    #[error("dial tcp {address}: {}", dial::error_text(cause))]
+    DialTcp { address: String, cause: io::Error },
+    #[error(transparent)]
+    Tls(#[from] tls::TlsError),
+    #[error(transparent)]
+    Request(#[from] http::Error),
+    #[error(transparent)]
+    Exchange(#[from] exchange::ExchangeError),
+    #[error("No such container: {0}")]
+    NoContainer(String),
+    #[error("API error ({}): {message}", status.as_u16())]
+    Refused { status: StatusCode, message: String },
+    #[error("the engine's response is too large")]
+    TooLarge,
+    #[error("invalid response from the engine: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("invalid id in the engine's response")]
+    InvalidId,
+    #[error("missing exit code in the engine's response")]
+    NoExitCode,
+    #[error("invalid output stream from the engine")]
+    InvalidStream,
+}
+
 #[derive(Debug)]
 pub(super) struct Docker {
     container: String,
@@ -122,7 +167,7 @@ impl Docker {
             Ok(Ok(code)) => {
                 ProbeResult { status: exit_status(Some(code)), output: output.into_text() }
             }
-            Ok(Err(error)) => ProbeResult::critical(error),
+            Ok(Err(error)) => ProbeResult::critical(error.to_string()),
             Err(_) => {
                 let mut text = output.into_text();
                 if text.last().is_some_and(|last| *last != b'\n') {
@@ -141,20 +186,17 @@ impl Docker {
     }
 
     /// Runs the program and returns its exit code.
-    async fn execute(&self, output: &mut Tail) -> Result<i64, String> {
-        let id = self
-            .create()
-            .await
-            .map_err(|error| format!("Unable to create Exec, error: {error}"))?;
-        self.start(&id, output).await.map_err(|error| format!("Unable to start Exec: {error}"))?;
-        self.inspect(&id).await.map_err(|error| format!("Unable to inspect Exec: {error}"))
+    async fn execute(&self, output: &mut Tail) -> Result<i64, ExecError> {
+        let id = self.create().await.map_err(ExecError::Create)?;
+        self.start(&id, output).await.map_err(ExecError::Start)?;
+        self.inspect(&id).await.map_err(ExecError::Inspect)
     }
 
-    async fn create(&self) -> Result<String, String> {
+    async fn create(&self) -> Result<String, EngineError> {
         let container = &self.container;
         // An invalid name could address another resource of the API.
         if !is_name(container) {
-            return Err(format!("No such container: {container}"));
+            return Err(EngineError::NoContainer(container.clone()));
         }
         let path = format!("/containers/{container}/exec");
         let body = json!({
@@ -165,14 +207,10 @@ impl Docker {
             "Cmd": self.command,
         });
         let created: Created = self.request_json(Method::POST, path, body.to_string()).await?;
-        if is_name(&created.id) {
-            Ok(created.id)
-        } else {
-            Err("invalid id in the engine's response".to_owned())
-        }
+        if is_name(&created.id) { Ok(created.id) } else { Err(EngineError::InvalidId) }
     }
 
-    async fn start(&self, id: &str, output: &mut Tail) -> Result<(), String> {
+    async fn start(&self, id: &str, output: &mut Tail) -> Result<(), EngineError> {
         let body = json!({ "Detach": false, "Tty": false }).to_string();
         let mut frames = FrameDecoder::default();
         self.request(Method::POST, format!("/exec/{id}/start"), body, |chunk| {
@@ -182,7 +220,7 @@ impl Docker {
     }
 
     /// Returns the exit code. The program may still run for a moment after its output has ended.
-    async fn inspect(&self, id: &str) -> Result<i64, String> {
+    async fn inspect(&self, id: &str) -> Result<i64, EngineError> {
         let mut delay = Duration::from_millis(10);
         loop {
             let path = format!("/exec/{id}/json");
@@ -190,7 +228,7 @@ impl Docker {
             match found.exit_code {
                 Some(code) if !found.running => return Ok(code),
                 None if !found.running => {
-                    return Err("missing exit code in the engine's response".to_owned());
+                    return Err(EngineError::NoExitCode);
                 }
                 _ => sleep(delay).await,
             }
@@ -199,21 +237,25 @@ impl Docker {
     }
 
     /// Sends a request and parses the JSON response.
-    async fn request_json<T>(&self, method: Method, path: String, body: String) -> Result<T, String>
+    async fn request_json<T>(
+        &self,
+        method: Method,
+        path: String,
+        body: String,
+    ) -> Result<T, EngineError>
     where
         T: for<'a> Deserialize<'a>,
     {
         let mut answer = Vec::new();
         self.request(method, path, body, |chunk| {
             if answer.len() + chunk.len() > RESPONSE_SIZE_MAX {
-                return Err("the engine's response is too large".to_owned());
+                return Err(EngineError::TooLarge);
             }
             answer.extend_from_slice(chunk);
             Ok(())
         })
         .await?;
-        serde_json::from_slice(&answer)
-            .map_err(|error| format!("invalid response from the engine: {error}"))
+        Ok(serde_json::from_slice(&answer)?)
     }
 
     /// Sends a request over a new connection, and passes the body of a successful response to
@@ -223,8 +265,8 @@ impl Docker {
         method: Method,
         path: String,
         body: String,
-        mut take: impl FnMut(&[u8]) -> Result<(), String> + Send,
-    ) -> Result<(), String> {
+        mut take: impl FnMut(&[u8]) -> Result<(), EngineError> + Send,
+    ) -> Result<(), EngineError> {
         let connection = self.connect().await?;
         let request = Request::builder()
             .method(method)
@@ -232,11 +274,10 @@ impl Docker {
             .header(HOST, "docker")
             .header(CONTENT_TYPE, "application/json")
             .header(CONNECTION, "close")
-            .body(body)
-            .map_err(|error| error.to_string())?;
+            .body(body)?;
         let answered = exchange::send(connection, request, async |mut response| {
             if !response.status().is_success() {
-                return Err(self.error_message(response).await);
+                return Err(self.refusal(response).await);
             }
             let mut refused = None;
             let read = exchange::read_body(response.body_mut(), |chunk| match take(chunk) {
@@ -246,26 +287,25 @@ impl Docker {
                     ControlFlow::Break(())
                 }
             });
-            let read = read.await.map_err(|error| error.to_string());
+            let read = read.await.map_err(EngineError::Exchange);
             refused.map_or(read, Err)
         });
-        answered.await.map_err(|error| error.to_string())?
+        answered.await?
     }
 
-    async fn connect(&self) -> Result<Box<dyn Connection>, String> {
+    async fn connect(&self) -> Result<Box<dyn Connection>, EngineError> {
         let (address, certificates) = match &self.host {
-            DockerHost::Invalid(error) => return Err(error.clone()),
+            DockerHost::Invalid(error) => return Err(EngineError::Host(error.clone())),
             DockerHost::Socket(path) => {
                 let connection = UnixStream::connect(path).await;
-                let error =
-                    |error| format!("dial unix {}: {}", path.display(), dial::error_text(&error));
+                let error = |cause| EngineError::DialUnix { path: path.clone(), cause };
                 return Ok(Box::new(connection.map_err(error)?));
             }
             DockerHost::Tcp(address) => (address, None),
             DockerHost::Tls(address, certificates) => (address, Some(certificates)),
         };
         let (host, port) = dial::split_host_port(address)?;
-        let error = |error| format!("dial tcp {address}: {}", dial::error_text(&error));
+        let error = |cause| EngineError::DialTcp { address: address.clone(), cause };
         let addresses = self.shared.resolver.addresses(host, port).await.map_err(error)?;
         let connection = dial::connect(&addresses).await.map_err(error)?;
         Ok(match certificates {
@@ -278,7 +318,7 @@ impl Docker {
     }
 
     /// Reads the message of an error response.
-    async fn error_message(&self, mut response: Response<Incoming>) -> String {
+    async fn refusal(&self, mut response: Response<Incoming>) -> EngineError {
         let mut error_body = Vec::new();
         let max = self.output_max;
         let read = exchange::read_body(response.body_mut(), |chunk| {
@@ -295,9 +335,9 @@ impl Docker {
         if status == StatusCode::NOT_FOUND
             && error_body.to_lowercase().contains("no such container")
         {
-            return format!("No such container: {}", self.container);
+            return EngineError::NoContainer(self.container.clone());
         }
-        format!("API error ({}): {error_body}", status.as_u16())
+        EngineError::Refused { status, message: error_body }
     }
 }
 
@@ -342,7 +382,7 @@ struct FrameDecoder {
 }
 
 impl FrameDecoder {
-    fn decode(&mut self, mut chunk: &[u8], output: &mut Tail) -> Result<(), String> {
+    fn decode(&mut self, mut chunk: &[u8], output: &mut Tail) -> Result<(), EngineError> {
         while !chunk.is_empty() {
             if self.left > 0 {
                 let size =
@@ -358,7 +398,7 @@ impl FrameDecoder {
             chunk = later;
             if let [stream, x, y, z, a, b, c, d] = self.head[..] {
                 if stream > 2 || [x, y, z] != [0; 3] {
-                    return Err("invalid output stream from the engine".to_owned());
+                    return Err(EngineError::InvalidStream);
                 }
                 self.left = u64::from(u32::from_be_bytes([a, b, c, d]));
                 self.head.clear();
@@ -374,7 +414,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
         let mut frames = FrameDecoder::default();
         let mut output = Tail::new(64);
         let taken = bytes.chunks(size).try_for_each(|chunk| frames.decode(chunk, &mut output));
-        (taken, output.into_text())
+        (taken.is_ok(), output.into_text())
     };
     let whole = read(bytes.len().max(1));
     for size in [1, 7, 8, 100] {

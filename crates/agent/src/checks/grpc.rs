@@ -9,7 +9,7 @@ use h2::client::SendRequest;
 use http::header::{CONTENT_TYPE, TE, USER_AGENT};
 use http::{HeaderMap, Request, StatusCode};
 
-use super::http2::{self, describe};
+use super::http2::{self, Http2Error};
 use super::target::Target;
 use super::{Config, Probe, ProbeResult, tls, url};
 use crate::definition::{Timing, TlsOptions};
@@ -22,6 +22,33 @@ const SERVICE_TAG: u8 = 0x0a;
 
 /// The tag of `HealthCheckResponse.status`: field 1, varint.
 const STATUS_TAG: u8 = 0x08;
+
+/// Why a server does not count as serving.
+#[derive(Debug, thiserror::Error)]
+enum GrpcError {
+    #[error(transparent)]
+    Http2(#[from] Http2Error),
+    #[error(transparent)]
+    Request(#[from] http::Error),
+    #[error("unexpected HTTP status {0}")]
+    HttpStatus(StatusCode),
+    #[error("the response exceeds {BODY_SIZE_MAX} bytes")]
+    TooLarge,
+    #[error("the response has no grpc-status")]
+    NoStatus,
+    #[error("rpc error: code = {code} desc = {message}")]
+    Call { code: String, message: String },
+    #[error("the response is not one uncompressed message")]
+    Framing,
+    #[error("serving status: {0}")]
+    NotServing(&'static str),
+}
+
+impl From<h2::Error> for GrpcError {
+    fn from(error: h2::Error) -> Self {
+        Self::Http2(error.into())
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct Grpc {
@@ -56,7 +83,7 @@ impl Grpc {
         }
     }
 
-    fn request(&self) -> Result<Request<()>, String> {
+    fn request(&self) -> Result<Request<()>, http::Error> {
         let Target { address, tls, .. } = &self.target;
         let scheme = if tls.is_some() { "https" } else { "http" };
         let authority = tls.as_ref().and_then(tls::Client::server_name).unwrap_or(address);
@@ -66,18 +93,16 @@ impl Grpc {
             .header(TE, "trailers")
             .header(USER_AGENT, &self.user_agent)
             .body(())
-            .map_err(|error| error.to_string())
     }
 
     /// Returns the response body of a successful call.
-    async fn call(&self, sender: SendRequest<Bytes>) -> Result<Vec<u8>, String> {
-        let mut sender = sender.ready().await.map_err(describe)?;
-        let (response, mut upload) =
-            sender.send_request(self.request()?, false).map_err(describe)?;
-        upload.send_data(request_body(&self.service).into(), true).map_err(describe)?;
-        let (head, mut stream) = response.await.map_err(describe)?.into_parts();
+    async fn call(&self, sender: SendRequest<Bytes>) -> Result<Vec<u8>, GrpcError> {
+        let mut sender = sender.ready().await?;
+        let (response, mut upload) = sender.send_request(self.request()?, false)?;
+        upload.send_data(request_body(&self.service).into(), true)?;
+        let (head, mut stream) = response.await?.into_parts();
         if head.status != StatusCode::OK {
-            return Err(format!("unexpected HTTP status {}", head.status));
+            return Err(GrpcError::HttpStatus(head.status));
         }
         // A call that fails at once has its status in the headers.
         if head.headers.contains_key("grpc-status") {
@@ -85,12 +110,12 @@ impl Grpc {
         }
         let mut body = Vec::new();
         while let Some(chunk) = stream.data().await {
-            body.extend_from_slice(&chunk.map_err(describe)?);
+            body.extend_from_slice(&chunk?);
             if body.len() > BODY_SIZE_MAX {
-                return Err(format!("the response exceeds {BODY_SIZE_MAX} bytes"));
+                return Err(GrpcError::TooLarge);
             }
         }
-        require_ok(&stream.trailers().await.map_err(describe)?.unwrap_or(head.headers))?;
+        require_ok(&stream.trailers().await?.unwrap_or(head.headers))?;
         Ok(body)
     }
 }
@@ -115,9 +140,9 @@ fn request_body(service: &str) -> Vec<u8> {
     [&[0][..], &length.to_be_bytes(), &message].concat()
 }
 
-fn require_ok(trailers: &HeaderMap) -> Result<(), String> {
+fn require_ok(trailers: &HeaderMap) -> Result<(), GrpcError> {
     let text = |name: &str| trailers.get(name).and_then(|value| value.to_str().ok());
-    let code = match text("grpc-status").ok_or("the response has no grpc-status")? {
+    let code = match text("grpc-status").ok_or(GrpcError::NoStatus)? {
         "0" => return Ok(()),
         "5" => "NotFound",
         "12" => "Unimplemented",
@@ -125,10 +150,13 @@ fn require_ok(trailers: &HeaderMap) -> Result<(), String> {
         number => number,
     };
     let message = url::percent_decoded(text("grpc-message").unwrap_or_default());
-    Err(format!("rpc error: code = {code} desc = {}", String::from_utf8_lossy(&message)))
+    Err(GrpcError::Call {
+        code: code.to_owned(),
+        message: String::from_utf8_lossy(&message).into_owned(),
+    })
 }
 
-fn require_serving(body: &[u8]) -> Result<(), String> {
+fn require_serving(body: &[u8]) -> Result<(), GrpcError> {
     let message = body.strip_prefix(&[0]).and_then(<[u8]>::split_first_chunk::<4>);
     let message = message.filter(|(length, it)| u32::from_be_bytes(**length) as usize == it.len());
     let status = match message.map(|(_, message)| message) {
@@ -136,7 +164,7 @@ fn require_serving(body: &[u8]) -> Result<(), String> {
         Some([STATUS_TAG, 2, ..]) => "NOT_SERVING",
         Some([STATUS_TAG, 3, ..]) => "SERVICE_UNKNOWN",
         Some(_) => "UNKNOWN",
-        None => return Err("the response is not one uncompressed message".to_owned()),
+        None => return Err(GrpcError::Framing),
     };
-    Err(format!("serving status: {status}"))
+    Err(GrpcError::NotServing(status))
 }

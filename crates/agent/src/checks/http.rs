@@ -19,6 +19,7 @@
 //! place of the service whose health is checked, and would resolve names itself, so that no address
 //! could be verified.
 
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -34,9 +35,9 @@ use tokio::time::timeout;
 
 use super::exchange::Connection;
 use super::http_request::RequestParts;
-use super::url::{self, Scheme, Url};
+use super::url::{self, Scheme, Url, UrlError};
 use super::{Config, Probe, ProbeResult, Shared, dial, exchange, network_timeout, tls};
-use crate::definition::{HttpRequest, Status, Timing, TlsOptions};
+use crate::definition::{HttpRequest, InvalidCheck, Status, Timing, TlsOptions};
 
 /// The number of redirects that are followed.
 const REDIRECTS_MAX: usize = 10;
@@ -44,10 +45,44 @@ const REDIRECTS_MAX: usize = 10;
 /// The length of the reason phrase that is shown.
 const REASON_MAX: usize = 256;
 
+/// Why a request got no response.
+#[derive(Debug, thiserror::Error)]
+enum HttpError {
+    #[error(transparent)]
+    Url(#[from] UrlError),
+    #[error(transparent)]
+    Definition(#[from] InvalidCheck),
+    #[error(transparent)]
+    Request(#[from] http::Error),
+    #[error(transparent)]
+    Blocked(#[from] dial::Blocked),
+    #[error("dial tcp {host}:{port}: {}", dial::error_text(cause))]
+    Dial { host: String, port: u16, cause: io::Error },
+    #[error(transparent)]
+    Tls(#[from] tls::TlsError),
+    #[error(transparent)]
+    Exchange(#[from] exchange::ExchangeError),
+    #[error("stopped after {REDIRECTS_MAX} redirects")]
+    TooManyRedirects,
+}
+
+/// Why a redirect is not followed.
+#[derive(Debug, thiserror::Error)]
+enum NotFollowed {
+    #[error("invalid UTF-8")]
+    Encoding,
+    #[error(transparent)]
+    Url(#[from] UrlError),
+    #[error(transparent)]
+    Unreachable(#[from] HttpError),
+    #[error("it leads to another host; set follow_redirects to allow it")]
+    OtherHost,
+}
+
 #[derive(Debug)]
 pub(super) struct Http {
     /// The URL, or why it is invalid.
-    url: Result<Url, String>,
+    url: Result<Url, UrlError>,
     /// The URL without its password, for output.
     redacted_url: String,
     request: HttpRequest,
@@ -95,7 +130,7 @@ impl Http {
         let mut page = PartialResponse::default();
         let error = match timeout(self.timeout, self.fetch(&mut page)).await {
             Ok(Ok(())) => String::new(),
-            Ok(Err(error)) => error,
+            Ok(Err(error)) => error.to_string(),
             Err(_) => format!("no response within {:?}", self.timeout),
         };
         let shown = &self.redacted_url;
@@ -116,7 +151,7 @@ impl Http {
         ProbeResult { status, output }
     }
 
-    async fn fetch(&self, page: &mut PartialResponse) -> Result<(), String> {
+    async fn fetch(&self, page: &mut PartialResponse) -> Result<(), HttpError> {
         let url = self.url.clone()?;
         let addresses = self.addresses(&url).await?;
         let mut endpoint = Endpoint { url, addresses };
@@ -131,20 +166,20 @@ impl Http {
                         self.handle_response(&endpoint.url, peer, response, page).await,
                     )
                 });
-            let (status, next) = answered.await.map_err(|error| error.to_string())?;
+            let (status, next) = answered.await?;
             let Some(next) = next else { return Ok(()) };
             parts.redirect(status, &endpoint.url, &next.url);
             endpoint = next;
         }
-        Err(format!("stopped after {REDIRECTS_MAX} redirects"))
+        Err(HttpError::TooManyRedirects)
     }
 
     /// Resolves the host of a URL to the addresses that may be contacted.
-    async fn addresses(&self, url: &Url) -> Result<Vec<SocketAddr>, String> {
+    async fn addresses(&self, url: &Url) -> Result<Vec<SocketAddr>, HttpError> {
         let names = &self.shared.resolver;
         let found = names.addresses(&url.host, url.port).await;
-        let found = found.map_err(|error| dial_error(url, &error))?;
-        if self.allow_link_local { Ok(found) } else { names.permitted(found) }
+        let found = found.map_err(|error| dial_error(url, error))?;
+        Ok(if self.allow_link_local { found } else { names.permitted(found)? })
     }
 
     /// Connects to one of the addresses, and returns the connection and that address.
@@ -152,9 +187,9 @@ impl Http {
         &self,
         endpoint: &Endpoint,
         server_name: Option<&str>,
-    ) -> Result<(Box<dyn Connection>, IpAddr), String> {
+    ) -> Result<(Box<dyn Connection>, IpAddr), HttpError> {
         let Endpoint { url, addresses } = endpoint;
-        let dial = |error| dial_error(url, &error);
+        let dial = |error| dial_error(url, error);
         let connection = dial::connect(addresses).await.map_err(dial)?;
         let peer = connection.peer_addr().map_err(dial)?.ip();
         if url.scheme == Scheme::Http {
@@ -181,15 +216,15 @@ impl Http {
             }
             _ => None,
         };
-        let next = match location {
-            Some(location) => Some(self.redirect_target(url, peer, location.as_bytes()).await),
-            None => None,
-        };
-        let not_followed = match next {
-            Some(Ok(next)) => return Some(next),
-            Some(Err(error)) => Some(error),
-            None => None,
-        };
+        let mut not_followed = None;
+        if let Some(location) = location.map(HeaderValue::as_bytes) {
+            let error = match self.redirect_target(url, peer, location).await {
+                Ok(next) => return Some(next),
+                Err(error) => error,
+            };
+            let shown = String::from_utf8_lossy(location);
+            not_followed = Some(format!("redirect to {shown} is not followed: {error}"));
+        }
         let phrase = match response.extensions().get::<ReasonPhrase>() {
             Some(reason) => String::from_utf8_lossy(reason.as_bytes()).into_owned(),
             None => code.canonical_reason().unwrap_or_default().to_owned(),
@@ -223,12 +258,10 @@ impl Http {
         url: &Url,
         peer: IpAddr,
         location: &[u8],
-    ) -> Result<Endpoint, String> {
-        let shown = String::from_utf8_lossy(location);
-        let not = |error: &str| format!("redirect to {shown} is not followed: {error}");
-        let location = str::from_utf8(location).map_err(|_| not("invalid UTF-8"))?;
-        let next = url.join(location).map_err(|error| not(&error))?;
-        let addresses = self.addresses(&next).await.map_err(|error| not(&error))?;
+    ) -> Result<Endpoint, NotFollowed> {
+        let location = str::from_utf8(location).map_err(|_| NotFollowed::Encoding)?;
+        let next = url.join(location)?;
+        let addresses = self.addresses(&next).await?;
         let is_same_name = next.host.eq_ignore_ascii_case(&url.host);
         let addresses = if is_same_name || self.follow_redirects {
             addresses
@@ -236,7 +269,7 @@ impl Http {
             (self.shared.resolver.on_same_host)(peer, addresses)
         };
         if addresses.is_empty() {
-            return Err(not("it leads to another host; set follow_redirects to allow it"));
+            return Err(NotFollowed::OtherHost);
         }
         Ok(Endpoint { url: next, addresses })
     }
@@ -255,6 +288,6 @@ impl Probe for Http {
     }
 }
 
-fn dial_error(url: &Url, error: &std::io::Error) -> String {
-    format!("dial tcp {}:{}: {}", url.host, url.port, dial::error_text(error))
+fn dial_error(url: &Url, cause: io::Error) -> HttpError {
+    HttpError::Dial { host: url.host.clone(), port: url.port, cause }
 }

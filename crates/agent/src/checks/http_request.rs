@@ -7,7 +7,7 @@ use http::header::{
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 
 use super::url::Url;
-use crate::definition::HttpRequest;
+use crate::definition::{HttpRequest, InvalidCheck};
 
 /// The next request, without its URL.
 pub(super) struct RequestParts<'a> {
@@ -22,15 +22,19 @@ impl<'a> RequestParts<'a> {
     pub(super) fn new(
         request: &'a HttpRequest,
         server_name: Option<&'a str>,
-    ) -> Result<Self, String> {
-        let (method, mut headers) = request.head().map_err(|error| error.to_string())?;
+    ) -> Result<Self, InvalidCheck> {
+        let (method, mut headers) = request.head()?;
         // The body determines the framing.
         headers.remove(CONTENT_LENGTH);
         headers.remove(TRANSFER_ENCODING);
         Ok(Self { method, headers, body: &request.body, server_name })
     }
 
-    pub(super) fn build(&self, url: &Url, agent: &HeaderValue) -> Result<Request<String>, String> {
+    pub(super) fn build(
+        &self,
+        url: &Url,
+        agent: &HeaderValue,
+    ) -> Result<Request<String>, http::Error> {
         let mut request = Request::builder()
             .method(&self.method)
             .uri(url.target())
@@ -45,7 +49,7 @@ impl<'a> RequestParts<'a> {
         if [Method::POST, Method::PUT, Method::PATCH].contains(&self.method) {
             request = request.header(CONTENT_LENGTH, self.body.len());
         }
-        let mut request = request.body(self.body.to_owned()).map_err(|error| error.to_string())?;
+        let mut request = request.body(self.body.to_owned())?;
         request.headers_mut().extend(self.headers.clone());
         Ok(request)
     }

@@ -20,7 +20,7 @@ impl Tcp {
         let protocol = if tls.is_some() { "TCP+TLS" } else { "TCP" };
         match timeout(*limit, self.0.connect(None)).await {
             Ok(Ok(_)) => ProbeResult::passing(format!("{protocol} connect {address}: Success")),
-            Ok(Err(error)) => ProbeResult::critical(error),
+            Ok(Err(error)) => ProbeResult::critical(error.to_string()),
             Err(_) => {
                 ProbeResult::critical(format!("dial tcp {address}: no connection within {limit:?}"))
             }

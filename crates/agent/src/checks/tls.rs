@@ -1,8 +1,9 @@
 //! TLS configurations of checks and of connections to the Docker engine.
 
+use std::error::Error;
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use rustls::ClientConfig;
@@ -19,6 +20,21 @@ use crate::definition::TlsOptions;
 
 /// The largest certificate file that is read.
 const FILE_SIZE_MAX: u64 = 1 << 20;
+
+/// Why no TLS connection was established.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TlsError {
+    #[error(transparent)]
+    NoAuthorities(#[from] tls::NoSystemAuthorities),
+    #[error("{}: {cause}", path.display())]
+    File { path: PathBuf, cause: Box<dyn Error + Send + Sync> },
+    #[error(transparent)]
+    Config(#[from] rustls::Error),
+    #[error("{0:?} is not a valid server name")]
+    ServerName(String),
+    #[error("{}", tls::io_reason(.0).unwrap_or_else(|| dial::error_text(.0)))]
+    Handshake(io::Error),
+}
 
 /// How the server's certificate is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +55,7 @@ pub(super) struct TlsConfigs {
 
 impl TlsConfigs {
     /// Returns the configuration. Callers keep the reference as long as they need it.
-    pub(super) fn config(&self, trust: Verification) -> Result<Arc<ClientConfig>, String> {
+    pub(super) fn config(&self, trust: Verification) -> Result<Arc<ClientConfig>, TlsError> {
         let cached = match trust {
             Verification::SystemRoots => &self.verified,
             Verification::Disabled => &self.unverified,
@@ -49,9 +65,7 @@ impl TlsConfigs {
             return Ok(config);
         }
         let verifier: Arc<dyn ServerCertVerifier> = match trust {
-            Verification::SystemRoots => {
-                Arc::new(ServerVerifier::from_system().map_err(|error| error.to_string())?)
-            }
+            Verification::SystemRoots => Arc::new(ServerVerifier::from_system()?),
             Verification::Disabled => Arc::new(InsecureServerVerifier::new()),
         };
         let config =
@@ -75,7 +89,7 @@ impl Client {
         Self { options: options.clone(), config: OnceLock::new() }
     }
 
-    pub(super) fn config(&self, shared: &TlsConfigs) -> Result<Arc<ClientConfig>, String> {
+    pub(super) fn config(&self, shared: &TlsConfigs) -> Result<Arc<ClientConfig>, TlsError> {
         let skips = self.options.skip_verify;
         let config = shared.config(if skips {
             Verification::Disabled
@@ -101,28 +115,28 @@ pub(super) fn name_of_host(host: &str) -> &str {
 }
 
 /// Reads `ca.pem`, `cert.pem` and `key.pem` from a directory, as Docker's own tools do.
-pub(super) fn docker_config(directory: &Path) -> Result<Arc<ClientConfig>, String> {
-    let file = |name: &str| {
-        let path = directory.join(name);
-        read(&path).map_err(|error| format!("{}: {error}", path.display()))
+pub(super) fn docker_config(directory: &Path) -> Result<Arc<ClientConfig>, TlsError> {
+    let invalid = |name: &str, cause: Box<dyn Error + Send + Sync>| TlsError::File {
+        path: directory.join(name),
+        cause,
     };
+    let file =
+        |name: &str| read(&directory.join(name)).map_err(|error| invalid(name, error.into()));
     let certificates = |name: &str| {
-        wire::pem::certificates(&file(name)?)
-            .map_err(|error| format!("{}: {error}", directory.join(name).display()))
+        wire::pem::certificates(&file(name)?).map_err(|error| invalid(name, error.into()))
     };
     let key = wire::pem::private_key(&file("key.pem")?)
-        .map_err(|error| format!("{}: {error}", directory.join("key.pem").display()))?;
+        .map_err(|error| invalid("key.pem", error.into()))?;
     let path = directory.join("ca.pem");
     let mut authorities = tls::Authorities::new(format!("the authorities of {}", path.display()));
     for authority in certificates("ca.pem")? {
-        authorities.add(authority).map_err(|error| format!("{}: {error}", path.display()))?;
+        authorities.add(authority).map_err(|error| invalid("ca.pem", error.into()))?;
     }
     let verifier = ServerVerifier::new(authorities, ExpectedName::Dialled);
     let config = builder()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_client_auth_cert(certificates("cert.pem")?, key)
-        .map_err(|error| error.to_string())?;
+        .with_client_auth_cert(certificates("cert.pem")?, key)?;
     Ok(Arc::new(without_resumption(config)))
 }
 
@@ -131,19 +145,17 @@ pub(super) async fn encrypt(
     connection: TcpStream,
     host: &str,
     config: Arc<ClientConfig>,
-) -> Result<TlsStream<TcpStream>, String> {
-    let name = ServerName::try_from(host.to_owned())
-        .map_err(|_| format!("{host:?} is not a valid server name"))?;
+) -> Result<TlsStream<TcpStream>, TlsError> {
+    let name =
+        ServerName::try_from(host.to_owned()).map_err(|_| TlsError::ServerName(host.to_owned()))?;
     let handshake = TlsConnector::from(config).connect(name, connection);
-    handshake
-        .await
-        .map_err(|error| tls::io_reason(&error).unwrap_or_else(|| dial::error_text(&error)))
+    handshake.await.map_err(TlsError::Handshake)
 }
 
-fn builder() -> Result<rustls::ConfigBuilder<ClientConfig, rustls::WantsVerifier>, String> {
+fn builder() -> Result<rustls::ConfigBuilder<ClientConfig, rustls::WantsVerifier>, TlsError> {
     ClientConfig::builder_with_provider(tls::provider())
         .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())
+        .map_err(TlsError::Config)
 }
 
 /// Disables session resumption: every run performs a full handshake, and no sessions are stored.

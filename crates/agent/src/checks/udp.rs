@@ -26,7 +26,7 @@ impl Udp {
             let mut first_error = None;
             for peer in peers {
                 let Err(error) = exchange(peer).await else { return Ok(()) };
-                first_error.get_or_insert_with(|| target.describe(&error));
+                first_error.get_or_insert_with(|| target.dial_error(error));
             }
             first_error.map_or(Ok(()), Err)
         };

@@ -41,20 +41,37 @@ impl Scheme {
     }
 }
 
+/// Why no request can be sent to a URL.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum UrlError {
+    #[error("no protocol scheme: the address must begin with http:// or https://")]
+    NoScheme,
+    #[error("unsupported protocol scheme {0:?}")]
+    Scheme(String),
+    #[error("no host in address")]
+    NoHost,
+    #[error("invalid character in host name {0:?}")]
+    Host(String),
+    #[error("missing ']' in host")]
+    UnclosedBracket,
+    #[error("too many colons in address {0}: an IPv6 address needs brackets")]
+    TooManyColons(String),
+    #[error("invalid port {0:?} in address")]
+    Port(String),
+    #[error("invalid port {0:?} after host")]
+    AfterBracket(String),
+}
+
 impl Url {
     /// Parses a URL.
-    ///
-    /// # Errors
-    /// Why no request can be sent to it.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, UrlError> {
         let text = without_fragment(text);
-        let (scheme, rest) = split_scheme(text)
-            .ok_or("no protocol scheme: the address must begin with http:// or https://")?;
+        let (scheme, rest) = split_scheme(text).ok_or(UrlError::NoScheme)?;
         Self::after_scheme(parse_scheme(scheme)?, rest)
     }
 
     /// Parses the part after `http:`.
-    fn after_scheme(scheme: Scheme, rest: &str) -> Result<Self, String> {
+    fn after_scheme(scheme: Scheme, rest: &str) -> Result<Self, UrlError> {
         let (rest, query) = split_query(rest);
         let rest = rest.strip_prefix("//").or_else(|| rest.strip_prefix('/')).unwrap_or(rest);
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -65,13 +82,13 @@ impl Url {
         let (host, port) = split_port(host_port)?;
         let (host, shown) = parse_host(host)?;
         if host_port.is_empty() {
-            return Err("no host in address".to_owned());
+            return Err(UrlError::NoHost);
         }
         let number = match port {
             "" => scheme.default_port(),
             "http" => 80,
             "https" => 443,
-            port => port.parse().map_err(|_| format!("invalid port {port:?} in address"))?,
+            port => port.parse().map_err(|_| UrlError::Port(port.to_owned()))?,
         };
         Ok(Self {
             scheme,
@@ -94,10 +111,7 @@ impl Url {
     }
 
     /// Resolves a `Location` header relative to this URL (RFC 3986, section 5.2).
-    ///
-    /// # Errors
-    /// Why no request can be sent to it.
-    pub(super) fn join(&self, location: &str) -> Result<Self, String> {
+    pub(super) fn join(&self, location: &str) -> Result<Self, UrlError> {
         let location = without_fragment(location);
         let mut next = match split_scheme(location) {
             Some((scheme, rest)) => Self::after_scheme(parse_scheme(scheme)?, rest)?,
@@ -172,11 +186,11 @@ fn split_scheme(text: &str) -> Option<(&str, &str)> {
     is_scheme.then_some((scheme, rest))
 }
 
-fn parse_scheme(scheme: &str) -> Result<Scheme, String> {
+fn parse_scheme(scheme: &str) -> Result<Scheme, UrlError> {
     match &*scheme.to_ascii_lowercase() {
         "http" => Ok(Scheme::Http),
         "https" => Ok(Scheme::Https),
-        other => Err(format!("unsupported protocol scheme {other:?}")),
+        other => Err(UrlError::Scheme(other.to_owned())),
     }
 }
 
@@ -189,20 +203,18 @@ fn split_query(text: &str) -> (&str, Option<String>) {
 }
 
 /// Splits host and port. The host keeps its brackets, and a missing port is empty.
-fn split_port(host_port: &str) -> Result<(&str, &str), String> {
+fn split_port(host_port: &str) -> Result<(&str, &str), UrlError> {
     if host_port.starts_with('[') {
-        let end = host_port.rfind(']').ok_or("missing ']' in host")?;
+        let end = host_port.rfind(']').ok_or(UrlError::UnclosedBracket)?;
         let (host, port) = host_port.split_at(end + 1);
         return match port.strip_prefix(':') {
             Some(port) if port.bytes().all(|byte| byte.is_ascii_digit()) => Ok((host, port)),
             None if port.is_empty() => Ok((host, "")),
-            Some(_) | None => Err(format!("invalid port {port:?} after host")),
+            Some(_) | None => Err(UrlError::AfterBracket(port.to_owned())),
         };
     }
     match host_port.rsplit_once(':') {
-        Some((host, _)) if host.contains(':') => {
-            Err(format!("too many colons in address {host_port}: an IPv6 address needs brackets"))
-        }
+        Some((host, _)) if host.contains(':') => Err(UrlError::TooManyColons(host_port.to_owned())),
         Some(split) => Ok(split),
         None => Ok((host_port, "")),
     }
@@ -210,7 +222,7 @@ fn split_port(host_port: &str) -> Result<(&str, &str), String> {
 
 /// Returns the host to connect to, and the one for the `Host` header, which has no zone (RFC 6874,
 /// section 3).
-fn parse_host(written: &str) -> Result<(String, String), String> {
+fn parse_host(written: &str) -> Result<(String, String), UrlError> {
     let bare = written.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     if let Some((address, zone)) = bare.and_then(|bare| bare.split_once('%')) {
         let zone = zone.strip_prefix("25").unwrap_or(zone);
@@ -230,7 +242,7 @@ fn parse_host(written: &str) -> Result<(String, String), String> {
     });
     match named.as_ref().and_then(reqwest::Url::host_str) {
         Some(name) => Ok((name.to_owned(), name.to_owned())),
-        None => Err(format!("invalid character in host name {host:?}")),
+        None => Err(UrlError::Host(host.to_owned())),
     }
 }
 
@@ -356,7 +368,7 @@ mod tests {
             ("http://::1:80/", "too many colons in address ::1:80: an IPv6 address needs brackets"),
             ("http://a b/", "invalid character in host name \"a b\""),
         ] {
-            assert_eq!(Url::parse(text), Err(error.to_owned()), "{text}");
+            assert_eq!(Url::parse(text).unwrap_err().to_string(), error, "{text}");
         }
     }
 
@@ -381,7 +393,7 @@ mod tests {
             assert_eq!(next.credentials.is_some(), host == "a.example:81", "{location}");
         }
         assert_eq!(
-            from.join("file:///etc/passwd").unwrap_err(),
+            from.join("file:///etc/passwd").unwrap_err().to_string(),
             "unsupported protocol scheme \"file\""
         );
     }

@@ -16,7 +16,7 @@ use cloud::http::{ErrorDetails, HttpClient, PAGE_SIZE_MAX, send_with_retries};
 use cloud::{Error, Variables, xml};
 use futures::future::BoxFuture;
 
-use super::{Discover, DiscoverError, Options, RETRY_PERIOD, Secret, search};
+use super::{Discover, DiscoverError, Options, OptionsError, RETRY_PERIOD, Secret, search};
 
 /// The options under `retry_join_ec2`.
 pub(super) const OPTIONS: &[&str] =
@@ -53,35 +53,37 @@ pub enum AddressType {
     PublicV6,
 }
 
+/// The group of the options in the configuration.
+const GROUP: &str = "retry_join_ec2";
+
 impl Config {
     /// Parses the configured options.
-    ///
-    /// # Errors
-    /// A message for the user if they are inconsistent.
-    pub(super) fn read(options: &Options<'_>) -> Result<Option<super::Config>, String> {
+    pub(super) fn read(options: &Options<'_>) -> Result<Option<super::Config>, OptionsError> {
+        let invalid = |option, reason| OptionsError::Value { group: GROUP, option, reason };
         let option = |name| options.get(name).copied().filter(|text| !text.is_empty());
         let (tag_key, tag_value) = match (option("tag_key"), option("tag_value")) {
             (Some(key), Some(value)) => (key.to_owned(), value.to_owned()),
             (None, None) => return Ok(None),
-            _ => return Err("tag key and value are both required for EC2 retry-join".to_owned()),
+            _ => return Err(OptionsError::IncompleteTag),
         };
         let region = option("region").unwrap_or_default();
         if !region.is_empty() && !aws::is_region(region) {
-            return Err(format!("retry_join_ec2.region: invalid region {region:?}"));
+            return Err(invalid("region", format!("invalid region {region:?}")));
         }
         let credentials = match (option("access_key_id"), option("secret_access_key")) {
             (Some(id), Some(secret)) => {
                 if !is_header_text(id) {
-                    return Err("retry_join_ec2.access_key_id: invalid access key id".to_owned());
+                    return Err(invalid("access_key_id", "invalid access key id".to_owned()));
                 }
                 Some((id.to_owned(), Secret::new(secret)))
             }
             (None, None) => None,
             _ => {
-                return Err(
-                    "retry_join_ec2: access_key_id and secret_access_key must be set together"
-                        .to_owned(),
-                );
+                return Err(OptionsError::IncompletePair(
+                    GROUP,
+                    "access_key_id",
+                    "secret_access_key",
+                ));
             }
         };
         let address_type = match option("addr_type") {
@@ -89,10 +91,10 @@ impl Config {
             Some("public_v4") => AddressType::PublicV4,
             Some("public_v6") => AddressType::PublicV6,
             Some(_) => {
-                return Err(
-                    "retry_join_ec2.addr_type: expected private_v4, public_v4 or public_v6"
-                        .to_owned(),
-                );
+                return Err(invalid(
+                    "addr_type",
+                    "expected private_v4, public_v4 or public_v6".to_owned(),
+                ));
             }
         };
         Ok(Some(super::Config::Ec2(Self {

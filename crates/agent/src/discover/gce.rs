@@ -22,7 +22,7 @@ use http::Method;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::{Discover, DiscoverError, Options, RETRY_PERIOD, search};
+use super::{Discover, DiscoverError, Options, OptionsError, RETRY_PERIOD, search};
 
 /// The options under `retry_join_gce`.
 pub(super) const OPTIONS: &[&str] =
@@ -65,21 +65,20 @@ impl PartialEq for Config {
 
 impl Eq for Config {}
 
+/// The group of the options in the configuration.
+const GROUP: &str = "retry_join_gce";
+
 impl Config {
     /// Parses the configured options.
-    ///
-    /// # Errors
-    /// A message for the user if they are invalid.
-    pub(super) fn read(options: &Options<'_>) -> Result<Option<super::Config>, String> {
+    pub(super) fn read(options: &Options<'_>) -> Result<Option<super::Config>, OptionsError> {
+        let invalid = |option, reason| OptionsError::Value { group: GROUP, option, reason };
         let option = |name| options.get(name).copied().filter(|text| !text.is_empty());
         let Some(tag_value) = option("tag_value") else {
             return Ok(None);
         };
         let project_name = option("project_name").unwrap_or_default();
         if !project_name.is_empty() && !is_name(project_name) {
-            return Err(format!(
-                "retry_join_gce.project_name: invalid project name {project_name:?}"
-            ));
+            return Err(invalid("project_name", format!("invalid project name {project_name:?}")));
         }
         let zone_pattern = option("zone_pattern").map(|pattern| {
             // The pattern must match the whole name.
@@ -87,7 +86,7 @@ impl Config {
                 .size_limit(1 << 20)
                 .build()
                 .map_err(|_| {
-                    format!("retry_join_gce.zone_pattern: invalid regular expression {pattern:?}")
+                    invalid("zone_pattern", format!("invalid regular expression {pattern:?}"))
                 })
         });
         Ok(Some(super::Config::Gce(Self {

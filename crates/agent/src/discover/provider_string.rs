@@ -1,6 +1,36 @@
 //! Parses join targets of the form `provider=aws tag_key=role tag_value="consul server"`.
 
-use super::{Config, Options, PROVIDERS};
+use super::{Config, Options, OptionsError, PROVIDERS};
+
+/// Why a provider string is invalid. No text quotes a secret.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ProviderStringError {
+    /// The text is no list of pairs.
+    #[error("expected key=value pairs, with double quotes around values that contain spaces")]
+    Syntax,
+    /// This option is repeated.
+    #[error("the option {0} is given twice")]
+    Repeated(String),
+    /// No provider is named.
+    #[error("provider= is missing")]
+    NoProvider,
+    /// No provider has this name.
+    #[error("provider={0} is not supported; use {names}, addresses or DNS names", names = provider_names())]
+    UnknownProvider(String),
+    /// The provider lacks this option, and has the listed ones.
+    #[error("provider={0}: the option {1} is not supported; use {known}", known = .2.join(", "))]
+    UnknownOption(&'static str, String, &'static [&'static str]),
+    /// The options don't enable this provider.
+    #[error("provider={0} needs tag_value")]
+    NoTag(&'static str),
+    /// The provider refuses its options.
+    #[error(transparent)]
+    Options(#[from] OptionsError),
+}
+
+fn provider_names() -> String {
+    Vec::from_iter(PROVIDERS.iter().map(|provider| provider.string_name)).join(", ")
+}
 
 impl Config {
     /// Whether a join target is a provider string rather than an address.
@@ -11,32 +41,26 @@ impl Config {
     /// Parses a provider string.
     ///
     /// # Errors
-    /// A message for the user. It quotes no secret.
-    pub fn from_provider_string(text: &str) -> Result<Self, String> {
-        let pairs = pairs(text).ok_or(
-            "expected key=value pairs, with double quotes around values that contain spaces",
-        )?;
+    /// If the string is malformed, or its provider or options are invalid.
+    pub fn from_provider_string(text: &str) -> Result<Self, ProviderStringError> {
+        use ProviderStringError::{
+            NoProvider, NoTag, Repeated, Syntax, UnknownOption, UnknownProvider,
+        };
+        let pairs = pairs(text).ok_or(Syntax)?;
         let mut options = Options::new();
         for (key, value) in &pairs {
             if options.insert(key, value).is_some() {
-                return Err(format!("the option {key} is given twice"));
+                return Err(Repeated((*key).to_owned()));
             }
         }
-        let name = options.remove("provider").ok_or("provider= is missing")?;
-        let Some(provider) = PROVIDERS.iter().find(|provider| provider.string_name == name) else {
-            let names: Vec<_> = PROVIDERS.iter().map(|provider| provider.string_name).collect();
-            return Err(format!(
-                "provider={name} is not supported; use {}, addresses or DNS names",
-                names.join(", ")
-            ));
-        };
+        let name = options.remove("provider").ok_or(NoProvider)?;
+        let provider = PROVIDERS.iter().find(|provider| provider.string_name == name);
+        let provider = provider.ok_or_else(|| UnknownProvider(name.to_owned()))?;
+        let name = provider.string_name;
         if let Some(key) = options.keys().find(|key| !provider.options.contains(key)) {
-            let known = provider.options.join(", ");
-            return Err(format!("provider={name}: the option {key} is not supported; use {known}"));
+            return Err(UnknownOption(name, (*key).to_owned(), provider.options));
         }
-        let group = format!("retry_join_{}", provider.name);
-        let config = (provider.read)(&options).map_err(|error| error.replace(&group, name))?;
-        config.ok_or_else(|| format!("provider={name} needs tag_value"))
+        (provider.read)(&options).map_err(|error| error.in_group(name))?.ok_or(NoTag(name))
     }
 }
 
@@ -90,7 +114,7 @@ mod tests {
             ("provider=gce", "provider=gce needs tag_value"),
             ("secret_access_key=hidden", "provider= is missing"),
         ] {
-            let error = Config::from_provider_string(text).unwrap_err();
+            let error = Config::from_provider_string(text).unwrap_err().to_string();
             assert!(error.starts_with(beginning) && !error.contains("hidden"), "{error}");
         }
     }

@@ -311,7 +311,11 @@ fn reads_jobs() {
         ),
         (r#"{"Script":"?"}"#, Err("the script is not base64".to_owned())),
     ] {
-        assert_eq!(JobSpec::parse(text.as_bytes()), expected, "{text}");
+        assert_eq!(
+            JobSpec::parse(text.as_bytes()).map_err(|error| error.to_string()),
+            expected,
+            "{text}"
+        );
     }
     assert!(JobSpec::parse(b"").is_err());
 }

@@ -100,7 +100,7 @@ fn addresses_in_every_form() {
         "ä",
         &"a".repeat(254),
     ] {
-        let error = JoinAddress::parse(text, 8301).unwrap_err();
+        let error = JoinAddress::parse(text, 8301).unwrap_err().to_string();
         assert_eq!(error, format!("invalid join address {text:?}"));
     }
 }
@@ -201,7 +201,7 @@ async fn without_addresses_nothing_is_tried() {
     for (addresses, providers, expected) in cases {
         let sources = Sources { addresses, providers, port: 8301, resolver: &names };
         let join = |_| async { Err::<usize, String>("tried".to_owned()) };
-        assert_eq!(join_once(&sources, join).await, Err(expected.to_owned()));
+        assert_eq!(join_once(&sources, join).await.unwrap_err().to_string(), expected);
     }
 }
 

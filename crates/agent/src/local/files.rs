@@ -45,6 +45,25 @@ const CHECKS: &str = "checks";
 const STATES: &str = "checks/state";
 const DAMAGED: &str = "damaged";
 
+/// Why a file cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FileError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("larger than {0} bytes")]
+    TooLarge(u64),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("it contains {0:?}, which does not match the file name")]
+    WrongName(Text),
+    #[error("its Kind is {0:?}, and there is no service mesh")]
+    Mesh(String),
+    #[error("incomplete check definition")]
+    IncompleteCheck,
+    #[error("invalid status {0:?}")]
+    Status(String),
+}
+
 /// A change to the persisted files.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum FileChange {
@@ -272,7 +291,7 @@ fn load_at(data_dir: &Path, now: u64) -> PersistedState {
 fn load_directory<T>(
     data_dir: &Path,
     directory: &str,
-    read: impl Fn(&[u8]) -> Result<(Text, T), String>,
+    read: impl Fn(&[u8]) -> Result<(Text, T), FileError>,
 ) -> Vec<T> {
     let path = data_dir.join(directory);
     let names = match file_names(&path) {
@@ -288,9 +307,7 @@ fn load_directory<T>(
         let outcome = read_limited(&file, FILE_BYTES_MAX).and_then(|bytes| read(&bytes));
         let problem = match outcome {
             // A copy under another name would return after the original file is removed.
-            Ok((id, _)) if file_name(&id) != name => {
-                format!("it contains {id:?}, which does not match the file name")
-            }
+            Ok((id, _)) if file_name(&id) != name => FileError::WrongName(id),
             Ok((_, value)) => {
                 found.push(value);
                 continue;
@@ -328,22 +345,17 @@ fn file_names(path: &Path) -> io::Result<Vec<String>> {
 }
 
 /// Reads a file of at most `max` bytes.
-pub(super) fn read_limited(path: &Path, max: u64) -> Result<Vec<u8>, String> {
-    let read = || {
-        let mut bytes = Vec::new();
-        let file = File::open(path)?;
-        file.take(max + 1).read_to_end(&mut bytes)?;
-        Ok(bytes)
-    };
-    let bytes = read().map_err(|error: io::Error| error.to_string())?;
+pub(super) fn read_limited(path: &Path, max: u64) -> Result<Vec<u8>, FileError> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(max + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > max {
-        return Err(format!("larger than {max} bytes"));
+        return Err(FileError::TooLarge(max));
     }
     Ok(bytes)
 }
 
 /// Moves an unreadable file to `damaged/` for inspection.
-fn quarantine(data_dir: &Path, directory: &str, name: &str, problem: &str) {
+fn quarantine(data_dir: &Path, directory: &str, name: &str, problem: &FileError) {
     let from = data_dir.join(directory).join(name);
     let quarantine = data_dir.join(DAMAGED);
     let to = quarantine.join(format!("{}-{name}", directory.replace('/', "-")));
@@ -470,11 +482,11 @@ pub(super) fn service_json(service: &Service, token: &Text, defined_checks: &[Te
     })
 }
 
-fn parse_service(bytes: &[u8]) -> Result<(Text, (ServiceDefinition, Vec<Text>)), String> {
-    let file: ServiceFile<'_> = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+fn parse_service(bytes: &[u8]) -> Result<(Text, (ServiceDefinition, Vec<Text>)), FileError> {
+    let file: ServiceFile<'_> = serde_json::from_slice(bytes)?;
     let shape = file.service;
     if !shape.kind.is_empty() {
-        return Err(format!("its Kind is {:?}, and there is no service mesh", shape.kind));
+        return Err(FileError::Mesh(shape.kind));
     }
     let mut service = Service::from(shape.fields);
     if service.id.is_empty() {
@@ -504,8 +516,8 @@ fn check_json(check: &Check, definition: &CheckDefinition) -> Vec<u8> {
     })
 }
 
-fn parse_check(bytes: &[u8]) -> Result<(Text, CheckDefinition), String> {
-    let file: CheckFile<'_> = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+fn parse_check(bytes: &[u8]) -> Result<(Text, CheckDefinition), FileError> {
+    let file: CheckFile<'_> = serde_json::from_slice(bytes)?;
     let id = text(&file.check.check_id);
     let mut definition = CheckDefinition {
         id: id.clone(),
@@ -516,7 +528,7 @@ fn parse_check(bytes: &[u8]) -> Result<(Text, CheckDefinition), String> {
         ..CheckDefinition::default()
     };
     if let Some(shape) = file.chk_type {
-        definition = shape.complete(definition).ok_or("incomplete check definition")?;
+        definition = shape.complete(definition).ok_or(FileError::IncompleteCheck)?;
     }
     Ok((id, definition))
 }
@@ -530,11 +542,11 @@ fn state_json(id: &Text, status: Status, output: &Text, expires: u64) -> Vec<u8>
     })
 }
 
-fn parse_state(bytes: &[u8], now: u64) -> Result<(Text, PersistedCheckState), String> {
-    let file: StateFile<'_> = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+fn parse_state(bytes: &[u8], now: u64) -> Result<(Text, PersistedCheckState), FileError> {
+    let file: StateFile<'_> = serde_json::from_slice(bytes)?;
     let id = text(&file.check_id);
     let status = Status::from_name(file.status.as_bytes())
-        .ok_or_else(|| format!("invalid status {:?}", file.status))?;
+        .ok_or_else(|| FileError::Status(file.status.to_string()))?;
     let expires = u64::try_from(file.expires).unwrap_or(0);
     let check_state = PersistedCheckState {
         id: id.clone(),
@@ -549,7 +561,7 @@ fn parse_state(bytes: &[u8], now: u64) -> Result<(Text, PersistedCheckState), St
 pub(crate) fn fuzz(bytes: &[u8]) {
     if let Ok((id, read)) = parse_service(bytes) {
         let written = service_json(&read.0.service, &read.0.token, &read.1);
-        assert_eq!(parse_service(&written), Ok((id, read)));
+        assert_eq!(parse_service(&written).ok(), Some((id, read)));
     }
     if let Ok((id, read)) = parse_check(bytes) {
         let check = Check {
@@ -560,14 +572,14 @@ pub(crate) fn fuzz(bytes: &[u8]) {
             ..Check::default()
         };
         let written = check_json(&check, &read);
-        assert_eq!(parse_check(&written), Ok((id, read)));
+        assert_eq!(parse_check(&written).ok(), Some((id, read)));
     }
     results::fuzz(bytes);
     let now = 1_480_000_000;
     if let Ok((id, read)) = parse_state(bytes, now) {
         let expires = now + read.remaining.as_secs();
         let written = state_json(&id, read.status, &read.output, expires);
-        assert_eq!(parse_state(&written, now), Ok((id, read)));
+        assert_eq!(parse_state(&written, now).ok(), Some((id, read)));
     }
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use model::Text;
 use serde::{Deserialize, Serialize};
 
-use super::files;
+use super::files::{self, FileError};
 use crate::definition::Status;
 
 /// The file name. It collides with no file of the original or of earlier releases.
@@ -103,7 +103,7 @@ pub(super) fn read(data_dir: &Path) -> Vec<LastResult> {
         return Vec::new();
     }
     let found = Uptime::now()
-        .map_err(|error| error.to_string())
+        .map_err(FileError::Io)
         .and_then(|now| parse(&files::read_limited(&path, FILE_BYTES_MAX)?, &now));
     found.unwrap_or_else(|reason| {
         tracing::warn!("ignoring {}: {reason}", path.display());
@@ -143,8 +143,8 @@ fn json(results: &[LastResult], now: &Uptime) -> Vec<u8> {
     files::json(&ResultsFile { boot_id: now.boot_id.clone(), results: records.collect() })
 }
 
-fn parse(bytes: &[u8], now: &Uptime) -> Result<Vec<LastResult>, String> {
-    let file: ResultsFile = serde_json::from_slice(bytes).map_err(|reason| reason.to_string())?;
+fn parse(bytes: &[u8], now: &Uptime) -> Result<Vec<LastResult>, FileError> {
+    let file: ResultsFile = serde_json::from_slice(bytes)?;
     if file.boot_id != now.boot_id {
         return Ok(Vec::new());
     }
@@ -165,7 +165,7 @@ fn parse(bytes: &[u8], now: &Uptime) -> Result<Vec<LastResult>, String> {
 pub(super) fn fuzz(bytes: &[u8]) {
     let now = Uptime { boot_id: "a".to_owned(), elapsed: Duration::from_secs(1000) };
     if let Ok(read) = parse(bytes, &now) {
-        assert_eq!(parse(&json(&read, &now), &now), Ok(read));
+        assert_eq!(parse(&json(&read, &now), &now).ok(), Some(read));
     }
 }
 

@@ -42,7 +42,7 @@ pub(crate) fn join(call: Call<'_>) -> Result<ResponseFuture, Response> {
 pub(crate) fn leave(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let agent = call.api.agent.clone();
     Ok(call.with_agent_access(Access::Write, async move {
-        agent.leave().await.map_err(internal_error)?;
+        agent.leave().await.map_err(|error| internal_error(error.to_string()))?;
         Ok(Response::new(StatusCode::OK))
     }))
 }
@@ -51,7 +51,7 @@ pub(crate) fn leave(call: Call<'_>) -> Result<ResponseFuture, Response> {
 pub(crate) fn reload(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let agent = call.api.agent.clone();
     Ok(call.with_agent_access(Access::Write, async move {
-        agent.reload().await.map_err(internal_error)?;
+        agent.reload().await.map_err(|error| internal_error(error.to_string()))?;
         Ok(Response::new(StatusCode::OK))
     }))
 }

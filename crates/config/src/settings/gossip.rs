@@ -267,13 +267,13 @@ fn join_address(path: &'static str, text: &str, port: u16) -> Result<JoinAddress
             "only retry_join and retry_join_wan take provider strings",
         ));
     }
-    JoinAddress::parse(text, port).map_err(|reason| invalid_target(path, text, &reason))
+    JoinAddress::parse(text, port).map_err(|reason| invalid_target(path, text, &reason.to_string()))
 }
 
 fn providers(values: Values<'_>, path: &'static str) -> Result<Vec<discover::Config>, Problem> {
     let parse = |text| {
         discover::Config::from_provider_string(text)
-            .map_err(|reason| invalid_target(path, text, &reason))
+            .map_err(|reason| invalid_target(path, text, &reason.to_string()))
     };
     values
         .strings(path)
@@ -306,7 +306,8 @@ fn discovery(values: Values<'_>) -> Result<Option<discover::Config>, Problem> {
             Some(key) => Problem::of(key, reason),
             None => Problem::from(reason),
         };
-        let Some(config) = (provider.read)(&options).map_err(invalid)? else {
+        let Some(config) = (provider.read)(&options).map_err(|why| invalid(why.to_string()))?
+        else {
             continue;
         };
         if chosen.is_some() {

@@ -28,8 +28,9 @@ pub(super) async fn start_join(settings: &Settings, gossip: &Gossip) -> Result<(
         port: settings.network.ports.serf_lan,
         resolver: &SystemResolver,
     };
-    let reached =
-        join::join_once(&sources, |addresses| agent::join_through(gossip, addresses)).await?;
+    let reached = join::join_once(&sources, |addresses| agent::join_through(gossip, addresses))
+        .await
+        .map_err(|error| error.to_string())?;
     say(&format!("    Join completed. Synced with {reached} initial agents"));
     Ok(())
 }

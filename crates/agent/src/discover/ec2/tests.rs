@@ -340,7 +340,7 @@ fn options() {
         ),
     ];
     for (pairs, problem) in cases {
-        assert_eq!(read(pairs).unwrap_err(), problem);
+        assert_eq!(read(pairs).unwrap_err().to_string(), problem);
     }
     assert!(!format!("{:?}", config()).contains("secret"));
 }

@@ -216,11 +216,11 @@ fn options() {
     let Ok(Some(super::super::Config::Gce(config))) = read(&full) else { unreachable!() };
     assert_eq!(config.credentials_file, Some(PathBuf::from("/c.json")));
     assert_eq!(
-        read(&[("tag_value", "t"), ("zone_pattern", "(")]).unwrap_err(),
+        read(&[("tag_value", "t"), ("zone_pattern", "(")]).unwrap_err().to_string(),
         "retry_join_gce.zone_pattern: invalid regular expression \"(\""
     );
     assert_eq!(
-        read(&[("tag_value", "t"), ("project_name", "a/b")]).unwrap_err(),
+        read(&[("tag_value", "t"), ("project_name", "a/b")]).unwrap_err().to_string(),
         "retry_join_gce.project_name: invalid project name \"a/b\""
     );
 }

@@ -175,7 +175,7 @@ fn check_with_a_negative_interval_round_trips() {
     for kind in [CheckKind::Ttl(Duration::ZERO), CheckKind::Tcp { address, tls: None, timing }] {
         let definition = definition("c", Some(kind));
         let file = check_json(&check("c"), &definition);
-        assert_eq!(parse_check(&file), Ok(("c".into(), definition)));
+        assert_eq!(parse_check(&file).ok(), Some(("c".into(), definition)));
     }
 }
 
@@ -359,7 +359,7 @@ fn later_fields_round_trip_and_later_kinds_expire_in_older_releases() {
 #[test]
 fn a_proxy_of_a_current_consul_is_not_loaded() {
     let file = br#"{"Service":{"Kind":"connect-proxy","Service":"web-sidecar-proxy"}}"#;
-    assert!(parse_service(file).unwrap_err().contains("no service mesh"));
+    assert!(parse_service(file).unwrap_err().to_string().contains("no service mesh"));
 }
 
 /// Saved results are discarded when the digest of their check changes.

@@ -28,7 +28,10 @@ pub(crate) fn set(call: Call<'_>) -> Result<ResponseFuture, Response> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(bad_request(format!("Token exceeds {TOKEN_BYTES_MAX} bytes")));
         }
-        api.agent.set_token(kind, TokenId(token)).await.map_err(internal_error)?;
+        api.agent
+            .set_token(kind, TokenId(token))
+            .await
+            .map_err(|error| internal_error(error.to_string()))?;
         Ok(Response::new(StatusCode::OK))
     }))
 }

@@ -40,7 +40,7 @@ pub(crate) fn authorize(call: Call<'_>) -> Result<ResponseFuture, Response> {
             .and_then(|grant| grant.permissions(version_8))
             .map_err(|error| acl_error(&error))?;
         for action in &mut actions {
-            action.is_allowed = action.decide(&permissions).map_err(bad_request)?;
+            action.is_allowed = action.decide(&permissions)?;
         }
         Ok(json(&actions, pretty))
     }))
@@ -60,14 +60,14 @@ async fn grant(api: &Api, token: Text, datacenter: Text) -> Result<Grant, Error>
 }
 
 impl Action {
-    fn decide(&self, permissions: &Permissions) -> Result<bool, String> {
+    fn decide(&self, permissions: &Permissions) -> Result<bool, Response> {
         let name = self.resource.to_str_lossy();
         // Consul's web interface asks for it. Without a service mesh there are no intentions.
         if name == "intention" {
             return Ok(false);
         }
         let resource = Resource::parse(&name)
-            .ok_or_else(|| format!("Invalid ACL resource requested: {name:?}"))?;
+            .ok_or_else(|| bad_request(format!("Invalid ACL resource requested: {name:?}")))?;
         let segment = if resource.is_named() { self.segment.as_bytes() } else { b"" };
         Ok(match (&*self.access.to_str_lossy().to_lowercase(), resource) {
             ("read", _) => permissions.allows(resource, segment, Access::Read),
@@ -76,7 +76,12 @@ impl Action {
             ("write-prefix", Resource::Key) => {
                 permissions.allows_prefix(resource, segment, Access::Write)
             }
-            _ => return Err(format!("Invalid access level for {name} resource: {}", self.access)),
+            _ => {
+                return Err(bad_request(format!(
+                    "Invalid access level for {name} resource: {}",
+                    self.access
+                )));
+            }
         })
     }
 }

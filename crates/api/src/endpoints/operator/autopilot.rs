@@ -75,7 +75,7 @@ fn with_health(call: &Call<'_>, show: fn(&ClusterHealth, bool) -> Response) -> R
 }
 
 /// Decodes the rules. Missing fields have their defaults.
-pub(crate) fn decode_config(body: &[u8]) -> Result<AutopilotConfig, String> {
+pub(crate) fn decode_config(body: &[u8]) -> Result<AutopilotConfig, DecodeError> {
     let (mut config, mut refused) = (AutopilotConfig::default(), None);
     let field = |reader: &mut Reader<'_>, name: &[u8]| {
         match name {
@@ -98,8 +98,10 @@ pub(crate) fn decode_config(body: &[u8]) -> Result<AutopilotConfig, String> {
         }
         Ok(())
     };
-    decode(body, |reader| reader.object(field)).map_err(|error| error.to_string())?;
-    refused.map_or(Ok(config), |name| Err(format!("{name} is not supported; leave it empty")))
+    decode(body, |reader| reader.object(field))?;
+    refused.map_or(Ok(config), |name| {
+        Err(DecodeError::Value(format!("{name} is not supported; leave it empty")))
+    })
 }
 
 fn read_duration(reader: &mut Reader<'_>, into: &mut Duration) -> Result<(), DecodeError> {
