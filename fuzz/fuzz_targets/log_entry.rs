@@ -2,13 +2,13 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    match wire::compact::from_slice::<model::LogEntry>(bytes) {
+    match protocol::log::decode(bytes) {
         Ok(entry) => {
-            // The input may not be canonical, so compare values instead of bytes.
-            let written = wire::compact::to_vec(&entry).expect("a decoded entry encodes");
-            let again: model::LogEntry =
-                wire::compact::from_slice(&written).expect("the encoded value decodes");
-            assert_eq!(format!("{again:?}"), format!("{entry:?}"));
+            // The input may not be canonical, so compare the second and the third encoding.
+            let encode = |entry| protocol::log::encode(entry).expect("a decoded entry encodes");
+            let written = encode(entry);
+            let again = protocol::log::decode(&written).expect("the encoded value decodes");
+            assert_eq!(encode(again), written);
         }
         Err(error) => {
             let _ = error.to_string();

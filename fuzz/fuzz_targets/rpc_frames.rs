@@ -1,8 +1,8 @@
 //! RPC frames from another member, their reassembly into messages, and the requests in them.
 #![no_main]
 
+use protocol::{Call, Format};
 use rpc::frame::{self, Assembler, ByteBudget, Kind};
-use rpc::{Envelope, Hop, Request};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let budget = ByteBudget::new(1 << 20);
@@ -24,8 +24,8 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
                         assembler.add_part(frame.id, frame.payload)
                     }
                     _ => assembler.finish(frame.id, frame.payload).map(|message| {
-                        let _ = wire::compact::from_slice::<(Hop, Request)>(&message);
-                        let _ = wire::compact::from_slice::<(Hop, Request, Envelope)>(&message);
+                        let _ = Call::decode(&message, Format::One);
+                        let _ = Call::decode(&message, Format::Two);
                     }),
                 };
                 if result.is_err() {

@@ -1,24 +1,27 @@
 //! Requests and responses between members, which reach most types of the compact encoding.
 #![no_main]
 
-use rpc::{Envelope, Hop, Request, Response, ServerError};
-use wire::compact::{from_slice, to_vec};
+use protocol::handshake::{self, Hello};
+use protocol::{Call, FeatureLevel, Reply, Response, SnapshotRequest};
 
-/// Decodes a message. A member must be able to forward what it accepts.
-macro_rules! round_trip {
-    ($bytes:expr, $message:ty) => {
-        match from_slice::<$message>($bytes) {
-            Ok(message) => {
-                let written = to_vec(&message).expect("a decoded message encodes");
-                let _ = from_slice::<$message>(&written).expect("the encoded value decodes");
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    let _ =
+        (handshake::welcome(bytes), Hello::FIRST.outcome(bytes), SnapshotRequest::decode(bytes));
+    // A member must be able to forward what it accepts, in either format.
+    let levels = [FeatureLevel::Four, FeatureLevel::Five];
+    for (from, to) in levels.into_iter().flat_map(|from| levels.map(|to| (from.format(), to))) {
+        match Call::decode(bytes, from) {
+            Ok((call, _)) => {
+                let written = call.encode(to).expect("a decoded call encodes");
+                Call::decode(&written, to.format()).expect("the encoded call decodes");
             }
             Err(error) => drop(error.to_string()),
         }
-    };
-}
-
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    round_trip!(bytes, (Hop, Request));
-    round_trip!(bytes, (Hop, Request, Envelope));
-    round_trip!(bytes, Result<Response, ServerError>);
+        if let Ok(result) = Reply::<Response>::decode(bytes, from) {
+            let mut written = Vec::new();
+            let reply = Reply::new(result, to.format());
+            reply.write(Some(&mut written), usize::MAX).expect("a decoded reply encodes");
+            let _ = Reply::<Response>::decode(&written, to.format()).expect("the reply decodes");
+        }
+    }
 });

@@ -198,7 +198,8 @@ impl AclResolver {
                 | Error::PermissionDeniedBecause(_)
                 | Error::AclNotFound
                 | Error::NotFound(_)
-                | Error::Invalid(_) => {
+                | Error::Invalid(_)
+                | Error::AclsDisabled => {
                     let mut cache = inner.cache();
                     cache.tokens.remove(&digest);
                     // Servers deny a lookup if they can't reach the ACL datacenter.
@@ -215,6 +216,9 @@ impl AclResolver {
                 | Error::Restored
                 | Error::OutcomeUnknown
                 | Error::Unavailable(_)
+                | Error::Busy(_)
+                | Error::Overloaded { .. }
+                | Error::ServerTooOld(_)
                 | Error::Internal(_)
                 | Error::Remote(_) => inner.fallback(&digest, &error),
             },

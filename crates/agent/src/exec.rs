@@ -423,13 +423,17 @@ fn is_transient(error: &Error) -> bool {
         | Error::NoServers
         | Error::Restored
         | Error::OutcomeUnknown
-        | Error::Unavailable(_) => true,
+        | Error::Unavailable(_)
+        | Error::Busy(_)
+        | Error::Overloaded { .. }
+        | Error::ServerTooOld(_) => true,
         Error::NoPath
         | Error::PermissionDenied
         | Error::PermissionDeniedBecause(_)
         | Error::AclNotFound
         | Error::NotFound(_)
         | Error::Invalid(_)
+        | Error::AclsDisabled
         | Error::Internal(_)
         | Error::Remote(_) => false,
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use gossip::{Claim, Event, Gossip, Member, Status};
-use model::FeatureLevel;
+use protocol::FeatureLevel;
 use rpc::{CallError, Hop, RemoteBackend, Request, RpcClient, ServerAddress};
 
 use crate::member_events::NEW_LEADER;
@@ -24,7 +24,7 @@ pub fn require_certificates(
         let server = member.tags.get("dc").and_then(|datacenter| server(member, datacenter));
         let ping = server.map(|server| client.call(&server, Hop::First, Request::Ping));
         async move {
-            let invalid = || CallError::NotSent("its tags name no RPC port".to_owned());
+            let invalid = || CallError::not_sent("its tags name no RPC port");
             ping.ok_or_else(invalid)?.await.map(drop)
         }
     })

@@ -20,9 +20,7 @@ pub(crate) const ACLS_DISABLED: &str = "ACL support disabled";
 /// Like [`cluster_error`], for the ACL endpoints that Consul added after 0.7.1.
 pub(crate) fn acl_error(error: &Error) -> Response {
     match error.kind() {
-        Error::Invalid(text) if text == ACLS_DISABLED => {
-            Response::text(StatusCode::UNAUTHORIZED, ACLS_DISABLED)
-        }
+        Error::AclsDisabled => Response::text(StatusCode::UNAUTHORIZED, ACLS_DISABLED),
         Error::NotFound(text) => not_found(text),
         _ => cluster_error(error),
     }
@@ -39,9 +37,13 @@ fn status(error: &Error) -> StatusCode {
         | Error::NoPath
         | Error::NotFound(_)
         | Error::Invalid(_)
+        | Error::AclsDisabled
         | Error::Restored
         | Error::OutcomeUnknown
         | Error::Unavailable(_)
+        | Error::Busy(_)
+        | Error::Overloaded { .. }
+        | Error::ServerTooOld(_)
         | Error::Internal(_)
         | Error::Remote(_) => StatusCode::INTERNAL_SERVER_ERROR,
     }

@@ -134,7 +134,7 @@ impl Router {
                 }
                 unsupported::check(&call, &path)?;
                 match route.policy {
-                    Write => self.source(&request).sync_scope(|| route.call(call)),
+                    Write => rpc::with_source_sync(self.source(&request), || route.call(call)),
                     Read | Stream => route.call(call),
                 }
             };
@@ -149,7 +149,10 @@ impl Router {
                 ServiceResponse::LongPoll(self.finish(timer, response))
             }
             (ResponseFuture::Pending(response), Write) => {
-                let response = self.source(&request).scope(self.with_body_permit(length, response));
+                let response = rpc::with_source(
+                    self.source(&request),
+                    self.with_body_permit(length, response),
+                );
                 ServiceResponse::Deferred(self.finish(timer, response))
             }
             (ResponseFuture::Pending(response), Stream) => {

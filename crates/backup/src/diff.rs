@@ -144,6 +144,7 @@ mod tests {
             service: (!service.is_empty())
                 .then(|| Service { id: Text::from(service), ..Service::default() }),
             checks: Vec::new(),
+            ..Default::default()
         })
     }
 

@@ -391,6 +391,7 @@ mod tests {
                     ..Service::default()
                 }),
                 checks: Vec::new(),
+                ..Default::default()
             }),
             Record::Acl(AclToken {
                 id: Text::from(token),
@@ -465,6 +466,7 @@ mod tests {
                     ..Service::default()
                 }),
                 checks: Vec::new(),
+                ..Default::default()
             }),
             Record::Query(PreparedQuery {
                 id: Uuid::from_u128(7),

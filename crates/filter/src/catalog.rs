@@ -62,7 +62,7 @@ pub fn check(condition: Condition<'_>) -> Compiled<Check> {
         "ServiceID" => field(text, &check.service_id),
         "ServiceName" => field(text, &check.service_name),
         "ServiceTags" => field(texts, check.service_tags()),
-        "Type" => field(text, check.kind()),
+        "Type" => field(text, check.kind().name()),
         "Definition" => field(definition, check.definition()),
         "PeerName" => field(text, b""),
     })

@@ -1,19 +1,43 @@
 //! ACL tokens, and how requests are checked against them.
 
+pub(crate) mod authorize;
+pub(crate) mod filtered;
+pub(crate) mod node_access;
+pub(crate) mod partly_enforced;
+pub(crate) mod permissions;
+pub(crate) mod policy;
+pub(crate) mod replication;
+pub(crate) mod rules;
+pub(crate) mod token;
+
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::open_enum::open_enum;
 use crate::{Access, Error, Index, PartlyEnforced, Permissions, Policy, Text, TokenDetails};
 
 /// The id of the token that applies to requests without one.
 pub const ANONYMOUS: &str = "anonymous";
 
-/// The type of tokens that allow everything.
-pub const MANAGEMENT: &str = "management";
+open_enum! {
+    /// What decides a token's permissions.
+    TokenKind {
+        /// Its policies, roles and identities.
+        Privileged = "",
+        /// Its own rules; a legacy token.
+        Client = "client",
+        /// Nothing: it is a legacy token that allows everything.
+        Management = "management",
+    }
+}
 
-/// The type of tokens that allow what their rules grant.
-pub const CLIENT: &str = "client";
+impl TokenKind {
+    /// Returns whether it is any kind but [`Self::Privileged`].
+    pub fn is_legacy(&self) -> bool {
+        *self != Self::Privileged
+    }
+}
 
 /// An ACL token and its rules.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -22,15 +46,15 @@ pub struct AclToken {
     pub id: Text,
     /// A human-readable name.
     pub name: Text,
-    /// `client` or `management` for a legacy token; empty for one with privileges.
-    pub kind: Text,
+    /// What decides its permissions.
+    pub kind: TokenKind,
     /// The rules, in HCL or JSON.
     pub rules: Text,
     /// The index at which it was created.
     pub create_index: Index,
     /// The index at which it was last modified.
     pub modify_index: Index,
-    /// The fields of the current API; `None` for a token that releases before 0.2.0 can read.
+    /// The fields of the current API; `None` for a token that only the legacy API has written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub details: Option<Box<TokenDetails>>,
 }
@@ -157,19 +181,6 @@ pub struct ResolvedToken {
     pub expires_in: Option<Duration>,
 }
 
-impl ResolvedToken {
-    /// Returns the form that releases before 0.2.0 can decode. It never grants more.
-    #[must_use]
-    pub fn for_older_members(mut self) -> Self {
-        self.grant = self.grant.without_reports();
-        if let Grant::Rules(policy) = &mut self.grant {
-            *policy = policy.as_prefixes();
-        }
-        self.ttl = self.ttl.min(self.expires_in.take().unwrap_or(Duration::MAX));
-        self
-    }
-}
-
 /// The permissions that a token grants, in serializable form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Grant {
@@ -187,7 +198,7 @@ pub enum Grant {
 }
 
 impl Grant {
-    /// Returns a form that release 0.2.0 can decode. It allows the same, but nothing is reported.
+    /// Returns a grant that allows the same, but reports nothing.
     #[must_use]
     pub fn without_reports(self) -> Self {
         match self {

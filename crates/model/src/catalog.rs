@@ -1,5 +1,17 @@
 //! The catalog: nodes and the services on them.
 
+pub(crate) mod check_details;
+pub(crate) mod filter;
+pub(crate) mod health;
+pub(crate) mod lookup;
+pub mod node_meta;
+pub(crate) mod service_details;
+pub(crate) mod service_tags;
+pub(crate) mod stored_definition;
+pub(crate) mod summary;
+pub(crate) mod txn;
+pub(crate) mod usage;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
@@ -17,18 +29,25 @@ pub type TextMap = BTreeMap<Text, Text>;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Node {
     /// The name as last written; lookups ignore case.
+    #[serde(rename = "1")]
     pub name: Text,
     /// The address at which it is reached.
+    #[serde(rename = "2")]
     pub address: Text,
     /// Further addresses by kind (`lan`, `wan`); `None` is `null` in JSON.
+    #[serde(rename = "3")]
     pub tagged_addresses: Option<TextMap>,
     /// The node's id; empty if not set (0.7.1 has no node ids).
+    #[serde(rename = "4")]
     pub id: Text,
     /// Metadata (since 0.7.3); empty if not set.
+    #[serde(rename = "5")]
     pub meta: TextMap,
     /// The index at which it was created.
+    #[serde(rename = "6")]
     pub create_index: Index,
     /// The index at which it was last modified.
+    #[serde(rename = "7")]
     pub modify_index: Index,
 }
 
@@ -36,25 +55,34 @@ pub struct Node {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Service {
     /// The id, unique on its node ignoring case.
+    #[serde(rename = "1")]
     pub id: Text,
     /// The service's name, which all its instances share.
+    #[serde(rename = "2")]
     pub name: Text,
     /// Tags; `None` is `null` in some JSON responses.
+    #[serde(rename = "3")]
     pub tags: Option<Vec<Text>>,
     /// The address on which it listens; empty for the node's address.
+    #[serde(rename = "4")]
     pub address: Text,
     /// The port on which it listens; 0 for none.
+    #[serde(rename = "5")]
     pub port: i64,
     /// Whether tags that were changed in the catalog take precedence over the agent's.
+    #[serde(rename = "6")]
     pub enable_tag_override: bool,
     /// Metadata (later than 0.7.1); empty if not set.
+    #[serde(rename = "7")]
     pub meta: TextMap,
     /// The index at which it was created.
+    #[serde(rename = "8")]
     pub create_index: Index,
     /// The index at which it was last modified.
+    #[serde(rename = "9")]
     pub modify_index: Index,
     /// Weights and tagged addresses; `None` if they have their defaults.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "10", default, skip_serializing_if = "Option::is_none")]
     pub details: Option<Arc<ServiceDetails>>,
 }
 
@@ -64,10 +92,13 @@ pub struct Service {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Instance {
     /// The node it runs on.
+    #[serde(rename = "1")]
     pub node: Arc<Node>,
     /// The service itself.
+    #[serde(rename = "2")]
     pub service: Arc<Service>,
     /// The checks of the node and of this service, by check id.
+    #[serde(rename = "3")]
     pub checks: Vec<Arc<Check>>,
     /// The JSON of this value, cached by the HTTP API. The value never changes, so the cache stays valid.
     #[serde(skip)]
@@ -99,67 +130,27 @@ pub struct Registration {
     /// A service on the node. Its indexes are ignored.
     pub service: Option<Service>,
     /// Checks on the node. The store sets their indexes and service names.
-    #[serde(with = "crate::check_details::in_registration")]
     pub checks: Vec<Check>,
+    /// How it treats the rows that exist.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub mode: RegistrationMode,
+    /// Whether an unchanged node keeps its modify index, so that watchers of its other services don't wake.
+    ///
+    /// The leader decides it, so that all servers apply the entry alike.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub keeps_unchanged_node: bool,
 }
 
 /// How a [`Registration`] treats the rows that exist.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum RegistrationMode {
     /// It replaces them.
+    #[default]
     Write,
     /// The leader may drop it if it changes none of them, so that no blocking query wakes.
     SkipUnchanged,
     /// It leaves an existing node as it is (`SkipNodeUpdate`).
     KeepNode,
-}
-
-impl Registration {
-    /// The value of the node's modify index that encodes [`Self::keeps_unchanged_node`].
-    ///
-    /// Release 0.0.0 ignores this index, but stops at an unknown field. With a field of its own, no server could be
-    /// downgraded after the first registration.
-    const KEEP_UNCHANGED_NODE: Index = Index::MAX;
-
-    // The values of the node's create index that encode the mode, for the same reason.
-    const SKIP_UNCHANGED: Index = Index::MAX;
-    const KEEP_NODE: Index = Index::MAX - 1;
-
-    /// Returns the mode.
-    pub fn mode(&self) -> RegistrationMode {
-        match self.node.create_index {
-            Self::SKIP_UNCHANGED => RegistrationMode::SkipUnchanged,
-            Self::KEEP_NODE => RegistrationMode::KeepNode,
-            _ => RegistrationMode::Write,
-        }
-    }
-
-    /// Sets the mode.
-    pub fn set_mode(&mut self, mode: RegistrationMode) {
-        self.node.create_index = match mode {
-            RegistrationMode::Write => 0,
-            RegistrationMode::SkipUnchanged => Self::SKIP_UNCHANGED,
-            RegistrationMode::KeepNode => Self::KEEP_NODE,
-        };
-    }
-
-    /// Returns the name of a feature in use that servers below level 3 lack.
-    pub fn feature(&self) -> Option<&'static str> {
-        let keeps_node = self.mode() == RegistrationMode::KeepNode;
-        (self.service.as_ref().and_then(Service::feature))
-            .or_else(|| self.checks.iter().find_map(Check::feature))
-            .or(keeps_node.then_some("registrations with SkipNodeUpdate"))
-    }
-
-    /// Returns whether an unchanged node keeps its modify index, so that watchers of its other services don't wake.
-    pub fn keeps_unchanged_node(&self) -> bool {
-        self.node.modify_index == Self::KEEP_UNCHANGED_NODE
-    }
-
-    /// Sets [`Self::keeps_unchanged_node`]. The leader decides it, so that all servers apply the entry alike.
-    pub fn set_keeps_unchanged_node(&mut self, keeps: bool) {
-        self.node.modify_index = if keeps { Self::KEEP_UNCHANGED_NODE } else { 0 };
-    }
 }
 
 /// A request to deregister a service, a check, or a node with everything registered on it.

@@ -1,9 +1,14 @@
 //! The error type of all requests, whose variants tell how a caller can react.
 
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
 /// The error of a command, a read request or an operation.
 ///
 /// `Display` returns the text that clients of the original match on. The HTTP API maps the variants to status codes.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum Error {
     /// There is no leader. Nothing was changed, and the request can be retried.
     #[error("No cluster leader")]
@@ -35,10 +40,26 @@ pub enum Error {
     /// The write may or may not have been applied, so a blind retry could apply it twice.
     #[error("leadership lost while committing log; the outcome of this write is unknown")]
     OutcomeUnknown,
-    /// The request can't be served at the moment: too many requests, or a server that is missing or too old. Nothing was
-    /// changed.
+    /// The request can't be served at the moment, as when a server is missing. Nothing was changed.
     #[error("{0}")]
     Unavailable(String),
+    /// The request met a limit on pending requests, which the text names. Nothing was changed.
+    #[error("{0}")]
+    Busy(String),
+    /// The write was refused because of the load, and can be repeated later. Nothing was changed.
+    #[error("rate limit exceeded, retry in {retry_seconds}s: {cause}; nothing was changed")]
+    Overloaded {
+        /// How long to wait before the next attempt.
+        retry_seconds: u16,
+        /// The budget or limit that is exhausted.
+        cause: String,
+    },
+    /// A server doesn't understand the request. Nothing was changed.
+    #[error("{0}")]
+    ServerTooOld(Box<OlderServer>),
+    /// The request is about ACLs, which are disabled.
+    #[error("ACL support disabled")]
+    AclsDisabled,
     /// The server has failed or is shutting down.
     #[error("{0}")]
     Internal(String),
@@ -76,5 +97,72 @@ impl Error {
     /// Creates an [`Error::Invalid`] with this text.
     pub fn invalid(text: impl Into<String>) -> Self {
         Self::Invalid(text.into())
+    }
+
+    /// Returns when to retry, if this is [`Error::Overloaded`] on any member.
+    pub fn retry_after(&self) -> Option<Duration> {
+        let Self::Overloaded { retry_seconds, .. } = self.kind() else { return None };
+        Some(Duration::from_secs((*retry_seconds).into()))
+    }
+
+    /// Returns whether this is [`Error::ServerTooOld`] on any member.
+    pub fn is_server_too_old(&self) -> bool {
+        matches!(self.kind(), Self::ServerTooOld(_))
+    }
+
+    /// Makes [`Error::ServerTooOld`] name this feature instead of a release. Other errors stay as they are.
+    #[must_use]
+    pub fn for_feature(self, feature: Option<&str>) -> Self {
+        match (self.kind(), feature) {
+            (Self::ServerTooOld(older), Some(name)) if matches!(older.lacks, Lacks::Release(_)) => {
+                let lacks = Lacks::Feature(name.to_owned());
+                Self::ServerTooOld(Box::new(OlderServer { lacks, ..(**older).clone() }))
+            }
+            _ => self,
+        }
+    }
+}
+
+/// A server that keeps its datacenter from serving a request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OlderServer {
+    /// Its node name.
+    pub name: String,
+    /// What the request needs.
+    pub lacks: Lacks,
+    /// Whether it has reported its release. If not, it only may be older.
+    pub has_reported: bool,
+}
+
+/// What an [`OlderServer`] lacks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Lacks {
+    /// The release with this number.
+    Release(String),
+    /// The feature with this name, in the plural.
+    Feature(String),
+}
+
+impl fmt::Display for OlderServer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.lacks {
+            Lacks::Release(release) => write!(f, "this needs all servers on release {release}")?,
+            Lacks::Feature(feature) => write!(f, "{feature} need all servers on this release")?,
+        }
+        let state = if self.has_reported { "is older" } else { "has not reported its release yet" };
+        write!(f, "; {} {state}", self.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Lane;
+
+    #[test]
+    fn only_overload_has_a_time_to_retry() {
+        let refusal = Error::over_budget(Lane::Keys, 5, 3);
+        assert_eq!(Error::Unavailable(refusal.to_string()).retry_after(), None);
+        assert_eq!(refusal.into_remote().retry_after(), Some(Duration::from_secs(3)));
     }
 }

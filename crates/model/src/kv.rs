@@ -1,5 +1,8 @@
 //! The key/value store: entries and the operations on them.
 
+pub(crate) mod replication;
+pub(crate) mod txn;
+
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -172,44 +175,38 @@ impl fmt::Debug for KvEntry {
 
 /// The serialized form of an entry.
 #[derive(Serialize, Deserialize)]
-struct SerializedEntry<'a>(
-    #[serde(with = "serde_bytes")] &'a [u8],
-    #[serde(with = "serde_bytes")] &'a [u8],
-    u64,
-    u64,
-    Option<Uuid>,
-    Index,
-    Index,
-);
+struct SerializedEntry<'a> {
+    #[serde(rename = "1", with = "serde_bytes")]
+    key: &'a [u8],
+    #[serde(rename = "2", with = "serde_bytes")]
+    value: &'a [u8],
+    #[serde(rename = "3")]
+    flags: u64,
+    #[serde(rename = "4")]
+    lock_index: u64,
+    #[serde(rename = "5")]
+    session: Option<Uuid>,
+    #[serde(rename = "6")]
+    create_index: Index,
+    #[serde(rename = "7")]
+    modify_index: Index,
+}
 
 impl Serialize for KvEntry {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let p = self.parts();
-        SerializedEntry(
-            p.key,
-            p.value,
-            p.flags,
-            p.lock_index,
-            p.session,
-            p.create_index,
-            p.modify_index,
-        )
-        .serialize(serializer)
+        let KvParts { key, value, flags, lock_index, session, create_index, modify_index } =
+            self.parts();
+        SerializedEntry { key, value, flags, lock_index, session, create_index, modify_index }
+            .serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for KvEntry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let p = SerializedEntry::deserialize(deserializer)?;
-        Ok(Self::new(&KvParts {
-            key: p.0,
-            value: p.1,
-            flags: p.2,
-            lock_index: p.3,
-            session: p.4,
-            create_index: p.5,
-            modify_index: p.6,
-        }))
+        let SerializedEntry { key, value, flags, lock_index, session, create_index, modify_index } =
+            SerializedEntry::deserialize(deserializer)?;
+        let parts = KvParts { key, value, flags, lock_index, session, create_index, modify_index };
+        Ok(Self::new(&parts))
     }
 }
 

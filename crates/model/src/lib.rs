@@ -4,7 +4,7 @@
 //! Its types derive `serde` only for the replicated log, the checkpoint and calls between members; the crates that read and write JSON or archives have types of their own for that.
 //!
 //! Start with [`Command`] (all changes of the state) and [`ReadRequest`] (all reads); both are closed lists.
-//! A new resource is one file here, its variants in those lists, and a file of the same name in the crates above.
+//! Each subject has a file and a folder, such as `acl` or `catalog`. A new resource is one file here, its variants in those lists, and a file of the same name in the crates above.
 //!
 //! ```
 //! use model::{KvGet, ReadRequest, Text};
@@ -13,96 +13,121 @@
 //! ```
 
 mod acl;
-mod acl_policy;
-mod acl_replication;
-mod acl_token;
-mod authorize;
-mod autopilot;
 mod catalog;
-mod catalog_filter;
-mod catalog_txn;
-mod check_details;
 mod command;
-mod comparison;
 mod coordinate;
 mod error;
 mod event;
-mod feature_level;
-mod filtered;
-mod health;
 mod kv;
-mod kv_replication;
-mod lanes;
-mod lookup;
-mod node_access;
-pub mod node_meta;
+mod open_enum;
 mod operator;
-mod part;
-mod partly_enforced;
-mod permissions;
-mod policy;
 mod query;
-mod query_details;
 mod read;
 mod restore;
-mod restore_preview;
-mod service_details;
-mod service_tags;
 mod session;
-mod stored_definition;
-mod summary;
 mod text;
-mod txn;
-mod usage;
-mod version;
 
-pub use acl::*;
-pub use acl_policy::*;
-pub use acl_replication::*;
-pub use acl_token::*;
-pub use authorize::*;
-pub use autopilot::*;
-pub use catalog::*;
-pub use catalog_filter::*;
-pub use catalog_txn::*;
-pub use check_details::*;
-pub use command::*;
-pub use comparison::*;
-pub use coordinate::*;
-pub use error::*;
-pub use event::*;
-pub use feature_level::FeatureLevel;
-pub use health::*;
-pub use kv::*;
-pub use kv_replication::*;
-pub use lanes::*;
-pub use lookup::*;
-pub use node_access::{NodeAccess, NodeRows, Presence};
-pub use operator::*;
-pub use part::*;
-pub use partly_enforced::*;
-pub use permissions::*;
-pub use policy::*;
-pub use query::*;
-pub use query_details::QueryDetails;
-pub use read::*;
-pub use restore::*;
-pub use restore_preview::{ChangedNames, RestoreChanges};
-pub use service_details::*;
-pub use service_tags::ServiceTags;
-pub use session::*;
-pub use stored_definition::*;
-pub use summary::*;
-pub use text::*;
-pub use txn::*;
-pub use usage::*;
+pub use acl::authorize::{StateLookup, authorize_session};
+pub use acl::node_access::{NodeAccess, NodeRows, Presence};
+pub use acl::partly_enforced::{AclAction, PartlyEnforced, Restriction};
+pub use acl::permissions::{Access, DenialObserver, Filter, Permissions, Resource, Row};
+pub use acl::policy::{
+    AclLink, AclPolicy, AclRole, GLOBAL_MANAGEMENT_ID, GLOBAL_READ_ONLY_ID, NodeIdentity,
+    PolicyGet, PolicyList, Privileges, RoleGet, RoleList, ServiceIdentity, TemplatedPolicy,
+};
+pub use acl::replication::{
+    AclChange, AclKey, AclObject, AclObjects, AclReplicate, AclReplicationStatus, AclVersion,
+    Retention,
+};
+pub use acl::rules::{Policy, Rule};
+pub use acl::token::{
+    ANONYMOUS_ACCESSOR, AclOp, AclWritten, OwnToken, RULES_ELSEWHERE, Token, TokenDetails,
+    TokenGet, TokenList, TokenSelf,
+};
+pub use acl::{
+    ANONYMOUS, AclInfo, AclList, AclToken, DefaultPolicy, DownPolicy, Grant, ResolvedToken,
+    TokenCheck, TokenId, TokenKind,
+};
+pub use catalog::check_details::{CheckDetails, CheckType};
+pub use catalog::filter::{CheckList, MatchedServices, MatchingChecks, MatchingServices};
+pub use catalog::health::{
+    CRITICAL, Check, CheckRole, DERIVED_CHECK, HealthChecks, HealthNode, HealthService,
+    HealthState, NODE_MAINTENANCE, PASSING, SERF_HEALTH, SERVICE_MAINTENANCE,
+};
+pub use catalog::lookup::{
+    AddressLookup, Endpoint, NodeLookup, RecordType, ServiceEndpoints, ServiceLookup, WAN,
+    parse_address,
+};
+pub use catalog::node_meta;
+pub use catalog::service_details::{ServiceAddress, ServiceAddresses, ServiceDetails, Weights};
+pub use catalog::service_tags::ServiceTags;
+pub use catalog::stored_definition::{
+    DEFINITION_FIELDS, DefinitionType, DefinitionValue, StoredDefinition,
+};
+pub use catalog::summary::{
+    ChangeTime, CheckSummary, FailingChecks, Health, HealthCounts, KeyMetadata, KeySummaries,
+    KeySummary, LastChange, NodeSummaries, NodeSummary, ServiceSummaries, ServiceSummary, Summary,
+};
+pub use catalog::txn::{CatalogRow, CatalogTxnOutcome, CatalogTxnRead, CatalogVerb, TxnOp, TxnRow};
+pub use catalog::usage::{CatalogUsage, Usage};
+pub use catalog::{
+    CONSUL, CatalogNode, CatalogNodes, CatalogService, CatalogServices, DeregisterTarget,
+    Deregistration, Instance, Node, NodeServices, Registration, RegistrationMode, Service, TextMap,
+};
+pub use command::{ApplyResult, Command, CommandResponse, LogEntry};
+pub use coordinate::{
+    Coordinate, CoordinateLookup, CoordinateNodes, DatacenterCoordinates, NodeCoordinate,
+};
+pub use error::{Error, Lacks, OlderServer};
+pub use event::{EVENT_VERSION, EventFilters, NewEvent, UserEvent};
+pub use kv::replication::{
+    KvBatch, KvChanges, KvCursor, KvHistory, KvPage, KvPass, KvReplicationOp, KvReplicationState,
+    KvReplicationStatus, KvSource,
+};
+pub use kv::txn::{TXN_OPS_MAX, TxnError, TxnOutcome, TxnRead, TxnResult};
+pub use kv::{KvEntry, KvGet, KvKeys, KvList, KvOp, KvParts, KvVerb, VALUE_MAX};
+pub use operator::autopilot::{AutopilotConfig, AutopilotSet, ClusterHealth, ServerHealth};
+pub use operator::comparison::{
+    ComparedServer, DigestReport, DigestRequest, NotCompared, RepairPhase, StateComparison,
+    StateStatus, Verdict,
+};
+pub use operator::lanes::{Lane, LaneUsage, SourceUsage};
+pub use operator::version::{LEGACY_VERSION, server_meta};
+pub use operator::{
+    KeyringPool, KeyringVerb, Operation, OperationResponse, Peers, RaftConfiguration, RaftServer,
+    ServerRole,
+};
+pub use query::details::QueryDetails;
+pub use query::{
+    ExecuteOptions, ExplainedQuery, PreparedQuery, QueryExecute, QueryExecuteRemote, QueryExplain,
+    QueryGet, QueryInstances, QueryList, QueryResult, QueryService, QuerySet, QuerySource,
+    QueryTemplate, REDACTED_TOKEN, ResultDetail, THIS_AGENT,
+};
+pub use read::{ReadRequest, ReadResponse, TypedRead};
+pub use restore::part::{
+    PART_PREFIX_LEN_MAX, PART_PREFIXES_MAX, PartError, PartParams, RestoreMode, RestorePart,
+    Section,
+};
+pub use restore::preview::{ChangedNames, RestoreChanges};
+pub use restore::{
+    RESTORE_CHUNK_MAX, RESTORE_OPEN_MAX_MS, RESTORE_RECORD_MAX, RestoreBegin, RestoreChunk,
+    RestoreCommit,
+};
+pub use session::{
+    Behavior, LOCK_DELAY_MAX, Session, SessionInfo, SessionList, SessionNode, SessionStatus,
+};
+pub use text::{Text, to_lowercase};
 pub use uuid::Uuid;
-pub use version::*;
 
 /// The index of a change as the API shows it: the log index plus the offset that restores have added.
 ///
 /// 0 means "never".
 pub type Index = u64;
+
+/// Returns whether a field has its default value, for serde's `skip_serializing_if`.
+pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
 
 /// Parses a UUID in the hyphenated form of 36 characters.
 ///

@@ -1,5 +1,10 @@
 //! Operations that don't go through the replicated state: Raft membership, gossip keys, tokens, events.
 
+pub(crate) mod autopilot;
+pub(crate) mod comparison;
+pub(crate) mod lanes;
+pub(crate) mod version;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -24,7 +29,7 @@ pub enum Operation {
     /// Lists or changes the gossip encryption keys of all pools. Returns [`OperationResponse::Keyring`].
     Keyring(KeyringVerb),
     /// Returns the permissions of the token in the request's options, as [`OperationResponse::Policy`].
-    /// They are reduced to what releases before 0.2.0 understand.
+    /// They are reduced to prefix rules, without an expiry.
     ResolveToken,
     /// Like [`Operation::ResolveToken`], with all rules. A server of another datacenter names its own; agents name none.
     ResolveRules(Text),

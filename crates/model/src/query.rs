@@ -1,5 +1,7 @@
 //! Prepared queries: stored queries for the healthy instances of a service.
 
+pub(crate) mod details;
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};

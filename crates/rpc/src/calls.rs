@@ -1,4 +1,4 @@
-//! Calls between members: the client side, the server side, and the messages.
+//! Calls between members: the client side and the server side.
 //!
 //! [`RpcClient`] is the client side, [`RpcHandler`] the server side.
 //! In production the client is a pool of connections and the handler stands behind a listener; the simulator joins both in memory by a network whose faults come from a seed.
@@ -7,17 +7,11 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use model::{
-    Command, CommandResponse, Error, FeatureLevel, Lane, Operation, OperationResponse, ReadRequest,
-    ReadResponse,
-};
-use serde::{Deserialize, Serialize};
+use model::Error;
+use protocol::{Hop, Request, Response, ServerError};
 use tokio::time::Instant;
 
-use crate::{
-    ByteStream, Envelope, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions,
-    SnapshotStream, WithMeta, WriteOptions,
-};
+use crate::{ByteStream, Envelope, RestoreOptions, RestoreSummary, SaveOptions, SnapshotStream};
 
 /// The address and identity of a server.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -37,147 +31,40 @@ impl ServerAddress {
     }
 }
 
-/// Whether the receiving server may forward the request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Hop {
-    /// The request comes from a client; the server may forward it to the leader.
-    First,
-    /// Another server has forwarded it; a server that doesn't lead answers [`ServerError::NotLeader`].
-    Forwarded,
-    /// A server of another datacenter has sent it. The server may forward it to its leader, but to no further datacenter:
-    /// it answers [`ServerError::NotLeader`] unless the request names its own.
-    Wan,
-    /// [`Self::First`], from a member that decodes responses of this level.
-    FirstFrom(FeatureLevel),
-    /// [`Self::Forwarded`], from a server that decodes responses of this level.
-    ForwardedFrom(FeatureLevel),
-    /// [`Self::Wan`], from a server that decodes responses of this level. Only servers of level 4 decode it.
-    WanFrom(FeatureLevel),
-}
-
-/// A request from one member to another.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[allow(clippy::large_enum_variant, reason = "a box would cost each read an allocation")]
-pub enum Request {
-    /// Reads state. Answered by [`Response::Read`].
-    Read(ReadRequest, ReadOptions),
-    /// Applies a command. Answered by [`Response::Write`].
-    Write(Command, WriteOptions),
-    /// An operation outside of the replicated state. Answered by [`Response::Operate`].
-    Operate(Operation, OperateOptions),
-    /// Checks that the server responds. Answered by [`Response::Ping`].
-    Ping,
-}
-
-impl Request {
-    /// The protocol level that a server must support to understand this request.
-    pub fn level(&self) -> FeatureLevel {
-        match self {
-            Self::Read(request, _) => request.level(),
-            Self::Write(command, _) => command.level(),
-            Self::Operate(operation, _) => operation.level(),
-            Self::Ping => FeatureLevel::One,
-        }
-    }
-
-    /// Whether only the servers that receive it need its [level](Self::level).
-    pub fn tolerates_older_servers(&self) -> bool {
-        matches!(self, Self::Operate(operation, _) if operation.tolerates_older_servers())
-    }
-
-    /// The datacenter that it is for; empty for that of the receiving server.
-    pub fn datacenter(&self) -> &[u8] {
-        match self {
-            Self::Read(_, ReadOptions { datacenter, .. })
-            | Self::Write(_, WriteOptions { datacenter, .. })
-            | Self::Operate(_, OperateOptions { datacenter, .. }) => datacenter.as_bytes(),
-            Self::Ping => &[],
-        }
-    }
-
-    /// Whether it keeps a session or a lock, or lets an operator end an overload. It must not wait behind bulk.
-    pub(crate) fn is_urgent(&self) -> bool {
-        match self {
-            Self::Write(command, _) => command.lane() <= Lane::Sessions,
-            Self::Operate(operation, _) => {
-                matches!(operation, Operation::SessionRenew(_) | Operation::Limits)
-            }
-            Self::Read(..) | Self::Ping => false,
-        }
-    }
-
-    /// Whether sending it twice has the same effect as sending it once.
-    pub fn is_idempotent(&self) -> bool {
-        match self {
-            Self::Read(..) | Self::Ping => true,
-            Self::Operate(operation, _) => match operation {
-                Operation::Peers
-                | Operation::Datacenters
-                | Operation::DatacenterCoordinates
-                | Operation::Probe
-                | Operation::RaftConfiguration
-                | Operation::KvReplication
-                | Operation::AutopilotConfig
-                | Operation::AutopilotHealth
-                | Operation::Limits
-                | Operation::CompareStates
-                | Operation::RequestDigests(_)
-                | Operation::Keyring(_)
-                | Operation::PoolKeyring { .. }
-                | Operation::ResolveToken
-                | Operation::ResolveRules(_)
-                | Operation::AclVersion(_)
-                | Operation::AclReplication
-                | Operation::AclReplicationAcceptLoss
-                | Operation::SessionRenew(_)
-                | Operation::UpdateCoordinate(_)
-                | Operation::BootstrapPromise { .. } => true,
-                Operation::RaftRemovePeer(_)
-                | Operation::TransferLeader(_)
-                | Operation::ReportDigests(_)
-                | Operation::FireEvent(_) => false,
-            },
-            Self::Write(..) => false,
-        }
-    }
-}
-
-/// The response to a [`Request`].
-#[derive(Debug, Serialize, Deserialize)]
-pub enum Response {
-    /// The result of a read.
-    Read(WithMeta<ReadResponse>),
-    /// The result of a command.
-    Write(CommandResponse),
-    /// The result of an operation.
-    Operate(OperationResponse),
-    /// The server responds.
-    Ping,
-}
-
-/// An error that a server returned.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum ServerError {
-    /// The request was forwarded to a server that does not lead; nothing was done.
-    #[error("not the leader")]
-    NotLeader,
-    /// The request failed.
-    #[error(transparent)]
-    Failed(Error),
-}
-
-/// Why a call has no result.
+/// Why a call has no result. The first two variants hold the cause, as the error of a caller that gives up.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// The request did not reach the server: nothing was sent.
     #[error("{0}")]
-    NotSent(String),
+    NotSent(Error),
     /// The request may have reached the server, and may have been carried out.
     #[error("{0}")]
-    OutcomeUnknown(String),
+    OutcomeUnknown(Error),
     /// The server returned an error.
     #[error(transparent)]
     Server(#[from] ServerError),
+}
+
+impl CallError {
+    /// Creates [`Self::NotSent`] for a failure of the connection.
+    pub fn not_sent(cause: impl Into<String>) -> Self {
+        Self::NotSent(Error::Unavailable(cause.into()))
+    }
+
+    /// Creates [`Self::OutcomeUnknown`] for a failure of the connection.
+    pub fn outcome_unknown(cause: impl Into<String>) -> Self {
+        Self::OutcomeUnknown(Error::Unavailable(cause.into()))
+    }
+
+    /// Returns the cause, whether or not the request was executed.
+    pub fn into_cause(self) -> Error {
+        match self {
+            Self::NotSent(cause)
+            | Self::OutcomeUnknown(cause)
+            | Self::Server(ServerError::Failed(cause)) => cause,
+            Self::Server(ServerError::NotLeader) => Error::NoLeader,
+        }
+    }
 }
 
 /// The client side: calls other servers by their address.
@@ -263,7 +150,7 @@ pub trait RpcHandler: Send + Sync + 'static {
 pub struct DisconnectedClient;
 
 fn not_sent<T: Send + 'static>() -> BoxFuture<'static, Result<T, CallError>> {
-    Box::pin(std::future::ready(Err(CallError::NotSent("this server has no peers".to_owned()))))
+    Box::pin(std::future::ready(Err(CallError::not_sent("this server has no peers"))))
 }
 
 impl RpcClient for DisconnectedClient {

@@ -36,7 +36,7 @@ impl Cluster {
     async fn list(&self, operation: Operation) -> Result<Option<OperationResponse>, Error> {
         match self.operate(operation, OperateOptions::default()).await {
             // This agent has sent nothing. The error of a failed call would be `Error::Remote`.
-            Err(Error::NoServers | Error::Unavailable(_)) => Ok(None),
+            Err(Error::NoServers | Error::Unavailable(_) | Error::ServerTooOld(_)) => Ok(None),
             result => result.map(Some),
         }
     }

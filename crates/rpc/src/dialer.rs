@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::protocol::TLS;
+use crate::preface::TLS;
 
 /// Opens streams to servers.
 #[derive(Debug, Clone)]

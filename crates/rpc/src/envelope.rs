@@ -1,45 +1,90 @@
-//! What accompanies a request from member to member: its source and its trace.
+//! What accompanies a request from member to member: its source, its trace and the level of its sender.
 //!
-//! Within a member both are task-local, so the futures of other requests, such as blocking queries, don't grow.
+//! Within a member all are task-local, so the futures of other requests, such as blocking queries, don't grow.
 
 use std::net::IpAddr;
 
 use futures::future::BoxFuture;
-use serde::{Deserialize, Serialize};
+use protocol::{Call, FeatureLevel, Format, Source, SpanIds, format1};
+use scheduler::Priority;
 use spans::SpanContext;
 
-use crate::{Hop, Request, Response, RpcHandler, ServerError, Source};
+use crate::{CallError, Hop, Request, Response, RpcClient, RpcHandler, ServerAddress, ServerError};
 
-/// The context of a request. Servers below level 4 decode only requests with an empty envelope.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+tokio::task_local! {
+    static SOURCE: Source;
+    static SENDER_LEVEL: FeatureLevel;
+}
+
+/// The longest list that is reduced for an older member on the event loop.
+const INLINE_ROWS_MAX: usize = 256;
+
+/// Returns the source of the running write; `None` for this agent's own writes.
+pub fn current_source() -> Option<Source> {
+    SOURCE.try_with(Source::clone).ok()
+}
+
+/// Makes this the current source while `future` is polled. Spawned tasks don't inherit it.
+pub fn with_source<F: Future>(source: Source, future: F) -> impl Future<Output = F::Output> {
+    SOURCE.scope(source, future)
+}
+
+/// Makes this the current source while `work` runs.
+pub fn with_source_sync<T>(source: Source, work: impl FnOnce() -> T) -> T {
+    SOURCE.sync_scope(source, work)
+}
+
+/// Returns the level of the member that has sent the running write.
+pub fn sender_level() -> FeatureLevel {
+    SENDER_LEVEL.try_with(|level| *level).unwrap_or(FeatureLevel::NEWEST)
+}
+
+/// Sends a request on behalf of the running one, with its source and in its trace.
+pub fn forward(
+    client: &dyn RpcClient,
+    server: &ServerAddress,
+    hop: Hop,
+    request: Request,
+) -> BoxFuture<'static, Result<Response, CallError>> {
+    let source = if matches!(request, Request::Write(..)) { current_source() } else { None };
+    let envelope = Envelope { source, trace: SpanContext::current(), ..Envelope::default() };
+    crate::trace::call(client, server, hop, request, envelope)
+}
+
+/// The context of a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Envelope {
     /// The client that a write counts for.
     pub source: Option<Source>,
     /// The caller's span.
     pub trace: Option<SpanContext>,
+    /// The level of the member that sends it. It applies to one hop, and the connection tells it.
+    pub level: FeatureLevel,
 }
 
-/// A request as it is encoded.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct RequestMessage {
-    pub(crate) hop: Hop,
-    pub(crate) request: Request,
-    #[serde(default, skip_serializing_if = "Envelope::is_empty")]
-    pub(crate) envelope: Envelope,
+impl Default for Envelope {
+    fn default() -> Self {
+        Self { source: None, trace: None, level: FeatureLevel::NEWEST }
+    }
 }
 
 impl Envelope {
-    /// Returns the envelope for a request that is sent on behalf of the running one.
-    pub(crate) fn current(request: &Request) -> Self {
-        let source = if matches!(request, Request::Write(..)) { Source::current() } else { None };
-        Self { source, trace: SpanContext::current() }
+    /// Returns the call that carries a request in this envelope.
+    pub(crate) fn wrap(self, hop: Hop, request: Request) -> Call {
+        let trace = self.trace.map(|it| SpanIds { trace_id: it.trace_id, span_id: it.span_id });
+        Call { hop, request, source: self.source, trace }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.source.is_none() && self.trace.is_none()
+    /// Takes a call from a member of this level apart.
+    pub(crate) fn open(call: Call, level: FeatureLevel) -> (Self, Hop, Request) {
+        let Call { hop, request, source, trace } = call;
+        let trace = trace.map(|SpanIds { trace_id, span_id }| SpanContext { trace_id, span_id });
+        (Self { source, trace, level }, hop, request)
     }
 
-    /// Runs a received request in this context. A write without a source counts for the member at `sender`.
+    /// Runs a received request in this context, and returns what its sender can decode of the response.
+    ///
+    /// A write without a source counts for the member at `sender`.
     pub fn dispatch(
         self,
         sender: IpAddr,
@@ -47,15 +92,30 @@ impl Envelope {
         hop: Hop,
         request: Request,
     ) -> BoxFuture<'static, Result<Response, ServerError>> {
+        let Self { source, trace, level } = self;
         let is_write = matches!(request, Request::Write(..));
-        let response: BoxFuture<'static, _> = match self.trace {
+        let mut response: BoxFuture<'static, _> = match trace {
             Some(parent) => Box::pin(parent.scope(|| handler.handle(hop, request))),
             None => handler.handle(hop, request),
         };
-        if !is_write {
-            return response;
+        if is_write {
+            let source = source.filter(Source::has_valid_size);
+            let source = source.unwrap_or(Source::Address(sender.to_canonical()));
+            response = Box::pin(SENDER_LEVEL.scope(level, with_source(source, response)));
         }
-        let source = self.source.filter(Source::has_valid_size);
-        Box::pin(source.unwrap_or(Source::Address(sender.to_canonical())).scope(response))
+        match level.format() {
+            Format::One => Box::pin(async move { Ok(reduce(response.await?, level).await) }),
+            Format::Two => response,
+        }
     }
+}
+
+async fn reduce(mut response: Response, level: FeatureLevel) -> Response {
+    let is_long = response.row_count() > INLINE_ROWS_MAX;
+    let work = move || {
+        format1::reduce(&mut response, level);
+        response
+    };
+    // Boxed, so that the futures of blocking queries don't grow.
+    if is_long { Box::pin(scheduler::offload(Priority::Low, work)).await } else { work() }
 }

@@ -4,7 +4,6 @@
 //! While the peer doesn't read its responses, nothing more is read from it and its running reads are not polled. So the memory of waiting responses stays small.
 //! Commands continue: each holds a permit that all members share until it is applied, and a peer that stops reading must not withhold it from others.
 
-mod encoder;
 mod long_responses;
 #[cfg(test)]
 mod tests;
@@ -24,20 +23,18 @@ use futures::future::{AbortHandle, Abortable, BoxFuture, CatchUnwind};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use model::Error;
+use protocol::format1::Limit;
+use protocol::{FeatureLevel, Format, Pieces, Reply, handshake};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, Sleep};
-use wire::compact;
 
-use self::encoder::{Encoder, Reply};
 use self::long_responses::{Call, LongResponses};
-use crate::envelope::RequestMessage;
 use crate::frame::{self, Assembler, ByteBudget, FrameError, Kind, PAYLOAD_MAX};
 use crate::frame_io::{BATCH_MAX, FrameIo, SendQueue};
 use crate::limits::Budgets;
-use crate::overload::{TOO_MANY_BYTES, TOO_MANY_REQUESTS};
-use crate::protocol::{PROGRESS_INTERVAL, Protocol, RESPONSE, WRITE_TIMEOUT};
+use crate::preface::{PROGRESS_INTERVAL, Protocol, RESPONSE, WRITE_TIMEOUT};
 use crate::turn::{self, Quota, TurnEnd};
-use crate::{Request, Response, RpcHandler, ServerError};
+use crate::{Envelope, Request, Response, RpcHandler, ServerError};
 
 /// How often deadlines are checked.
 const TICK: Duration = Duration::from_secs(5);
@@ -81,10 +78,9 @@ impl Shared {
     }
 
     /// Returns a permit from the reserve, if the message is a small urgent request.
-    fn admit_urgent(self: &Arc<Self>, message: &[u8]) -> Option<RequestPermit> {
+    fn admit_urgent(self: &Arc<Self>, message: &[u8], format: Format) -> Option<RequestPermit> {
         let is_urgent = message.len() <= RESERVED_SIZE
-            && compact::from_slice::<RequestMessage>(message)
-                .is_ok_and(|it| it.request.is_urgent());
+            && protocol::Call::decode(message, format).is_ok_and(|(it, _)| it.request.is_urgent());
         is_urgent.then(|| RequestPermit::acquire(self, &self.reserve, RESERVED_SIZE))?
     }
 }
@@ -129,6 +125,7 @@ where
         shared,
         running_bytes,
         has_request: false,
+        level: FeatureLevel::One,
         last_received: now,
         last_progress: now,
         last_written: now,
@@ -170,6 +167,8 @@ struct InboundConnection<T> {
     running_bytes: Arc<ByteBudget>,
     /// Whether the peer has ever sent a request.
     has_request: bool,
+    /// The level that the peer has announced in the handshake; the lowest without one.
+    level: FeatureLevel,
     /// When the last bytes were received.
     last_received: Instant,
     /// When the incomplete request began to arrive, or its progress was last reported.
@@ -392,7 +391,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
     }
 
     fn start_request(&mut self, id: u32, message: Vec<u8>) {
-        self.has_request = true;
+        let is_first = !std::mem::replace(&mut self.has_request, true);
         let size = message.len();
         if self.protocol == Protocol::Raft {
             let permit = RequestPermit::acquire(&self.shared, &self.running_bytes, size);
@@ -400,14 +399,20 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
             self.running.push(RunningRequest::new(id, future, permit));
             return;
         }
+        if is_first && let Some((level, answer)) = handshake::welcome(&message) {
+            self.level = level;
+            self.queue.push_message(RESPONSE, id, Bytes::from(answer));
+            return;
+        }
+        let format = self.level.format();
         // Before it is decoded, because decoding may need more memory.
-        let from_reserve = |error| self.shared.admit_urgent(&message).ok_or(error);
+        let from_reserve = |error| self.shared.admit_urgent(&message, format).ok_or(error);
         let permit = match self.admit(size).or_else(from_reserve) {
             Ok(place) => place,
             Err(error) => return self.respond_with_error(id, error),
         };
-        let RequestMessage { hop, request, envelope } = match compact::from_slice(&message) {
-            Ok(request) => request,
+        let (envelope, hop, request) = match protocol::Call::decode(&message, format) {
+            Ok((call, level)) => Envelope::open(call, level.unwrap_or(self.level)),
             Err(error) => {
                 let text = format!("cannot decode the request: {error}");
                 return self.respond_with_error(id, Error::Internal(text));
@@ -440,15 +445,15 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
         }
     }
 
-    /// Checks the limits. Beyond them the request fails with [`Error::Unavailable`], so its caller may use another server.
+    /// Checks the limits. Beyond them the request fails with [`Error::Busy`], so its caller may use another server.
     fn admit(&self, size: usize) -> Result<RequestPermit, Error> {
         let is_full = self.count() >= calls_max(self.protocol)
             || self.shared.requests.load(Ordering::Relaxed) >= self.shared.requests_max;
         if is_full {
-            return Err(Error::Unavailable(TOO_MANY_REQUESTS.to_owned()));
+            return Err(Limit::Requests.error());
         }
         RequestPermit::acquire(&self.shared, &self.running_bytes, size)
-            .ok_or_else(|| Error::Unavailable(TOO_MANY_BYTES.to_owned()))
+            .ok_or_else(|| Limit::RequestBytes.error())
     }
 
     fn respond_with_error(&mut self, id: u32, error: Error) {
@@ -456,14 +461,15 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
     }
 
     /// Encodes a response if it fits into a frame, and otherwise adds it to the long ones. Called only when there is output capacity.
-    fn respond(&mut self, call: Call, reply: Reply) {
+    fn respond(&mut self, call: Call, result: Result<Response, ServerError>) {
+        let reply = Reply::new(result, self.level.format());
         let before = self.queue.len();
-        let encode = |out: &mut Vec<u8>| encoder::write_bounded(Some(out), &reply, PAYLOAD_MAX);
+        let encode = |out: &mut Vec<u8>| reply.write(Some(out), PAYLOAD_MAX);
         if self.queue.push_encoded(Kind::Response, call.id, encode).is_ok() {
             self.responding.charge(self.queue.len() - before);
         } else {
             self.responding.charge(PAYLOAD_MAX);
-            self.long.push(call, Encoder::new(reply, self.protocol.response_max()));
+            self.long.push(call, Pieces::new(reply, self.protocol.response_max(), PAYLOAD_MAX));
         }
     }
 

@@ -19,8 +19,6 @@ mod stream;
 mod remote;
 
 mod envelope;
-mod sender_level;
-mod source;
 mod trace;
 
 mod server_list;
@@ -30,7 +28,6 @@ mod pool;
 mod dialer;
 
 mod outbound;
-mod overload;
 
 mod listener;
 
@@ -51,26 +48,25 @@ pub mod event;
 
 pub mod frame;
 
+mod agreement;
+mod preface;
 mod profile;
-mod protocol;
 
 #[cfg(test)]
 mod recorded;
 
-pub use calls::{
-    CallError, DisconnectedClient, Hop, Request, Response, RpcClient, RpcHandler, ServerAddress,
-    ServerError,
+pub use calls::{CallError, DisconnectedClient, RpcClient, RpcHandler, ServerAddress};
+pub use cluster::{Backend, Cluster, SnapshotStream};
+pub use envelope::{
+    Envelope, current_source, forward, sender_level, with_source, with_source_sync,
 };
-pub use cluster::{
-    Backend, Cluster, Consistency, Meta, OperateOptions, ReadOptions, RestoreOptions,
-    RestoreSummary, SaveOptions, SnapshotStream, WithMeta, WriteOptions,
-};
-pub use envelope::Envelope;
 pub use listener::{Listener, ListenerConfig};
 pub use pool::{Pool, PoolConfig};
+pub use protocol::{
+    Consistency, Hop, Meta, OperateOptions, ReadOptions, Request, Response, RestoreOptions,
+    RestoreSummary, SaveOptions, ServerError, Source, WithMeta, WriteOptions,
+};
 pub use remote::{RPC_HOLD_TIMEOUT, RemoteBackend};
-pub use sender_level::call_with_level;
 pub use server_list::ServerList;
-pub use source::Source;
 pub use stream::{Bodies, ByteSender, ByteStream, CheckedSender, StreamError, byte_stream};
 pub use trace::handle_traced;

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use crate::frame::ByteBudget;
 use crate::inbound::{self, Shared};
 use crate::limits::{Budgets, ConnectionPermit, LimitReached, SourceLimits};
-use crate::protocol::{Protocol, TLS, VERSION};
+use crate::preface::{Protocol, TLS};
 use crate::{RpcHandler, snapshots};
 
 /// The limits of a [`Listener`].
@@ -272,11 +272,8 @@ impl ConnectionHandler {
         let protocol =
             Protocol::from_byte(first).ok_or_else(|| format!("unknown protocol byte {first}"))?;
         let version = self.read_byte(&mut stream).await?;
-        if version != Some(VERSION) {
-            return Err(
-                "unsupported protocol version; agents of the original Consul can't join".into()
-            );
-        }
+        let format = (version.and_then(|byte| protocol.format(byte)))
+            .ok_or("unsupported protocol version; agents of the original Consul can't join")?;
         if protocol == Protocol::Raft && !self.may_use_raft(identity) {
             return Err(
                 "Raft requires a server certificate, because verify_server_hostname is set".into(),
@@ -287,7 +284,7 @@ impl ConnectionHandler {
         }
         let rpc_handler = Arc::clone(&self.rpc_handler);
         Ok(match protocol {
-            Protocol::Snapshot => snapshots::serve(stream, rpc_handler).await,
+            Protocol::Snapshot => snapshots::serve(stream, format, rpc_handler).await,
             Protocol::Raft | Protocol::Requests => {
                 let (shared, budgets) = (Arc::clone(&self.shared), permit.budgets.clone());
                 inbound::run(stream, permit.address, protocol, rpc_handler, shared, budgets).await

@@ -2,9 +2,8 @@
 
 use std::mem::take;
 
+use protocol::{DecodeError, Format, Reply, ReplyValue, ServerError};
 use scheduler::{DropInBackground, Priority, drop_in_background, offload};
-use serde::de::DeserializeOwned;
-use wire::compact::{self, DecodeError};
 
 use crate::frame::PAYLOAD_MAX;
 
@@ -43,15 +42,16 @@ impl Message {
         bytes
     }
 
-    /// Decodes the message; off the event loop if it is longer than a frame.
-    pub(crate) async fn decode<T: DeserializeOwned + Send + 'static>(
+    /// Decodes a reply; off the event loop if it is longer than a frame.
+    pub(crate) async fn decode<T: ReplyValue>(
         self,
-    ) -> Result<T, DecodeError> {
+        format: Format,
+    ) -> Result<Result<T, ServerError>, DecodeError> {
         if self.len <= PAYLOAD_MAX {
-            return compact::from_slice(&self.into_vec());
+            return Reply::decode(&self.into_vec(), format);
         }
         // The caller may be cancelled while the value is on its way back.
-        let work = move || DropInBackground::new(Some(compact::from_slice::<T>(&self.into_vec())));
+        let work = move || DropInBackground::new(Some(Reply::decode(&self.into_vec(), format)));
         // Boxed, so that the futures of small calls don't grow.
         let mut decoded = Box::pin(offload(Priority::Low, work)).await;
         decoded.take().expect("the value is taken once")
@@ -68,13 +68,16 @@ impl Drop for Message {
 
 #[cfg(test)]
 mod tests {
-    use serde::Deserialize;
+    use serde::{Deserialize, Serialize};
+    use wire::compact;
 
     use super::*;
 
-    #[derive(Deserialize)]
+    #[derive(Serialize, Deserialize)]
     #[serde(from = "String")]
     struct Probe(String, bool);
+
+    impl ReplyValue for Probe {}
 
     impl From<String> for Probe {
         fn from(text: String) -> Self {
@@ -87,10 +90,10 @@ mod tests {
         for (count, is_long) in [(1, false), (PAYLOAD_MAX, true)] {
             let text = "abc".repeat(count);
             let mut message = Message::default();
-            for part in compact::to_vec(&text).unwrap().chunks(1000) {
+            for part in compact::to_vec(&Ok::<_, ()>(&text)).unwrap().chunks(1000) {
                 message.append(part, 4000);
             }
-            let Probe(decoded, was_offloaded) = message.decode().await.unwrap();
+            let Probe(decoded, was_offloaded) = message.decode(Format::Two).await.unwrap().unwrap();
             assert_eq!((decoded, was_offloaded), (text, is_long));
         }
     }

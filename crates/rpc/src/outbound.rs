@@ -13,6 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::task::AtomicWaker;
+use protocol::Format;
+use protocol::format1::Limit;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep};
@@ -21,8 +23,7 @@ use crate::CallError;
 use crate::frame::{self, Assembler, FrameError, Kind};
 use crate::frame_io::{FrameIo, SendQueue};
 use crate::message::Message;
-use crate::overload::{BYTES_QUEUED, CALLS_PENDING};
-use crate::protocol::{PING_AFTER, PONG_TIMEOUT, Protocol, REQUEST};
+use crate::preface::{PING_AFTER, PONG_TIMEOUT, Protocol, REQUEST};
 use crate::turn::{self, Quota, TurnEnd};
 
 /// How often deadlines are checked while there are calls.
@@ -82,15 +83,15 @@ pub(crate) struct Closed {
 pub(crate) enum SendError {
     /// The connection is closed; another may be opened.
     Closed,
-    /// A limit is reached; the text names it.
-    Full(String),
+    /// A limit is reached.
+    Full(Limit),
 }
 
 impl Connection {
     /// Creates a connection that accepts calls before [`run`] has established it.
     pub(crate) fn new(protocol: Protocol) -> Arc<Self> {
         let mut outbox = SendQueue::default();
-        outbox.push_raw(&protocol.preface());
+        outbox.push_raw(&protocol.preface(Format::One));
         Arc::new(Self {
             protocol,
             state: Mutex::new(State {
@@ -125,13 +126,11 @@ impl Connection {
         }
         let calls_max = self.protocol.calls_max();
         if state.calls.len() >= calls_max {
-            let text = format!("{calls_max} {CALLS_PENDING}");
-            return Err(SendError::Full(text));
+            return Err(SendError::Full(Limit::Calls(calls_max)));
         }
         let queue_max = self.protocol.queue_max();
         if state.queue.len() + message.len() > queue_max {
-            let text = format!("{queue_max} {BYTES_QUEUED}");
-            return Err(SendError::Full(text));
+            return Err(SendError::Full(Limit::QueuedBytes(queue_max)));
         }
         // The ids wrap around after four billion calls, and an old call may still be pending.
         while state.next_id == 0 || state.calls.contains_key(&state.next_id) {
@@ -209,9 +208,9 @@ impl Connection {
         drop(state);
         for call in calls.into_values() {
             let error = if call.end_offset <= written {
-                CallError::OutcomeUnknown(cause.to_owned())
+                CallError::outcome_unknown(cause)
             } else {
-                CallError::NotSent(cause.to_owned())
+                CallError::not_sent(cause)
             };
             let _ = call.reply.send(Err(error));
         }
@@ -245,7 +244,7 @@ impl Future for ResponseFuture {
         let answered = ready!(Pin::new(&mut self.response).poll(cx));
         self.is_done = true;
         // The connection owns the sender, and answers every call before it drops it.
-        let gone = || Err(CallError::OutcomeUnknown("the connection was closed".to_owned()));
+        let gone = || Err(CallError::outcome_unknown("the connection was closed"));
         Poll::Ready(answered.unwrap_or_else(|_| gone()))
     }
 }
@@ -503,8 +502,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<T> {
         drop(guard);
         for call in expired {
             // Not `NotSent`: a request that is still queued will be sent.
-            let error =
-                CallError::OutcomeUnknown("timed out waiting for the server's response".to_owned());
+            let error = CallError::outcome_unknown("timed out waiting for the server's response");
             let _ = call.reply.send(Err(error));
         }
         None

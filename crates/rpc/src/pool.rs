@@ -8,16 +8,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::{Error, Text};
+use protocol::{Call, FeatureLevel, Leveled as _};
 use tls::Tls;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
-use wire::compact;
 
+use crate::agreement::{self, Agreement};
 use crate::dialer::Dialer;
-use crate::envelope::RequestMessage;
 use crate::outbound::{self, Connection, OnDrop, ResponseFuture, SendError};
-use crate::protocol::Protocol;
+use crate::preface::Protocol;
 use crate::{
     ByteStream, CallError, Envelope, Hop, Request, Response, RestoreOptions, RestoreSummary,
     RpcClient, SaveOptions, ServerAddress, ServerError, SnapshotStream, snapshots,
@@ -57,6 +57,9 @@ const RAFT_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// How long a shutdown waits for snapshots that are being sent.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How many connections a call tries. The first may just have been closed because it was idle; the next one is new.
+const SEND_ATTEMPTS: usize = 3;
 
 /// The number of slots above which those without an open connection are removed.
 const SLOTS_MAX: usize = 4096;
@@ -104,9 +107,11 @@ fn requests_key(server: &ServerAddress) -> SlotKey {
 }
 
 /// The latest connection to a server for one protocol.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Slot {
     connection: Arc<Connection>,
+    /// Never polled for Raft messages, which have a format of their own.
+    agreement: Agreement,
     /// The number of consecutive failed attempts before this one.
     failures: u32,
 }
@@ -142,11 +147,18 @@ impl Pool {
     ) -> impl Future<Output = Result<Bytes, CallError>> + Send + 'static {
         let deadline = Instant::now() + RAFT_TIMEOUT;
         let key = SlotKey::new(address, Protocol::Raft, "");
-        let response =
-            self.send(&key, message, deadline, OnDrop::Ignore).map_err(|error| match error {
-                CallError::NotSent(reason) => CallError::NotSent(format!("{node}: {reason}")),
-                CallError::OutcomeUnknown(_) | CallError::Server(_) => error,
+        let attempt = |_| {
+            let sent = self.slot(&key).and_then(|slot| {
+                self.send(&key, &slot.connection, message.clone(), deadline, OnDrop::Ignore)
             });
+            sent.transpose()
+        };
+        let sent =
+            (0..SEND_ATTEMPTS).find_map(attempt).unwrap_or_else(|| Err(closes_at_once(&key)));
+        let response = sent.map_err(|error| match error {
+            CallError::NotSent(reason) => CallError::not_sent(format!("{node}: {reason}")),
+            CallError::OutcomeUnknown(_) | CallError::Server(_) => error,
+        });
         let pool = self.clone();
         async move {
             let response = response?.await;
@@ -168,6 +180,11 @@ impl Pool {
     /// Returns the latest connection for requests to this server, without opening one.
     pub(crate) fn requests_connection(&self, server: &ServerAddress) -> Option<Arc<Connection>> {
         self.latest(&requests_key(server))
+    }
+
+    /// Returns the level that the connection for requests to this server has agreed on. It is opened if necessary.
+    pub(crate) async fn level_of(&self, server: &ServerAddress) -> Result<FeatureLevel, CallError> {
+        self.slot(&requests_key(server))?.agreement.await.map_err(CallError::NotSent)
     }
 
     fn latest(&self, key: &SlotKey) -> Option<Arc<Connection>> {
@@ -200,41 +217,41 @@ impl Pool {
         self.0.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends a request on the connection to this server, which is opened if necessary.
+    /// Queues a message. `None` if the connection is closed, so that another must be opened.
     fn send(
         &self,
         key: &SlotKey,
+        connection: &Arc<Connection>,
         message: Bytes,
         deadline: Instant,
         on_drop: OnDrop,
-    ) -> Result<ResponseFuture, CallError> {
+    ) -> Result<Option<ResponseFuture>, CallError> {
         let request_max = key.protocol.request_max();
         if message.len() > request_max {
             // Servers refuse larger requests.
             let text = format!("request exceeds the maximum of {request_max} bytes");
             return Err(ServerError::Failed(Error::Invalid(text)).into());
         }
-        // The connection may just have been closed because it was idle. The next one is new.
-        for _ in 0..3 {
-            let connection = self.connection(key)?;
-            match connection.send(message.clone(), deadline, on_drop) {
-                Ok(response) => return Ok(response),
-                Err(SendError::Full(text)) => return Err(CallError::NotSent(text)),
-                Err(SendError::Closed) => self.remove_closed(key, &connection),
+        match connection.send(message, deadline, on_drop) {
+            Ok(response) => Ok(Some(response)),
+            Err(SendError::Full(limit)) => Err(CallError::NotSent(limit.error())),
+            Err(SendError::Closed) => {
+                self.remove_closed(key, connection);
+                Ok(None)
             }
         }
-        Err(CallError::NotSent(format!("connections to {} close immediately", key.address)))
     }
 
-    fn connection(&self, key: &SlotKey) -> Result<Arc<Connection>, CallError> {
+    /// Returns the connection for this key, which is opened if necessary.
+    fn slot(&self, key: &SlotKey) -> Result<Slot, CallError> {
         let mut slots = self.slots();
         if slots.is_closed {
-            return Err(CallError::NotSent("this agent is stopping".to_owned()));
+            return Err(CallError::not_sent("this agent is stopping"));
         }
         let mut failures = 0;
         if let Some(slot) = slots.by_server.get(key) {
             match slot.connection.closed() {
-                None => return Ok(Arc::clone(&slot.connection)),
+                None => return Ok(slot.clone()),
                 Some(closed) if closed.was_connected => {}
                 Some(closed) => {
                     let config = &self.0.config;
@@ -243,7 +260,7 @@ impl Pool {
                         .saturating_mul(1 << slot.failures.min(16))
                         .min(config.retry_delay_max);
                     if closed.at.elapsed() < delay {
-                        return Err(CallError::NotSent(closed.reason));
+                        return Err(CallError::not_sent(closed.reason));
                     }
                     failures = slot.failures + 1;
                 }
@@ -261,9 +278,10 @@ impl Pool {
         // Removes finished tasks.
         while slots.tasks.try_join_next().is_some() {}
         slots.tasks.spawn_on(task, &self.0.runtime);
-        let slot = Slot { connection: Arc::clone(&connection), failures };
-        slots.by_server.insert(key.clone(), slot);
-        Ok(connection)
+        let agreement = agreement::start(Arc::clone(&connection), self.0.config.response_timeout);
+        let slot = Slot { connection, agreement, failures };
+        slots.by_server.insert(key.clone(), slot.clone());
+        Ok(slot)
     }
 
     /// Removes a connection that accepts no more calls, so that the next call opens another.
@@ -292,31 +310,38 @@ impl Pool {
         }
     }
 
-    /// Encodes a request at once, so that the future needs no room for it. The first poll sends it.
-    fn request(
+    /// Sends a call in the format that its connection has agreed on. The first poll sends it, unless the connection is new.
+    ///
+    /// The call is boxed and dropped once it is sent, so that the future of a blocking query needs no room for it.
+    async fn request(
         self,
-        server: &ServerAddress,
-        message: &RequestMessage,
-    ) -> impl Future<Output = Result<Response, CallError>> + use<> {
-        let response_timeout = self.response_timeout(&message.request);
-        let on_drop = if matches!(&message.request, Request::Read(_, options) if options.index > 0)
-        {
-            OnDrop::Cancel
-        } else {
-            OnDrop::Ignore
-        };
-        let (mut key, is_urgent) = (requests_key(server), message.request.is_urgent());
-        let encoded = compact::to_vec(message).map_err(|error| outcome_unknown(error.to_string()));
-        async move {
-            let deadline = Instant::now() + response_timeout;
-            let message = Bytes::from(encoded?);
-            key.is_bypass = is_urgent && self.latest(&key).is_some_and(|it| it.is_congested());
-            let response = self.send(&key, message, deadline, on_drop)?;
-            let response = response.await?;
-            let answer: Result<Response, ServerError> =
-                response.decode().await.map_err(|error| outcome_unknown(error.to_string()))?;
-            Ok(answer?)
+        mut key: SlotKey,
+        node: Text,
+        call: Box<Call>,
+    ) -> Result<Response, CallError> {
+        let deadline = Instant::now() + self.response_timeout(&call.request);
+        let is_blocking = matches!(&call.request, Request::Read(_, options) if options.index > 0);
+        let on_drop = if is_blocking { OnDrop::Cancel } else { OnDrop::Ignore };
+        key.is_bypass =
+            call.request.is_urgent() && self.latest(&key).is_some_and(|it| it.is_congested());
+        for _ in 0..SEND_ATTEMPTS {
+            let Slot { connection, agreement, .. } = self.slot(&key)?;
+            let level = agreement.await.map_err(CallError::NotSent)?;
+            // The server would skip the fields that it lacks, and gossip may not know of its downgrade yet.
+            call.request
+                .level()
+                .require([(&*node.to_str_lossy(), Some(level))])
+                .map_err(ServerError::Failed)?;
+            let message = call.encode(level).map_err(|it| CallError::not_sent(it.to_string()))?;
+            if let Some(response) =
+                self.send(&key, &connection, message.into(), deadline, on_drop)?
+            {
+                drop(call);
+                let reply = response.await?.decode(level.format()).await;
+                return Ok(reply.map_err(|error| CallError::outcome_unknown(error.to_string()))??);
+            }
         }
+        Err(closes_at_once(&key))
     }
 
     /// How long the server may take to respond.
@@ -332,8 +357,8 @@ impl Pool {
     }
 }
 
-fn outcome_unknown(text: String) -> CallError {
-    CallError::OutcomeUnknown(text)
+fn closes_at_once(key: &SlotKey) -> CallError {
+    CallError::not_sent(format!("connections to {} close immediately", key.address))
 }
 
 impl RpcClient for Pool {
@@ -353,7 +378,8 @@ impl RpcClient for Pool {
         request: Request,
         envelope: Envelope,
     ) -> BoxFuture<'static, Result<Response, CallError>> {
-        Box::pin(self.clone().request(server, &RequestMessage { hop, request, envelope }))
+        let call = Box::new(envelope.wrap(hop, request));
+        Box::pin(self.clone().request(requests_key(server), server.node.as_str().into(), call))
     }
 
     fn save(

@@ -10,13 +10,14 @@ use futures::future::BoxFuture;
 use model::{
     Command, CommandResponse, Error, Operation, OperationResponse, ReadRequest, ReadResponse, Text,
 };
+use protocol::Leveled as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::{
     Backend, ByteStream, CallError, Hop, OperateOptions, ReadOptions, Request, Response,
     RestoreOptions, RestoreSummary, RpcClient, SaveOptions, ServerAddress, ServerError, ServerList,
-    SnapshotStream, WithMeta, WriteOptions, call_with_level,
+    SnapshotStream, WithMeta, WriteOptions, forward,
 };
 
 mod wan_path;
@@ -94,8 +95,7 @@ impl RemoteBackend {
 
     async fn ping(&self, server: &ServerAddress) -> Result<(), CallError> {
         let ping = self.client.call(server, Hop::First, Request::Ping);
-        let timed_out =
-            || Err(CallError::OutcomeUnknown("the server did not respond to a ping".to_owned()));
+        let timed_out = || Err(CallError::outcome_unknown("the server did not respond to a ping"));
         let response = timeout(PING_TIMEOUT, ping).await;
         response.unwrap_or_else(|_| timed_out()).map(drop)
     }
@@ -142,10 +142,7 @@ impl RemoteBackend {
             let server = self.server_for(&request)?;
             let is_foreign = server.is_outside(request.datacenter());
             let is_idempotent = request.is_idempotent();
-            let level = self.servers().level_of(&server);
-            let result =
-                call_with_level(&*self.client, &server, level, Hop::First, request, build).await;
-            let error = match result {
+            let error = match forward(&*self.client, &server, Hop::First, request).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
@@ -224,11 +221,16 @@ fn is_server_fault(error: &CallError, is_foreign: bool) -> bool {
     match error {
         // The error is that of another datacenter. The next server would wait for the same dead link again.
         CallError::Server(ServerError::Failed(Error::Remote(_))) if is_foreign => false,
-        // Every server forwards to the same leader.
-        CallError::Server(ServerError::Failed(error)) if error.retry_after().is_some() => false,
         CallError::Server(ServerError::Failed(error)) => match error.kind() {
-            Error::NoLeader | Error::Unavailable(_) | Error::Internal(_) => true,
-            Error::NoServers
+            Error::NoLeader
+            | Error::Unavailable(_)
+            | Error::Busy(_)
+            | Error::ServerTooOld(_)
+            | Error::Internal(_) => true,
+            // Every server forwards to the same leader.
+            Error::Overloaded { .. }
+            | Error::AclsDisabled
+            | Error::NoServers
             | Error::NoPath
             | Error::PermissionDenied
             | Error::PermissionDeniedBecause(_)
@@ -250,10 +252,8 @@ fn caller_error(error: CallError, is_idempotent: bool) -> Error {
     match error {
         CallError::Server(ServerError::Failed(error)) => error.into_remote(),
         CallError::Server(ServerError::NotLeader) => Error::NoLeader.into_remote(),
-        CallError::NotSent(reason) => Error::Unavailable(reason).into_remote(),
-        CallError::OutcomeUnknown(reason) if is_idempotent => {
-            Error::Unavailable(reason).into_remote()
-        }
+        CallError::NotSent(reason) => reason.into_remote(),
+        CallError::OutcomeUnknown(reason) if is_idempotent => reason.into_remote(),
         // The connection to the server broke; the error text says that the write may have been applied.
         CallError::OutcomeUnknown(reason) => {
             tracing::warn!(
@@ -351,9 +351,9 @@ impl Backend for RemoteBackend {
             let restored = calls.restore(&server, Hop::First, options, archive).await;
             restored.map_err(|mut error| {
                 if !dry_run && let CallError::OutcomeUnknown(reason) = &mut error {
-                    *reason = format!(
+                    *reason = Error::Unavailable(format!(
                         "lost the connection to the server during the restore ({reason}): it was applied completely or not at all; it is safe to retry"
-                    );
+                    ));
                 }
                 backend.snapshot_error(&server, &datacenter, error)
             })

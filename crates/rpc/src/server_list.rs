@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-use model::{Error, FeatureLevel};
+use model::Error;
+use protocol::FeatureLevel;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};

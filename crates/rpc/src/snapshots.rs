@@ -10,11 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use protocol::{Format, Reply, ReplyValue, SnapshotRequest};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
 use tokio::time::{Instant, timeout};
-use wire::compact;
 
 use crate::dialer::MaybeTlsStream;
 use crate::frame::{self, Frame, HEADER_SIZE, Kind, PAYLOAD_MAX};
@@ -22,7 +20,7 @@ use crate::frame_io::FrameIo;
 use crate::message::Message;
 use crate::outbound::Connection;
 use crate::pool::Pool;
-use crate::protocol::{PROGRESS_INTERVAL, Protocol};
+use crate::preface::{PROGRESS_INTERVAL, Protocol};
 use crate::{
     ByteStream, CallError, CheckedSender, Hop, Meta, RestoreOptions, RestoreSummary, RpcHandler,
     SaveOptions, ServerAddress, ServerError, SnapshotStream, StreamError, byte_stream,
@@ -42,13 +40,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The largest response. Only that to a dry run takes more than one frame.
 const RESPONSE_MAX: usize = 16 << 20;
-
-/// The first message on a snapshot connection.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum SnapshotRequest {
-    Save(Hop, SaveOptions),
-    Restore(Hop, RestoreOptions),
-}
 
 /// Reads frames.
 struct FrameReader<R> {
@@ -89,14 +80,19 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 
     /// Reads and decodes a response.
-    async fn response<V: DeserializeOwned + Send + 'static>(&mut self) -> Result<V, String> {
+    async fn response<V: ReplyValue>(
+        &mut self,
+        format: Format,
+    ) -> Result<Result<V, ServerError>, String> {
         let mut message = Message::default();
         while message.len() < RESPONSE_MAX {
             let (kind, payload) = self.next(READ_TIMEOUT).await?;
             message.append(&payload, PAYLOAD_MAX);
             match kind {
                 Kind::ResponsePart => {}
-                Kind::Response => return message.decode().await.map_err(|error| error.to_string()),
+                Kind::Response => {
+                    return message.decode(format).await.map_err(|error| error.to_string());
+                }
                 _ => return Err(format!("unexpected frame of kind {kind:?} from the server")),
             }
         }
@@ -127,9 +123,13 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         self.write(&bytes).await
     }
 
-    async fn send_value<V: Serialize>(&mut self, kind: Kind, value: &V) -> Result<(), String> {
-        let payload = compact::to_vec(value).map_err(|error| error.to_string())?;
-        let mut payload = &payload[..];
+    async fn respond<V: ReplyValue>(&mut self, reply: Reply<V>) -> Result<(), String> {
+        let mut payload = Vec::new();
+        reply.write(Some(&mut payload), usize::MAX).map_err(|error| error.to_string())?;
+        self.send_message(Kind::Response, &payload).await
+    }
+
+    async fn send_message(&mut self, kind: Kind, mut payload: &[u8]) -> Result<(), String> {
         while kind == Kind::Response && payload.len() > PAYLOAD_MAX {
             let (part, rest) = payload.split_at(PAYLOAD_MAX);
             self.send(Kind::ResponsePart, part).await?;
@@ -211,23 +211,25 @@ async fn receive<R: AsyncRead + Unpin>(incoming: &mut FrameReader<R>, sender: &C
 
 type FramedHalves = (FrameReader<ReadHalf<MaybeTlsStream>>, FrameWriter<WriteHalf<MaybeTlsStream>>);
 
-/// Connects to a server and sends the request.
+/// Connects to a server and sends the request, in the format of the connection for other requests.
 async fn open(
     pool: &Pool,
     server: &ServerAddress,
     request: &SnapshotRequest,
-) -> Result<FramedHalves, CallError> {
+) -> Result<(FramedHalves, Format), CallError> {
+    let format = pool.level_of(server).await?.format();
     let connected = pool.dialer().dial(server.address, &server.datacenter).await;
-    let (read, write) = split(connected.map_err(CallError::NotSent)?);
+    let (read, write) = split(connected.map_err(CallError::not_sent)?);
     let incoming =
         FrameReader { io: FrameIo::new(read), requests: pool.requests_connection(server) };
     let mut outgoing = FrameWriter(write);
     let sent = async {
-        outgoing.write(&Protocol::Snapshot.preface()).await?;
-        outgoing.send_value(Kind::Request, request).await
+        outgoing.write(&Protocol::Snapshot.preface(format)).await?;
+        let message = request.encode(format).map_err(|error| error.to_string())?;
+        outgoing.send_message(Kind::Request, &message).await
     };
-    sent.await.map_err(CallError::OutcomeUnknown)?;
-    Ok((incoming, outgoing))
+    sent.await.map_err(CallError::outcome_unknown)?;
+    Ok(((incoming, outgoing), format))
 }
 
 /// Requests a snapshot from a server.
@@ -238,9 +240,9 @@ pub(crate) async fn save(
     options: SaveOptions,
 ) -> Result<SnapshotStream, CallError> {
     let request = SnapshotRequest::Save(hop, options);
-    let (mut incoming, outgoing) = open(&pool, &server, &request).await?;
-    let response = incoming.response().await;
-    let answer: Result<Meta, ServerError> = response.map_err(CallError::OutcomeUnknown)?;
+    let ((mut incoming, outgoing), format) = open(&pool, &server, &request).await?;
+    let response = incoming.response(format).await;
+    let answer: Result<Meta, ServerError> = response.map_err(CallError::outcome_unknown)?;
     let meta = answer?;
     let (sender, archive) = byte_stream();
     // The task may be aborted with the pool.
@@ -267,10 +269,10 @@ pub(crate) async fn restore(
     mut archive: ByteStream,
 ) -> Result<RestoreSummary, CallError> {
     let request = SnapshotRequest::Restore(hop, options);
-    let (mut incoming, mut outgoing) = open(&pool, &server, &request).await?;
+    let ((mut incoming, mut outgoing), format) = open(&pool, &server, &request).await?;
     let mut is_sent = false;
     let response = {
-        let mut response = pin!(incoming.response());
+        let mut response = pin!(incoming.response(format));
         tokio::select! {
             biased;
             // The response may come before all is sent, as when the beginning is invalid.
@@ -287,17 +289,17 @@ pub(crate) async fn restore(
     };
     let answer: Result<RestoreSummary, ServerError> = match response {
         Ok(answer) => answer,
-        Err(error) if is_sent => return Err(CallError::OutcomeUnknown(error)),
+        Err(error) if is_sent => return Err(CallError::outcome_unknown(error)),
         Err(error) => {
             let text = format!("{error} before all of the snapshot was sent; nothing was changed");
-            return Err(CallError::OutcomeUnknown(text));
+            return Err(CallError::outcome_unknown(text));
         }
     };
     Ok(answer?)
 }
 
 /// Serves a snapshot connection, and returns the reason why it ended.
-pub(crate) async fn serve<T>(io: T, handler: Arc<dyn RpcHandler>) -> String
+pub(crate) async fn serve<T>(io: T, format: Format, handler: Arc<dyn RpcHandler>) -> String
 where
     T: AsyncRead + AsyncWrite + Unpin,
 {
@@ -309,11 +311,10 @@ where
         if kind != Kind::Request {
             return Err(format!("unexpected frame of kind {kind:?} instead of a request"));
         }
-        let request: SnapshotRequest =
-            compact::from_slice(&payload).map_err(|error| error.to_string())?;
+        let request = SnapshotRequest::decode(&payload).map_err(|error| error.to_string())?;
         match request {
             SnapshotRequest::Save(hop, options) => {
-                let saving = send_snapshot(handler.save(hop, options), &mut outgoing);
+                let saving = send_snapshot(handler.save(hop, options), format, &mut outgoing);
                 tokio::select! {
                     biased;
                     sent = saving => sent,
@@ -340,7 +341,7 @@ where
                 };
                 let interval = if hop == Hop::Wan { PROGRESS_INTERVAL } else { PING_INTERVAL };
                 let done = outgoing.ping_during(work, interval).await?;
-                outgoing.send_value(Kind::Response, &done).await
+                outgoing.respond(Reply::new(done, format)).await
             }
         }
     };
@@ -360,17 +361,14 @@ where
 
 async fn send_snapshot<W: AsyncWrite + Unpin>(
     saving: impl Future<Output = Result<SnapshotStream, ServerError>>,
+    format: Format,
     outgoing: &mut FrameWriter<W>,
 ) -> Result<(), String> {
     match outgoing.ping_during(saving, PING_INTERVAL).await? {
         Ok(SnapshotStream { meta, mut archive }) => {
-            let response: Result<Meta, ServerError> = Ok(meta);
-            outgoing.send_value(Kind::Response, &response).await?;
+            outgoing.respond(Reply::new(Ok(meta), format)).await?;
             outgoing.send_stream(&mut archive).await
         }
-        Err(rejection) => {
-            let response: Result<Meta, ServerError> = Err(rejection);
-            outgoing.send_value(Kind::Response, &response).await
-        }
+        Err(rejection) => outgoing.respond(Reply::<Meta>::new(Err(rejection), format)).await,
     }
 }

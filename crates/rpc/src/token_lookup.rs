@@ -1,6 +1,6 @@
 //! Token lookups, which work with servers of every release.
 
-use model::{Error, FeatureLevel, Operation, OperationResponse, ResolvedToken, Text};
+use model::{Error, Operation, OperationResponse, ResolvedToken, Text};
 
 use crate::{Cluster, OperateOptions};
 
@@ -13,7 +13,7 @@ impl Cluster {
         let options = OperateOptions { token, ..OperateOptions::default() };
         let mut result =
             self.operate(Operation::ResolveRules(Text::default()), options.clone()).await;
-        if result.as_ref().is_err_and(FeatureLevel::is_refusal) {
+        if result.as_ref().is_err_and(Error::is_server_too_old) {
             result = self.operate(Operation::ResolveToken, options).await;
         }
         let OperationResponse::Policy(resolved) = result? else {

@@ -42,7 +42,6 @@ pub(crate) fn call(
     span.add_int("server.port", server.address.port().into());
     span.add_text("consul.server.node", server.node.clone());
     span.add_text("consul.server.datacenter", server.datacenter.clone());
-    // The envelope for an older server stays empty.
     if let Some(parent) = &mut envelope.trace {
         *parent = span.context();
     }
@@ -80,11 +79,11 @@ fn server_error_type(error: &ServerError) -> &'static str {
         Error::PermissionDenied | Error::PermissionDeniedBecause(_) => "permission_denied",
         Error::AclNotFound => "acl_not_found",
         Error::NotFound(_) => "not_found",
-        Error::Invalid(_) => "invalid",
+        Error::Invalid(_) | Error::AclsDisabled => "invalid",
         Error::Restored => "restored",
         Error::OutcomeUnknown => "outcome_unknown",
-        Error::Unavailable(_) if error.retry_after().is_some() => "rate_limited",
-        Error::Unavailable(_) => "unavailable",
+        Error::Overloaded { .. } => "rate_limited",
+        Error::Unavailable(_) | Error::Busy(_) | Error::ServerTooOld(_) => "unavailable",
         Error::Internal(_) | Error::Remote(_) => "internal",
     }
 }

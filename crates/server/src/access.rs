@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use acl::{DenialLog, legacy};
 use model::{
-    Access, Error, Grant, MANAGEMENT, Permissions, Policy, ResolvedToken, Text, TokenCheck,
+    Access, Error, Grant, Permissions, Policy, ResolvedToken, Text, TokenCheck, TokenKind,
 };
 use rpc::Hop;
 use scheduler::Priority;
@@ -136,7 +136,7 @@ impl Resolver {
             if number % YIELD_INTERVAL == YIELD_INTERVAL - 1 {
                 tokio::task::yield_now().await;
             }
-            if row.kind != MANAGEMENT && !row.rules.is_empty() {
+            if row.kind != TokenKind::Management && !row.rules.is_empty() {
                 broken +=
                     usize::from(self.policies.get(row, &self.local.config.acl).await.is_err());
             }

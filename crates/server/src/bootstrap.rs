@@ -400,7 +400,7 @@ async fn ask(
     match local.rpc.call(&server.address(), Hop::First, request).await? {
         Response::Operate(outcome) => Ok(outcome),
         Response::Read(_) | Response::Write(_) | Response::Ping => {
-            Err(CallError::OutcomeUnknown("unexpected response type".to_owned()))
+            Err(CallError::outcome_unknown("unexpected response type"))
         }
     }
 }

@@ -14,7 +14,7 @@ pub(crate) mod repair;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use consensus::NodeId;
-use model::FeatureLevel;
+use protocol::FeatureLevel;
 use rpc::ServerAddress;
 
 pub(crate) use self::history::History;

@@ -73,12 +73,10 @@ impl Datacenters {
     /// has taken over the address of another one.
     pub(crate) fn admit(&self, hop: Hop, datacenter: &[u8]) -> Result<Hop, ServerError> {
         match hop {
-            Hop::First | Hop::FirstFrom(_) => Ok(Hop::First),
-            Hop::Forwarded | Hop::ForwardedFrom(_) => Ok(Hop::Forwarded),
-            Hop::Wan | Hop::WanFrom(_) if datacenter == self.local.config.datacenter.as_bytes() => {
-                Ok(Hop::First)
-            }
-            Hop::Wan | Hop::WanFrom(_) => Err(ServerError::NotLeader),
+            Hop::First => Ok(Hop::First),
+            Hop::Forwarded => Ok(Hop::Forwarded),
+            Hop::Wan if datacenter == self.local.config.datacenter.as_bytes() => Ok(Hop::First),
+            Hop::Wan => Err(ServerError::NotLeader),
         }
     }
 }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use consensus::{NodeId, Peer};
 use gossip::{Gossip, Member, Status, TagsError};
-use model::FeatureLevel;
+use protocol::FeatureLevel;
 use rpc::ServerAddress;
 
 pub(crate) use crate::levels::require as require_level;

@@ -14,7 +14,7 @@ use rpc::{
 };
 
 use crate::core::Core;
-use crate::{access, downgrade, operate, read, restore, save, write};
+use crate::{access, acl, operate, read, restore, save, write};
 
 /// Serves in-process requests.
 pub(crate) struct LocalBackend(pub(crate) Arc<Core>);
@@ -103,24 +103,20 @@ impl RpcHandler for MemberHandler {
         request: Request,
     ) -> BoxFuture<'static, Result<Response, ServerError>> {
         let core = Arc::clone(&self.0);
-        let level = hop.sender_level();
         let hop = match core.datacenters.admit(hop, request.datacenter()) {
             Ok(hop) => hop,
             Err(error) => return Box::pin(std::future::ready(Err(error))),
         };
         match request {
             Request::Read(request, options) => Box::pin(async move {
-                let result = read::read(&core, hop, &request, &options).await?;
-                Ok(downgrade::for_level(Response::Read(result), level).await)
+                read::read(&core, hop, &request, &options).await.map(Response::Read)
             }),
             Request::Write(command, options) => Box::pin(async move {
-                downgrade::acl::check_update(&core, hop, &command, &options, level).await?;
-                let reply = write::write(&core, hop, command, options).await?;
-                Ok(downgrade::for_level(Response::Write(reply), level).await)
+                acl::older_senders::check_update(&core, hop, &command, &options).await?;
+                write::write(&core, hop, command, options).await.map(Response::Write)
             }),
             Request::Operate(operation, options) => Box::pin(async move {
-                let outcome = operate::operate(&core, hop, operation, options).await?;
-                Ok(downgrade::for_level(Response::Operate(outcome), level).await)
+                operate::operate(&core, hop, operation, options).await.map(Response::Operate)
             }),
             Request::Ping => Box::pin(std::future::ready(Ok(Response::Ping))),
         }

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use futures::future::{join_all, join3};
 use gossip::{KeyOperation, KeyReport, Status};
-use model::{Error, FeatureLevel, KeyringPool, KeyringVerb, Operation, OperationResponse, Text};
+use model::{Error, KeyringPool, KeyringVerb, Operation, OperationResponse, Text};
+use protocol::FeatureLevel;
 use rpc::{Hop, OperateOptions, Request, Response};
 use tokio::time::timeout;
 

@@ -16,7 +16,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use model::{Command, Error, Lane, LaneUsage};
-use rpc::Source;
 use store::View;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -68,7 +67,7 @@ impl Claim {
         };
         Self {
             lane,
-            writer: Source::current().map_or(Writer::Leader, Writer::Client),
+            writer: rpc::current_source().map_or(Writer::Leader, Writer::Client),
             operations: operations.max(1) as u64,
             limit: if is_exempt { 0 } else { view.lane_limit(lane) },
         }

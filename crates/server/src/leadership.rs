@@ -222,7 +222,7 @@ impl LeaderTracker {
     }
 
     /// Reports a leader whose heartbeats arrive, but which requests don't reach. Callers only get `No cluster leader`.
-    pub(crate) fn report_unreachable(&self, leader: &Leader, reason: &str) {
+    pub(crate) fn report_unreachable(&self, leader: &Leader, reason: &model::Error) {
         metrics::FORWARDS_FAILED.increment(1);
         let now = Instant::now();
         let mut warned = self.forward_warning.lock().unwrap_or_else(PoisonError::into_inner);

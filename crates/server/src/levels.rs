@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use consensus::{NodeId, SideFile};
 use gossip::{Gossip, Member, Status};
-use model::{Error, FeatureLevel};
+use model::Error;
+use protocol::FeatureLevel;
 use tokio::time::timeout;
 
 use crate::directory::{self, ServerInfo};
@@ -217,7 +218,7 @@ fn decode(text: &str) -> Reports {
 #[cfg(test)]
 mod tests {
     use consensus::Peer;
-    use model::FeatureLevel::{Five, Four, Three};
+    use protocol::FeatureLevel::{Five, Four, Three};
 
     use super::*;
 

@@ -20,7 +20,6 @@ mod coordinates;
 mod core;
 mod datacenters;
 mod directory;
-mod downgrade;
 mod failover;
 mod handlers;
 mod keyring;

@@ -88,7 +88,7 @@ impl Machine {
         for Committed { index, term, payload } in batch {
             match payload {
                 Payload::Command(bytes) => {
-                    let entry = wire::compact::from_slice(&bytes).map_err(|error| {
+                    let entry = protocol::log::decode(&bytes).map_err(|error| {
                         MachineError::new(format!("cannot decode log entry {index}: {error}"))
                     })?;
                     replies.push(Box::new(self.apply_entry(index, term, entry).await));
@@ -236,7 +236,7 @@ mod tests {
         let replaced = Arc::new(watch::Sender::new(0));
         let mut machine = Machine::new(Store::new(), 8, replaced, Arc::default(), Arc::default());
         let entry = LogEntry { at_ms: 1, command: Command::TombstoneReap(0) };
-        let bytes = wire::compact::to_vec(&entry).unwrap();
+        let bytes = protocol::log::encode(entry).unwrap();
         let other = tokio::spawn(async {});
         for index in 1..=16 {
             let payload = Payload::Command(bytes.clone().into());

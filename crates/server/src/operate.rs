@@ -6,6 +6,7 @@ use model::{
     Error, Index, NewEvent, Operation, OperationResponse, Peers, RaftConfiguration, RaftServer,
     TokenCheck, Uuid,
 };
+use protocol::Leveled as _;
 use rpc::{Consistency, Hop, OperateOptions, Request, Response, ServerError};
 
 use crate::access::{self, source};
@@ -149,15 +150,16 @@ async fn operate_local(
             leader::kv_replication::status(&core.local, &core.duties.kv_replication, &permissions),
         )),
         Operation::ResolveToken | Operation::ResolveRules(_) => {
-            let resolved = if source::is_remote_lookup(operation, options) {
+            let mut resolved = if source::is_remote_lookup(operation, options) {
                 source::grant(core, operation, &options.token).await?
             } else {
                 core.resolver
                     .grant(hop, &options.token, core.local.config.datacenter.as_bytes())
                     .await?
             };
-            let is_older = matches!(operation, Operation::ResolveToken);
-            let resolved = if is_older { resolved.for_older_members() } else { resolved };
+            if matches!(operation, Operation::ResolveToken) {
+                protocol::format1::reduce_token(&mut resolved);
+            }
             Ok(OperationResponse::Policy(Box::new(resolved)))
         }
         Operation::AclVersion(known) => {

@@ -5,9 +5,9 @@
 
 use gocompat::{GoDuration, go_quoted};
 use model::{
-    AclToken, CLIENT, CRITICAL, Command, Deregistration, Error, KvOp, KvReplicationOp, KvVerb,
-    MANAGEMENT, NodeCoordinate, Permissions, PreparedQuery, REDACTED_TOKEN, RULES_ELSEWHERE,
-    Registration, Session, Text, TxnOp, parse_typed_uuid, parse_uuid,
+    AclToken, CRITICAL, Command, Deregistration, Error, KvOp, KvReplicationOp, KvVerb,
+    NodeCoordinate, Permissions, PreparedQuery, REDACTED_TOKEN, RULES_ELSEWHERE, Registration,
+    Session, Text, TokenKind, TxnOp, parse_typed_uuid, parse_uuid,
 };
 
 use scheduler::Priority;
@@ -215,10 +215,10 @@ fn check_token(token: &mut AclToken) -> Result<(), Error> {
             "Cannot use legacy endpoint to copy or modify a non-legacy token; use /v1/acl/token",
         ));
     }
-    if token.kind.is_empty() {
-        token.kind = Text::from(CLIENT);
+    if !token.kind.is_legacy() {
+        token.kind = TokenKind::Client;
     }
-    if token.kind != CLIENT && token.kind != MANAGEMENT {
+    if token.kind != TokenKind::Client && token.kind != TokenKind::Management {
         return Err(Error::invalid("Invalid ACL Type"));
     }
     if ROOT_IDS.iter().any(|id| token.id == *id) {
@@ -305,7 +305,7 @@ mod tests {
         // A token written by an older release can still be renamed and cloned.
         let token = AclToken {
             id: Text::from("t"),
-            kind: Text::from(CLIENT),
+            kind: TokenKind::Client,
             rules: unknown.clone(),
             ..AclToken::default()
         };

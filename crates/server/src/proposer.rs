@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus::ProposeError;
 use model::{ApplyResult, Command, CommandResponse, Error, Lane, LogEntry};
+use protocol::Leveled as _;
 
 use crate::clock::LogClock;
 use crate::lanes::{Claim, Lanes};
@@ -58,9 +59,8 @@ impl Proposer {
         }
         let needed_space = space::needed_by(&command);
         let entry = LogEntry { at_ms: self.clock.now_ms(), command };
-        let bytes = wire::compact::to_vec(&entry)
+        let bytes = protocol::log::encode(entry)
             .map_err(|error| Error::Internal(format!("cannot encode a command: {error}")))?;
-        drop(entry);
         let mut permit = self.lanes.enter(claim, bytes.len())?;
         if permit.is_queued() {
             let _span = spans::Span::internal("lane.wait");

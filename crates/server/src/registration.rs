@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::{
-    Check, CheckRole, Command, DERIVED_CHECK, Error, FeatureLevel, HealthNode, Node, Registration,
+    Check, CheckRole, Command, DERIVED_CHECK, Error, HealthNode, Node, Registration,
     RegistrationMode, Service, Session, StateLookup, Text,
 };
 use rpc::Consistency;
@@ -17,11 +17,10 @@ use crate::read::ensure_consistency;
 /// Replaces the node of a registration that must not change it by the stored one.
 pub(crate) fn resolve_kept_node(view: &View, command: &mut Command) {
     if let Command::Register(registration) = command
-        && registration.mode() == RegistrationMode::KeepNode
+        && registration.mode == RegistrationMode::KeepNode
         && let Some(stored) = StateLookup::node(view, &registration.node.name)
     {
         registration.node = Node::clone(&stored);
-        registration.set_mode(RegistrationMode::KeepNode);
     }
 }
 
@@ -55,7 +54,7 @@ pub(crate) fn resolve_derived_checks(view: &View, session: &mut Session) {
 /// Returns whether the command is an agent's registration that would change nothing but indexes.
 pub(crate) async fn is_redundant(core: &Core, command: &Command) -> Result<bool, Error> {
     let Command::Register(registration) = command else { return Ok(false) };
-    if registration.mode() != RegistrationMode::SkipUnchanged
+    if registration.mode != RegistrationMode::SkipUnchanged
         || !is_stored(registration, &core.local.state.view())
     {
         return Ok(false);
@@ -66,7 +65,7 @@ pub(crate) async fn is_redundant(core: &Core, command: &Command) -> Result<bool,
 }
 
 fn is_stored(registration: &Registration, state: &dyn StateLookup) -> bool {
-    let Registration { node, service, checks } = registration;
+    let Registration { node, service, checks, .. } = registration;
     let has_check = |check: &Check| {
         state.check(&check.node, &check.check_id).is_some_and(|stored| {
             let Check { create_index, modify_index, .. } = *stored;
@@ -90,13 +89,8 @@ fn is_stored(registration: &Registration, state: &dyn StateLookup) -> bool {
 /// Removes what an older server would ignore, so that all servers reach the same state.
 pub(crate) fn adapt_to_servers(local: &LocalServer, registration: &mut Registration) {
     let all_have = |level| directory::require_level(local, level).is_ok();
-    let stores_types = all_have(FeatureLevel::Three);
-    registration.set_keeps_unchanged_node(stores_types || all_have(FeatureLevel::Two));
-    if !stores_types {
-        let typed = registration.checks.iter_mut().filter(|check| check.kind_number().is_some());
-        typed.for_each(|check| check.details = None);
-    }
-    if registration.mode() == RegistrationMode::SkipUnchanged {
-        registration.set_mode(RegistrationMode::Write);
+    protocol::format1::adapt_registration(registration, all_have);
+    if registration.mode == RegistrationMode::SkipUnchanged {
+        registration.mode = RegistrationMode::Write;
     }
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::{
-    Command, Error, FeatureLevel, Index, RestoreBegin, RestoreChunk, RestoreCommit, RestorePart,
-    TokenCheck,
+    Command, Error, Index, RestoreBegin, RestoreChunk, RestoreCommit, RestorePart, TokenCheck,
 };
+use protocol::Leveled as _;
 use rpc::{ByteStream, CallError, Hop, RestoreOptions, RestoreSummary, ServerError};
 use store::archive::{
     Chunks, SelectionError, TypeName, UnknownRecords, Verified, resolve_source, resolve_target,
@@ -85,9 +85,9 @@ async fn restore_local(
     let _slot = core.snapshots.admit_upload()?;
 
     let checked = verify_upload(&core.local, options, archive).await?;
-    if let feature @ Some(_) = checked.verified.feature {
-        crate::directory::require_level(&core.local, checked.verified.level)
-            .map_err(|error| FeatureLevel::name_feature(error, feature))?;
+    if let Some(feature) = checked.verified.feature {
+        crate::directory::require_level(&core.local, feature.level)
+            .map_err(|error| error.for_feature(Some(feature.name)))?;
     }
     // Lock only after verification, so that a slow upload blocks no other restore.
     let _one_at_a_time = core.snapshots.try_lock_restore()?;
@@ -115,8 +115,7 @@ fn summarize(verified: &Verified) -> RestoreSummary {
     if let [first, more @ ..] = &verified.warnings[..] {
         tracing::warn!("restore: {first} ({} more in 'consul snapshot inspect')", more.len());
     }
-    skipped.extend(verified.warnings.iter().map(|text| (text.clone(), 0)));
-    RestoreSummary { skipped, preview: None }
+    RestoreSummary { skipped, preview: None, warnings: verified.warnings.clone() }
 }
 
 /// Receives and verifies an archive, off the event loop.
@@ -176,7 +175,14 @@ async fn abort_open_restore(proposer: &Proposer) -> bool {
     // The state machine is expected to reject this commit.
     let refused = proposer.propose(Command::RestoreCommit(nothing)).await;
     // While a majority lacks disk space, the entry is not written.
-    !matches!(refused, Err(Error::NoLeader | Error::OutcomeUnknown | Error::Unavailable(_)))
+    !matches!(
+        refused,
+        Err(Error::NoLeader
+            | Error::OutcomeUnknown
+            | Error::Unavailable(_)
+            | Error::ServerTooOld(_)
+            | Error::Overloaded { .. })
+    )
 }
 
 /// Proposes a restore: begin, chunks, commit.

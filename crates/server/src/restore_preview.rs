@@ -40,5 +40,5 @@ pub(crate) async fn preview(
             .map_err(|_| Error::Internal("the comparison of the snapshot panicked".to_owned()))?,
         SnapshotExecution::InPlace => compare(),
     };
-    Ok(RestoreSummary { skipped: Vec::new(), preview: Some(changes?) })
+    Ok(RestoreSummary { preview: Some(changes?), ..RestoreSummary::default() })
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use consensus::NodeId;
 use model::Error;
+use protocol::Leveled as _;
 use rpc::{CallError, Hop, Request, Response, ServerError};
 use tokio::time::Instant;
 
@@ -59,10 +60,8 @@ impl<'a> LeaderRequest<'a> {
             let now = Instant::now();
             if now >= deadline {
                 return Err(match self.hop {
-                    Hop::First | Hop::FirstFrom(_) | Hop::Wan | Hop::WanFrom(_) => {
-                        ServerError::Failed(Error::NoLeader)
-                    }
-                    Hop::Forwarded | Hop::ForwardedFrom(_) => ServerError::NotLeader,
+                    Hop::First | Hop::Wan => ServerError::Failed(Error::NoLeader),
+                    Hop::Forwarded => ServerError::NotLeader,
                 });
             }
             let mut until = deadline;
@@ -88,11 +87,9 @@ impl<'a> LeaderRequest<'a> {
             return Ok(Some(Target::Local));
         }
         match self.hop {
-            Hop::First | Hop::FirstFrom(_) | Hop::Wan | Hop::WanFrom(_) => {
-                Ok(self.leadership.leader().map(Target::Remote))
-            }
-            Hop::Forwarded | Hop::ForwardedFrom(_) if self.leadership.is_elected() => Ok(None),
-            Hop::Forwarded | Hop::ForwardedFrom(_) => Err(ServerError::NotLeader),
+            Hop::First | Hop::Wan => Ok(self.leadership.leader().map(Target::Remote)),
+            Hop::Forwarded if self.leadership.is_elected() => Ok(None),
+            Hop::Forwarded => Err(ServerError::NotLeader),
         }
     }
 
@@ -143,15 +140,11 @@ pub(crate) async fn target_without_hold(
         return LeaderRequest::new(leadership, Hop::Forwarded).target().await;
     }
     match (hop, leadership.leader()) {
-        (Hop::First | Hop::FirstFrom(_) | Hop::Wan | Hop::WanFrom(_), Some(leader))
-            if leadership.knows_leader() =>
-        {
+        (Hop::First | Hop::Wan, Some(leader)) if leadership.knows_leader() => {
             Ok(Target::Remote(leader))
         }
-        (Hop::First | Hop::FirstFrom(_) | Hop::Wan | Hop::WanFrom(_), _) => {
-            Err(ServerError::Failed(Error::NoLeader))
-        }
-        (Hop::Forwarded | Hop::ForwardedFrom(_), _) => Err(ServerError::NotLeader),
+        (Hop::First | Hop::Wan, _) => Err(ServerError::Failed(Error::NoLeader)),
+        (Hop::Forwarded, _) => Err(ServerError::NotLeader),
     }
 }
 
@@ -169,9 +162,9 @@ pub(crate) enum ForwardOutcome {
 pub(crate) async fn forward_read(
     leadership: &LeaderTracker,
     leader: &Leader,
-    request: impl Fn() -> Request + Send,
+    request: impl FnOnce() -> Request + Send,
 ) -> Result<ForwardOutcome, ServerError> {
-    let call = call_leader(leadership, leader, request).map_err(ServerError::Failed)?;
+    let call = call_leader(leadership, leader, request()).map_err(ServerError::Failed)?;
     tokio::select! {
         biased;
         result = call => outcome(leadership, leader, result),
@@ -184,9 +177,9 @@ pub(crate) async fn forward_read(
 pub(crate) async fn forward_write(
     leadership: &LeaderTracker,
     leader: &Leader,
-    request: impl Fn() -> Request + Send,
+    request: impl FnOnce() -> Request + Send,
 ) -> Result<ForwardOutcome, ServerError> {
-    let call = call_leader(leadership, leader, request).map_err(ServerError::Failed)?;
+    let call = call_leader(leadership, leader, request()).map_err(ServerError::Failed)?;
     let too_late = async {
         leadership.deposed(leader).await;
         tokio::time::sleep(leadership.local.config.rpc_hold_timeout).await;
@@ -199,23 +192,20 @@ pub(crate) async fn forward_write(
 }
 
 /// Sends a request to the leader, with this server's feature level. Fails unless the servers support the request.
-///
-/// `build` runs a second time only if the leader is older than gossip says.
-pub(crate) fn call_leader<'a>(
-    leadership: &'a LeaderTracker,
-    leader: &'a Leader,
-    build: impl Fn() -> Request + Send + 'a,
-) -> Result<impl Future<Output = Result<Response, CallError>> + Send + 'a, Error> {
-    let (server, request) = (&leader.server, build());
-    let level = directory::level_of(&leadership.local, &server.node);
+pub(crate) fn call_leader(
+    leadership: &LeaderTracker,
+    leader: &Leader,
+    request: Request,
+) -> Result<impl Future<Output = Result<Response, CallError>> + Send + use<>, Error> {
+    let (local, server) = (&leadership.local, &leader.server);
     if !request.tolerates_older_servers() {
-        directory::require_level(&leadership.local, request.level())?;
-    } else if level.is_some_and(|level| level < request.level()) {
+        directory::require_level(local, request.level())?;
+    } else if directory::level_of(local, &server.node).is_some_and(|it| it < request.level()) {
         let (release, name) = (request.level().release(), &server.node);
         let text = format!("this needs the leader on release {release}; {name} is older");
         return Err(Error::Unavailable(text));
     }
-    Ok(rpc::call_with_level(&*leadership.local.rpc, server, level, Hop::Forwarded, request, build))
+    Ok(rpc::forward(&*local.rpc, server, Hop::Forwarded, request))
 }
 
 fn outcome(
@@ -257,8 +247,6 @@ pub(crate) fn snapshot_error(error: CallError) -> ServerError {
     ServerError::Failed(match error {
         CallError::Server(ServerError::NotLeader) => Error::NoLeader,
         CallError::Server(ServerError::Failed(error)) => error.into_remote(),
-        CallError::NotSent(text) | CallError::OutcomeUnknown(text) => {
-            Error::Unavailable(text).into_remote()
-        }
+        CallError::NotSent(cause) | CallError::OutcomeUnknown(cause) => cause.into_remote(),
     })
 }

@@ -39,10 +39,8 @@ pub(crate) async fn save(
     if !options.stale || !can_answer {
         match route::target_without_hold(&core.leadership, hop).await? {
             Target::Local => core.local.consensus.read_barrier().await.map_err(|_| match hop {
-                Hop::First | Hop::FirstFrom(_) | Hop::Wan | Hop::WanFrom(_) => {
-                    ServerError::Failed(Error::NoLeader)
-                }
-                Hop::Forwarded | Hop::ForwardedFrom(_) => ServerError::NotLeader,
+                Hop::First | Hop::Wan => ServerError::Failed(Error::NoLeader),
+                Hop::Forwarded => ServerError::NotLeader,
             })?,
             Target::Remote(leader) => {
                 let save = core.local.rpc.save(&leader.server, Hop::Forwarded, options).await;

@@ -23,7 +23,9 @@ impl Transport for PoolTransport {
             Ok(address) => address,
             Err(error) => {
                 let reason = format!("{}: {error}", peer.address);
-                return Box::pin(std::future::ready(Err(TransportError::Unreachable(reason))));
+                return Box::pin(std::future::ready(Err(TransportError::Unreachable(
+                    reason.to_string(),
+                ))));
             }
         };
         let response = self.0.send_raft_message(address, &peer.name, message);
@@ -34,8 +36,8 @@ impl Transport for PoolTransport {
 /// Converts an RPC error. Only a message that provably was not sent counts as `Unreachable`.
 fn error(error: CallError) -> TransportError {
     match error {
-        CallError::NotSent(reason) => TransportError::Unreachable(reason),
-        CallError::OutcomeUnknown(reason) => TransportError::Broken(reason),
+        CallError::NotSent(reason) => TransportError::Unreachable(reason.to_string()),
+        CallError::OutcomeUnknown(reason) => TransportError::Broken(reason.to_string()),
         CallError::Server(error) => TransportError::Broken(error.to_string()),
     }
 }
@@ -48,11 +50,9 @@ mod tests {
 
     #[test]
     fn only_unsent_messages_count_as_unreachable() {
-        let unreachable = error(CallError::NotSent("x".to_owned()));
+        let unreachable = error(CallError::not_sent("x"));
         assert!(matches!(unreachable, TransportError::Unreachable(_)));
-        for broken in
-            [CallError::OutcomeUnknown("x".to_owned()), CallError::Server(ServerError::NotLeader)]
-        {
+        for broken in [CallError::outcome_unknown("x"), CallError::Server(ServerError::NotLeader)] {
             assert!(matches!(error(broken), TransportError::Broken(_)));
         }
     }

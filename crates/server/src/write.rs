@@ -1,6 +1,7 @@
 //! The write pipeline: route, authorize, prepare, admit, propose.
 
 use model::{Command, CommandResponse, Error, Filter};
+use protocol::Leveled as _;
 use rpc::{Consistency, Hop, Request, Response, ServerError, WriteOptions};
 use tokio::time::Instant;
 

@@ -7,8 +7,6 @@
 mod sampler;
 mod span;
 
-use serde::{Deserialize, Serialize};
-
 pub use self::sampler::{Sampler, TraceParent};
 pub use self::span::{AttributeValue, Span, SpanData, SpanKind, Tracer};
 
@@ -17,7 +15,7 @@ tokio::task_local! {
 }
 
 /// The identity of a sampled span.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SpanContext {
     /// The id of its trace.
     pub trace_id: [u8; 16],

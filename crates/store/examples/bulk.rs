@@ -90,6 +90,7 @@ fn services_of_one_node() {
                 ..Service::default()
             }),
             checks: Vec::new(),
+            ..Default::default()
         };
         let command = Command::Register(Box::new(registration));
         let entry = LogEntry { at_ms: 0, command };

@@ -55,6 +55,7 @@ fn service(node: usize, number: usize, port: i64) -> Command {
         },
         service: Some(Service { id: name.clone(), name, port, ..Service::default() }),
         checks: vec![check],
+        ..Default::default()
     };
     Command::Register(Box::new(registration))
 }

@@ -4,9 +4,9 @@
 //! Only data that is derived from the rows (keys by session, instances by service) is rebuilt.
 //! The same state gives the same bytes.
 //!
-//! On disk: frames with checksums ([`wire::frame`]); inside of them, cut without regard to where a frame ends, a header and records of a type byte and a value in [`wire::compact`].
+//! On disk: frames with checksums ([`wire::frame`]); inside of them, cut without regard to where a frame ends, a header and records of a type byte and a value in the [`Format`] that the header names.
 //! The last record contains the number of records, since a file that is truncated between two frames looks complete.
-//! Any change of the format, or of a `model` type in a row, needs a new `VERSION` and a reader for the old one.
+//! The state keeps format 1 until it first holds something that only format 2 can express. An unknown field is an error in both.
 
 use std::io::{self, BufReader, Read, Write};
 
@@ -14,6 +14,8 @@ use model::{
     AclPolicy, AclRole, AclToken, Check, Index, KvEntry, Node, NodeCoordinate, PreparedQuery,
     Service, Session, Text,
 };
+use protocol::Format;
+use protocol::format1::HiddenType;
 use serde::{Deserialize, Serialize};
 use wire::compact;
 use wire::frame::{FrameReader, FrameWriter};
@@ -26,13 +28,8 @@ use crate::tables::catalog::CatalogRows;
 use crate::tables::lock_delay::Delay;
 use crate::view::View;
 
-mod check_kinds;
-
 /// The name of the format, at the start of the header.
 const NAME: &str = "consul checkpoint";
-
-/// The current and only version of the format.
-const VERSION: u32 = 1;
 
 /// The size of a frame's payload, in bytes.
 const FRAME_SIZE: usize = 256 << 10;
@@ -86,7 +83,7 @@ pub enum LoadError {
     #[error("not a checkpoint")]
     NotACheckpoint,
     /// A newer release wrote the checkpoint.
-    #[error("unsupported checkpoint version {0}: expected {VERSION}")]
+    #[error("unsupported checkpoint version {0}: expected 1 or 2")]
     Version(u32),
     /// The frames are valid, but their content can't be split into records.
     #[error("corrupt checkpoint: {0}")]
@@ -138,8 +135,9 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
         frames: FrameWriter::new(out),
         buffer: Vec::with_capacity(FRAME_SIZE + FRAME_SIZE / 4),
         records: 0,
+        format: state.format,
     };
-    out.value(&(NAME, VERSION))?;
+    out.value(&(NAME, state.format.number()))?;
     out.record(
         kind::POSITION,
         &Position {
@@ -159,7 +157,7 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
         out.record(kind::SERVICE, &(node, &**row))?;
     }
     for row in state.catalog.checks() {
-        check_kinds::write_check(row, &mut out)?;
+        write_check(row, &mut out)?;
     }
     for row in state.kv.iter() {
         out.record(kind::KV, row)?;
@@ -198,6 +196,16 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
     out.end()
 }
 
+fn write_check(check: &Check, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
+    if out.format == Format::One
+        && let Some((row, name)) = HiddenType::split(check).map_err(io::Error::other)?
+    {
+        out.record(kind::CHECK, &row)?;
+        return out.record(kind::CHANGE, &(name, 0_u64));
+    }
+    out.record(kind::CHECK, check)
+}
+
 fn write_acls(state: &State, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
     for row in state.acls.iter() {
         out.record(kind::ACL, &**row)?;
@@ -224,6 +232,7 @@ struct CheckpointWriter<'a> {
     frames: FrameWriter<&'a mut dyn Write>,
     buffer: Vec<u8>,
     records: u64,
+    format: Format,
 }
 
 impl CheckpointWriter<'_> {
@@ -234,7 +243,7 @@ impl CheckpointWriter<'_> {
     }
 
     fn value(&mut self, value: &impl Serialize) -> io::Result<()> {
-        compact::append(&mut self.buffer, value).map_err(io::Error::other)?;
+        self.format.append(&mut self.buffer, value).map_err(io::Error::other)?;
         if self.buffer.len() >= FRAME_SIZE {
             self.flush()?;
         }
@@ -275,12 +284,11 @@ pub(crate) fn read(source: &mut dyn Read) -> Result<State, LoadError> {
             RecordError::Eof { .. } | RecordError::Unassigned { .. } | RecordError::TooLong { .. },
         ) => return Err(LoadError::NotACheckpoint),
     };
-    match compact::from_slice(records.header()) {
-        Ok((NAME, VERSION)) => {}
-        Ok((NAME, version)) => return Err(LoadError::Version(version)),
+    let format = match compact::from_slice(records.header()) {
+        Ok((NAME, version)) => Format::from_number(version).ok_or(LoadError::Version(version))?,
         Ok((_, _)) | Err(_) => return Err(LoadError::NotACheckpoint),
-    }
-    let mut state = State::default();
+    };
+    let mut state = State { format, ..State::default() };
     let mut catalog = CatalogRows::default();
     let mut number = 0;
     let mut ended = false;
@@ -358,7 +366,10 @@ fn insert(
         kind::QUERY => state.queries.insert(row::<PreparedQuery>(record)?),
         kind::CHANGE => {
             let (subject, index): (Text, Index) = row(record)?;
-            if !check_kinds::load(&subject, catalog) {
+            if let Some(hidden) = HiddenType::from_change(&subject) {
+                let check = catalog.check_mut(&hidden.node, &hidden.check_id);
+                check.into_iter().for_each(|check| hidden.restore(check));
+            } else {
                 state.changes.insert(ChangeKey::from_text(subject), index);
             }
         }
@@ -411,5 +422,39 @@ impl<R: Read> Read for FramePayloads<R> {
         into[..len].copy_from_slice(&self.payload[self.consumed..self.consumed + len]);
         self.consumed += len;
         Ok(len)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Command, LogEntry, Registration};
+
+    use super::*;
+    use crate::Store;
+
+    fn written(state: &State) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        write_state(state, &mut bytes).unwrap();
+        bytes
+    }
+
+    #[test]
+    fn both_formats_hold_the_same_state() {
+        let node = Node { name: "n".into(), address: "10.0.0.1".into(), ..Node::default() };
+        let mut check = Check { node: "n".into(), check_id: "c".into(), ..Check::default() };
+        check.set_kind(model::CheckType::Ttl);
+        let registration = Registration { node, checks: vec![check], ..Registration::default() };
+        let mut store = Store::new();
+        let command = Command::Register(Box::new(registration));
+        store.apply(1, 1, LogEntry { at_ms: 1, command }).result.unwrap();
+        store.publish();
+        let first = store.reader().view().state().clone();
+        assert_eq!(first.format, Format::One);
+
+        let tagged = written(&State { format: Format::Two, ..first.clone() });
+        let loaded = read(&mut &tagged[..]).unwrap();
+        assert_eq!(written(&loaded), tagged, "a state stays in format 2");
+        assert_ne!(tagged, written(&first));
+        assert_eq!(written(&State { format: Format::One, ..loaded }), written(&first));
     }
 }

@@ -107,11 +107,11 @@ impl Estimate<'_> {
 
     fn register(&self, registration: &Registration) {
         let State { catalog, sessions, .. } = self.state;
-        let Registration { node, service, checks } = registration;
+        let Registration { node, service, checks, .. } = registration;
         let name = node.name.to_lowercase();
         self.add(INDEXED_ROW * (usize::from(service.is_some()) + checks.len()).max(1));
         // All instances on a node contain the node and its own checks.
-        if !registration.keeps_unchanged_node()
+        if !registration.keeps_unchanged_node
             || !catalog.has_equal_node(node)
             || checks.iter().any(|check| check.service_id.is_empty())
         {

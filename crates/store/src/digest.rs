@@ -42,7 +42,7 @@ impl FromIterator<u64> for RowSum {
     }
 }
 
-/// Hashes a row in the encoding of checkpoints, which releases don't change.
+/// Hashes a row in format 1, which releases don't change.
 pub(crate) fn hash_row(row: &impl Serialize) -> u64 {
     let mut bytes = Vec::with_capacity(256);
     wire::compact::append(&mut bytes, row).expect("checkpoints can encode every row");
@@ -88,7 +88,7 @@ pub(crate) fn hash_check(check: &Check) -> u64 {
         modify_index,
         details,
     } = check;
-    let details = details.as_ref().filter(|_| check.kind_number().is_none());
+    let details = details.as_ref().filter(|_| !protocol::format1::hides_type(check));
     let texts = [node, check_id, name, status, notes, output, service_id, service_name];
     hash_row(&(texts, create_index, modify_index, details))
 }

@@ -6,6 +6,7 @@ use model::{
     ApplyResult, Command, CommandResponse, Error, Index, LogEntry, RestoreBegin, RestoreChunk,
     RestoreCommit, Uuid,
 };
+use protocol::Leveled as _;
 
 use crate::apply::{Applier, Effect};
 use crate::budget::RowBudget;
@@ -64,6 +65,7 @@ impl Store {
         self.state.clock_ms = self.state.clock_ms.max(entry.at_ms);
         self.state.lock_delays.expire(self.state.clock_ms);
         self.advance(log_index, term);
+        self.state.format = self.state.format.max(entry.command.level().format());
         let mut effects = Vec::new();
         let result = match entry.command {
             Command::RestoreBegin(begin) => self.begin_restore(&begin),

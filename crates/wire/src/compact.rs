@@ -1,10 +1,11 @@
-//! Compact encoding of this program's own values: commands in the log, rows of a checkpoint.
+//! Compact encoding of this program's own values: messages, commands in the log, rows of a checkpoint.
 //!
-//! It is current MessagePack, with structs as arrays without field names.
+//! It is current MessagePack. A struct is an array of its fields, or in the tagged form a map from their tags.
 //! The format has no version of its own, so callers that store values must store a version with them.
 
 use serde::{Deserialize, Serialize};
 
+use self::deserializer::UnknownTags;
 use crate::msgpack;
 
 mod deserializer;
@@ -46,14 +47,31 @@ pub fn write<T: Serialize + ?Sized>(
     Ok(rmp_serde::encode::write(out, value)?)
 }
 
-/// Decodes a value from all of `bytes`. It may borrow from them.
+/// Like [`write()`], in the tagged form. The tag of a field is the name that serde has for it.
+pub fn write_tagged<T: Serialize + ?Sized>(
+    out: &mut impl std::io::Write,
+    value: &T,
+) -> Result<(), EncodeError> {
+    Ok(rmp_serde::encode::write_named(out, value)?)
+}
+
+/// Decodes a value of either form from all of `bytes`. It may borrow from them.
 ///
-/// Trailing bytes are an error, since they mean that the value was written as another type.
+/// Trailing bytes and unknown fields are an error, since they mean that the value was written as another type.
 pub fn from_slice<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, DecodeError> {
+    decode(bytes, UnknownTags::Refuse)
+}
+
+/// Like [`from_slice`], but skips the fields whose tags `T` doesn't have.
+pub fn from_slice_skipping<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, DecodeError> {
+    decode(bytes, UnknownTags::Skip)
+}
+
+fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8], unknown: UnknownTags) -> Result<T, DecodeError> {
     let mut structure = msgpack::Decoder::new(bytes);
     structure.skip()?;
     structure.finish()?;
-    Ok(deserializer::decode(bytes)?)
+    Ok(deserializer::decode(bytes, unknown)?)
 }
 
 #[cfg(test)]
@@ -96,6 +114,67 @@ mod tests {
         let bytes = to_vec(&set).unwrap();
         assert_eq!(bytes, b"\x81\xa3Set\x93\xa1k\x07\xc4\x01\xff");
         assert_eq!(from_slice::<Command>(&bytes).unwrap(), set);
+    }
+
+    fn tagged(value: &impl Serialize) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        write_tagged(&mut bytes, value).unwrap();
+        bytes
+    }
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Before {
+        a: u8,
+        z: u8,
+    }
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct After {
+        #[serde(default)]
+        first: Vec<Before>,
+        a: u8,
+        #[serde(default)]
+        middle: String,
+        z: u8,
+        #[serde(default)]
+        last: bool,
+    }
+
+    #[test]
+    fn tagged_structs_gain_fields_at_any_position() {
+        let before = || Before { a: 1, z: 2 };
+        let after = After { first: vec![before()], a: 1, middle: "m".into(), z: 2, last: true };
+        assert_eq!(tagged(&before()), b"\x82\xa1a\x01\xa1z\x02");
+        assert_eq!(from_slice::<After>(&tagged(&after)).unwrap(), after);
+
+        let list = tagged(&vec![&after, &after]);
+        assert_eq!(from_slice_skipping::<Vec<Before>>(&list).unwrap(), [before(), before()]);
+        let refused = from_slice::<Vec<Before>>(&list).unwrap_err().to_string();
+        assert!(refused.contains("unknown field `first`"), "{refused}");
+
+        let filled = After { first: Vec::new(), a: 1, middle: String::new(), z: 2, last: false };
+        assert_eq!(from_slice::<After>(&tagged(&before())).unwrap(), filled);
+    }
+
+    #[test]
+    fn missing_repeated_and_reordered_tags_are_rejected() {
+        for bytes in [
+            &b"\x81\xa1z\x02"[..],
+            b"\x83\xa1a\x01\xa1z\x02\xa1z\x03",
+            b"\x82\xa1z\x02\xa1a\x01",
+            b"\x82\x00\x01\x01\x02",
+        ] {
+            assert!(from_slice_skipping::<Before>(bytes).is_err(), "{bytes:x?}");
+        }
+    }
+
+    #[test]
+    fn a_unit_struct_gains_its_first_field() {
+        #[derive(Debug, PartialEq, Deserialize)]
+        struct Unit;
+        let bytes = tagged(&Before { a: 1, z: 2 });
+        assert_eq!(from_slice_skipping::<Unit>(&bytes).unwrap(), Unit);
+        assert!(from_slice::<Unit>(&bytes).is_err());
     }
 
     #[test]

@@ -384,26 +384,22 @@ impl Endpoint {
         let Self { network, from } = self;
         let address = server.address;
         let Some(to) = slot_at(address) else {
-            return Err(CallError::NotSent(format!("no route to {address}")));
+            return Err(CallError::not_sent(format!("no route to {address}")));
         };
         let (answer, answered) = oneshot::channel();
         tokio::spawn(async move {
             let reply = match network.transmit(from, to, kind, &[]).await {
                 Delivery::Dropped => return hang(Some(answer)).await,
                 // The caller cannot tell whether the request arrived.
-                Delivery::Reset => Err(CallError::OutcomeUnknown(String::from("connection lost"))),
+                Delivery::Reset => Err(CallError::outcome_unknown("connection lost")),
                 Delivery::Delivered => match network.server(to) {
-                    None if network.is_refused() => {
-                        Err(CallError::NotSent(String::from("connection refused")))
-                    }
+                    None if network.is_refused() => Err(CallError::not_sent("connection refused")),
                     None => return hang(Some(answer)).await,
                     Some(server) => {
                         let reply = call(server).await;
                         match network.transmit(to, from, "reply", &[]).await {
                             Delivery::Delivered => reply.map_err(CallError::Server),
-                            Delivery::Reset => {
-                                Err(CallError::OutcomeUnknown(String::from("connection lost")))
-                            }
+                            Delivery::Reset => Err(CallError::outcome_unknown("connection lost")),
                             Delivery::Dropped => return hang(Some(answer)).await,
                         }
                     }
@@ -413,8 +409,8 @@ impl Endpoint {
         });
         match timeout(deadline, answered).await {
             Ok(Ok(reply)) => reply,
-            Ok(Err(_)) => Err(CallError::OutcomeUnknown(String::from("connection lost"))),
-            Err(_) => Err(CallError::OutcomeUnknown(String::from("no answer in time"))),
+            Ok(Err(_)) => Err(CallError::outcome_unknown("connection lost")),
+            Err(_) => Err(CallError::outcome_unknown("no answer in time")),
         }
     }
 }

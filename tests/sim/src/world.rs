@@ -242,7 +242,11 @@ impl World {
                 | Error::AclNotFound
                 | Error::NotFound(_)
                 | Error::Invalid(_)
-                | Error::Unavailable(_) => CallOutcome::Refused(error),
+                | Error::AclsDisabled
+                | Error::Unavailable(_)
+                | Error::Busy(_)
+                | Error::Overloaded { .. }
+                | Error::ServerTooOld(_) => CallOutcome::Refused(error),
             },
         }
     }

@@ -1,7 +1,7 @@
 use futures::future::BoxFuture;
-use model::{
-    Command, CommandResponse, FeatureLevel, Operation, OperationResponse, ReadRequest, ReadResponse,
-};
+use model::{Command, CommandResponse, Operation, OperationResponse, ReadRequest, ReadResponse};
+use protocol::FeatureLevel;
+use protocol::Leveled as _;
 use rpc::{
     Backend, ByteStream, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions,
     SnapshotStream, WithMeta, WriteOptions,

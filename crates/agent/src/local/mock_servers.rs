@@ -9,6 +9,7 @@ use model::{
     Check, Command, CommandResponse, DeregisterTarget, Error, Node, NodeServices, Operation,
     OperationResponse, ReadRequest, ReadResponse, Registration, SERF_HEALTH, Service, Text,
 };
+use protocol::Leveled as _;
 use rpc::{
     Backend, ByteStream, Cluster, Meta, OperateOptions, ReadOptions, RestoreOptions,
     RestoreSummary, SaveOptions, SnapshotStream, WithMeta, WriteOptions,
@@ -48,7 +49,7 @@ impl ModelCatalog {
     }
 
     fn register(&mut self, registration: &Registration) -> Result<(), Error> {
-        let Registration { node, service, checks } = registration;
+        let Registration { node, service, checks, .. } = registration;
         self.node = Some(node.clone());
         if let Some(service) = service {
             self.services.insert(service.id.to_lowercase(), service.clone());
@@ -151,9 +152,9 @@ impl Inner {
         if self.refused.as_ref() == Some(token) {
             return Err(Error::PermissionDenied.into_remote());
         }
-        if let Some(feature) = command.feature().filter(|_| self.is_older) {
-            let text = format!("{feature} need all servers on this release; s2 is older");
-            return Err(Error::Unavailable(text));
+        if self.is_older {
+            let allowed = command.level().require([("s2", Some(protocol::FeatureLevel::Two))]);
+            allowed.map_err(|error| error.for_feature(command.feature().map(|it| it.name)))?;
         }
         self.model.apply(command).map(|()| CommandResponse::Nothing)
     }

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{
-    Check, Command, DeregisterTarget, Deregistration, Error, FeatureLevel, Node, NodeServices,
-    Registration, RegistrationMode, SERF_HEALTH, Service, Text,
+    Check, Command, DeregisterTarget, Deregistration, Error, Node, NodeServices, Registration,
+    RegistrationMode, SERF_HEALTH, Service, Text,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -146,7 +146,7 @@ fn is_same_check(state: &State, local_check: &LocalCheck, remote: &Check) -> boo
     let is_output_synced = local_check.output_due.is_some() || local.output == remote.output;
     // Older servers drop the type, so a missing one is sent only once.
     let is_kind_synced =
-        local.kind() == remote.kind() || (remote.kind().is_empty() && state.was_compared);
+        local.kind() == remote.kind() || (remote.kind().name().is_empty() && state.was_compared);
     local.check_id == remote.check_id
         && local.name == remote.name
         && local.status == remote.status
@@ -184,19 +184,22 @@ impl Outcome {
     pub(super) fn of<T>(answer: &Result<T, Error>) -> Self {
         match answer {
             Ok(_) => Self::Done,
-            Err(error) if FeatureLevel::is_refusal(error) => Self::Rejected,
             Err(error) => match error.kind() {
                 Error::PermissionDenied
                 | Error::PermissionDeniedBecause(_)
                 | Error::AclNotFound
                 | Error::NotFound(_)
-                | Error::Invalid(_) => Self::Rejected,
+                | Error::Invalid(_)
+                | Error::AclsDisabled
+                | Error::ServerTooOld(_) => Self::Rejected,
                 Error::NoLeader
                 | Error::NoServers
                 | Error::NoPath
                 | Error::Restored
                 | Error::OutcomeUnknown
                 | Error::Unavailable(_)
+                | Error::Busy(_)
+                | Error::Overloaded { .. }
                 | Error::Internal(_)
                 | Error::Remote(_) => Self::Failed,
             },
@@ -400,8 +403,9 @@ impl State {
         if let Some(position) = self.queue.remove(&Item::Node) {
             covers.push((position, Item::Node));
         }
-        let mut registration = Registration { node: self.node.clone(), service, checks };
-        registration.set_mode(RegistrationMode::SkipUnchanged);
+        let mut registration =
+            Registration { node: self.node.clone(), service, checks, ..Default::default() };
+        registration.mode = RegistrationMode::SkipUnchanged;
         Push { command: Command::Register(Box::new(registration)), token, covers }
     }
 

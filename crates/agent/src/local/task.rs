@@ -11,9 +11,7 @@ use std::sync::{Arc, PoisonError, RwLockWriteGuard};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use model::{
-    CatalogNode, Command, CommandResponse, DeregisterTarget, Error, FeatureLevel, HealthNode, Text,
-};
+use model::{CatalogNode, Command, CommandResponse, DeregisterTarget, Error, HealthNode, Text};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rpc::{Cluster, ReadOptions, WriteOptions};
@@ -592,7 +590,7 @@ async fn write(
     options: WriteOptions,
 ) -> Result<CommandResponse, Error> {
     match (cluster.write(command.clone(), options.clone()).await, command) {
-        (Err(error), Command::Register(registration)) if FeatureLevel::is_refusal(&error) => {
+        (Err(error), Command::Register(registration)) if error.is_server_too_old() => {
             let mut reduced = registration.clone();
             if reduced.service.as_mut().and_then(|service| service.details.take()).is_none() {
                 return Err(error);

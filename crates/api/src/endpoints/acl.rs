@@ -12,7 +12,7 @@ mod selectors;
 pub(crate) mod token;
 
 use http_server::Response;
-use model::{AclInfo, AclList, AclToken, CLIENT, Command, Text, TokenId};
+use model::{AclInfo, AclList, AclToken, Command, Text, TokenId, TokenKind};
 use rpc::{WithMeta, WriteOptions};
 
 use crate::call::{
@@ -54,8 +54,8 @@ fn set(call: Call<'_>, expected: Body) -> Result<ResponseFuture, Response> {
         if matches!(expected, Body::WithId) && token.id.is_empty() {
             return Err(bad_request("ACL ID must be set"));
         }
-        if token.kind.is_empty() {
-            token.kind = Text::from(CLIENT);
+        if !token.kind.is_legacy() {
+            token.kind = TokenKind::Client;
         }
         let result = api.cluster.write(Command::AclSet(Box::new(token)), options).await;
         let response = result.map_err(|error| cluster_error(&error))?;
@@ -128,7 +128,9 @@ fn read_token(reader: &mut Reader<'_>) -> Result<AclToken, DecodeError> {
         let field = match name {
             b"id" => &mut token.id,
             b"name" => &mut token.name,
-            b"type" => &mut token.kind,
+            b"type" => {
+                return reader.text().map(|kind| token.kind = kind.unwrap_or_default().into());
+            }
             b"rules" => &mut token.rules,
             _ => return reader.skip(),
         };
@@ -143,7 +145,7 @@ impl Encode for AclToken {
         object(out, |o| {
             o.field("ID", &self.id)
                 .field("Name", &self.name)
-                .field("Type", &self.kind)
+                .field("Type", &Text::from(self.kind.name()))
                 .field("Rules", &self.rules)
                 .field("CreateIndex", &self.create_index)
                 .field("ModifyIndex", &self.modify_index);

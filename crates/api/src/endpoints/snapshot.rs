@@ -78,10 +78,10 @@ fn restore_archive(call: Call<'_>, part: Option<RestorePart>) -> Result<Response
     let (cluster, pretty) = (call.api.cluster.clone(), call.pretty());
     Ok(ResponseFuture::new(async move {
         let restored = upload(&cluster, options, call.body).await?;
-        if !has_body && restored.skipped.is_empty() {
+        if !has_body && restored.skipped.is_empty() && restored.warnings.is_empty() {
             return Ok(Response::new(StatusCode::OK));
         }
-        Ok(json(&Skipped(&restored.skipped), pretty))
+        Ok(json(&Skipped(&restored), pretty))
     }))
 }
 
@@ -116,13 +116,12 @@ pub(crate) async fn upload(
 }
 
 /// The body of the response to a restore: the number of skipped records by type, and any warnings.
-struct Skipped<'a>(&'a [(String, u64)]);
+struct Skipped<'a>(&'a RestoreSummary);
 
 impl Encode for Skipped<'_> {
     fn encode(&self, out: &mut Vec<u8>) {
-        let (warnings, kinds): (Vec<_>, Vec<_>) = self.0.iter().partition(|(_, count)| *count == 0);
-        let kinds = Vec::from_iter(kinds.into_iter().map(SkippedKind));
-        let warnings = Vec::from_iter(warnings.iter().map(|(text, _)| Text::from(text.as_str())));
+        let kinds = Vec::from_iter(self.0.skipped.iter().map(SkippedKind));
+        let warnings = Vec::from_iter(self.0.warnings.iter().map(|text| Text::from(text.as_str())));
         object(out, |o| {
             o.field("Skipped", &kinds);
             if !warnings.is_empty() {

@@ -45,18 +45,19 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         "error" => return FakeResponse::Error(error(rest)),
         "reply" => return FakeResponse::Write(command_response(rest)),
         "restored-with-warning" => {
-            let skipped = vec![("Intention".to_owned(), 2), ("a proxy is left out".to_owned(), 0)];
-            return FakeResponse::Restore(rpc::RestoreSummary { skipped, preview: None });
+            let skipped = vec![("Intention".to_owned(), 2)];
+            let warnings = vec!["a proxy is left out".to_owned()];
+            return FakeResponse::Restore(rpc::RestoreSummary { skipped, preview: None, warnings });
         }
         "restored" => {
             let skipped = rest.split_whitespace().map(|kind| (kind.to_owned(), 3)).collect();
-            return FakeResponse::Restore(rpc::RestoreSummary { skipped, preview: None });
+            return FakeResponse::Restore(rpc::RestoreSummary { skipped, ..Default::default() });
         }
         "previewed" => {
             let added = model::ChangedNames { count: 2, names: vec![rest.to_owned()] };
             let keys = model::RestoreChanges { kind: "keys".into(), added, ..Default::default() };
             let preview = Some(vec![keys]);
-            return FakeResponse::Restore(rpc::RestoreSummary { skipped: Vec::new(), preview });
+            return FakeResponse::Restore(rpc::RestoreSummary { preview, ..Default::default() });
         }
         "raft" => return FakeResponse::Operate(OperationResponse::RaftConfiguration(raft())),
         "keyring" => return FakeResponse::Operate(OperationResponse::Keyring(keyring(rest))),
@@ -420,7 +421,7 @@ fn token(name: &str) -> Arc<AclToken> {
     Arc::new(AclToken {
         id: Text::from(format!("{name}-id")),
         name: Text::from(name),
-        kind: Text::from("client"),
+        kind: "client".into(),
         rules: Text::from("key \"\" { policy = \"read\" }"),
         create_index: 47,
         modify_index: 48,

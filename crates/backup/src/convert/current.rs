@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use acl::legacy;
 use model::{
-    ANONYMOUS, AclLink, AclPolicy, AclToken, Index, MANAGEMENT, Privileges, Registration, Text,
+    ANONYMOUS, AclLink, AclPolicy, AclToken, Index, Privileges, Registration, Text, TokenKind,
     Uuid, node_meta, parse_uuid,
 };
 use store::View;
@@ -65,7 +65,7 @@ pub(super) fn write_acls(view: &View, out: &mut Vec<u8>, losses: &mut Losses) {
                 continue;
             };
             token.details.get_or_insert_default().privileges = privileges;
-            (token.kind, token.rules) = (Text::default(), Text::default());
+            (token.kind, token.rules) = (TokenKind::Privileged, Text::default());
         }
         Record::Acl(token).encode(out);
     }
@@ -85,7 +85,7 @@ fn privileges(
     token: &AclToken,
     created: &mut BTreeMap<Text, AclPolicy>,
 ) -> Result<Privileges, legacy::RulesError> {
-    if token.kind == MANAGEMENT {
+    if token.kind == TokenKind::Management {
         return Ok(Privileges::management());
     }
     // The last rule for a prefix wins here, whereas a policy would merge them.

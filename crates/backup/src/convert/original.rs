@@ -5,8 +5,8 @@ use std::mem::take;
 use acl::legacy::{as_prefixes, format_rules};
 use acl::policy;
 use model::{
-    Access, AclPolicy, AclToken, CLIENT, MANAGEMENT, Policy, PreparedQuery, Registration, Resource,
-    Text, Weights,
+    Access, AclPolicy, AclToken, Policy, PreparedQuery, Registration, Resource, Text, TokenKind,
+    Weights,
 };
 use store::View;
 use store::archive::Record;
@@ -33,7 +33,7 @@ pub(super) fn registration(mut row: Registration, losses: &mut Losses) -> Regist
     for check in &mut row.checks {
         count("Definition of checks", !check.definition().is_empty());
         check.set_definition(Default::default());
-        check.set_kind(Text::default());
+        check.set_kind(model::CheckType::Unspecified);
     }
     row
 }
@@ -73,7 +73,7 @@ fn type_and_rules(
     token: &AclToken,
     datacenter: &Text,
     losses: &mut Losses,
-) -> Result<(Text, Text), LeftOut> {
+) -> Result<(TokenKind, Text), LeftOut> {
     if token.expires_ms().is_some() {
         return Err(LeftOut::Expires);
     }
@@ -94,7 +94,7 @@ fn type_and_rules(
     }
     let merged = Policy::merge(rules.clone(), Access::Deny);
     if Resource::ALL.into_iter().all(|kind| merged.allows_prefix(kind, b"", Access::Write)) {
-        return Ok((MANAGEMENT.into(), Text::default()));
+        return Ok((TokenKind::Management, Text::default()));
     }
     if merged.access(Resource::Acl, b"") != Access::Deny {
         losses.token(token, "loses its acl rule");
@@ -102,7 +102,7 @@ fn type_and_rules(
     if rules.iter().any(|rule| !rule.is_prefix) {
         losses.token(token, "may allow less: it has rules for exact names");
     }
-    Ok((CLIENT.into(), format_rules(&as_prefixes(&rules), "")))
+    Ok((TokenKind::Client, format_rules(&as_prefixes(&rules), "")))
 }
 
 /// Converts a prepared query; `None` if the original would return instances that the query excludes.

@@ -36,7 +36,7 @@ fn policies_become_legacy_rules() {
     let app = "key \"app/\" { policy = \"write\" }\n";
     let exact = "key \"app/password\" { policy = \"deny\" }\nkey \"other\" { policy = \"deny\" }\n";
     assert_eq!([1, 2, 3].map(rules), [Some(app.to_owned()), Some(format!("{app}{exact}")), None]);
-    assert_eq!(view.token(b"root").unwrap().kind, "management");
+    assert_eq!(view.token(b"root").unwrap().kind, model::TokenKind::Management);
     let losses = losses.join("\n");
     for expected in [
         "Weights of services: 2",
@@ -76,7 +76,12 @@ fn meta_keys_that_consul_rejects_are_left_out() {
     let service =
         Some(Service { id: "web".into(), name: "web".into(), meta, ..Service::default() });
     let node = Node { name: "n".into(), ..Node::default() };
-    let records = [Record::Register(Registration { node, service, checks: Vec::new() })];
+    let records = [Record::Register(Registration {
+        node,
+        service,
+        checks: Vec::new(),
+        ..Default::default()
+    })];
     let (state, _, losses) = converted(&archive_of(&records), Release::Current);
     assert_eq!((occurrences(&state, b"dotted.key"), occurrences(&state, b"plain_key")), (0, 1));
     assert_eq!(losses, [r#"service "web" loses Meta keys with a dot"#]);

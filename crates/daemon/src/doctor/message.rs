@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use doctor::Finding;
 use doctor::facts::{Agent, Observed, Peer, Report, Server};
-use model::FeatureLevel;
+use protocol::FeatureLevel;
 
 /// The beginning of the request. A Raft message begins with its version, which is never 0.
 const REQUEST: &[u8] = b"\0report";

@@ -11,7 +11,7 @@ use doctor::facts::{Membership, Observed, Peer, Port, Probe, Raft, Report, Serve
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture, join_all};
 use gossip::{Gossip, Member, Status};
-use model::FeatureLevel;
+use protocol::FeatureLevel;
 use rpc::{Pool, PoolConfig, ServerAddress};
 use tls::Tls;
 use tokio::sync::Semaphore;

@@ -9,11 +9,11 @@ use model::{
 };
 use tokio::time::Instant;
 
-use super::{
+use crate::ByteStream;
+use crate::{
     Backend, Cluster, Consistency, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary,
     SaveOptions, SnapshotStream, WithMeta, WriteOptions,
 };
-use crate::ByteStream;
 
 impl Cluster {
     /// Returns a handle that repeats a stale read on the leader if its server has not heard from one for longer than `limit`.

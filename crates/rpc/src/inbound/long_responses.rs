@@ -6,9 +6,9 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use protocol::Pieces;
 use scheduler::{DropInBackground, Priority, offload};
 
-use super::encoder::Encoder;
 use crate::frame::{Kind, PARTIAL_MAX, PAYLOAD_MAX};
 use crate::frame_io::SendQueue;
 
@@ -44,7 +44,7 @@ impl LongResponses {
         self.0.is_empty()
     }
 
-    pub(super) fn push(&mut self, call: Call, encoder: Encoder) {
+    pub(super) fn push(&mut self, call: Call, encoder: Pieces) {
         let next = Some(encode_piece(DropInBackground::new(encoder)));
         self.0.push_back((call, Piece { bytes: Bytes::new(), next }));
     }
@@ -78,7 +78,7 @@ impl Piece {
     }
 }
 
-fn encode_piece(mut encoder: DropInBackground<Encoder>) -> BoxFuture<'static, Piece> {
+fn encode_piece(mut encoder: DropInBackground<Pieces>) -> BoxFuture<'static, Piece> {
     Box::pin(offload(Priority::Low, move || {
         let (bytes, is_last) = encoder.next_piece().expect("a measured reply can be encoded");
         Piece { bytes: Bytes::from(bytes), next: (!is_last).then(|| encode_piece(encoder)) }

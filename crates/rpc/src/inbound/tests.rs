@@ -3,6 +3,8 @@
 use model::{KvGet, ReadResponse, Text};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
+use wire::compact;
+
 use super::*;
 use crate::frame::{Frame, HEADER_SIZE, PARTIAL_MAX};
 use crate::{
@@ -12,26 +14,14 @@ use crate::{
 
 type Answer<T> = BoxFuture<'static, Result<T, ServerError>>;
 
-fn reply(response: ReadResponse) -> Reply {
+fn reply(response: ReadResponse) -> Result<Response, ServerError> {
     Ok(Response::Read(WithMeta { response, meta: Meta { index: 7, ..Meta::default() } }))
 }
 
 /// Returns a list of keys of 1 kB.
-fn keys(count: usize) -> Reply {
+fn keys(count: usize) -> Result<Response, ServerError> {
     let key = |number| Text::from(format!("{number}{}", "k".repeat(1000)).as_str());
     reply(ReadResponse::KvKeys((0..count).map(key).collect()))
-}
-
-fn pieces(reply: Reply, size_max: usize) -> Vec<Vec<u8>> {
-    let mut encoder = Encoder::new(reply, size_max);
-    let mut pieces = Vec::new();
-    loop {
-        let (piece, is_last) = encoder.next_piece().unwrap();
-        pieces.push(piece);
-        if is_last {
-            return pieces;
-        }
-    }
 }
 
 /// Answers blocking reads with so many keys, once the gate is open.
@@ -105,24 +95,6 @@ impl Peer {
         let (frame, _) = frame::decode(&bytes).unwrap().unwrap();
         (frame.kind, frame.id, frame.payload.to_vec())
     }
-}
-
-#[test]
-fn pieces_equal_the_whole_encoding() {
-    let many = reply(ReadResponse::KvKeys(vec![Text::from("k"); 65_536]));
-    let recorded = crate::recorded::answers().into_iter().map(reply);
-    for reply in recorded.chain([0, 1, 15, 16, 3000].map(keys)).chain([many]) {
-        let whole = compact::to_vec(&reply).unwrap();
-        let pieces = pieces(reply, whole.len());
-        assert_eq!(pieces.len(), whole.len().div_ceil(1 << 20));
-        assert_eq!(pieces.concat(), whole);
-    }
-}
-
-#[test]
-fn an_oversized_response_becomes_an_error() {
-    let reply: Reply = compact::from_slice(&pieces(keys(2), 1500).concat()).unwrap();
-    assert!(reply.unwrap_err().to_string().contains("exceeds the maximum of 1500 bytes"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,7 @@
 use std::collections::VecDeque;
 
-use model::{FeatureLevel, KvGet, KvOp, KvVerb, Text};
+use model::{KvGet, KvOp, KvVerb, Text};
+use protocol::FeatureLevel;
 
 use super::*;
 use crate::{DisconnectedClient, Meta};
@@ -53,8 +54,8 @@ impl RpcClient for ScriptedClient {
             let (after, end) = end.unwrap_or((Duration::ZERO, Outcome::NotSent));
             tokio::time::sleep(after).await;
             match end {
-                Outcome::NotSent => Err(CallError::NotSent("failed to get conn: refused".into())),
-                Outcome::Broken => Err(CallError::OutcomeUnknown("cut".into())),
+                Outcome::NotSent => Err(CallError::not_sent("failed to get conn: refused")),
+                Outcome::Broken => Err(CallError::outcome_unknown("cut")),
                 Outcome::Failed(error) => Err(ServerError::Failed(error).into()),
                 Outcome::Done => Ok(match request {
                     Request::Read(..) => Response::Read(WithMeta {
@@ -233,58 +234,12 @@ async fn requests_unsupported_by_older_servers_are_not_sent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_level_is_announced_to_servers_that_decode_it() {
-    let announced = Hop::FirstFrom(FeatureLevel::NEWEST);
-    let failed = |text: &str| Outcome::Failed(Error::Internal(text.to_owned()));
-    let (old, new) = (Some(FeatureLevel::Two), Some(FeatureLevel::Three));
-    for (level, first, hops) in [
-        (old, Outcome::Done, &[Hop::First][..]),
-        (new, Outcome::Done, &[announced]),
-        (None, Outcome::Done, &[announced]),
-        (new, failed("cannot decode the request: x"), &[announced, Hop::First]),
-        (None, failed("this server does not understand the request: x"), &[announced, Hop::First]),
-        (new, failed("the disk is full"), &[announced]),
-    ] {
-        let succeeds = matches!(first, Outcome::Done) || hops.len() == 2;
-        let script = ScriptedClient::default()
-            .then(Duration::ZERO, first)
-            .then(Duration::ZERO, Outcome::Done);
-        let remote = remote(&script, &["a"]);
-        remote.servers().set_levels(Vec::from_iter(level.map(|level| ("a".to_owned(), level))));
-        let result = remote.write(Command::Txn(Vec::new()), WriteOptions::default()).await;
-        assert_eq!((result.is_ok(), &script.0.lock().unwrap().hops[..]), (succeeds, hops));
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_request_with_an_envelope_falls_back_to_older_forms() {
-    let (first, wan) = (Hop::FirstFrom(FeatureLevel::NEWEST), Hop::WanFrom(FeatureLevel::NEWEST));
-    for (level, hop, attempts) in [
-        (Some(FeatureLevel::Four), Hop::First, &[first, first][..]),
-        (None, Hop::First, &[first, first, Hop::First]),
-        (Some(FeatureLevel::Four), Hop::Wan, &[wan]),
-        (Some(FeatureLevel::Four), Hop::Wan, &[wan, Hop::Wan]),
-        (Some(FeatureLevel::Three), Hop::Wan, &[Hop::Wan]),
-    ] {
-        let refusal = || Outcome::Failed(Error::Internal("cannot decode the request: x".into()));
-        let script = (1..attempts.len())
-            .fold(ScriptedClient::default(), |script, _| script.then(NOW, refusal()))
-            .then(NOW, Outcome::Done);
-        let server = remote(&script, &["a"]).first(b"").unwrap();
-        let write = || Request::Write(Command::Txn(Vec::new()), WriteOptions::default());
-        let call = || call_with_level(&script, &server, level, hop, write(), write);
-        crate::Source::UnixSocket("a.dc1".into()).sync_scope(call).await.unwrap();
-        assert_eq!(script.0.lock().unwrap().hops, attempts);
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_dry_run_is_not_sent_to_older_servers() {
     let remote = remote(&ScriptedClient::default(), &["a"]);
     remote.servers().set_levels(vec![("a".to_owned(), FeatureLevel::Two)]);
     let options = RestoreOptions { dry_run: true, ..RestoreOptions::default() };
     let refused = remote.restore(options, crate::byte_stream().1).await.unwrap_err();
-    assert!(FeatureLevel::is_refusal(&refused), "{refused}");
+    assert!(refused.is_server_too_old(), "{refused}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,6 +4,7 @@
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use model::{Error, Operation, Text};
+use protocol::Leveled as _;
 
 use super::RemoteBackend;
 use crate::{CallError, Hop, OperateOptions, Request, ServerAddress, ServerError};
@@ -15,8 +16,10 @@ impl RemoteBackend {
     /// Requests a search if the error says that the server did not reach this other datacenter.
     pub(super) fn note_wan_error(&self, datacenter: &[u8], error: &CallError) {
         if let CallError::Server(ServerError::Failed(error)) = error
-            && matches!(error.kind(), Error::NoPath | Error::Unavailable(_))
-            && error.retry_after().is_none()
+            && matches!(
+                error.kind(),
+                Error::NoPath | Error::Unavailable(_) | Error::Busy(_) | Error::ServerTooOld(_)
+            )
         {
             self.unreachable.send_replace(Text::from(datacenter));
         }

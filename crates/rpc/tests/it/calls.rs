@@ -73,7 +73,7 @@ async fn a_connect_failure_is_reported_as_not_sent() {
     for _ in 0..3 {
         let error = pool.call(&server(address), Hop::First, put("a", vec![])).await.unwrap_err();
         let text = format!("failed to get conn: dial tcp {address}: connection refused");
-        assert_eq!(error, CallError::NotSent(text));
+        assert_eq!(error, CallError::not_sent(text));
     }
 }
 

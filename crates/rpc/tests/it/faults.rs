@@ -416,10 +416,7 @@ async fn a_disconnect_cancels_blocking_reads() {
 async fn a_call_without_a_response_times_out() {
     let listening = Listening::start().await;
     let error = pool().call(&listening.server, Hop::First, get("never", 0)).await.unwrap_err();
-    assert_eq!(
-        error,
-        CallError::OutcomeUnknown("timed out waiting for the server's response".to_owned())
-    );
+    assert_eq!(error, CallError::outcome_unknown("timed out waiting for the server's response"));
 }
 
 #[tokio::test(start_paused = true)]

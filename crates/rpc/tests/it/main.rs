@@ -8,6 +8,7 @@ mod envelope;
 mod faults;
 mod liveness;
 mod member;
+mod older;
 mod snapshots;
 mod suite;
 mod urgent;

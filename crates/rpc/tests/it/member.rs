@@ -73,8 +73,9 @@ impl RpcHandler for Member {
     ) -> BoxFuture<'static, Result<Response, ServerError>> {
         let echo = Arc::clone(&self.0);
         Box::pin(async move {
-            let (source, trace) = (rpc::Source::current(), spans::SpanContext::current());
-            *echo.envelope.lock().unwrap() = rpc::Envelope { source, trace };
+            let (source, trace) = (rpc::current_source(), spans::SpanContext::current());
+            *echo.envelope.lock().unwrap() =
+                rpc::Envelope { source, trace, level: rpc::sender_level() };
             match request {
                 Request::Read(ReadRequest::KvGet(KvGet { key }), options) => {
                     if options.index > 0 {
@@ -164,7 +165,11 @@ impl RpcHandler for Member {
                 }
             }
             let preview = options.dry_run.then(|| vec![model::RestoreChanges::default(); 20_000]);
-            Ok(RestoreSummary { skipped: vec![("bytes".to_owned(), size)], preview })
+            Ok(RestoreSummary {
+                skipped: vec![("bytes".to_owned(), size)],
+                preview,
+                warnings: Vec::new(),
+            })
         })
     }
 

@@ -117,5 +117,8 @@ async fn a_certificate_is_verified_for_the_datacenter_of_each_call() {
     server.datacenter = "dc8".to_owned();
     let error = pool.call(&server, Hop::Wan, Request::Ping).await.unwrap_err();
     let names = "is valid for server.dc7.consul, but not for server.dc8.consul";
-    assert!(matches!(&error, CallError::NotSent(text) if text.contains(names)), "{error}");
+    assert!(
+        matches!(&error, CallError::NotSent(text) if text.to_string().contains(names)),
+        "{error}"
+    );
 }

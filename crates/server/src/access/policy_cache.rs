@@ -95,7 +95,7 @@ fn compile(
 
 #[cfg(test)]
 mod tests {
-    use model::{Access, CLIENT, Resource, Text};
+    use model::{Access, Resource, Text, TokenKind};
 
     use super::*;
     use crate::access::generations::GENERATION_MAX;
@@ -103,7 +103,7 @@ mod tests {
     fn token(rules: &str) -> Arc<AclToken> {
         Arc::new(AclToken {
             id: Text::from("secret"),
-            kind: Text::from(CLIENT),
+            kind: TokenKind::Client,
             rules: Text::from(rules),
             ..AclToken::default()
         })

@@ -8,8 +8,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures::future::join_all;
 use model::{
-    Access, AclKey, DownPolicy, Error, FeatureLevel, Grant, Operation, OperationResponse,
-    Permissions, Retention, Text,
+    Access, AclKey, DownPolicy, Error, Grant, Operation, OperationResponse, Permissions, Retention,
+    Text,
 };
 use rpc::{Hop, OperateOptions, ServerError};
 use store::View;
@@ -162,7 +162,7 @@ async fn look_up(resolver: &Resolver, token: &Text) -> Result<Answer, LookupErro
     let lookup = Operation::ResolveRules(Text::from(resolver.local.config.datacenter.as_str()));
     let mut response =
         ask_source(&resolver.local, &resolver.datacenters, lookup, token.clone()).await;
-    if response.as_ref().is_err_and(FeatureLevel::is_refusal) {
+    if response.as_ref().is_err_and(Error::is_server_too_old) {
         response = ask_source(
             &resolver.local,
             &resolver.datacenters,

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use model::{
-    ANONYMOUS, Access, AclToken, Error, FeatureLevel, Grant, MANAGEMENT, Operation,
-    OperationResponse, Permissions, Policy, ResolvedToken, Text,
+    ANONYMOUS, Access, AclToken, Error, Grant, Operation, OperationResponse, Permissions, Policy,
+    ResolvedToken, Text, TokenKind,
 };
+use protocol::FeatureLevel;
 use rpc::{CallError, Hop, OperateOptions, Request, Response, ServerError};
 use store::View;
 use tokio::time::{Duration, Instant};
@@ -132,7 +133,7 @@ pub(super) async fn evaluate(
         return Err(Error::AclNotFound);
     }
     let permissions = match row.privileges() {
-        None if row.kind == MANAGEMENT => Permissions::unlimited(),
+        None if row.kind == TokenKind::Management => Permissions::unlimited(),
         None => resolver.policies.get_with_default(row, scope.default_policy, acl).await?,
         Some(privileges) => match cache.get(view, row, scope) {
             Some(cached) => cached?,
@@ -219,9 +220,7 @@ async fn ask_leader(
         Err(_) => Operation::ResolveToken,
     };
     let options = OperateOptions { token: token.clone(), ..OperateOptions::default() };
-    let call = call_leader(&resolver.leadership, &leader, || {
-        Request::Operate(operation.clone(), options.clone())
-    })?;
+    let call = call_leader(&resolver.leadership, &leader, Request::Operate(operation, options))?;
     match tokio::time::timeout(LEADER_TIMEOUT, call).await {
         Ok(Ok(Response::Operate(OperationResponse::Policy(resolved)))) => {
             Resolved::from_response(&resolver.local, *resolved)

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
 
-use model::{Access, AclPolicy, AclToken, Error, Index, MANAGEMENT, Resource, Rule, Text};
+use model::{Access, AclPolicy, AclToken, Error, Index, Resource, Rule, Text, TokenKind};
 use scheduler::Priority;
 use store::{View, WatchSet};
 
@@ -34,7 +34,7 @@ pub(super) async fn check(local: &LocalServer) -> Result<Index, Error> {
 fn newest_manager(view: &View, datacenter: &Text) -> Option<Index> {
     let mut known = BTreeMap::new();
     let mut manages = |token: &AclToken| match token.privileges() {
-        None => token.kind == MANAGEMENT,
+        None => token.kind == TokenKind::Management,
         Some(privileges) => (view.rule_sources(privileges, datacenter).policies.values())
             .any(|policy| *known.entry(policy.id).or_insert_with(|| may_manage(policy))),
     };

@@ -116,7 +116,7 @@ fn prepare_new_token(
     check_token(token)?;
     assign_identity(local, token)?;
     ensure(
-        token.legacy_rules.is_empty() && token.legacy_type.is_empty(),
+        token.legacy_rules.is_empty() && !token.legacy_type.is_legacy(),
         "Rules and Type cannot be specified for this token; put the rules into a policy",
     )?;
     let details = &mut token.details;

@@ -69,7 +69,7 @@ pub(crate) fn is_global_read(
 /// a request back and forth.
 async fn source(core: &Core) -> Result<Text, Error> {
     if !core.local.config.acl.is_enabled() {
-        return Err(Error::invalid("ACL support disabled"));
+        return Err(Error::AclsDisabled);
     }
     access::ask_source(
         &core.local,

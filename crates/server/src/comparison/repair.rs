@@ -4,9 +4,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use consensus::{Consensus, NodeId};
-use model::{
-    DigestReport, DigestRequest, FeatureLevel, Operation, OperationResponse, RepairPhase, Verdict,
-};
+use model::{DigestReport, DigestRequest, Operation, OperationResponse, RepairPhase, Verdict};
+use protocol::FeatureLevel;
 use rpc::{Hop, OperateOptions, Request, Response};
 use store::Digest;
 use tokio::sync::Notify;

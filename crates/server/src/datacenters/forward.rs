@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{
-    Command, CommandResponse, Error, FeatureLevel, Operation, OperationResponse, ReadRequest,
-    ReadResponse, Text,
+    Command, CommandResponse, Error, Operation, OperationResponse, ReadRequest, ReadResponse, Text,
 };
+use protocol::FeatureLevel;
+use protocol::Leveled as _;
 use rpc::{
     CallError, Consistency, Hop, OperateOptions, ReadOptions, Request, Response, ServerError,
-    WithMeta, WriteOptions, call_with_level,
+    WithMeta, WriteOptions,
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -94,7 +95,7 @@ async fn await_certificate(local: &LocalServer, datacenter: &[u8]) -> Result<(),
     if let Err(CallError::NotSent(reason)) =
         local.rpc.call(&server.address(), Hop::First, Request::Ping).await
     {
-        return Err(Error::Unavailable(reason).into_remote());
+        return Err(reason.into_remote());
     }
     while is_unproven() {
         tokio::time::sleep(PROOF_POLL).await;
@@ -109,8 +110,6 @@ pub(super) struct WanRequest<'a> {
     needs_leader: bool,
     tried: Vec<SocketAddr>,
     last_error: Option<Error>,
-    /// The level of the server that was chosen last.
-    server_level: Option<FeatureLevel>,
 }
 
 /// The result of comparing the paths to a datacenter.
@@ -131,14 +130,7 @@ impl<'a> WanRequest<'a> {
         if hop != Hop::First {
             return Err(ServerError::Failed(Error::NoPath));
         }
-        Ok(Self {
-            datacenters,
-            datacenter,
-            needs_leader,
-            tried: Vec::new(),
-            last_error: None,
-            server_level: None,
-        })
+        Ok(Self { datacenters, datacenter, needs_leader, tried: Vec::new(), last_error: None })
     }
 
     async fn call(
@@ -151,7 +143,7 @@ impl<'a> WanRequest<'a> {
             let (rpc, server) = (&*self.datacenters.local.rpc, &path.server);
             let request = attempt();
             let is_idempotent = request.is_idempotent();
-            let call = call_with_level(rpc, server, self.server_level, Hop::Wan, request, &attempt);
+            let call = rpc::forward(rpc, server, Hop::Wan, request);
             match path.unless_silent(call).await {
                 Ok(response) => return Ok(response),
                 Err(CallError::OutcomeUnknown(reason)) if !is_idempotent => {
@@ -173,7 +165,7 @@ impl<'a> WanRequest<'a> {
             // The server lacks the state of its cluster.
             CallError::Server(ServerError::NotLeader) => self.last_error = Some(Error::NoLeader),
             CallError::NotSent(reason) | CallError::OutcomeUnknown(reason) => {
-                self.last_error = Some(Error::Unavailable(reason));
+                self.last_error = Some(reason);
             }
         }
         Ok(())
@@ -200,7 +192,6 @@ impl<'a> WanRequest<'a> {
             match self.choose(datacenter) {
                 Choice::Use(path) => {
                     metrics::CROSS_DATACENTER.increment(1);
-                    self.server_level = datacenter.level_of(path);
                     return Ok((Arc::clone(path), demand));
                 }
                 Choice::WaitForProbes => {}

@@ -155,7 +155,7 @@ impl Path {
             biased;
             // First, because the call fails too when its connection is closed, with a vaguer reason.
             () = self.silent.notified() => {
-                Err(CallError::OutcomeUnknown(self.describe(ProbeError::Silent)))
+                Err(CallError::outcome_unknown(self.describe(ProbeError::Silent)))
             }
             result = call => result,
         }
@@ -163,7 +163,7 @@ impl Path {
 
     fn describe(&self, error: ProbeError) -> String {
         let what = match error {
-            ProbeError::Call(CallError::NotSent(reason)) => return reason,
+            ProbeError::Call(CallError::NotSent(reason)) => return reason.to_string(),
             ProbeError::Silent => format!("did not answer pings for {} s", SILENCE_MAX.as_secs()),
             ProbeError::UnexpectedResponse => "sent a response of the wrong type".to_owned(),
             ProbeError::Call(CallError::Server(ServerError::NotLeader)) => {

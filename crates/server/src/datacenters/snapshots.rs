@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use model::{Error, FeatureLevel};
+use model::Error;
+use protocol::FeatureLevel;
+use protocol::Leveled as _;
 use rpc::{
     ByteStream, CallError, CheckedSender, Hop, RestoreOptions, RestoreSummary, SaveOptions,
     ServerError, SnapshotStream, StreamError, byte_stream,
@@ -53,7 +55,7 @@ impl Datacenters {
             CallError::Server(ServerError::Failed(error)) => error,
             CallError::Server(ServerError::NotLeader) => Error::NoLeader,
             CallError::NotSent(reason) => Error::Unavailable(format!("{reason}; nothing was changed")),
-            CallError::OutcomeUnknown(reason) if options.dry_run => Error::Unavailable(reason),
+            CallError::OutcomeUnknown(reason) if options.dry_run => reason,
             CallError::OutcomeUnknown(reason) => Error::Unavailable(format!(
                 "lost the connection to the datacenter during the restore ({reason}): it was applied completely or not at all; it is safe to retry"
             )),

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use gossip::{Member, Status};
-use model::{Error, FeatureLevel, Text};
+use model::{Error, Text};
+use protocol::FeatureLevel;
 
 use super::Datacenters;
 use super::lock;
@@ -79,11 +80,6 @@ impl Table {
 impl Datacenter {
     pub(super) fn paths(&self) -> impl Iterator<Item = &Arc<Path>> {
         self.servers.iter().map(|server| &server.path)
-    }
-
-    /// Returns the level of the server at the end of this path.
-    pub(super) fn level_of(&self, path: &Arc<Path>) -> Option<FeatureLevel> {
-        self.servers.iter().find(|it| Arc::ptr_eq(&it.path, path))?.level
     }
 
     /// Whether one of its servers is alive in gossip or responds to probes.

@@ -1,6 +1,7 @@
 use std::net::Ipv4Addr;
 
 use futures::FutureExt as _;
+use rpc::Source;
 use tokio::time::advance;
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Creates the anonymous token and the master token.
 
-use model::{ANONYMOUS, AclInfo, AclToken, CLIENT, Command, Error, MANAGEMENT, Text};
+use model::{ANONYMOUS, AclInfo, AclToken, Command, Error, Text, TokenKind};
 use store::{Read, View, WatchSet};
 
 use crate::Config;
@@ -45,14 +45,14 @@ fn plan(config: &Config, view: &View) -> Vec<AclToken> {
     let mut tokens = vec![AclToken {
         id: Text::from(ANONYMOUS),
         name: Text::from("Anonymous Token"),
-        kind: Text::from(CLIENT),
+        kind: TokenKind::Client,
         ..AclToken::default()
     }];
     if !config.acl.master_token.is_empty() {
         tokens.push(AclToken {
             id: Text::from(config.acl.master_token.as_str()),
             name: Text::from(MASTER_TOKEN_NAME),
-            kind: Text::from(MANAGEMENT),
+            kind: TokenKind::Management,
             ..AclToken::default()
         });
     }

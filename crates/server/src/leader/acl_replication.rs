@@ -13,9 +13,10 @@ mod token;
 use std::time::Duration;
 
 use model::{
-    AclChange, AclObject, AclObjects, AclReplicate, AclVersion, Command, Error, FeatureLevel,
-    Index, Operation, OperationResponse, ReadRequest, Text, TypedRead,
+    AclChange, AclObject, AclObjects, AclReplicate, AclVersion, Command, Error, Index, Operation,
+    OperationResponse, ReadRequest, Text, TypedRead,
 };
+use protocol::FeatureLevel;
 use rpc::{Hop, ReadOptions};
 use scheduler::Priority;
 use tokio::time::Instant;
@@ -28,7 +29,7 @@ use crate::access::{ask_source, within};
 use crate::datacenters::Datacenters;
 use crate::local::LocalServer;
 use crate::proposer::Proposer;
-use crate::{directory, downgrade, metrics};
+use crate::{directory, metrics};
 
 /// The pause between passes, in which changes accumulate.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -110,7 +111,7 @@ impl Replicator<'_> {
             Err(error) => return Err(self.handle_fetch_error(&version, error).await),
         };
         if has_older_servers {
-            downgrade::acl::enforce_all(&mut objects);
+            protocol::format1::reduce_acl_objects(&mut objects, FeatureLevel::Three);
         }
         // The objects may be newer than the version, but an unnoticed restore or rebuild would look like deletions.
         if History::between(Some(&version), &self.next_version(None).await?) != History::Continued {

@@ -7,9 +7,10 @@ use std::time::Duration;
 use consensus::{NodeId, Peer};
 use futures::future::join_all;
 use model::{
-    ComparedServer, DigestReport, DigestRequest, Error, FeatureLevel, NotCompared, Operation,
-    RaftServer, StateComparison, StateStatus, Uuid, Verdict,
+    ComparedServer, DigestReport, DigestRequest, Error, NotCompared, Operation, RaftServer,
+    StateComparison, StateStatus, Uuid, Verdict,
 };
+use protocol::FeatureLevel;
 use rpc::{Hop, OperateOptions, Request};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use model::{
-    Command, CommandResponse, Error, FeatureLevel, Index, KvCursor, KvPage, KvPass,
-    KvReplicationOp, KvSource, ReadRequest, ReadResponse, Text,
+    Command, CommandResponse, Error, Index, KvCursor, KvPage, KvPass, KvReplicationOp, KvSource,
+    ReadRequest, ReadResponse, Text,
 };
+use protocol::FeatureLevel;
 use rpc::{Consistency, Hop, ReadOptions, ServerError};
 use scheduler::Priority;
 use store::kv_replication::{KvReplica, first_cursor, next_request};

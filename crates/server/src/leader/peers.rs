@@ -243,7 +243,7 @@ impl PeerReconciler<'_> {
         }
         // Servers of later releases notice themselves that their history was given up.
         let is_older =
-            directory::level_of(self.local, &server.name) < Some(model::FeatureLevel::Five);
+            directory::level_of(self.local, &server.name) < Some(protocol::FeatureLevel::Five);
         let Some(peer) = server.peer().filter(|_| is_older && !peers.ids.is_empty()) else {
             return Ok(());
         };

@@ -332,6 +332,7 @@ fn plan(subject: &CatalogMember, view: &View) -> Option<Command> {
             output: Text::from(output),
             ..Check::default()
         }],
+        ..Default::default()
     })))
 }
 

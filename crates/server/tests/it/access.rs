@@ -95,7 +95,7 @@ impl AclServer {
 fn token(id: &str, rules: &str) -> AclToken {
     AclToken {
         id: Text::from(id),
-        kind: Text::from("client"),
+        kind: "client".into(),
         rules: Text::from(rules),
         ..AclToken::default()
     }
@@ -561,7 +561,7 @@ async fn prepared_queries() {
         Err(refused("write on query \"mine\""))
     );
     let mut catch_all = query("");
-    catch_all.template.kind = text("name_prefix_match");
+    catch_all.template.kind = "name_prefix_match".into();
     assert_eq!(
         acl_server.write("mine", new_query(catch_all)).await,
         Err(refused("write on query \"\""))
@@ -769,7 +769,7 @@ async fn rules_cannot_grant_management() {
             assert_eq!(info.unwrap().rules, *all);
         }
         let mut manager = token("manager", r#"key "" { policy = "deny" }"#);
-        manager.kind = text("management");
+        manager.kind = "management".into();
         let made = acl_server.write("root", Command::AclSet(Box::new(manager))).await;
         assert!(made.is_ok());
         // A management token's rules are ignored.
@@ -790,14 +790,14 @@ async fn rules_that_cannot_be_compiled_are_refused() {
     ] {
         for kind in ["client", "management"] {
             let mut token = token("t", rules);
-            token.kind = text(kind);
+            token.kind = kind.into();
             let error =
                 acl_server.write("root", Command::AclSet(Box::new(token))).await.unwrap_err();
             assert_eq!(error.to_string(), format!("ACL rule compilation failed: {reason}"));
         }
     }
     let mut other = token("t", "");
-    other.kind = text("other");
+    other.kind = "other".into();
     let error = acl_server.write("root", Command::AclSet(Box::new(other))).await;
     assert_eq!(error.unwrap_err().to_string(), "Invalid ACL Type");
 }

@@ -1,7 +1,8 @@
 //! The catalog's fields of a current Consul: derived values, permissions, and clusters with older members.
 
 use model::*;
-use rpc::{Consistency, Hop, OperateOptions, ReadOptions, Request, Response, RpcClient};
+use protocol::FeatureLevel;
+use rpc::{Consistency, Hop, OperateOptions, ReadOptions, Request, Response};
 use testkit::catalog::{defined_check, weighted_service};
 
 use crate::access::AclServer;
@@ -34,8 +35,12 @@ fn node() -> Node {
 /// Registers the node `n` with the check `disk`, and its service `web` with the check `c`.
 fn register(edit: impl FnOnce(&mut Registration)) -> Command {
     let checks = vec![check("c", "web"), check("disk", "")];
-    let mut registration =
-        Registration { node: node(), service: Some(service("web", "web")), checks };
+    let mut registration = Registration {
+        node: node(),
+        service: Some(service("web", "web")),
+        checks,
+        ..Default::default()
+    };
     edit(&mut registration);
     Command::Register(Box::new(registration))
 }
@@ -74,7 +79,7 @@ async fn an_identical_registration_of_an_agent_keeps_the_index() {
         server.write(register(|_| {})).await.unwrap();
         let before = server.read(instances()).await.response[0].service.modify_index;
         let again = register(|it| {
-            it.set_mode(RegistrationMode::SkipUnchanged);
+            it.mode = RegistrationMode::SkipUnchanged;
             edit(it);
         });
         server.write(again).await.unwrap();
@@ -104,10 +109,7 @@ async fn an_older_server_blocks_new_features_by_name() {
     let commands = [
         ("service weights", register(add_weights)),
         ("check definitions", register(|it| it.checks = vec![defined_check(check("d", ""))])),
-        (
-            "registrations with SkipNodeUpdate",
-            register(|it| it.set_mode(RegistrationMode::KeepNode)),
-        ),
+        ("registrations with SkipNodeUpdate", register(|it| it.mode = RegistrationMode::KeepNode)),
         ("the verbs get-or-empty and check-not-exists", Command::Txn(vec![op])),
         ("transactions on the catalog", Command::CatalogTxn(Vec::new())),
     ];
@@ -120,7 +122,7 @@ async fn an_older_server_blocks_new_features_by_name() {
         };
         env.write(leader, register(|_| {})).await.unwrap();
         let found = env.read(leader, instances(), Consistency::Default).await.unwrap().response;
-        assert_eq!(found[0].checks[0].kind(), kind.as_bytes());
+        assert_eq!(found[0].checks[0].kind().name(), kind.as_bytes());
         for (feature, command) in commands.clone() {
             assert_eq!(env.write(leader, command).await.err(), refusal(feature));
         }
@@ -158,9 +160,11 @@ async fn only_new_members_receive_the_new_fields() {
         (read(SessionInfo { id }.into()), bound),
         (Request::Operate(Operation::SessionRenew(id), OperateOptions::default()), bound),
     ] {
-        for (hop, is_new) in [(Hop::FirstFrom(FeatureLevel::Three), true), (Hop::First, false)] {
-            let response: Response =
-                client.call(&server_address(follower), hop, request.clone()).await.unwrap();
+        for (level, is_new) in [(FeatureLevel::Three, true), (FeatureLevel::One, false)] {
+            let response: Response = client
+                .call_from(level, &server_address(follower), Hop::First, request.clone())
+                .await
+                .unwrap();
             let shown = format!("{response:?}");
             let new_fields = ["details: Some", "weight: Some", "service_checks: Some"];
             assert_eq!(new_fields.iter().any(|it| shown.contains(it)), is_new, "{shown}");
@@ -186,7 +190,7 @@ async fn skip_node_update_needs_no_address_and_no_rule_for_the_node() {
     let server = with_tokens().await;
     let command = register(|it| {
         (it.node.address, it.checks) = Default::default();
-        it.set_mode(RegistrationMode::KeepNode);
+        it.mode = RegistrationMode::KeepNode;
         add_weights(it);
     });
     server.write("web", command).await.unwrap();

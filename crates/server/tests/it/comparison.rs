@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use consensus::NodeId;
 use model::{
-    DigestReport, DigestRequest, FeatureLevel, KvGet, NotCompared, Operation, OperationResponse,
-    StateComparison, StateStatus, Uuid,
+    DigestReport, DigestRequest, KvGet, NotCompared, Operation, OperationResponse, StateComparison,
+    StateStatus, Uuid,
 };
+use protocol::FeatureLevel;
 use rpc::Consistency;
 use testkit::Log;
 use tokio::time::{Instant, sleep};

@@ -17,8 +17,12 @@ async fn with_query() -> Federation {
     for id in [21, 31] {
         let node = Node { name: "n".into(), address: "10.1.0.1".into(), ..Node::default() };
         let service = Some(Service { id: "web".into(), name: "web".into(), ..Service::default() });
-        let command =
-            Command::Register(Box::new(Registration { node, service, checks: Vec::new() }));
+        let command = Command::Register(Box::new(Registration {
+            node,
+            service,
+            checks: Vec::new(),
+            ..Default::default()
+        }));
         env.cluster(id).write(command, WriteOptions::default()).await.unwrap();
     }
     let datacenters = Some(["dc1", "dc9", "dc3", "dc2"].map(Into::into).to_vec());

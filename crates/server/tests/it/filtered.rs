@@ -1,10 +1,11 @@
 //! The flag of responses that ACLs have filtered, for new and old members.
 
 use model::{
-    AclToken, CatalogNode, CatalogNodes, CatalogServices, Command, DefaultPolicy, FeatureLevel,
-    KvGet, KvKeys, KvList, KvOp, KvVerb, ReadRequest, SessionList, TxnRead,
+    AclToken, CatalogNode, CatalogNodes, CatalogServices, Command, DefaultPolicy, KvGet, KvKeys,
+    KvList, KvOp, KvVerb, ReadRequest, SessionList, TxnRead,
 };
-use rpc::{Hop, ReadOptions, Request, Response, RpcClient, WriteOptions};
+use protocol::FeatureLevel;
+use rpc::{Hop, ReadOptions, Request, Response, WriteOptions};
 
 use crate::federation::{Federation, server_address};
 use crate::servers::{address, peer};
@@ -27,11 +28,17 @@ async fn start(sizes: &[u64]) -> Federation {
     env
 }
 
-async fn is_filtered(env: &Federation, id: u64, hop: Hop, token: &str, read: ReadRequest) -> bool {
+async fn is_filtered(
+    env: &Federation,
+    id: u64,
+    (hop, level): (Hop, FeatureLevel),
+    token: &str,
+    read: ReadRequest,
+) -> bool {
     let options =
         ReadOptions { token: token.into(), datacenter: "dc1".into(), ..ReadOptions::default() };
     let client = env.rpc_network.client(address(10));
-    match client.call(&server_address(id), hop, Request::Read(read, options)).await {
+    match client.call_from(level, &server_address(id), hop, Request::Read(read, options)).await {
         Ok(Response::Read(result)) => result.meta.is_filtered,
         other => panic!("{other:?}"),
     }
@@ -55,8 +62,8 @@ async fn lists_that_may_lack_results_are_flagged() {
     ];
     for (read, flagged) in cases {
         for token in ["", "app", "root"] {
-            let hop = Hop::FirstFrom(FeatureLevel::Three);
-            let found = is_filtered(&env, 11, hop, token, read.clone()).await;
+            let found =
+                is_filtered(&env, 11, (Hop::First, FeatureLevel::Three), token, read.clone()).await;
             assert_eq!(found, flagged.contains(&token), "{read:?} with {token:?}");
         }
     }
@@ -73,6 +80,9 @@ async fn only_new_members_receive_the_flag() {
     for (id, hop) in
         [(leader, Hop::First), (leader, Hop::Forwarded), (follower, Hop::First), (21, Hop::First)]
     {
-        assert!(!is_filtered(&env, id, hop, "", CatalogNodes.into()).await, "{id} {hop:?}");
+        assert!(
+            !is_filtered(&env, id, (hop, FeatureLevel::One), "", CatalogNodes.into()).await,
+            "{id} {hop:?}"
+        );
     }
 }

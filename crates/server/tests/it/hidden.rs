@@ -141,7 +141,7 @@ async fn a_check_takes_neither_a_foreign_nor_a_reserved_id() {
 async fn denials_do_not_depend_on_what_exists() {
     let server = start().await;
     let kept = |mut registration: Registration| {
-        registration.set_mode(RegistrationMode::KeepNode);
+        registration.mode = RegistrationMode::KeepNode;
         register(registration)
     };
     let get = TxnOp::Catalog(CatalogVerb::Get, Box::new(CatalogRow::Node(node("n").node)));

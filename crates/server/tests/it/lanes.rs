@@ -34,7 +34,7 @@ async fn a_client_beyond_its_share_is_refused_through_a_follower() {
             KvOp { verb: KvVerb::Cas(0), key, value: "".into(), flags: 0 }
         };
         let write = env.write(follower, Command::Txn((0..5).map(op).collect()));
-        Source::Address([192, 0, 2, client].into()).scope(write)
+        rpc::with_source(Source::Address([192, 0, 2, client].into()), write)
     };
     create(1, "a").await.unwrap();
     assert!(create(1, "b").await.unwrap_err().retry_after().is_some());

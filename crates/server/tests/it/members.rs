@@ -6,10 +6,11 @@ use std::time::Duration;
 use consensus::{NodeId, sim::Storage};
 use gossip::{Event, Gossip, sim::LinkConditions};
 use model::{
-    CatalogNode, CatalogNodes, Check, Command, Coordinate, CoordinateNodes, Error, FeatureLevel,
-    HealthNode, KeyringVerb, KvGet, Node, NodeCoordinate, Operation, OperationResponse, PASSING,
-    Registration, SERF_HEALTH, Text,
+    CatalogNode, CatalogNodes, Check, Command, Coordinate, CoordinateNodes, Error, HealthNode,
+    KeyringVerb, KvGet, Node, NodeCoordinate, Operation, OperationResponse, PASSING, Registration,
+    SERF_HEALTH, Text,
 };
+use protocol::FeatureLevel;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rpc::{Consistency, SaveOptions};
@@ -111,7 +112,8 @@ async fn a_member_that_registers_while_it_joins_keeps_its_metadata() {
     let meta = model::TextMap::from([("rack".into(), "r1".into())]);
     let node =
         Node { name: name(4), address: "10.0.0.4".into(), meta: meta.clone(), ..Node::default() };
-    let registration = Box::new(Registration { node, service: None, checks: Vec::new() });
+    let registration =
+        Box::new(Registration { node, service: None, checks: Vec::new(), ..Default::default() });
     // The registration is not committed yet when the leader sees the member.
     env.disks.values().for_each(Storage::stall);
     let (written, ()) = tokio::join!(env.write(leader, Command::Register(registration)), async {
@@ -449,6 +451,7 @@ async fn unknown_members_are_deregistered_after_a_restore() {
             },
             service: None,
             checks,
+            ..Default::default()
         }))
     };
     let check = Check {

@@ -128,8 +128,7 @@ async fn built_in_tokens_are_recreated() {
     let as_root = || ReadOptions { token: Text::from("root"), ..ReadOptions::default() };
     let info = |id: &str| AclInfo { id: Text::from(id) };
     server.wait(info("root"), 1, LONG).await;
-    let extra =
-        AclToken { id: Text::from("extra"), kind: Text::from("client"), ..AclToken::default() };
+    let extra = AclToken { id: Text::from("extra"), kind: "client".into(), ..AclToken::default() };
     let options = WriteOptions { token: Text::from("root"), ..WriteOptions::default() };
     let write = server.cluster.write(Command::AclSet(Box::new(extra)), options);
     write.await.unwrap();

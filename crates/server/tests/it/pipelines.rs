@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use model::{
     AclInfo, AclList, AclToken, CatalogNode, Check, Command, CommandResponse, DeregisterTarget,
-    Deregistration, Error, HealthNode, KvGet, KvList, KvOp, KvVerb, MANAGEMENT, Node,
-    PreparedQuery, QueryService, QuerySet, Registration, Session, SessionInfo, Text, parse_uuid,
+    Deregistration, Error, HealthNode, KvGet, KvList, KvOp, KvVerb, Node, PreparedQuery,
+    QueryService, QuerySet, Registration, Session, SessionInfo, Text, TokenKind, parse_uuid,
 };
 use rpc::{ReadOptions, SaveOptions, WriteOptions};
 use server::WallClock;
@@ -195,7 +195,7 @@ async fn invalid_commands_never_reach_the_log() {
             "Must provide node",
         ),
         (
-            Command::AclSet(Box::new(AclToken { kind: Text::from("root"), ..AclToken::default() })),
+            Command::AclSet(Box::new(AclToken { kind: "root".into(), ..AclToken::default() })),
             "Invalid ACL Type",
         ),
         (
@@ -239,8 +239,14 @@ async fn only_management_may_see_tokens_and_take_snapshots() {
         |token: &str| ReadOptions { token: Text::from(token), ..ReadOptions::default() };
     // Both tokens are made when the server begins to lead.
     let info = |id: &str| AclInfo { id: Text::from(id) };
-    assert_eq!(server.wait(info("anonymous"), 1, LONG).await.response.unwrap().kind, "client");
-    assert_eq!(server.wait(info("root"), 1, LONG).await.response.unwrap().kind, MANAGEMENT);
+    assert_eq!(
+        server.wait(info("anonymous"), 1, LONG).await.response.unwrap().kind,
+        TokenKind::Client
+    );
+    assert_eq!(
+        server.wait(info("root"), 1, LONG).await.response.unwrap().kind,
+        TokenKind::Management
+    );
 
     let list = |token: &str| server.cluster.read(AclList, with_token(token));
     assert_eq!(list("root").await.unwrap().response.len(), 2);

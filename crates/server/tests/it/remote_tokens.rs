@@ -6,7 +6,8 @@ mod replication;
 use std::time::Duration;
 
 use model::{
-    AclToken, CLIENT, Command, DefaultPolicy, Error, KvGet, Operation, OperationResponse, TokenId,
+    AclToken, Command, DefaultPolicy, Error, KvGet, Operation, OperationResponse, TokenId,
+    TokenKind,
 };
 use rpc::{OperateOptions, ReadOptions, WriteOptions};
 use server::Acl;
@@ -42,7 +43,7 @@ async fn start(sizes: [u64; 2], acl: Acl) -> Federation {
 
 fn token(id: &str, access: &str) -> AclToken {
     let rules = format!(r#"key "app" {{ policy = "{access}" }}"#);
-    AclToken { id: id.into(), kind: CLIENT.into(), rules: rules.into(), ..AclToken::default() }
+    AclToken { id: id.into(), kind: TokenKind::Client, rules: rules.into(), ..AclToken::default() }
 }
 
 async fn manage(env: &Federation, command: Command) {

@@ -154,9 +154,9 @@ impl RpcNetwork {
         let is_cut = self.0.lock().unwrap().cut.contains(&(from, to));
         if is_cut {
             sleep(REQUEST_TIMEOUT).await;
-            return Err(CallError::NotSent(format!("{to}: no route")));
+            return Err(CallError::not_sent(format!("{to}: no route")));
         }
-        let lost = || CallError::OutcomeUnknown(format!("{to}: no answer"));
+        let lost = || CallError::outcome_unknown(format!("{to}: no answer"));
         let Some(delay) = self.sample_delay(from, to) else {
             sleep(REQUEST_TIMEOUT).await;
             return Err(lost());
@@ -168,7 +168,7 @@ impl RpcNetwork {
             state.endpoints.get(&to).cloned()
         };
         let Some(Endpoint { handler, gone }) = endpoint else {
-            return Err(CallError::NotSent(format!("{to}: connection refused")));
+            return Err(CallError::not_sent(format!("{to}: connection refused")));
         };
         let mut gone = pin!(gone.notified());
         gone.as_mut().enable();
@@ -191,6 +191,19 @@ impl RpcNetwork {
 pub(crate) struct SimRpcClient {
     rpc_network: RpcNetwork,
     from: SocketAddr,
+}
+
+impl SimRpcClient {
+    /// Calls a server as a member of this level does.
+    pub(crate) fn call_from(
+        &self,
+        level: protocol::FeatureLevel,
+        server: &ServerAddress,
+        hop: Hop,
+        request: Request,
+    ) -> BoxFuture<'static, Result<Response, CallError>> {
+        self.call_with_envelope(server, hop, request, Envelope { level, ..Envelope::default() })
+    }
 }
 
 impl RpcClient for SimRpcClient {

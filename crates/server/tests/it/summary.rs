@@ -54,7 +54,7 @@ async fn a_blocking_summary_visits_no_row_until_the_catalog_changes() {
         assert_eq!(single.server.status().longest_inline_read, 0);
         let node = Node { name: "db".into(), address: "10.0.0.1".into(), ..Node::default() };
         let checks = vec![Check { check_id: "disk".into(), ..Check::default() }];
-        let registration = Registration { node, service: None, checks };
+        let registration = Registration { node, service: None, checks, ..Default::default() };
         single.write(Command::Register(Box::new(registration))).await.unwrap();
     };
     let (found, ()) =

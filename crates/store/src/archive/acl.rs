@@ -24,7 +24,7 @@ pub(super) fn encode(out: &mut Vec<u8>, token: &AclToken) {
     out.raw(b"ModifyIndex").uint(token.modify_index);
     out.raw(b"Name").raw(&token.name);
     out.raw(b"Rules").raw(&token.rules);
-    out.raw(b"Type").raw(&token.kind);
+    out.raw(b"Type").raw(token.kind.name());
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<AclToken, InvalidRecord> {
@@ -34,7 +34,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<AclToken, InvalidRecord> {
         match field {
             0 => token.id = text(value)?,
             1 => token.name = text(value)?,
-            2 => token.kind = text(value)?,
+            2 => token.kind = text(value)?.into(),
             3 => token.rules = text(value)?,
             4 => token.create_index = value.uint()?,
             5 => token.modify_index = value.uint()?,

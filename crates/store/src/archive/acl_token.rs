@@ -1,6 +1,6 @@
 //! Records of the ACL tokens of Consul 1.4 and later (type 17).
 
-use model::{ANONYMOUS, AclToken, CLIENT, MANAGEMENT, Text, TokenDetails};
+use model::{ANONYMOUS, AclToken, Text, TokenDetails, TokenKind};
 use wire::msgpack::{Decoder, Encoder};
 
 use super::acl_fields::{
@@ -21,7 +21,7 @@ pub(super) fn encode_record(out: &mut Vec<u8>, token: &AclToken) {
 
 fn encode(out: &mut Vec<u8>, token: &AclToken, details: &TokenDetails) {
     let out = &mut Encoder::new(out);
-    let is_legacy = !token.kind.is_empty();
+    let is_legacy = token.kind.is_legacy();
     out.map_len(11 + PRIVILEGES_FIELDS + 2 * usize::from(is_legacy));
     put_uuid(out.raw(b"AccessorID"), Some(details.accessor));
     out.raw(b"SecretID").raw(&token.id);
@@ -29,7 +29,7 @@ fn encode(out: &mut Vec<u8>, token: &AclToken, details: &TokenDetails) {
     put_privileges(out, &details.privileges);
     put_links(out.raw(b"Roles"), &details.privileges.roles);
     if is_legacy {
-        out.raw(b"Type").raw(&token.kind).raw(b"Rules").raw(&token.rules);
+        out.raw(b"Type").raw(token.kind.name()).raw(b"Rules").raw(&token.rules);
     }
     out.raw(b"Local").bool(details.is_local);
     out.raw(b"AuthMethod").raw(&details.auth_method);
@@ -49,7 +49,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<AclToken, InvalidRecord> {
             b"SecretID" => token.id = text(value)?,
             b"Description" => token.name = text(value)?,
             b"Roles" => details.privileges.roles = links(value)?,
-            b"Type" => token.kind = text(value)?,
+            b"Type" => token.kind = text(value)?.into(),
             b"Rules" => token.rules = text(value)?,
             b"Local" => details.is_local = value.bool()?,
             b"AuthMethod" => details.auth_method = text(value)?,
@@ -68,9 +68,9 @@ pub(super) fn decode(bytes: &[u8]) -> Result<AclToken, InvalidRecord> {
 /// Makes the token either a legacy one or one with privileges.
 fn normalize(mut token: AclToken, details: TokenDetails) -> Result<AclToken, InvalidRecord> {
     if !details.privileges.is_empty() {
-        (token.kind, token.rules) = (Text::default(), Text::default());
-    } else if !token.rules.is_empty() && token.kind != MANAGEMENT {
-        token.kind = Text::from(CLIENT);
+        (token.kind, token.rules) = (TokenKind::Privileged, Text::default());
+    } else if !token.rules.is_empty() && token.kind != TokenKind::Management {
+        token.kind = TokenKind::Client;
     }
     // Consul gives accessors to legacy tokens in the background, so a snapshot may lack some.
     let is_plain = details == TokenDetails::default();

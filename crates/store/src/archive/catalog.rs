@@ -116,7 +116,7 @@ fn put_service(out: &mut Encoder<'_>, service: &Service) {
 /// Decodes a node with its service and checks. The caller validates references to earlier records.
 pub(super) fn decode(bytes: &[u8]) -> Result<Registration, InvalidRecord> {
     let mut registration = Registration::default();
-    let Registration { node, service, checks } = &mut registration;
+    let Registration { node, service, checks, .. } = &mut registration;
     // Like the original, put the single check first, independent of the order of the fields.
     let mut single = None;
     let mut decoder = Decoder::new(bytes);

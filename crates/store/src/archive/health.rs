@@ -28,7 +28,8 @@ pub(super) const NO_CHECK: InvalidRecord =
     InvalidRecord::Row { step: "failed inserting check", fault: RowError::NoKey };
 
 pub(super) fn put_check(out: &mut Encoder<'_>, check: &Check) {
-    let (has_kind, has_definition) = (!check.kind().is_empty(), !check.definition().is_empty());
+    let (has_kind, has_definition) =
+        (!check.kind().name().is_empty(), !check.definition().is_empty());
     out.map_len(10 + usize::from(has_kind) + usize::from(has_definition));
     out.raw(b"CheckID").raw(&check.check_id);
     out.raw(b"CreateIndex").uint(check.create_index);
@@ -44,7 +45,7 @@ pub(super) fn put_check(out: &mut Encoder<'_>, check: &Check) {
     out.raw(b"ServiceName").raw(&check.service_name);
     out.raw(b"Status").raw(&check.status);
     if has_kind {
-        out.raw(b"Type").raw(check.kind());
+        out.raw(b"Type").raw(check.kind().name());
     }
 }
 
@@ -62,7 +63,7 @@ pub(super) fn decode_check(value: &mut Decoder<'_>) -> Result<Option<Check>, Inv
             7 => check.service_name = text(value)?,
             8 => check.create_index = value.uint()?,
             9 => check.modify_index = value.uint()?,
-            10 => check.set_kind(text(value)?),
+            10 => check.set_kind(text(value)?.into()),
             _ => check.set_definition(definition(value)?),
         }
         Ok::<_, InvalidRecord>(())

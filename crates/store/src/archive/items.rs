@@ -129,7 +129,7 @@ impl ItemVisitor {
     /// Calls `each` with the items of a record.
     pub fn visit_record(&mut self, record: &Record<'_>, each: &mut impl FnMut(Item<'_>)) {
         match record {
-            Record::Register(Registration { node, service, checks }) => {
+            Record::Register(Registration { node, service, checks, .. }) => {
                 let lower = node.name.to_lowercase();
                 self.node(&lower, node, each);
                 if let Some(service) = service {

@@ -1,6 +1,7 @@
 //! Loading records into a state, with the indexes of a restore.
 
 use model::{Check, Error, Index, KvEntry, Node, Registration, RestorePart, Service, Text};
+use protocol::Leveled as _;
 use wire::msgpack::Decoder;
 
 use super::error::{RecordPosition, StateError};
@@ -99,6 +100,7 @@ impl Loader {
 
     fn insert(&mut self, record: Record<'_>) {
         let Self { state, last_index, .. } = self;
+        state.format = state.format.max(record.level().format());
         match record {
             Record::Register(registration) => self.register(registration),
             Record::Kv(entry) => {

@@ -6,6 +6,7 @@ use model::{
     AclPolicy, AclRole, AclToken, Index, KvParts, NodeCoordinate, PreparedQuery, Registration,
     Session, Text, Uuid,
 };
+use protocol::{Feature, FeatureLevel, Leveled};
 
 use super::invalid_record::{InvalidRecord, RowError};
 use super::kind::RecordKind;
@@ -42,20 +43,22 @@ pub enum Record<'a> {
     ReplicatedKey(ReplicatedKey),
 }
 
-impl Record<'_> {
-    /// Returns the name of a feature in the record that older servers would not restore.
-    pub fn feature(&self) -> Option<&'static str> {
+impl Leveled for Record<'_> {
+    fn feature(&self) -> Option<Feature> {
+        let third = |name| FeatureLevel::Three.has(name);
         match self {
             Self::Register(registration) => registration.feature(),
-            Self::Acl(token) if token.details.is_some() => Some("tokens with accessors"),
-            Self::AclPolicy(policy) => Some(policy.feature()),
-            Self::AclRole(_) => Some("roles"),
+            Self::Acl(token) if token.details.is_some() => third("tokens with accessors"),
+            Self::AclPolicy(policy) => policy.feature(),
+            Self::AclRole(_) => third("roles"),
             Self::Query(query) => query.service.feature(),
-            Self::ReplicatedKey(_) => Some("records of replicated keys"),
+            Self::ReplicatedKey(_) => third("records of replicated keys"),
             _ => None,
         }
     }
+}
 
+impl Record<'_> {
     /// Appends the record with its type byte to `out`.
     ///
     /// The result may be several records, since the original writes one for each service and check of a node.
@@ -66,7 +69,7 @@ impl Record<'_> {
     /// Like [`Record::encode`], with the name of the datacenter, which a current Consul stores with each node.
     pub fn encode_in(&self, datacenter: &[u8], out: &mut Vec<u8>) {
         match self {
-            Self::Register(Registration { node, service, checks }) => {
+            Self::Register(Registration { node, service, checks, .. }) => {
                 if service.is_some() || checks.is_empty() {
                     let out = begin(out, RecordKind::Register);
                     catalog::encode_in(out, datacenter, node, service.as_ref(), None);

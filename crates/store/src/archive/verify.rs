@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 
-use model::{FeatureLevel, Index, RESTORE_CHUNK_MAX, RESTORE_RECORD_MAX, RestorePart};
+use model::{Index, RESTORE_CHUNK_MAX, RESTORE_RECORD_MAX, RestorePart};
+use protocol::FeatureLevel;
+use protocol::{Feature, Leveled as _};
 use sha2::{Digest, Sha256};
 use wire::msgpack::{Record, RecordReader};
 
@@ -56,10 +58,8 @@ pub struct Verified {
     pub chunks: u32,
     /// The SHA-256 hash of the records of all chunks.
     pub hash: [u8; 32],
-    /// The first [feature](super::Record::feature) of the highest level among the records that will be restored.
-    pub feature: Option<&'static str>,
-    /// The level that servers need for that feature.
-    pub level: FeatureLevel,
+    /// The first feature of the highest level among the records that will be restored.
+    pub feature: Option<Feature>,
     /// The objects of a later release that are left out or will behave differently.
     pub warnings: Vec<String>,
 }
@@ -67,16 +67,9 @@ pub struct Verified {
 impl Verified {
     fn note_feature(&mut self, kind: RecordKind, record: &super::Record<'_>) {
         // Chunks keep the record's type, which older servers don't know even if it holds a legacy token.
-        let of_kind = (kind == RecordKind::AclToken).then_some("tokens of Consul 1.4 and later");
-        let feature = record.feature().or(of_kind);
-        let level = match record {
-            super::Record::AclPolicy(policy) => policy.level(),
-            super::Record::Query(_) => FeatureLevel::Four,
-            _ => FeatureLevel::Three,
-        };
-        if feature.is_some() && level > self.level {
-            (self.feature, self.level) = (feature, level);
-        }
+        let of_kind = FeatureLevel::Three.has("tokens of Consul 1.4 and later");
+        let of_kind = of_kind.filter(|_| kind == RecordKind::AclToken);
+        self.feature = Feature::newest([self.feature, record.feature(), of_kind]);
     }
 }
 
@@ -122,7 +115,6 @@ pub fn verify_each(
         chunks: 0,
         hash: [0; 32],
         feature: None,
-        level: FeatureLevel::One,
         warnings: Vec::new(),
     };
     if verified.last_index > INDEX_MAX {

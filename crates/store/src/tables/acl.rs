@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use model::{
-    ANONYMOUS, AclToken, ApplyResult, CLIENT, CommandResponse, Error, MANAGEMENT, RestoreMode,
-    Text, Uuid,
+    ANONYMOUS, AclToken, ApplyResult, CommandResponse, Error, RestoreMode, Text, TokenKind, Uuid,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -103,7 +102,7 @@ impl Applier<'_> {
         if token.id.is_empty() {
             return Err(Error::invalid("ACL ID must be set"));
         }
-        if token.kind != CLIENT && token.kind != MANAGEMENT {
+        if token.kind != TokenKind::Client && token.kind != TokenKind::Management {
             return Err(Error::invalid("Invalid ACL Type"));
         }
         if ROOTS.iter().any(|root| token.id == *root) {

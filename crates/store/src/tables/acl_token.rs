@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::{
     ANONYMOUS_ACCESSOR, AclOp, AclPolicy, AclRole, AclToken, AclWritten, ApplyResult,
-    CommandResponse, Error, MANAGEMENT, Privileges, Text, Token, TokenDetails, TokenId, Uuid,
+    CommandResponse, Error, Privileges, Text, Token, TokenDetails, TokenId, TokenKind, Uuid,
     parse_uuid,
 };
 
@@ -22,7 +22,7 @@ pub(crate) fn describe(state: &State, row: &AclToken) -> Arc<Token> {
     let accessor = accessor(row);
     let row = row.with_accessor(accessor);
     let mut details = *row.details.unwrap_or_default();
-    if row.kind == MANAGEMENT {
+    if row.kind == TokenKind::Management {
         details.privileges = Privileges::management();
     }
     details.privileges = state.acl_definitions.with_current_links(&details.privileges);
@@ -116,8 +116,8 @@ impl Applier<'_> {
         let mut row = self.require_token(token.details.accessor)?;
         check_immutable_fields(&token, &row)?;
         let privileges = self.state.acl_definitions.link(&token.details.privileges)?;
-        if !privileges.is_empty() || row.kind == MANAGEMENT {
-            (row.kind, row.rules) = (Text::default(), Text::default());
+        if !privileges.is_empty() || row.kind == TokenKind::Management {
+            (row.kind, row.rules) = (TokenKind::Privileged, Text::default());
         }
         row.name = token.description;
         let details = TokenDetails { privileges, ..*row.details.take().unwrap_or_default() };

@@ -185,7 +185,7 @@ fn a_legacy_token_in_a_later_record_needs_upgraded_servers() {
     assert_eq!(feature(&state), None);
     state.push(17);
     wire::msgpack::Encoder::new(&mut state).map_len(1).raw(b"SecretID").raw(b"b");
-    assert_eq!(feature(&state), Some("tokens of Consul 1.4 and later"));
+    assert_eq!(feature(&state).map(|it| it.name), Some("tokens of Consul 1.4 and later"));
 }
 
 #[test]

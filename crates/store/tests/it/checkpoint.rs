@@ -83,13 +83,13 @@ fn framed(payload: &[u8]) -> Vec<u8> {
 #[test]
 fn errors_describe_the_corruption() {
     let header = wire::compact::to_vec(&("consul checkpoint", 1)).unwrap();
-    let later = wire::compact::to_vec(&("consul checkpoint", 2)).unwrap();
+    let later = wire::compact::to_vec(&("consul checkpoint", 3)).unwrap();
     let other = wire::compact::to_vec(&("something else", 1)).unwrap();
     for (bytes, expected) in [
         (Vec::new(), "not a checkpoint"),
         (framed(b"text"), "not a checkpoint"),
         (framed(&other), "not a checkpoint"),
-        (framed(&later), "unsupported checkpoint version 2: expected 1"),
+        (framed(&later), "unsupported checkpoint version 3: expected 1 or 2"),
         (framed(&header), "truncated checkpoint: missing end record after 0 records"),
         (
             framed(&[&header[..], &[200, 0]].concat()),

@@ -210,7 +210,7 @@ fn a_restore_at_the_target_keeps_the_record_and_voids_planned_batches() {
 fn restoring_a_replica_needs_new_servers() {
     let state = written(&Pair::synced().target.freeze());
     let verified = verify(&state[..], UnknownRecords::Refuse).unwrap();
-    assert_eq!(verified.feature, Some("records of replicated keys"));
+    assert_eq!(verified.feature.map(|it| it.name), Some("records of replicated keys"));
 }
 
 #[test]

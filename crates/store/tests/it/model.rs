@@ -105,8 +105,8 @@ fn registration() -> impl Strategy<Value = Registration> {
         |(name, address, service, checks, keeps_unchanged_node)| {
             let node =
                 Node { name, address: Text::from(format!("10.0.0.{address}")), ..Node::default() };
-            let mut registration = Registration { node, service, checks };
-            registration.set_keeps_unchanged_node(keeps_unchanged_node);
+            let mut registration = Registration { node, service, checks, ..Default::default() };
+            registration.keeps_unchanged_node = keeps_unchanged_node;
             registration
         },
     )
@@ -140,10 +140,10 @@ fn session() -> impl Strategy<Value = Session> {
 }
 
 fn token() -> impl Strategy<Value = AclToken> {
-    let kind = prop_oneof![4 => Just(CLIENT), 2 => Just(MANAGEMENT), 1 => Just("else")];
+    let kind = prop_oneof![4 => Just(TokenKind::Client), 2 => Just(TokenKind::Management), 1 => Just("else".into())];
     (pick(&TOKENS), kind, 0..2_u8).prop_map(|(id, kind, name)| AclToken {
         id,
-        kind: Text::from(kind),
+        kind,
         name: Text::from(name.to_string()),
         ..AclToken::default()
     })
@@ -555,7 +555,7 @@ proptest! {
                 status: Text::from("passing"),
                 ..Check::default()
             };
-            let registration = Registration { node, service: Some(service), checks: vec![check] };
+            let registration = Registration { node, service: Some(service), checks: vec![check], ..Default::default() };
             LogEntry { at_ms: 0, command: Command::Register(Box::new(registration)) }
         });
         let mut apply = |stores: &mut [Store; 2], entry: LogEntry| {

@@ -109,7 +109,7 @@ impl Naive {
                 Ok(CommandResponse::Nothing)
             }
             Command::AclSet(it) => {
-                if it.id.is_empty() || (it.kind != "client" && it.kind != "management") {
+                if it.id.is_empty() || !matches!(it.kind.name(), b"client" | b"management") {
                     return Err(());
                 }
                 let mut token = (**it).clone();
@@ -170,7 +170,7 @@ impl Naive {
         let mut node = it.node.clone();
         node.create_index = self.nodes.get(&name).map_or(index, |old| old.create_index);
         node.modify_index = self.nodes.get(&name).map_or(index, |old| old.modify_index);
-        if !it.keeps_unchanged_node() || self.nodes.get(&name) != Some(&node) {
+        if !it.keeps_unchanged_node || self.nodes.get(&name) != Some(&node) {
             self.nodes.insert(name.clone(), Node { modify_index: index, ..node });
             self.wrote("nodes", index);
         }

@@ -39,6 +39,7 @@ fn registration(checks: Vec<Check>) -> Command {
             ..Service::default()
         }),
         checks,
+        ..Default::default()
     }))
 }
 

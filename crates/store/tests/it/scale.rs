@@ -27,8 +27,9 @@ fn instance((node, address): (&str, &str), (name, id): (&str, usize), status: &s
         node: Node { name: node.into(), address: address.into(), ..Node::default() },
         service: Some(Service { id, name: name.into(), ..Service::default() }),
         checks: vec![check],
+        ..Default::default()
     };
-    registration.set_keeps_unchanged_node(true);
+    registration.keeps_unchanged_node = true;
     Command::Register(Box::new(registration))
 }
 

@@ -389,7 +389,7 @@ impl Runner {
             "delays-begin" => Command::LockDelaysBegin(words[1].parse().unwrap()),
             "token" => Command::AclSet(Box::new(AclToken {
                 id: named.text(1),
-                kind: named.text(2),
+                kind: named.text(2).into(),
                 ..AclToken::default()
             })),
             "delete-token" => Command::AclDelete(TokenId(named.text(1))),
@@ -851,7 +851,10 @@ fn show_tokens<T: AsRef<AclToken>>(tokens: &[T], out: &mut String) {
         writeln!(
             out,
             "{} is {} [{},{}]",
-            token.id, token.kind, token.create_index, token.modify_index
+            token.id,
+            Text::from(token.kind.name()),
+            token.create_index,
+            token.modify_index
         )
         .unwrap();
     }

@@ -22,7 +22,10 @@ fn register(store: &mut Store, node: &str, id: &str, status: &str) -> Index {
     let checks =
         vec![Check { check_id: id.into(), status: status.into(), service_id, ..Check::default() }];
     let node = Node { name: node.into(), ..Node::default() };
-    apply(store, Command::Register(Box::new(Registration { node, service, checks })))
+    apply(
+        store,
+        Command::Register(Box::new(Registration { node, service, checks, ..Default::default() })),
+    )
 }
 
 pub(crate) fn catalog() -> Store {

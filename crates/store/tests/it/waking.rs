@@ -181,6 +181,7 @@ fn watchers_of_services_sleep_through_changes_elsewhere() {
                 ..Service::default()
             }),
             checks: Vec::new(),
+            ..Default::default()
         };
         let command = Command::Register(Box::new(registration));
         let entry = LogEntry { at_ms: 0, command };
@@ -243,6 +244,7 @@ fn services_of_crowded_nodes_show_their_node() {
                     ..Service::default()
                 }),
                 checks: Vec::new(),
+                ..Default::default()
             }))
         };
         let health = |number: u64| HealthService {

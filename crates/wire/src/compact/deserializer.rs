@@ -1,7 +1,8 @@
-//! A serde deserializer that accepts a struct or a sequence only as an array, as the encoder writes it.
+//! A serde deserializer that reads both forms of a struct as a sequence of its fields.
 //!
-//! That of `rmp_serde` also accepts maps and byte strings, so it compiles each type's decoder three times, with an error
-//! path for every other kind of value. `docs/internals/design-decisions.md` has the sizes.
+//! That of `rmp_serde` reads them as sequences, maps and byte strings, so it compiles each type's decoder three times,
+//! with an error path for every other kind of value. `docs/internals/design-decisions.md` has the sizes.
+//! The price is that tags must arrive in the order in which the fields are declared, as every encoder writes them.
 
 use std::fmt::Display;
 
@@ -14,12 +15,25 @@ use crate::msgpack::{self, Decoder};
 /// The maximum nesting of arrays and maps, which bounds the stack. A variant with fields is a map.
 const DEPTH_MAX: u16 = 128;
 
+/// The most bytes of a received tag that an error quotes.
+const TAG_SHOWN_MAX: usize = 64;
+
 const NIL: u8 = 0xc0;
 const BIN_8: u8 = 0xc4;
 
+/// What happens to a field whose tag its struct doesn't have.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum UnknownTags {
+    Refuse,
+    Skip,
+}
+
 /// Decodes the first value of `bytes`.
-pub(super) fn decode<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Cause> {
-    T::deserialize(&mut Deserializer { input: Decoder::new(bytes), depth: 0 })
+pub(super) fn decode<'de, T: Deserialize<'de>>(
+    bytes: &'de [u8],
+    unknown: UnknownTags,
+) -> Result<T, Cause> {
+    T::deserialize(&mut Deserializer { input: Decoder::new(bytes), depth: 0, unknown })
         .map_err(|error| *error.0)
 }
 
@@ -52,6 +66,7 @@ impl From<msgpack::DecodeError> for Error {
 struct Deserializer<'de> {
     input: Decoder<'de>,
     depth: u16,
+    unknown: UnknownTags,
 }
 
 impl<'de> Deserializer<'de> {
@@ -94,9 +109,22 @@ impl<'de> Deserializer<'de> {
         self.enter(len.unwrap_or(0))
     }
 
+    fn is_at_map(&self) -> bool {
+        matches!(self.input.peek(), Some(0x80..=0x8f | 0xde | 0xdf))
+    }
+
+    /// Starts a struct whose fields have these tags, in either form.
+    #[inline(never)]
+    fn fields(&mut self, tags: &'static [&'static str]) -> Result<Items<'_, 'de>, Error> {
+        if !self.is_at_map() {
+            return self.array();
+        }
+        Ok(Items { tags: Some(Tags { all: tags, next: 0, found: None }), ..self.map()? })
+    }
+
     fn enter(&mut self, len: u32) -> Result<Items<'_, 'de>, Error> {
         self.descend()?;
-        Ok(Items { deserializer: self, len, remaining: len })
+        Ok(Items { deserializer: self, len, remaining: len, tags: None })
     }
 
     fn descend(&mut self) -> Result<(), Error> {
@@ -110,7 +138,7 @@ impl<'de> Deserializer<'de> {
     /// Starts an enum, which is either a name or a map from one name to the variant's fields.
     #[inline(never)]
     fn variant(&mut self) -> Result<Variant<'_, 'de>, Error> {
-        let has_fields = matches!(self.input.peek(), Some(0x80..=0x8f | 0xde | 0xdf));
+        let has_fields = self.is_at_map();
         if has_fields {
             if let Some(len @ (0 | 2..)) = self.input.map()? {
                 return Err(Error::new(Cause::LengthMismatch(len)));
@@ -187,11 +215,18 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
         items.finish().map(|()| value)
     }
 
-    forward!(deserialize_seq:
-        deserialize_tuple(usize)
-        deserialize_tuple_struct(&'static str, usize)
-        deserialize_struct(&'static str, &'static [&'static str])
-    );
+    forward!(deserialize_seq: deserialize_tuple(usize) deserialize_tuple_struct(&'static str, usize));
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        tags: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        let mut items = self.fields(tags)?;
+        let value = visitor.visit_seq(&mut items)?;
+        items.finish().map(|()| value)
+    }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let mut items = self.map()?;
@@ -205,7 +240,7 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         if !self.input.nil() {
-            self.array()?.finish()?;
+            self.fields(&[])?.finish()?;
         }
         visitor.visit_unit()
     }
@@ -245,12 +280,55 @@ struct Items<'a, 'de> {
     deserializer: &'a mut Deserializer<'de>,
     len: u32,
     remaining: u32,
+    /// Set for a struct in the tagged form.
+    tags: Option<Tags>,
+}
+
+/// The progress through the fields of a tagged struct.
+struct Tags {
+    all: &'static [&'static str],
+    /// The position of the field that is asked for next.
+    next: usize,
+    /// The position of the field whose tag was read and whose value follows.
+    found: Option<usize>,
 }
 
 impl Items<'_, '_> {
-    /// Fails if items remain, so that a field of a later release is never dropped silently.
-    #[inline]
-    fn finish(self) -> Result<(), Error> {
+    /// Moves to the next item. `false` at the end, and for a field that a tagged struct lacks.
+    #[inline(never)]
+    fn advance(&mut self) -> Result<bool, Error> {
+        let Some(tags) = &mut self.tags else {
+            let has_item = self.remaining > 0;
+            self.remaining -= u32::from(has_item);
+            return Ok(has_item);
+        };
+        let (passed, ahead) = tags.all.split_at(tags.next.min(tags.all.len()));
+        while tags.found.is_none() && self.remaining > 0 {
+            self.remaining -= 1;
+            let tag = self.deserializer.bytes()?;
+            let is_tag = |it: &&str| it.as_bytes() == tag;
+            tags.found = ahead.iter().position(is_tag).map(|offset| tags.next + offset);
+            if tags.found.is_none() {
+                let tag = tag[..tag.len().min(TAG_SHOWN_MAX)].escape_ascii();
+                if passed.iter().any(is_tag) {
+                    return Err(Error::custom(format_args!("field `{tag}` is out of order")));
+                } else if self.deserializer.unknown == UnknownTags::Refuse {
+                    return Err(Error::custom(format_args!("unknown field `{tag}`")));
+                }
+                self.deserializer.input.skip()?;
+            }
+        }
+        let asked = tags.next;
+        tags.next += 1;
+        Ok(tags.found.take_if(|found| *found == asked).is_some())
+    }
+
+    /// Fails if items remain, so that a field without a tag is never dropped silently.
+    #[inline(never)]
+    fn finish(mut self) -> Result<(), Error> {
+        if self.tags.is_some() {
+            self.advance()?;
+        }
         self.deserializer.depth -= 1;
         match self.remaining {
             0 => Ok(()),
@@ -262,12 +340,14 @@ impl Items<'_, '_> {
 impl<'de> de::SeqAccess<'de> for Items<'_, 'de> {
     type Error = Error;
 
+    /// A derived visitor takes `None` for a missing field, and goes on to the next one if that has a default.
     fn next_element_seed<T: DeserializeSeed<'de>>(
         &mut self,
         seed: T,
     ) -> Result<Option<T::Value>, Error> {
-        let Some(remaining) = self.remaining.checked_sub(1) else { return Ok(None) };
-        self.remaining = remaining;
+        if !self.advance()? {
+            return Ok(None);
+        }
         seed.deserialize(&mut *self.deserializer).map(Some)
     }
 
@@ -340,7 +420,7 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        self.tuple_variant(fields.len(), visitor)
+        de::Deserializer::deserialize_struct(self.fields()?, "", fields, visitor)
     }
 }
 

@@ -93,6 +93,7 @@ impl ExternalWriter {
                     node: Node { name: node, address: Text::from(ADDRESS), ..Node::default() },
                     service: (kind < 5).then_some(service),
                     checks: vec![check],
+                    ..Default::default()
                 }))
             }
         }

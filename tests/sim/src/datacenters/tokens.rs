@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use model::{
-    AclList, AclToken, CLIENT, Command, DefaultPolicy, DownPolicy, KvList, Operation,
-    OperationResponse, Text, TokenId,
+    AclList, AclToken, Command, DefaultPolicy, DownPolicy, KvList, Operation, OperationResponse,
+    Text, TokenId, TokenKind,
 };
 use rpc::{Consistency, OperateOptions, ReadOptions};
 use tokio::time::{Instant, sleep};
@@ -72,7 +72,7 @@ async fn grant(federation: &Federation, token: usize, right: u32) -> Result<(), 
     let row = AclToken {
         id: id(token),
         name: Text::from(right.to_string()),
-        kind: Text::from(CLIENT),
+        kind: TokenKind::Client,
         rules: Text::from(format!(r#"key "{GUARDED_PREFIX}{right:02}" {{ policy = "read" }}"#)),
         ..AclToken::default()
     };

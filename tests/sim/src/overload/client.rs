@@ -48,7 +48,7 @@ impl Client {
         let timeout = if kind == Kind::Renewal { RENEWAL_TIMEOUT } else { TIMEOUT };
         let result = match self.server() {
             Some(handle) => {
-                let request = source(kind).scope(send(handle.cluster.clone()));
+                let request = rpc::with_source(source(kind), send(handle.cluster.clone()));
                 self.world.call(&handle, timeout, Box::pin(request)).await
             }
             None => CallOutcome::Refused(Error::NoServers),

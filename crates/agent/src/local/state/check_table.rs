@@ -227,7 +227,7 @@ impl State {
         if !self.is_legacy {
             let fixed = if is_maintenance(&definition.id) { "maintenance" } else { "" };
             let kind = definition.kind.as_ref().map_or(fixed, CheckKind::name);
-            check.set_kind(Text::from(kind).to_lowercase());
+            check.set_kind(Text::from(kind).to_lowercase().into());
         }
         let ttl_state = self.ttl_states.get(&definition.id.to_lowercase());
         if let Some(old) = old.filter(|_| previous == PreviousResult::Kept) {

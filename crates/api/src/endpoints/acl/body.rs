@@ -34,7 +34,7 @@ pub(super) fn read_token(reader: &mut Reader<'_>) -> Result<TokenBody, DecodeErr
         b"accessorid" => read_id(reader, &mut token.details.accessor),
         b"secretid" => read_text(reader, &mut token.secret.0),
         b"description" => read_text(reader, &mut token.description),
-        b"type" => read_text(reader, &mut token.legacy_type),
+        b"type" => reader.text().map(|kind| token.legacy_type = kind.unwrap_or_default().into()),
         b"rules" => read_text(reader, &mut token.legacy_rules),
         b"authmethod" => read_text(reader, &mut token.details.auth_method),
         b"local" => reader.bool().map(|it| token.details.is_local = it.unwrap_or(false)),

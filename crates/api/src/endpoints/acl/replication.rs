@@ -2,7 +2,7 @@
 
 use http_server::Response;
 use jiff::Timestamp;
-use model::{AclReplicationStatus, FeatureLevel, Operation, OperationResponse};
+use model::{AclReplicationStatus, Operation, OperationResponse};
 
 use crate::call::{Call, ResponseFuture, json};
 use crate::error::{cluster_error, internal_error};
@@ -17,7 +17,7 @@ pub(crate) fn status(call: Call<'_>) -> Result<ResponseFuture, Response> {
             Ok(OperationResponse::AclReplication(status)) => Ok(json(&*status, pretty)),
             Ok(_) => Err(internal_error("unexpected response type from the server")),
             // A datacenter with older servers doesn't replicate.
-            Err(error) if FeatureLevel::is_refusal(&error) => {
+            Err(error) if error.is_server_too_old() => {
                 Ok(json(&AclReplicationStatus::default(), pretty))
             }
             Err(error) => Err(cluster_error(&error)),

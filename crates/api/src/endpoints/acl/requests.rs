@@ -5,8 +5,8 @@ use std::sync::Arc;
 use filter::Schema;
 use http_server::Response;
 use model::{
-    AclLink, AclOp, AclPolicy, Command, CommandResponse, Error, FeatureLevel, PolicyGet, TypedRead,
-    Uuid, parse_uuid,
+    AclLink, AclOp, AclPolicy, Command, CommandResponse, Error, PolicyGet, TypedRead, Uuid,
+    parse_uuid,
 };
 use rpc::{Cluster, ReadOptions, WriteOptions};
 
@@ -126,7 +126,7 @@ async fn execute(
         _ => None,
     };
     let result = cluster.write(Command::Acl(op), options.clone()).await;
-    let Some(plain) = plain.filter(|_| result.as_ref().is_err_and(FeatureLevel::is_refusal)) else {
+    let Some(plain) = plain.filter(|_| result.as_ref().is_err_and(Error::is_server_too_old)) else {
         return result;
     };
     let (token, datacenter) = (options.token.clone(), options.datacenter.clone());

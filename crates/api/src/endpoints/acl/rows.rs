@@ -36,7 +36,7 @@ impl Encode for Token {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
             token_fields(o, self, &self.secret.0);
-            if !self.legacy_type.is_empty() {
+            if self.legacy_type.is_legacy() {
                 o.field("Rules", &self.legacy_rules);
             }
         });
@@ -54,8 +54,8 @@ fn token_fields(o: &mut Object<'_>, token: &Token, secret: &[u8]) {
     let content = |o: &mut Object<'_>| {
         privilege_fields(o.field("Description", &token.description), &details.privileges);
         o.field("Local", &details.is_local);
-        if !token.legacy_type.is_empty() {
-            o.field("Legacy", &true).field("Type", &token.legacy_type);
+        if token.legacy_type.is_legacy() {
+            o.field("Legacy", &true).field("Type", &model::Text::from(token.legacy_type.name()));
         }
     };
     content(o.field("AccessorID", &details.accessor).field("SecretID", &Lossy(secret)));

@@ -14,7 +14,7 @@ use super::rows::rfc3339;
 pub(super) fn legacy_token(condition: Condition<'_>) -> Compiled<AclToken> {
     fields!(condition, |token: &AclToken| {
         "Name" => field(text, &token.name),
-        "Type" => field(text, &token.kind),
+        "Type" => field(text, token.kind.name()),
         "Rules" => field(text, &token.rules),
     })
 }
@@ -29,8 +29,8 @@ pub(super) fn token(condition: Condition<'_>) -> Compiled<Token> {
         "NodeIdentities" => field(nodes, &token.details.privileges.node_identities),
         "TemplatedPolicies" => field(templates, &token.details.privileges.templates),
         "Local" => field(boolean, &token.details.is_local),
-        "Legacy" => computed(boolean, !token.legacy_type.is_empty()),
-        "Type" => field(text, &token.legacy_type),
+        "Legacy" => computed(boolean, token.legacy_type.is_legacy()),
+        "Type" => field(text, token.legacy_type.name()),
         "AuthMethod" => field(text, &token.details.auth_method),
         "ExpirationTime" => field(optional_time, &token.details.expires_ms),
         "CreateTime" => field(time, &token.details.created_ms),

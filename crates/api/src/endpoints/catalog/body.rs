@@ -41,9 +41,9 @@ pub(super) fn read_registration(
             check.node = node.name.clone();
         }
     }
-    let mut registration = Registration { node, service, checks };
+    let mut registration = Registration { node, service, checks, ..Default::default() };
     if keeps_node {
-        registration.set_mode(RegistrationMode::KeepNode);
+        registration.mode = RegistrationMode::KeepNode;
     }
     Ok((registration, datacenter.unwrap_or_default()))
 }
@@ -111,7 +111,9 @@ pub(crate) fn read_check(reader: &mut Reader<'_>) -> Result<Option<Check>, Decod
             b"output" => &mut check.output,
             b"serviceid" => &mut check.service_id,
             b"servicename" => &mut check.service_name,
-            b"type" => return reader.text().map(|kind| check.set_kind(kind.unwrap_or_default())),
+            b"type" => {
+                return reader.text().map(|kind| check.set_kind(kind.unwrap_or_default().into()));
+            }
             b"definition" => return read_definition(reader).map(|it| check.set_definition(it)),
             b"modifyindex" => return reader.u64().map(|it| check.modify_index = it.unwrap_or(0)),
             _ => return skip_or_refuse(reader, name),

@@ -187,7 +187,7 @@ fn write_check(check: &Check, service_tags: &[Text], o: &mut Object<'_>, format:
         .field("ServiceName", &check.service_name);
     if !format.is_legacy {
         o.field("ServiceTags", service_tags)
-            .field("Type", &Lossy(check.kind()))
+            .field("Type", &Lossy(check.kind().name()))
             .field("Definition", check.definition());
     }
     o.field("CreateIndex", &check.create_index).field("ModifyIndex", &check.modify_index);

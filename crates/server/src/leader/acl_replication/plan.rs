@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{
-    ANONYMOUS, AclChange, AclKey, AclObject, AclPolicy, AclVersion, MANAGEMENT, Retention,
-};
+use model::{ANONYMOUS, AclChange, AclKey, AclObject, AclPolicy, AclVersion, Retention, TokenKind};
 use store::View;
 
 use crate::acl::BOOTSTRAP_TOKEN_NAME;
@@ -94,7 +92,7 @@ pub(super) fn changes(
 fn is_built_in(object: &AclObject, replication_token: &str) -> bool {
     match object {
         AclObject::Token(token) => {
-            let is_master = token.kind == MANAGEMENT && token.name == MASTER_TOKEN_NAME;
+            let is_master = token.kind == TokenKind::Management && token.name == MASTER_TOKEN_NAME;
             let is_first = is_master || token.name == BOOTSTRAP_TOKEN_NAME;
             is_first || token.id == ANONYMOUS || token.id == replication_token
         }

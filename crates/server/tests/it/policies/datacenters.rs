@@ -108,7 +108,7 @@ async fn a_policy_for_a_node_allows_deregistering_its_services() {
     for (root, name) in [(&primary, "own"), (&secondary, "own"), (&primary, "other")] {
         let node = Node { name: name.into(), address: "10.0.0.1".into(), ..Node::default() };
         let service = Some(Service { name: "web".into(), ..Service::default() });
-        let registration = Registration { node, service, checks: Vec::new() };
+        let registration = Registration { node, service, checks: Vec::new(), ..Default::default() };
         root.write(Command::Register(Box::new(registration))).await.unwrap();
         let target = DeregisterTarget::Service("web".into());
         let command = Command::Deregister(Deregistration { node: name.into(), target });

@@ -1,10 +1,11 @@
 //! Unenforced policies in two datacenters, and with older members.
 
 use model::{
-    AclObjects, DeregisterTarget, Deregistration, FeatureLevel, Grant, Node, Operation,
-    OperationResponse, PolicyGet, PolicyList, ReadRequest, Registration, Service,
+    AclObjects, DeregisterTarget, Deregistration, Grant, Node, Operation, OperationResponse,
+    PolicyGet, PolicyList, ReadRequest, Registration, Service,
 };
-use rpc::{Hop, OperateOptions, Request, Response, RestoreOptions, RpcClient, SaveOptions};
+use protocol::FeatureLevel;
+use rpc::{Hop, OperateOptions, Request, Response, RestoreOptions, SaveOptions};
 use tokio::time::sleep;
 
 use super::*;
@@ -81,7 +82,7 @@ async fn older_members_get_the_same_permissions_and_nothing_new() {
     let token = root.token(create(linking(&["p"]), None)).await.secret.0;
     let (client, server) = (env.rpc_network.client(address(10)), server_address(11));
     for (level, is_new) in [(FeatureLevel::Three, false), (FeatureLevel::Four, true)] {
-        let call = |request| client.call(&server, Hop::FirstFrom(level), request);
+        let call = |request| client.call_from(level, &server, Hop::First, request);
         let reads: [ReadRequest; 3] =
             [PolicyGet(AclLink::by_name("p")).into(), PolicyList.into(), AclObjects.into()];
         for read in reads {
@@ -121,9 +122,14 @@ async fn a_management_token_keeps_everything_and_only_real_denials_are_reported(
 
     let node = Node { name: "n".into(), address: "10.0.0.1".into(), ..Node::default() };
     let service = Some(Service { name: "web".into(), ..Service::default() });
-    root.write(Command::Register(Box::new(Registration { node, service, checks: Vec::new() })))
-        .await
-        .unwrap();
+    root.write(Command::Register(Box::new(Registration {
+        node,
+        service,
+        checks: Vec::new(),
+        ..Default::default()
+    })))
+    .await
+    .unwrap();
     // Write access to the service suffices to deregister it.
     for (target, lines) in
         [(DeregisterTarget::Service("web".into()), 0), (DeregisterTarget::Node, 1)]
@@ -148,7 +154,7 @@ async fn an_older_agent_cannot_update_the_policy_from_a_datacenter_without_a_rep
             let op = Box::new(AclOp::PolicyUpdate(AclPolicy { enforce: None, ..policy.clone() }));
             let options = WriteOptions { token: token.into(), datacenter: datacenter.into() };
             let request = Request::Write(Command::Acl(op), options);
-            client.call(&server, Hop::FirstFrom(FeatureLevel::Three), request)
+            client.call_from(FeatureLevel::Three, &server, Hop::First, request)
         };
         update(&enforced, "root").await.unwrap();
         for (token, expected) in [("root", "release 0.3.0"), ("", "management token")] {

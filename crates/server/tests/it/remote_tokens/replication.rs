@@ -1,6 +1,6 @@
 //! The replica and its status.
 
-use model::{AclList, AclReplicationStatus, Index, MANAGEMENT, RestoreMode, RestorePart, Section};
+use model::{AclList, AclReplicationStatus, Index, RestoreMode, RestorePart, Section, TokenKind};
 use rpc::{RestoreOptions, SaveOptions};
 
 use super::*;
@@ -163,12 +163,12 @@ async fn a_replica_is_not_used_while_the_source_rejects_its_token() {
         failing.running && failing.last_error_ms.is_some() && failing.last_success_ms.is_none()
     );
     assert!(failing.last_error_message.contains("ACL not found; acl_replication_token must be"));
-    for kind in [MANAGEMENT, CLIENT, MANAGEMENT] {
-        set_token(&env, AclToken { kind: kind.into(), ..token("copier", "read") }).await;
+    for kind in [TokenKind::Management, TokenKind::Client, TokenKind::Management] {
+        set_token(&env, AclToken { kind: kind.clone(), ..token("copier", "read") }).await;
         env.heal();
         sleep(2 * PASS).await;
         env.cut(1, 2);
-        assert_eq!(may_write(&env, "other", "app").await, kind == MANAGEMENT);
+        assert_eq!(may_write(&env, "other", "app").await, kind == TokenKind::Management);
     }
 }
 

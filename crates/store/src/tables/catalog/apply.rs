@@ -16,10 +16,10 @@ impl Applier<'_> {
     pub(crate) fn register(&mut self, registration: &Registration) -> Result<(), Error> {
         self.check_registration(registration)?;
         let node = registration.node.name.to_lowercase();
-        let keeps_node = if registration.mode() == RegistrationMode::KeepNode {
+        let keeps_node = if registration.mode == RegistrationMode::KeepNode {
             self.state.catalog.node(&node).is_some()
         } else {
-            registration.keeps_unchanged_node()
+            registration.keeps_unchanged_node
                 && self.state.catalog.has_equal_node(&registration.node)
         };
         if !keeps_node {
@@ -36,7 +36,7 @@ impl Applier<'_> {
 
     /// Checks that the whole registration is valid, before anything is written.
     fn check_registration(&self, registration: &Registration) -> Result<(), Error> {
-        let Registration { node, service, checks } = registration;
+        let Registration { node, service, checks, .. } = registration;
         if node.name.is_empty() {
             return Err(Error::invalid("Must provide node and address"));
         }

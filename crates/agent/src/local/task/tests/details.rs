@@ -44,8 +44,8 @@ async fn a_missing_check_type_is_sent_once_after_a_start() {
     let take_kind = || {
         servers.with(|inner| {
             let check = inner.model.checks.get_mut(b"c".as_slice()).unwrap();
-            let kind = Text::from(check.kind());
-            check.set_kind(Text::default());
+            let kind = Text::from(check.kind().name());
+            check.set_kind(model::CheckType::Unspecified);
             kind
         })
     };

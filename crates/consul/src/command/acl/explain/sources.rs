@@ -6,7 +6,7 @@ use acl::{Action, RuleSources, SourcedRule, TokenRules, legacy, policy};
 use anyhow::{Context as _, Result};
 use client::AclKind;
 use jiff::Timestamp;
-use model::{MANAGEMENT, NodeIdentity, Privileges, Rule, ServiceIdentity, TemplatedPolicy, Text};
+use model::{NodeIdentity, Privileges, Rule, ServiceIdentity, TemplatedPolicy, Text, TokenKind};
 use serde_json::Value;
 
 use crate::command::acl::lookup::Lookup;
@@ -179,7 +179,8 @@ fn identities<'a>(holder: &'a Value, here: &Text) -> Vec<(String, &'a Value, Pri
 
 /// Legacy management tokens have none; the API shows them with `global-management`.
 pub(super) fn has_legacy_rules(token: &Value) -> bool {
-    token["Legacy"] == true && token["Type"] != MANAGEMENT
+    token["Legacy"] == true
+        && token["Type"].as_str().map(TokenKind::from) != Some(TokenKind::Management)
 }
 
 pub(super) fn text(value: &Value) -> &str {

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use model::{AclReplicate, AclToken, ApplyResult, CLIENT, Command, LogEntry};
+use model::{AclReplicate, AclToken, ApplyResult, Command, LogEntry, TokenKind};
 use store::Store;
 
 use super::*;
@@ -9,7 +9,7 @@ use super::*;
 type Source = (u64, u64, u64);
 
 fn token(id: &str) -> AclToken {
-    AclToken { id: id.into(), kind: CLIENT.into(), ..AclToken::default() }
+    AclToken { id: id.into(), kind: TokenKind::Client, ..AclToken::default() }
 }
 
 fn plan(store: &Store, (server, index, restore_index): Source, ids: &str) -> AclReplicate {

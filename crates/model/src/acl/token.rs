@@ -1,0 +1,235 @@
+//! Tokens with accessors, and the commands that change tokens, policies and roles.
+//!
+//! There is one table of tokens, whose rows are [`AclToken`]s. A legacy token has a type and rules of its own; the others
+//! have [`Privileges`]. A [`Token`] is either kind as the current API shows it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::{
+    ANONYMOUS, Access, AclPolicy, AclRole, AclToken, GLOBAL_MANAGEMENT_ID, Index, Permissions,
+    Privileges, REDACTED_TOKEN, Resource, Row, Text, TokenId, TokenKind, parse_uuid,
+};
+
+/// The accessor of the anonymous token.
+pub const ANONYMOUS_ACCESSOR: Uuid = Uuid::from_u128(2);
+
+/// The rules that the legacy API shows for a token with limits that it can't express. A token with these rules is
+/// rejected, so that a copy through that API can't drop the limits.
+pub const RULES_ELSEWHERE: &str = "# see /v1/acl/token for the policies of this token";
+
+/// The fields of a token that Consul 0.7.1 doesn't have.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TokenDetails {
+    /// The public id.
+    pub accessor: Uuid,
+    /// What the token grants.
+    pub privileges: Privileges,
+    /// Whether it is valid only in the datacenter that stores it.
+    pub is_local: bool,
+    /// When it was created, in milliseconds since 1970; unknown for legacy tokens.
+    pub created_ms: Option<u64>,
+    /// When it expires, in milliseconds since 1970.
+    pub expires_ms: Option<u64>,
+    /// The auth method that issued it in a later Consul release.
+    pub auth_method: Text,
+}
+
+impl TokenDetails {
+    /// Returns the details of a legacy token.
+    pub fn with_accessor(accessor: Uuid) -> Self {
+        Self { accessor, ..Self::default() }
+    }
+}
+
+/// Returns whether a secret may be guessable. Its accessor is confidential then, since it may be a hash of the secret.
+fn is_chosen(secret: &Text) -> bool {
+    *secret != ANONYMOUS && parse_uuid(secret).is_none()
+}
+
+impl AclToken {
+    /// Returns whether its secret is not a UUID, so that the accessor could help to guess it.
+    pub fn has_chosen_secret(&self) -> bool {
+        is_chosen(&self.id)
+    }
+
+    /// Returns what the token grants; `None` for a legacy token.
+    pub fn privileges(&self) -> Option<&Privileges> {
+        self.details.as_ref().filter(|_| !self.kind.is_legacy()).map(|details| &details.privileges)
+    }
+
+    /// Returns whether it is valid only in the datacenter that stores it.
+    pub fn is_local(&self) -> bool {
+        self.details.as_ref().is_some_and(|details| details.is_local)
+    }
+
+    /// Returns when it expires, in milliseconds since 1970.
+    pub fn expires_ms(&self) -> Option<u64> {
+        self.details.as_ref()?.expires_ms
+    }
+
+    /// Returns whether Consul 0.7.1 has all of its fields except the accessor.
+    pub fn fits_original(&self) -> bool {
+        self.details.as_ref().is_none_or(|details| {
+            self.kind.is_legacy() && **details == TokenDetails::with_accessor(details.accessor)
+        })
+    }
+
+    /// Returns a copy that stores this accessor, unless it has one.
+    #[must_use]
+    pub fn with_accessor(&self, accessor: Uuid) -> Self {
+        if self.details.is_some() {
+            return self.clone();
+        }
+        // A snapshot may have a legacy token without a type.
+        let kind = if self.kind.is_legacy() { self.kind.clone() } else { TokenKind::Client };
+        let details = Some(Box::new(TokenDetails::with_accessor(accessor)));
+        Self { kind, details, ..self.clone() }
+    }
+
+    /// Returns the token as the legacy API shows it.
+    pub fn legacy_form(self: &Arc<Self>) -> Arc<Self> {
+        if self.details.is_none() {
+            return Arc::clone(self);
+        }
+        let mut shown = Self { details: None, ..(**self).clone() };
+        if let Some(privileges) = self.privileges() {
+            let manages = privileges.has_policy(GLOBAL_MANAGEMENT_ID);
+            shown.kind = if manages { TokenKind::Management } else { TokenKind::Client };
+            let is_restricted = self.is_local() || self.expires_ms().is_some();
+            if is_restricted || privileges.len() > usize::from(manages) {
+                shown.rules = RULES_ELSEWHERE.into();
+            }
+        }
+        Arc::new(shown)
+    }
+}
+
+/// A token in requests and responses of the current API.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Token {
+    /// The secret; `<hidden>` for callers that may only read ACLs.
+    pub secret: TokenId,
+    /// The description, which is the name of a legacy token.
+    pub description: Text,
+    /// Accessor, privileges and times. A legacy management token has the policy `global-management`.
+    pub details: TokenDetails,
+    /// `client` or `management` for a legacy token; otherwise empty.
+    pub legacy_type: TokenKind,
+    /// The rules of a legacy token.
+    pub legacy_rules: Text,
+    /// The index at which it was created.
+    pub create_index: Index,
+    /// The index at which it was last modified.
+    pub modify_index: Index,
+}
+
+/// A change of a token, policy or role.
+///
+/// Deletions return [`CommandResponse::Nothing`](crate::CommandResponse::Nothing), and the others the written object.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AclOp {
+    /// Creates the first management token.
+    Bootstrap {
+        /// The caller may set the secret. The leader sets the rest.
+        token: Token,
+        /// The index of the ACLs at which the leader allowed it; set by the leader.
+        checked_at: Index,
+    },
+    /// Creates a token. The leader generates a nil accessor and an empty secret.
+    TokenCreate {
+        /// The token.
+        token: Token,
+        /// The time to live, as an alternative to the expiration time.
+        ttl: Option<Duration>,
+    },
+    /// Replaces the description and privileges of the token with this accessor. Other fields must be unset or unchanged.
+    TokenUpdate(Token),
+    /// Copies a token.
+    TokenClone {
+        /// The accessor of the token to copy.
+        source: Uuid,
+        /// The caller may set the description. The leader sets the rest.
+        token: Token,
+    },
+    /// Deletes the token with this accessor.
+    TokenDelete(Uuid),
+    /// Deletes a batch of expired tokens. Only the leader proposes it.
+    TokensExpire {
+        /// Whether it applies to local tokens instead of global ones.
+        is_local: bool,
+        /// The leader's wall clock, in milliseconds since 1970.
+        now_ms: u64,
+    },
+    /// Creates a policy, whose id must be nil.
+    PolicyCreate(AclPolicy),
+    /// Replaces a policy.
+    PolicyUpdate(AclPolicy),
+    /// Deletes a policy. Links to it are ignored from then on.
+    PolicyDelete(Uuid),
+    /// Creates a role, whose id must be nil.
+    RoleCreate(AclRole),
+    /// Replaces a role.
+    RoleUpdate(AclRole),
+    /// Deletes a role. Links to it are ignored from then on.
+    RoleDelete(Uuid),
+}
+
+impl AclOp {
+    /// Returns whether it is the one command that needs no token.
+    pub fn is_bootstrap(&self) -> bool {
+        matches!(self, Self::Bootstrap { .. })
+    }
+}
+
+/// The object that an [`AclOp`] has written.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AclWritten {
+    /// A token, with its secret.
+    Token(Arc<Token>),
+    /// A policy.
+    Policy(Arc<AclPolicy>),
+    /// A role.
+    Role(Arc<AclRole>),
+}
+
+/// Reads the token with this accessor.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenGet(pub Uuid);
+
+/// Reads the token with this secret, which is the caller's; empty for the anonymous token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenSelf(pub TokenId);
+
+/// The response to [`TokenSelf`], which needs no permission.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnToken(pub Arc<Token>);
+
+/// Lists all tokens, oldest first.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenList;
+
+impl Row for Arc<Token> {
+    fn is_visible(&self, permissions: &Permissions) -> bool {
+        permissions.allows(Resource::Acl, b"", Access::Read)
+    }
+
+    fn redact(&mut self, permissions: &Permissions) {
+        if !permissions.is_management() {
+            let token = Self::make_mut(self);
+            if is_chosen(&token.secret.0) {
+                token.details.accessor = Uuid::nil();
+            }
+            token.secret = TokenId(REDACTED_TOKEN.into());
+        }
+    }
+}
+
+impl Row for OwnToken {
+    fn is_visible(&self, _: &Permissions) -> bool {
+        true
+    }
+}

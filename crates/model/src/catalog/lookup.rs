@@ -1,0 +1,175 @@
+//! Read requests of the DNS server.
+//!
+//! A DNS response contains only a few of many instances, so these requests carry the criteria for selecting them in the
+//! store.
+
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Node, Service, Text};
+
+/// The tag of the address at which other datacenters reach a node.
+pub const WAN: &str = "wan";
+
+/// Reads a node, without its services.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeLookup {
+    /// The node's name, ignoring case.
+    pub node: Text,
+}
+
+/// Reads the node with this address; the first one by name if there are several.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddressLookup {
+    /// The address of a node. Addresses of services are not searched.
+    pub address: IpAddr,
+}
+
+/// Reads the endpoints of healthy instances of a service, in random order.
+///
+/// Instances with a critical check, their own or their node's, are left out.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceLookup {
+    /// The service's name, ignoring case.
+    pub service: Text,
+    /// Returns only instances with this tag, ignoring case.
+    pub tag: Option<Text>,
+    /// Returns only instances whose checks are all passing.
+    pub only_passing: bool,
+    /// The type of the records that are built from the endpoints. Endpoints that would give the same record are returned
+    /// once.
+    pub record_type: RecordType,
+    /// Whether nodes are returned with their WAN address if they have one.
+    pub prefer_wan: bool,
+    /// The maximum number of endpoints to return.
+    pub limit: usize,
+    /// The seed of the random selection and order.
+    pub seed: u64,
+}
+
+/// The type of the DNS records that are built from endpoints, which decides the endpoints that are suitable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RecordType {
+    /// SRV: node, address and port, with any kind of address.
+    #[serde(rename = "Ports")]
+    Srv,
+    /// ANY: any kind of address.
+    #[serde(rename = "Addresses")]
+    Any,
+    /// A: IPv4 addresses, and host names, which may resolve to one.
+    #[serde(rename = "Ipv4")]
+    A,
+    /// AAAA: IPv6 addresses, and host names.
+    #[serde(rename = "Ipv6")]
+    Aaaa,
+    /// CNAME: host names only.
+    #[serde(rename = "Hosts")]
+    Cname,
+    /// Any other type: no endpoints, only whether there is a healthy instance.
+    #[serde(rename = "Nothing")]
+    Other,
+}
+
+/// The response to [`ServiceLookup`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceEndpoints {
+    /// Whether there is a healthy instance, even if none has a suitable address.
+    pub has_healthy: bool,
+    /// The selected endpoints.
+    pub endpoints: Vec<Endpoint>,
+}
+
+/// The endpoint of a service instance: its node and service, which hold address and port.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Endpoint {
+    /// The node that it runs on.
+    #[serde(rename = "1")]
+    pub node: Arc<Node>,
+    /// The service itself.
+    #[serde(rename = "2")]
+    pub service: Arc<Service>,
+    /// The weight of its SRV record at its present health; `None` for the default of 1.
+    #[serde(rename = "3", default, skip_serializing_if = "Option::is_none")]
+    pub weight: Option<u16>,
+}
+
+impl Endpoint {
+    /// Creates the endpoint of an instance without critical checks.
+    pub fn new(node: Arc<Node>, service: Arc<Service>, is_passing: bool) -> Self {
+        let weights = service.weights();
+        let weight = if is_passing { weights.passing } else { weights.warning };
+        Self { node, service, weight: (weight != 1).then_some(weight) }
+    }
+}
+
+impl Node {
+    /// Returns the node's address; with `prefer_wan`, its WAN address if it has one.
+    pub fn address(&self, prefer_wan: bool) -> &Text {
+        let wan = self.tagged_addresses.as_ref().filter(|_| prefer_wan);
+        wan.and_then(|tagged| tagged.get(WAN.as_bytes()))
+            .filter(|address| !address.is_empty())
+            .unwrap_or(&self.address)
+    }
+}
+
+impl Service {
+    /// Returns the service's own address, or else the address of its node.
+    pub fn address_on<'a>(&'a self, node: &'a Node, prefer_wan: bool) -> &'a Text {
+        let (own, _) = self.address_and_port(prefer_wan);
+        if own.is_empty() { node.address(prefer_wan) } else { own }
+    }
+}
+
+/// Parses an IP address; `None` if the text is a host name. IPv4-mapped IPv6 addresses become IPv4 addresses.
+pub fn parse_address(text: &[u8]) -> Option<IpAddr> {
+    match std::str::from_utf8(text).ok()?.parse().ok()? {
+        IpAddr::V4(address) => Some(IpAddr::V4(address)),
+        IpAddr::V6(address) => Some(canonical(address)),
+    }
+}
+
+fn canonical(address: Ipv6Addr) -> IpAddr {
+    match address.to_ipv4_mapped() {
+        Some(address) => IpAddr::V4(address),
+        None => IpAddr::V6(address),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::TextMap;
+
+    #[test]
+    fn parses_addresses() {
+        for (text, expected) in [
+            ("10.0.0.1", Some("10.0.0.1")),
+            ("::1", Some("::1")),
+            ("::ffff:10.0.0.1", Some("10.0.0.1")),
+            ("", None),
+            ("10.0.0.1:80", None),
+            ("db.example.com", None),
+            ("10.0.0.256", None),
+        ] {
+            let expected = expected.map(|text| text.parse::<IpAddr>().unwrap());
+            assert_eq!(parse_address(text.as_bytes()), expected, "{text}");
+        }
+        assert_eq!(parse_address(b"\xff\x00"), None);
+    }
+
+    #[test]
+    fn address_of_service_or_node() {
+        let mut node = Node { address: "10.0.0.1".into(), ..Node::default() };
+        let mut service = Service::default();
+        assert_eq!(*service.address_on(&node, true), "10.0.0.1");
+        node.tagged_addresses = Some(TextMap::from([("wan".into(), "".into())]));
+        assert_eq!(*service.address_on(&node, true), "10.0.0.1");
+        node.tagged_addresses = Some(TextMap::from([("wan".into(), "198.51.100.1".into())]));
+        assert_eq!(*service.address_on(&node, true), "198.51.100.1");
+        assert_eq!(*service.address_on(&node, false), "10.0.0.1");
+        service.address = "10.0.0.9".into();
+        assert_eq!(*service.address_on(&node, true), "10.0.0.9");
+    }
+}

@@ -1,0 +1,121 @@
+//! The fields of a service that few instances set: weights and tagged addresses.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Service, Text, WAN};
+
+/// The weights of an instance in SRV records (RFC 2782), by its health.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Weights {
+    /// The weight while all checks pass.
+    pub passing: u16,
+    /// The weight while a check warns.
+    pub warning: u16,
+}
+
+impl Default for Weights {
+    fn default() -> Self {
+        Self { passing: 1, warning: 1 }
+    }
+}
+
+impl Weights {
+    /// Validates weights. Two zeros give the default, because Go clients send them for unset weights.
+    ///
+    /// # Errors
+    /// The weight that is out of range.
+    pub fn new(passing: i64, warning: i64) -> Result<Self, String> {
+        match (u16::try_from(passing), u16::try_from(warning)) {
+            (Ok(0), Ok(0)) => Ok(Self::default()),
+            (Ok(0) | Err(_), _) => Err(format!("Passing must be from 1 to 65535, not {passing}")),
+            (_, Err(_)) => Err(format!("Warning must be from 0 to 65535, not {warning}")),
+            (Ok(passing), Ok(warning)) => Ok(Self { passing, warning }),
+        }
+    }
+}
+
+/// A further address of a service.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ServiceAddress {
+    /// An IP address or a host name.
+    pub address: Text,
+    /// The port; 0 for the service's own.
+    pub port: i64,
+}
+
+/// The further addresses of a service by tag, such as `lan` or `wan`.
+pub type ServiceAddresses = BTreeMap<Text, ServiceAddress>;
+
+/// The fields behind [`Service::details`], of which at least one differs from its default.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ServiceDetails {
+    weights: Weights,
+    tagged_addresses: ServiceAddresses,
+}
+
+impl Service {
+    /// Returns the weights.
+    pub fn weights(&self) -> Weights {
+        self.details.as_ref().map(|details| details.weights).unwrap_or_default()
+    }
+
+    /// Sets the weights.
+    pub fn set_weights(&mut self, weights: Weights) {
+        self.edit_details(|details| details.weights = weights);
+    }
+
+    /// Returns the tagged addresses.
+    pub fn tagged_addresses(&self) -> &ServiceAddresses {
+        static NONE: ServiceAddresses = ServiceAddresses::new();
+        self.details.as_ref().map_or(&NONE, |details| &details.tagged_addresses)
+    }
+
+    /// Sets the tagged addresses.
+    pub fn set_tagged_addresses(&mut self, addresses: ServiceAddresses) {
+        self.edit_details(|details| details.tagged_addresses = addresses);
+    }
+
+    /// Returns the service's own address, which may be empty, and its port; with `prefer_wan`, those tagged `wan`.
+    pub fn address_and_port(&self, prefer_wan: bool) -> (&Text, i64) {
+        let Some(wan) = prefer_wan.then(|| self.tagged_addresses().get(WAN.as_bytes())).flatten()
+        else {
+            return (&self.address, self.port);
+        };
+        let address = if wan.address.is_empty() { &self.address } else { &wan.address };
+        (address, if wan.port == 0 { self.port } else { wan.port })
+    }
+
+    fn edit_details(&mut self, edit: impl FnOnce(&mut ServiceDetails)) {
+        let mut details = self.details.take().map(Arc::unwrap_or_clone).unwrap_or_default();
+        edit(&mut details);
+        self.details = (details != ServiceDetails::default()).then(|| Arc::new(details));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn weights_fit_srv_records() {
+        assert_eq!(Weights::new(0, 0), Ok(Weights::default()));
+        assert_eq!(Weights::new(65535, 0), Ok(Weights { passing: 65535, warning: 0 }));
+        for (passing, warning) in [(0, 1), (-1, 1), (65536, 1), (1, -1), (1, 65536)] {
+            assert!(Weights::new(passing, warning).is_err(), "{passing} {warning}");
+        }
+    }
+
+    #[test]
+    fn defaults_take_one_pointer() {
+        let mut service = Service::default();
+        service.set_weights(Weights { passing: 2, warning: 1 });
+        assert!(service.details.is_some());
+        service.set_weights(Weights::default());
+        service.set_tagged_addresses(ServiceAddresses::new());
+        assert_eq!(service.details, None);
+        assert_eq!(size_of_val(&service.details), size_of::<usize>());
+    }
+}

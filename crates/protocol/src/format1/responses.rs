@@ -1,0 +1,180 @@
+//! Removes from a response the fields that an older member can't decode.
+//!
+//! Resolved tokens never grant more than before. Policies become enforced, which never grants more either.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::{
+    AclObject, AclPolicy, AclWritten, CatalogTxnOutcome, Check, CommandResponse, Endpoint,
+    ExplainedQuery, Grant, Instance, OperationResponse, PreparedQuery, QueryInstances,
+    ReadResponse, ResolvedToken, Service, Session, TxnRow,
+};
+
+use crate::FeatureLevel::{self, Four, Three};
+use crate::{Leveled as _, Response};
+
+/// Reduces a response to what a member of this level decodes. It takes time for each row.
+pub fn reduce(response: &mut Response, level: FeatureLevel) {
+    match response {
+        Response::Read(read) => {
+            read.meta.is_filtered &= level >= Three;
+            read_response(&mut read.response, level);
+        }
+        Response::Write(CommandResponse::Acl(AclWritten::Policy(row))) => policy(row, level),
+        Response::Write(CommandResponse::CatalogTxn(outcome)) => transaction(outcome, level),
+        Response::Operate(OperationResponse::Session(Some(row))) => session(row, level),
+        Response::Operate(OperationResponse::Policy(resolved)) => grant(&mut resolved.grant, level),
+        Response::Write(_) | Response::Operate(_) | Response::Ping => {}
+    }
+}
+
+/// Reduces the objects of an ACL replica to what servers of this level can store.
+pub fn reduce_acl_objects(objects: &mut [AclObject], level: FeatureLevel) {
+    for object in objects {
+        if let AclObject::Policy(row) = object {
+            policy(row, level);
+        }
+    }
+}
+
+/// Reduces a token to the response of [`model::Operation::ResolveToken`], which has only prefix rules and no expiry.
+pub fn reduce_token(token: &mut ResolvedToken) {
+    grant(&mut token.grant, FeatureLevel::One);
+    if let Grant::Rules(policy) = &mut token.grant {
+        *policy = policy.as_prefixes();
+    }
+    token.ttl = token.ttl.min(token.expires_in.take().unwrap_or(Duration::MAX));
+}
+
+fn read_response(response: &mut ReadResponse, level: FeatureLevel) {
+    use ReadResponse as R;
+    match response {
+        R::CatalogService(rows) | R::HealthService(rows) => each(rows, level, instance),
+        R::CatalogNode(Some(node)) => each(&mut node.services, level, service),
+        R::HealthNode(rows)
+        | R::HealthChecks(rows)
+        | R::HealthState(rows)
+        | R::MatchingChecks(rows) => each(rows, level, check),
+        R::CatalogTxnRead(outcome) => transaction(outcome, level),
+        R::NodeSummaries(summary) => {
+            for row in &mut summary.rows {
+                each(&mut row.services, level, service);
+                row.checks.iter_mut().for_each(|it| check(&mut it.check, level));
+            }
+        }
+        R::FailingChecks(summary) => {
+            summary.rows.iter_mut().for_each(|it| check(&mut it.check, level));
+        }
+        R::SessionList(rows) | R::SessionNode(rows) => each(rows, level, session),
+        R::SessionInfo(Some(status)) => session(&mut status.session, level),
+        R::ServiceLookup(found) => each(&mut found.endpoints, level, endpoint),
+        R::QueryExecute(Ok(result)) | R::QueryExecuteRemote(Ok(result)) => {
+            match &mut result.instances {
+                QueryInstances::Full(rows) => each(rows, level, instance),
+                QueryInstances::Endpoints(found) => each(&mut found.endpoints, level, endpoint),
+            }
+        }
+        R::QueryGet(Ok(row)) | R::QueryExplain(Ok(ExplainedQuery(row))) => query(row, level),
+        R::QueryList(rows) => each(rows, level, query),
+        R::PolicyGet(Some(row)) => policy(row, level),
+        R::PolicyList(rows) => each(rows, level, policy),
+        R::AclObjects(objects) => reduce_acl_objects(objects, level),
+        // The others have no such rows.
+        _ => {}
+    }
+}
+
+fn each<T>(rows: &mut [T], level: FeatureLevel, reduce: fn(&mut T, FeatureLevel)) {
+    rows.iter_mut().for_each(|row| reduce(row, level));
+}
+
+fn transaction(outcome: &mut CatalogTxnOutcome, level: FeatureLevel) {
+    for row in &mut outcome.results {
+        match row {
+            TxnRow::Service(row) => service(row, level),
+            TxnRow::Check(row) => check(row, level),
+            TxnRow::Kv(_) | TxnRow::Node(_) => {}
+        }
+    }
+}
+
+fn service(row: &mut Arc<Service>, level: FeatureLevel) {
+    if row.level() > level {
+        Arc::make_mut(row).details.take_if(|_| level < Three);
+    }
+}
+
+/// A response has no place to hide a type, so any details need level 3.
+fn is_too_new(row: &Check, level: FeatureLevel) -> bool {
+    row.details.is_some() && level < row.level().max(Three)
+}
+
+fn check(row: &mut Arc<Check>, level: FeatureLevel) {
+    if is_too_new(row, level) {
+        Arc::make_mut(row).details.take_if(|_| level < Three);
+    }
+}
+
+fn instance(row: &mut Arc<Instance>, level: FeatureLevel) {
+    if row.service.level() > level || row.checks.iter().any(|it| is_too_new(it, level)) {
+        let mut copy = row.copy();
+        service(&mut copy.service, level);
+        each(&mut copy.checks, level, check);
+        *row = Arc::new(copy);
+    }
+}
+
+fn endpoint(row: &mut Endpoint, level: FeatureLevel) {
+    row.weight.take_if(|_| level < Three);
+    service(&mut row.service, level);
+}
+
+fn session(row: &mut Arc<Session>, level: FeatureLevel) {
+    if row.service_checks.is_some() && level < Three {
+        Arc::make_mut(row).service_checks = None;
+    }
+}
+
+fn query(row: &mut Arc<PreparedQuery>, level: FeatureLevel) {
+    if row.service.level() > level {
+        Arc::make_mut(row).service.details.take_if(|_| level < Four);
+    }
+}
+
+fn policy(row: &mut Arc<AclPolicy>, level: FeatureLevel) {
+    if row.enforce.is_some() && level < Four {
+        Arc::make_mut(row).enforce = None;
+    }
+}
+
+fn grant(grant: &mut Grant, level: FeatureLevel) {
+    if level < Four {
+        *grant = std::mem::replace(grant, Grant::Unknown).without_reports();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::QueryDetails;
+
+    use super::*;
+    use crate::{Meta, WithMeta};
+
+    #[test]
+    fn only_level_four_receives_the_details_of_queries() {
+        let mut row = PreparedQuery::default();
+        row.service.details =
+            QueryDetails { remove_empty_tags: true, ..QueryDetails::default() }.if_set();
+        for (level, has_details) in [(Three, false), (Four, true)] {
+            let response = ReadResponse::QueryList(vec![Arc::new(row.clone())]);
+            let mut sent = Response::Read(WithMeta { response, meta: Meta::default() });
+            reduce(&mut sent, level);
+            let Response::Read(WithMeta { response: ReadResponse::QueryList(rows), .. }) = sent
+            else {
+                panic!("{sent:?}")
+            };
+            assert_eq!(rows[0].service.details.is_some(), has_details);
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! What members send to each other and what servers store: the messages, their feature levels, and their formats.
+//!
+//! [`Format::Two`] has tagged fields, so that a receiver skips what it doesn't know, and errors with kinds and data.
+//! [`format1`] is the format of the releases before, and the only place that knows its limits and workarounds.
+//! This crate turns values into bytes and back; `rpc` has the connections, and `store` the checkpoint's records.
+//!
+//! Start with [`Call`] and [`Reply`]; `docs/internals/rpc.md` tells how to add a field, a request or a kind of error.
+//!
+//! ```
+//! use protocol::{Call, FeatureLevel, Format, Hop, Request};
+//! let call = Call::new(Hop::First, Request::Ping);
+//! let bytes = call.encode(FeatureLevel::NEWEST).unwrap();
+//! assert_eq!(Call::decode(&bytes, Format::Two).unwrap().0, call);
+//! ```
+
+mod features;
+mod format;
+pub mod format1;
+mod format2;
+pub mod handshake;
+mod level;
+mod lists;
+pub mod log;
+mod message;
+mod options;
+mod pieces;
+#[cfg(test)]
+mod recorded;
+mod reply;
+mod snapshot;
+mod source;
+
+pub use features::{Feature, Leveled};
+pub use format::Format;
+pub use level::FeatureLevel;
+pub use message::{Call, Hop, Request, Response, ServerError, SpanIds};
+pub use options::{
+    Consistency, Meta, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions,
+    WithMeta, WriteOptions,
+};
+pub use pieces::Pieces;
+pub use reply::{Reply, ReplyValue};
+pub use snapshot::SnapshotRequest;
+pub use source::Source;
+pub use wire::compact::{DecodeError, EncodeError};

@@ -1,0 +1,71 @@
+//! Entries of the replicated log.
+//!
+//! An entry has the oldest format that its command's level allows. So an upgraded server writes what the release before
+//! can read, until a user asks for a feature which that release lacks.
+
+use model::LogEntry;
+use wire::compact::{self, DecodeError, EncodeError};
+
+use crate::{Format, Leveled as _, format1};
+
+/// The first byte of an entry in format 1: an array of two fields.
+const FORMAT_1_START: u8 = 0x92;
+
+/// Encodes an entry.
+///
+/// # Errors
+/// If a value can't be encoded.
+pub fn encode(entry: LogEntry) -> Result<Vec<u8>, EncodeError> {
+    encode_as(entry.command.level().format(), entry)
+}
+
+pub(crate) fn encode_as(format: Format, mut entry: LogEntry) -> Result<Vec<u8>, EncodeError> {
+    if format == Format::One {
+        format1::registration::hide(&mut entry.command);
+    }
+    format.encode(&entry)
+}
+
+/// Decodes an entry of either format.
+///
+/// # Errors
+/// If the bytes are no entry, or have a field that this release lacks: a server that skipped it would diverge.
+pub fn decode(bytes: &[u8]) -> Result<LogEntry, DecodeError> {
+    let mut entry: LogEntry = compact::from_slice(bytes)?;
+    if bytes.first() == Some(&FORMAT_1_START) {
+        format1::registration::reveal(&mut entry.command);
+    }
+    Ok(entry)
+}
+
+#[cfg(test)]
+mod tests {
+    use model::Command;
+
+    use super::*;
+    use crate::FeatureLevel;
+
+    #[test]
+    fn commands_of_earlier_releases_stay_in_format_1() {
+        for command in crate::recorded::commands() {
+            let (entry, level) = (LogEntry { at_ms: 1, command: command.clone() }, command.level());
+            let bytes = encode(entry.clone()).unwrap();
+            assert_eq!(bytes[0] == FORMAT_1_START, level <= FeatureLevel::Four, "{command:?}");
+            assert_eq!(decode(&bytes).unwrap(), entry);
+            assert_eq!(decode(&encode_as(Format::Two, entry.clone()).unwrap()).unwrap(), entry);
+        }
+    }
+
+    #[test]
+    fn an_unknown_field_is_never_skipped() {
+        #[derive(serde::Serialize)]
+        struct Later {
+            at_ms: u64,
+            command: Command,
+            author: &'static str,
+        }
+        let later = Later { at_ms: 1, command: Command::TombstoneReap(2), author: "a" };
+        let error = decode(&Format::Two.encode(&later).unwrap()).unwrap_err().to_string();
+        assert!(error.contains("unknown field `author`"), "{error}");
+    }
+}

@@ -1,0 +1,140 @@
+//! The options of requests, and the metadata of responses.
+
+use std::fmt;
+use std::time::Duration;
+
+use model::{Index, RestoreChanges, RestorePart, Text};
+use serde::{Deserialize, Serialize};
+
+/// The consistency mode of a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Consistency {
+    /// The leader answers within its lease.
+    #[default]
+    Default,
+    /// The leader confirms with a quorum that it still leads before it answers.
+    Consistent,
+    /// Any server answers from its own state, which may be stale.
+    Stale,
+}
+
+/// Options of a read.
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ReadOptions {
+    /// The ACL token; empty for the anonymous token.
+    pub token: Text,
+    /// The datacenter to query; empty for the local one.
+    pub datacenter: Text,
+    /// The consistency mode.
+    pub consistency: Consistency,
+    /// Makes this a blocking query: wait until the result has changed since this index; 0 returns immediately.
+    pub index: Index,
+    /// The longest wait of a blocking query. The caller adds the jitter. Unused if `index` is 0.
+    pub wait: Duration,
+}
+
+/// Options of a write.
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct WriteOptions {
+    /// The ACL token; empty for the anonymous token.
+    pub token: Text,
+    /// The target datacenter; empty for the local one.
+    pub datacenter: Text,
+}
+
+/// Options of saving a snapshot.
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct SaveOptions {
+    /// The ACL token.
+    pub token: Text,
+    /// The datacenter; empty for the local one.
+    pub datacenter: Text,
+    /// Whether any server may answer from its own, possibly stale, state.
+    pub stale: bool,
+}
+
+/// Options of restoring a snapshot.
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RestoreOptions {
+    /// The ACL token.
+    pub token: Text,
+    /// The datacenter; empty for the local one.
+    pub datacenter: Text,
+    /// Skip records of types that this program has no table for, instead of failing.
+    pub skip_unknown: bool,
+    /// The part to restore, and how; `None` restores everything.
+    #[serde(default)]
+    pub part: Option<RestorePart>,
+    /// Change nothing, and return [`RestoreSummary::preview`].
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// Metadata of a response, as in the `X-Consul-*` headers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Meta {
+    /// The index to pass to the next blocking query.
+    pub index: Index,
+    /// Time since the answering server last heard from the leader; zero on the leader.
+    pub last_contact: Duration,
+    /// Whether the answering server knows a leader.
+    pub known_leader: bool,
+    /// Whether ACLs may have removed results from a list.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_filtered: bool,
+}
+
+/// Options of an operation.
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct OperateOptions {
+    /// The ACL token; empty for the anonymous token.
+    pub token: Text,
+    /// The datacenter; empty for the local one.
+    pub datacenter: Text,
+    /// Whether any server may answer from its own, possibly stale, state.
+    pub stale: bool,
+}
+
+/// A response with its metadata.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct WithMeta<A> {
+    /// The response.
+    pub response: A,
+    /// Its metadata.
+    pub meta: Meta,
+}
+
+/// The result of a restore.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RestoreSummary {
+    /// The types of skipped records, each with its count.
+    pub skipped: Vec<(String, u64)>,
+    /// What a dry run would change, by kind of object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preview: Option<Vec<RestoreChanges>>,
+    /// The objects that were left out or will behave differently.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// Implements `Debug` without the token, because debug output ends up in logs.
+macro_rules! shown_without_token {
+    ($($name:ident { $($field:ident),* })*) => {
+        $(impl fmt::Debug for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                let Self { token: _, $($field),* } = self;
+                f.debug_struct(stringify!($name))
+                    $(.field(stringify!($field), $field))*
+                    .finish_non_exhaustive()
+            }
+        })*
+    };
+}
+
+shown_without_token! {
+    ReadOptions { datacenter, consistency, index, wait }
+    WriteOptions { datacenter }
+    SaveOptions { datacenter, stale }
+    RestoreOptions { datacenter, skip_unknown, part, dry_run }
+    OperateOptions { datacenter, stale }
+}

@@ -1,0 +1,71 @@
+//! Samples of the catalog's messages of level 3.
+
+use std::sync::Arc;
+
+use model::*;
+use testkit::catalog::{defined_check, weighted_service};
+use wire::compact;
+
+use super::{Messages, check, coded, encoded, entry, node, service, session};
+use crate::Format;
+
+pub(super) fn ops() -> Vec<TxnOp> {
+    let ops = [
+        (CatalogVerb::Get, CatalogRow::Node(node())),
+        (CatalogVerb::Set, CatalogRow::Service("web1".into(), weighted_service(service()))),
+        (CatalogVerb::Cas(1), CatalogRow::Check(defined_check(check()))),
+        (CatalogVerb::Delete, CatalogRow::Node(Node::default())),
+        (CatalogVerb::DeleteCas(2), CatalogRow::Node(Node::default())),
+    ];
+    ops.map(|(verb, row)| TxnOp::Catalog(verb, Box::new(row))).to_vec()
+}
+
+pub(super) fn outcome() -> CatalogTxnOutcome {
+    let mut tagged = check();
+    tagged.set_service_tags(&["blue".into()]);
+    let results = vec![
+        TxnRow::Kv(TxnResult { entry: entry(), with_value: true }),
+        TxnRow::Node(Arc::new(node())),
+        TxnRow::Service(Arc::new(service())),
+        TxnRow::Check(Arc::new(tagged)),
+    ];
+    TxnOutcome { results, errors: Vec::new() }
+}
+
+/// New fields of released messages.
+pub(super) fn fields() -> Messages {
+    let registrations = [RegistrationMode::SkipUnchanged, RegistrationMode::KeepNode].map(|mode| {
+        let mut registration = Registration { checks: vec![check()], ..Registration::default() };
+        registration.checks[0].set_kind("ttl".into());
+        registration.mode = mode;
+        (format!("Registration.{mode:?}"), registration)
+    });
+    let keeps = Registration { keeps_unchanged_node: true, ..Registration::default() };
+    let registrations = [&registrations[..], &[("Registration.Keeps".to_owned(), keeps)]].concat();
+    let bound = Session { service_checks: Some(Arc::new(vec!["c".into()])), ..session() };
+    let endpoint = Endpoint::new(Arc::default(), Arc::new(weighted_service(service())), true);
+    [
+        coded(registrations, encode_registration, decode_registration),
+        encoded(vec![("Session.service_checks".to_owned(), bound)]),
+        encoded(vec![("Endpoint.weight".to_owned(), endpoint)]),
+    ]
+    .concat()
+}
+
+fn encode_registration(registration: &Registration, format: Format) -> Vec<u8> {
+    let mut command = Command::Register(Box::new(registration.clone()));
+    if format == Format::One {
+        crate::format1::registration::hide(&mut command);
+    }
+    let Command::Register(registration) = command else { unreachable!() };
+    format.encode(&registration).unwrap()
+}
+
+fn decode_registration(bytes: &[u8], format: Format) -> Registration {
+    let mut command = Command::Register(compact::from_slice(bytes).unwrap());
+    if format == Format::One {
+        crate::format1::registration::reveal(&mut command);
+    }
+    let Command::Register(registration) = command else { unreachable!() };
+    *registration
+}

@@ -1,0 +1,105 @@
+//! The protocols of a connection, its first bytes, and the limits of each protocol.
+
+use std::time::Duration;
+
+use protocol::Format;
+
+use crate::frame::Kind;
+
+/// The first byte of a TLS connection; inside, the connection begins again with its protocol byte.
+pub(crate) const TLS: u8 = 3;
+
+/// What a connection carries. The numbers are the original's, the formats are our own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Protocol {
+    /// Raft messages.
+    Raft,
+    /// Requests, multiplexed.
+    Requests,
+    /// One snapshot.
+    Snapshot,
+}
+
+impl Protocol {
+    pub(crate) fn byte(self) -> u8 {
+        match self {
+            Self::Raft => 1,
+            Self::Requests => 4,
+            Self::Snapshot => 5,
+        }
+    }
+
+    pub(crate) fn from_byte(byte: u8) -> Option<Self> {
+        [Self::Raft, Self::Requests, Self::Snapshot]
+            .into_iter()
+            .find(|protocol| protocol.byte() == byte)
+    }
+
+    /// The bytes before the first frame: protocol and format.
+    pub(crate) fn preface(self, format: Format) -> [u8; 2] {
+        [self.byte(), format.number()]
+    }
+
+    /// Returns the format with this second byte. Requests begin in format 1, which every release reads.
+    pub(crate) fn format(self, byte: u8) -> Option<Format> {
+        Format::from_number(byte.into()).filter(|it| *it == Format::One || self == Self::Snapshot)
+    }
+
+    /// The largest request message, in bytes.
+    ///
+    /// A command must fit into a log entry, and Raft sends at least one whole entry. Larger requests are never sent.
+    pub(crate) fn request_max(self) -> usize {
+        match self {
+            Self::Raft => 64 << 20,
+            Self::Requests => 8 << 20,
+            Self::Snapshot => 64 << 10,
+        }
+    }
+
+    /// The largest response message, in bytes: enough for a list of a few million keys.
+    pub(crate) fn response_max(self) -> usize {
+        match self {
+            Self::Raft => 1 << 20,
+            Self::Requests => 1 << 30,
+            Self::Snapshot => 64 << 10,
+        }
+    }
+
+    /// The number of calls that may wait for their response on one connection.
+    ///
+    /// The client enforces it: a further call fails as not sent, and its caller may use another server.
+    pub(crate) fn calls_max(self) -> usize {
+        match self {
+            Self::Raft => 256,
+            Self::Requests => 16_384,
+            Self::Snapshot => 1,
+        }
+    }
+
+    /// The number of bytes that may wait to be written on one connection; a further call is not sent.
+    pub(crate) fn queue_max(self) -> usize {
+        match self {
+            Self::Raft => 128 << 20,
+            Self::Requests => 32 << 20,
+            Self::Snapshot => 0,
+        }
+    }
+}
+
+/// The frame kinds of a request: a part, and the last part.
+pub(crate) const REQUEST: (Kind, Kind) = (Kind::RequestPart, Kind::Request);
+
+/// The frame kinds of a response: a part, and the last part.
+pub(crate) const RESPONSE: (Kind, Kind) = (Kind::ResponsePart, Kind::Response);
+
+/// The silence after which a connection with pending calls is pinged.
+pub(crate) const PING_AFTER: Duration = Duration::from_secs(5);
+
+/// How long to wait for any bytes after a ping before the connection is closed.
+pub(crate) const PONG_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a peer may accept no bytes before its connection is closed.
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How often a server sends a frame while a long upload arrives, because the caller's pings are queued behind the upload.
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
