@@ -2,5 +2,6 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    drop(consul::command::has_snapshot_agent_settings(bytes));
+    // Input that begins with a brace is read as JSON.
+    drop(config::snapshot_agent::decode(bytes, config::Format::Hcl));
 });

@@ -12,6 +12,7 @@ use model::{Service, Text};
 use serde_json::{Map, Value};
 
 use super::document::{self, Document};
+use super::keys::known;
 use super::location::{Problem, Step};
 use super::unsupported;
 
@@ -20,13 +21,16 @@ mod objects;
 
 pub(super) use keys::{mesh_fields, unknown_keys};
 
+const SERVICES_KEY: &str = known("services");
+const CHECKS_KEY: &str = known("checks");
+
 /// Validates the services and checks that a document defines.
 ///
 /// # Errors
 /// For the first invalid definition.
 pub(super) fn validate(document: &Document) -> Result<(), Problem> {
-    services(list(document, "services"), &mut Vec::new())?;
-    checks(list(document, "checks")).map(drop)
+    services(list(document, SERVICES_KEY), &mut Vec::new())?;
+    checks(list(document, CHECKS_KEY)).map(drop)
 }
 
 fn list<'a>(document: &'a Document, key: &str) -> &'a [Value] {
@@ -41,7 +45,7 @@ pub(super) fn services(
     list: &[Value],
     warnings: &mut Vec<String>,
 ) -> Result<Vec<ServiceDefinition>, Problem> {
-    let mut services = decode(list, "services", |definition| service(definition, warnings))?;
+    let mut services = decode(list, SERVICES_KEY, |definition| service(definition, warnings))?;
     // Consul 0.7.1 ignores these ids. A repeated one would take the check from the earlier service.
     let mut ids = BTreeSet::from([Text::from(model::SERF_HEALTH).to_lowercase()]);
     for ServiceDefinition { service, checks, .. } in &mut services {
@@ -62,7 +66,7 @@ pub(super) fn services(
 /// # Errors
 /// For the first invalid definition.
 pub(super) fn checks(list: &[Value]) -> Result<Vec<CheckDefinition>, Problem> {
-    decode(list, "checks", |definition| {
+    decode(list, CHECKS_KEY, |definition| {
         let check = check(definition)?;
         if check.id.is_empty() && check.name.is_empty() {
             return Err("Failed to register check '': CheckID missing".to_owned().into());
@@ -136,10 +140,10 @@ pub(super) fn incomplete_checks(document: &Document) -> impl Iterator<Item = Pro
         fields.values().any(unsupported::is_set)
             && check(Definition(fields)).is_ok_and(|check| check.kind.is_none())
     };
-    list(document, "services").iter().filter_map(move |service| {
+    list(document, SERVICES_KEY).iter().filter_map(move |service| {
         let mut checks = Definition(service.as_object()?).embedded_checks().ok()?.into_iter();
         let (steps, _) = checks.find(|(_, check)| check.as_object().is_some_and(is_incomplete))?;
-        Some(Problem::from(REASON.to_owned()).below(steps).in_element("services", service))
+        Some(Problem::from(REASON.to_owned()).below(steps).in_element(SERVICES_KEY, service))
     })
 }
 

@@ -1,64 +1,56 @@
 //! Decoding of one configuration file, checked against the table of keys.
 
-mod decoder;
+pub(crate) mod decoder;
+mod messages;
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use gocompat::GoDuration;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use self::decoder::Decoder;
-use super::keys::{self, Shape};
+pub use self::messages::DecodeError;
+use super::key::{Shape, Table};
+use super::keys::{self, KEYS};
+use super::redact;
 use super::review::Finding;
-use super::spelling;
 use super::syntax::{Format, Parsed};
 
 /// A decoded configuration: a map from key paths to values of each key's shape. Integers are JSON
 /// numbers that fit an `i64`. Unset keys are absent.
-#[derive(Debug, Clone, Default, PartialEq)]
+#[derive(Clone)]
 pub struct Document {
+    pub(crate) table: &'static Table,
     values: BTreeMap<&'static str, Value>,
 }
 
-/// An error from decoding a configuration file.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum DecodeError {
-    /// The file is empty.
-    #[error("EOF")]
-    Empty,
-    /// The file has a syntax error.
-    #[error("{0}")]
-    Syntax(String),
-    /// The top-level value is not an object.
-    #[error("expected a map, got '{0}'")]
-    NotAnObject(&'static str),
-    /// Values of the wrong type, one line each.
-    #[error("{} error(s) decoding:\n\n{}", .0.len(), bullets(.0))]
-    Types(Vec<String>),
-    /// Unknown keys and their line numbers.
-    #[error("Config has invalid keys: {} ({}){}", .0.join(","), format_lines(.1), spelling::suggest_keys(.0))]
-    InvalidKeys(Vec<String>, Vec<usize>),
-    /// Unsupported features of later Consul releases, one message each.
-    #[error("{}", .0.join("; "))]
-    Unsupported(Vec<String>),
-    /// An invalid duration.
-    #[error("{name} invalid: {why}")]
-    Duration {
-        /// The key, as the original's messages name it.
-        name: String,
-        /// What is wrong with the value.
-        why: String,
-    },
+impl Default for Document {
+    fn default() -> Self {
+        Self::of(&KEYS)
+    }
 }
 
-fn bullets(lines: &[String]) -> String {
-    lines.iter().map(|line| format!("* {line}")).collect::<Vec<_>>().join("\n")
+impl PartialEq for Document {
+    fn eq(&self, other: &Self) -> bool {
+        self.values == other.values
+    }
 }
 
-fn format_lines(lines: &[usize]) -> String {
-    let numbers: Vec<String> = lines.iter().map(ToString::to_string).collect();
-    let word = if numbers.len() == 1 { "line" } else { "lines" };
-    format!("{word} {}", numbers.join(", "))
+impl fmt::Debug for Document {
+    /// Omits the secrets.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&redact::to_json(self))
+    }
+}
+
+/// Why a string is not the value of a duration.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidDuration {
+    #[error("time: negative duration {0}")]
+    Negative(String),
+    #[error(transparent)]
+    Syntax(#[from] gocompat::DurationError),
 }
 
 /// Decodes one configuration file in JSON.
@@ -81,20 +73,33 @@ pub fn decode_as(bytes: &[u8], format: Format) -> Result<Document, DecodeError> 
 
 /// Checks the keys and value types of a parsed file.
 pub(super) fn check(parsed: &Parsed) -> Result<Document, DecodeError> {
-    Decoder::read(parsed)?.finish(parsed)
+    let decoder = read(parsed)?;
+    messages::error(&decoder, parsed).map_or_else(|| Ok(decoder.into_document()), Err)
 }
 
 /// Returns the valid keys of a parsed file, and a finding for every key.
 pub(super) fn inspect(parsed: &Parsed) -> Result<(Document, Vec<Finding>), DecodeError> {
-    let decoder = Decoder::read(parsed)?;
-    let findings = decoder.findings(parsed);
+    let decoder = read(parsed)?;
+    let findings = messages::findings(&decoder, parsed);
     Ok((decoder.into_document(), findings))
 }
 
+fn read(parsed: &Parsed) -> Result<Decoder, DecodeError> {
+    match &parsed.root {
+        Value::Object(root) => Ok(Decoder::read(&KEYS, "", root.clone())),
+        other => Err(DecodeError::NotAnObject(messages::go_type(other))),
+    }
+}
+
 impl Document {
-    /// Creates an empty document.
+    /// Creates an empty document of the agent.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Creates an empty document for the keys of `table`.
+    pub fn of(table: &'static Table) -> Self {
+        Self { table, values: BTreeMap::new() }
     }
 
     /// Sets `path` from the value of a flag, parsed according to the key's shape.
@@ -105,31 +110,25 @@ impl Document {
     /// # Panics
     /// If `path` is not in the table of keys.
     pub fn set_text(&mut self, path: &'static str, text: &str) -> Result<(), DecodeError> {
-        let key = keys::find(path).expect("every flag maps to a known key");
+        let key = self.table.find(path).expect("every flag maps to a known key");
         let value = match key.shape {
-            Shape::Int => gocompat::strconv::parse_int(text).map(Value::from).map_err(|_| {
-                DecodeError::Types(vec![type_error(&keys::shown(path), "int", "string")])
-            })?,
-            Shape::Bool => Value::Bool(gocompat::strconv::parse_bool(text).unwrap_or(false)),
-            Shape::List => {
-                let mut list = match self.values.remove(path) {
-                    Some(Value::Array(list)) => list,
-                    _ => Vec::new(),
-                };
-                list.push(Value::from(text));
-                Value::Array(list)
+            Shape::Int | Shape::Uint => {
+                let number = gocompat::strconv::parse_int(text).ok();
+                let number = number.filter(|number| key.shape == Shape::Int || *number >= 0);
+                let why = || messages::type_error(&keys::shown(path), key.shape, "string");
+                number.ok_or_else(|| DecodeError::Types(vec![why()]))?.into()
             }
+            Shape::Bool => Value::Bool(gocompat::strconv::parse_bool(text).unwrap_or(false)),
+            Shape::List => json!([text]),
             Shape::Map => {
-                let mut map = match self.values.remove(path) {
-                    Some(Value::Object(map)) => map,
-                    _ => serde_json::Map::new(),
-                };
                 let (name, value) = text.split_once(':').unwrap_or((text, ""));
-                map.insert(name.to_owned(), Value::from(value));
-                Value::Object(map)
+                json!({name: value})
             }
             Shape::Duration => {
-                check_duration(path, text)?;
+                check_duration(text).map_err(|why| DecodeError::Duration {
+                    name: keys::shown_duration(path),
+                    why: why.to_string(),
+                })?;
                 Value::from(text)
             }
             // These keys are ignored. As a string, "false" would be reported as if it enabled a
@@ -142,8 +141,22 @@ impl Document {
             | Shape::Float
             | Shape::Any => Value::from(text),
         };
-        self.values.insert(path, value);
+        self.add(path, value);
         Ok(())
+    }
+
+    /// Extends the list or map of a key, or replaces any other value.
+    pub(super) fn add(&mut self, path: &'static str, value: Value) {
+        match (self.values.get_mut(path), value) {
+            (Some(Value::Array(old)), Value::Array(new)) => old.extend(new),
+            (Some(Value::Object(old)), Value::Object(new)) => old.extend(new),
+            (_, value) => self.insert(path, value),
+        }
+    }
+
+    /// Adds all values of a later document.
+    pub(super) fn extend(&mut self, later: Self) {
+        later.into_entries().for_each(|(path, value)| self.add(path, value));
     }
 
     /// The value of a key, if it has one.
@@ -182,55 +195,17 @@ pub(super) fn integer(number: &serde_json::Number) -> Option<i64> {
     })
 }
 
-fn check_duration(path: &str, text: &str) -> Result<(), DecodeError> {
+fn check_duration(text: &str) -> Result<(), InvalidDuration> {
     // An empty string means unset, as for every key.
-    if text.is_empty() {
-        return Ok(());
-    }
-    let why = match GoDuration::parse(text) {
-        Ok(GoDuration(0..)) => return Ok(()),
-        Ok(_) => format!("time: negative duration {text}"),
-        Err(why) => why.to_string(),
-    };
-    Err(DecodeError::Duration { name: keys::shown_duration(path), why })
-}
-
-fn shape_error(shown: &str, shape: Shape, found: &Value) -> String {
-    let found = go_type(found);
-    match shape {
-        Shape::Bool => type_error(shown, "bool", found),
-        Shape::Int => type_error(shown, "int", found),
-        Shape::Float => type_error(shown, "float64", found),
-        Shape::Text | Shape::Duration | Shape::Any => type_error(shown, "string", found),
-        Shape::List | Shape::Definitions => {
-            format!("'{shown}': source data must be an array or slice, got {found}")
-        }
-        Shape::Map | Shape::DurationMap | Shape::Definition => {
-            format!("'{shown}' expected a map, got '{found}'")
-        }
-    }
-}
-
-fn type_error(shown: &str, expected: &str, found: &str) -> String {
-    format!("'{shown}' expected type '{expected}', got unconvertible type '{found}'")
-}
-
-/// The Go type name of a JSON value, as in the original's messages.
-fn go_type(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "nil",
-        Value::Bool(_) => "bool",
-        Value::Number(_) => "float64",
-        Value::String(_) => "string",
-        Value::Array(_) => "slice",
-        Value::Object(_) => "map",
+    if text.is_empty() || GoDuration::parse(text)?.0 >= 0 {
+        Ok(())
+    } else {
+        Err(InvalidDuration::Negative(text.to_owned()))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn decoded(text: &str) -> Vec<(&'static str, Value)> {

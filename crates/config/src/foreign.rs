@@ -2,7 +2,7 @@
 //!
 //! Release 0.0.0 read only `.json` files, so such directories also hold policies and the files of other programs.
 
-use super::keys;
+use super::keys::KEYS;
 
 /// Returns why an agent skips this text; `None` if it is, or may be, the agent's configuration.
 pub(super) fn reason(bytes: &[u8]) -> Option<&'static str> {
@@ -14,7 +14,7 @@ pub(super) fn reason(bytes: &[u8]) -> Option<&'static str> {
         return Some("it contains ACL rules");
     }
     let mut names = items.iter().filter_map(|item| str::from_utf8(item.names.first()?).ok());
-    let is_known = |name| keys::find_spelled(name).is_some() || keys::find_group(name).is_some();
+    let is_known = |name| KEYS.find_spelled(name).is_some() || KEYS.find_group(name).is_some();
     (!names.any(is_known)).then_some("none of its keys is a key of the agent")
 }
 

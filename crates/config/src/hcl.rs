@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use wire::hcl::{self, Item, Malformed, Offset};
 
-use super::keys::{self, Shape};
+use super::key::Shape;
+use super::keys::KEYS;
 use super::location::{Step, names_match};
+use super::snapshot_agent::DESTINATIONS;
 
 /// The most names before one block. Each is a level of nesting that the parser does not count.
 const NAMES_MAX: usize = 4;
@@ -30,7 +32,7 @@ type Members = BTreeMap<String, Node>;
 /// Parses a file into an object.
 pub(super) fn parse(text: &str) -> Result<Node, Malformed> {
     let text = text.as_bytes();
-    convert(text, hcl::Value::Object(hcl::read_configuration(text)?), Offset::default())
+    convert(text, hcl::Value::Object(hcl::read_configuration(text)?), Offset::default(), false)
 }
 
 impl Node {
@@ -67,7 +69,13 @@ impl Node {
     }
 }
 
-fn convert(text: &[u8], value: hcl::Value, offset: Offset) -> Result<Node, Malformed> {
+/// Converts a value. With `has_lists`, each block in it is an element of a list.
+fn convert(
+    text: &[u8],
+    value: hcl::Value,
+    offset: Offset,
+    has_lists: bool,
+) -> Result<Node, Malformed> {
     let content = match value {
         hcl::Value::Null => Content::Scalar(Value::Null),
         hcl::Value::Literal(bytes) => Content::Scalar(utf8(text, bytes, offset)?.into()),
@@ -80,16 +88,16 @@ fn convert(text: &[u8], value: hcl::Value, offset: Offset) -> Result<Node, Malfo
                     hcl::Value::Object(items) => items.first().map(|item| item.offset),
                     _ => None,
                 };
-                convert(text, value, first_key.unwrap_or(offset))
+                convert(text, value, first_key.unwrap_or(offset), false)
             });
             Content::List(nodes.collect::<Result<_, _>>()?)
         }
-        hcl::Value::Object(items) => Content::Object(members(text, items)?),
+        hcl::Value::Object(items) => Content::Object(members(text, items, has_lists)?),
     };
     Ok(Node { offset, content })
 }
 
-fn members(text: &[u8], items: Vec<Item>) -> Result<Members, Malformed> {
+fn members(text: &[u8], items: Vec<Item>, has_lists: bool) -> Result<Members, Malformed> {
     let mut members = Members::new();
     for Item { mut names, mut value, offset } in items {
         if names.len() > NAMES_MAX {
@@ -100,14 +108,18 @@ fn members(text: &[u8], items: Vec<Item>) -> Result<Members, Malformed> {
         if !names.is_empty() {
             value = hcl::Value::Object(vec![Item { names, value, offset }]);
         }
-        add(&mut members, name, convert(text, value, offset)?);
+        let mut node = convert(text, value, offset, name.eq_ignore_ascii_case(DESTINATIONS))?;
+        if has_lists && node.is_block() {
+            node = Node { offset, content: Content::List(vec![node]) };
+        }
+        add(&mut members, name, node);
     }
     Ok(members)
 }
 
 /// Adds a member. Blocks of definitions, such as `service` and `watches`, add up to a list.
 fn add(members: &mut Members, name: String, node: Node) {
-    match keys::find_spelled(&name).map(|key| (key.shape, key.into)) {
+    match KEYS.find_spelled(&name).map(|key| (key.shape, key.into)) {
         Some((Shape::Definitions, _)) if node.is_block() => {
             merge(members, name, Node { offset: node.offset, content: Content::List(vec![node]) });
         }

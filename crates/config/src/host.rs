@@ -7,6 +7,7 @@ use if_addrs::IfAddr;
 use nix::net::if_::InterfaceFlags;
 
 use super::template;
+pub use super::template::TemplateError;
 
 /// The host properties from which defaults are derived. It is plain data, so that tests can
 /// describe any host.
@@ -31,6 +32,32 @@ pub struct Interface {
     pub flags: InterfaceFlags,
     /// Whether the IPv4 default route uses this interface.
     pub has_default_route: bool,
+}
+
+/// Why this host has no address for a setting.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AddressError {
+    /// There is no private IPv4 address.
+    #[error("No private IP address found")]
+    NoPrivate,
+    /// There are several private IPv4 addresses.
+    #[error("Multiple private IPs found. Please configure one.")]
+    SeveralPrivate,
+    /// There is no public IPv6 address.
+    #[error("No public IPv6 address found")]
+    NoPublic,
+    /// There are several public IPv6 addresses.
+    #[error("Multiple public IPv6 addresses found. Please configure one.")]
+    SeveralPublic,
+    /// This template yields no address.
+    #[error("No addresses found for {0}, please configure one.")]
+    NoMatch(String),
+    /// A template yields these addresses where one is needed.
+    #[error("Multiple addresses found ({0:?}), please configure one.")]
+    SeveralMatches(String),
+    /// This template is invalid.
+    #[error("address template {0}: {1}")]
+    Template(String, TemplateError),
 }
 
 impl Interface {
@@ -75,16 +102,16 @@ impl Host {
     ///
     /// # Errors
     /// If there is no candidate, or more than one.
-    pub fn private_ipv4(&self) -> Result<IpAddr, &'static str> {
+    pub fn private_ipv4(&self) -> Result<IpAddr, AddressError> {
         let mut candidates: Vec<Ipv4Addr> =
             self.ipv4().filter(|ip| is_private(*ip) && !ip.is_loopback()).collect();
         if candidates.is_empty() {
             candidates = self.ipv4().filter(Ipv4Addr::is_loopback).collect();
         }
         match candidates[..] {
-            [] => Err("No private IP address found"),
+            [] => Err(AddressError::NoPrivate),
             [only] => Ok(IpAddr::V4(only)),
-            _ => Err("Multiple private IPs found. Please configure one."),
+            _ => Err(AddressError::SeveralPrivate),
         }
     }
 
@@ -93,15 +120,15 @@ impl Host {
     ///
     /// # Errors
     /// If there is no candidate, or more than one.
-    pub fn public_ipv6(&self) -> Result<IpAddr, &'static str> {
+    pub fn public_ipv6(&self) -> Result<IpAddr, AddressError> {
         let candidates: Vec<IpAddr> = self
             .running()
             .filter(|address| matches!(address, IpAddr::V6(ip) if is_public_v6(ip)))
             .collect();
         match candidates[..] {
-            [] => Err("No public IPv6 address found"),
+            [] => Err(AddressError::NoPublic),
             [only] => Ok(only),
-            _ => Err("Multiple public IPv6 addresses found. Please configure one."),
+            _ => Err(AddressError::SeveralPublic),
         }
     }
 
@@ -110,23 +137,23 @@ impl Host {
     ///
     /// # Errors
     /// If the template is unsupported or does not yield exactly one address.
-    pub fn resolve(&self, text: &str) -> Result<String, String> {
+    pub fn resolve(&self, text: &str) -> Result<String, AddressError> {
         let addresses = self.resolve_all(text)?;
         if addresses != text && addresses.contains(char::is_whitespace) {
-            return Err(format!("Multiple addresses found ({addresses:?}), please configure one."));
+            return Err(AddressError::SeveralMatches(addresses));
         }
         Ok(addresses)
     }
 
     /// Like [`Self::resolve`], but may yield several addresses, separated by white space.
-    pub(super) fn resolve_all(&self, text: &str) -> Result<String, String> {
+    pub(super) fn resolve_all(&self, text: &str) -> Result<String, AddressError> {
         if !text.contains("{{") {
             return Ok(text.to_owned());
         }
         match template::expand(text, self).as_deref().map(str::trim) {
-            Ok("") => Err(format!("No addresses found for {text}, please configure one.")),
+            Ok("") => Err(AddressError::NoMatch(text.to_owned())),
             Ok(addresses) => Ok(addresses.to_owned()),
-            Err(reason) => Err(format!("address template {text}: {reason}")),
+            Err(reason) => Err(AddressError::Template(text.to_owned(), reason.clone())),
         }
     }
 
@@ -204,8 +231,11 @@ mod tests {
             ),
         ];
         for (addresses, expected) in cases {
-            let found = host(addresses).private_ipv4().map(|ip| ip.to_string());
-            assert_eq!(found.as_deref(), expected.as_ref().map(|ip| *ip), "{addresses:?}");
+            let found = host(addresses)
+                .private_ipv4()
+                .map(|ip| ip.to_string())
+                .map_err(|it| it.to_string());
+            assert_eq!(found.as_deref().map_err(String::as_str), *expected, "{addresses:?}");
         }
         assert_eq!(
             host(&["::1", "fe80::1", "2001:db8::1"]).public_ipv6(),
@@ -234,7 +264,10 @@ mod tests {
         ];
         for (text, expected) in cases {
             let resolved = machine.resolve(text);
-            assert_eq!(resolved.as_deref().map_err(String::as_str), expected);
+            assert_eq!(
+                resolved.map_err(|it| it.to_string()).as_deref().map_err(String::as_str),
+                expected
+            );
         }
     }
 

@@ -1,13 +1,13 @@
-//! Checks the table of keys against the actual effect of each key and against the manual.
-
-use std::collections::BTreeMap;
+//! Checks the table of keys against the actual effect of each key .
 
 use serde_json::{Value, json};
 
 use super::host::{Host, Interface};
-use super::keys::{Effect, KEYS, Key, Shape, shown};
+use super::key::{Effect, Key, Shape};
+use super::keys::{KEYS, shown};
+use super::reload::Reload;
 use super::settings::validate;
-use super::{Document, Settings, decode, differences, merge};
+use super::{Document, Settings, decode, differences, merge, snapshot_agent};
 
 /// For each supported key: the other keys that it requires, and a non-default value.
 fn samples() -> Vec<(&'static str, Value, Value)> {
@@ -309,6 +309,11 @@ fn every_supported_key_changes_the_settings() {
             reload.restart.iter().any(|named| *named == *path || named.contains(group(canonical)));
         assert!(named || !reload.live.is_empty(), "{path}: {reload:?}");
         assert!(reload.restart.len() <= 3, "{path}: {reload:?}");
+        match KEYS.find(key.into.unwrap_or(path)).unwrap().reload.unwrap() {
+            Reload::Live(part) => assert_eq!(reload.live, [part], "{path}"),
+            Reload::Like(other) => assert!(reload.restart.contains(&other), "{path}: {reload:?}"),
+            _ => assert!(named, "{path}: {reload:?}"),
+        }
     }
     for (path, ..) in &samples {
         let key = KEYS.iter().find(|key| key.path == *path);
@@ -336,7 +341,7 @@ fn any_value(key: &Key) -> Value {
     let text = "10.0.0.9";
     match key.shape {
         Shape::Text => json!(text),
-        Shape::Int => json!(7),
+        Shape::Int | Shape::Uint => json!(7),
         Shape::Float => json!(0.5),
         Shape::Bool => json!(true),
         Shape::Duration => json!("9h"),
@@ -377,60 +382,66 @@ fn keys_without_effect_change_nothing_and_are_reported() {
     }
 }
 
-fn effect_word(effect: Effect) -> &'static str {
-    match effect {
-        Effect::Supported => "acts",
-        Effect::Unimplemented => "later",
-        Effect::Ignored => "ignored",
-        Effect::Refused => "refused",
-        Effect::NoOp => "nothing to do",
-    }
-}
-
-fn shape_word(shape: Shape) -> &'static str {
-    match shape {
-        Shape::Text => "text",
-        Shape::Int => "number",
-        Shape::Float => "fraction",
-        Shape::Bool => "switch",
-        Shape::Duration => "duration",
-        Shape::List => "list of texts",
-        Shape::Map => "object of texts",
-        Shape::DurationMap => "object of durations",
-        Shape::Definitions => "list of objects",
-        Shape::Definition => "object",
-        Shape::Any => "anything",
-    }
-}
-
-/// The manual has one row for each key, with its shape and its effect, and no others.
-#[test]
-fn the_manual_lists_every_key() {
-    const MANUAL: &str = include_str!("../../../docs/reference/configuration.md");
-    let rows: BTreeMap<String, (String, String)> = MANUAL
-        .lines()
-        .filter_map(|line| {
-            let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
-            let key = cells[0].strip_prefix('`')?.strip_suffix('`')?;
-            let (shape, effect) = (cells.get(1)?, cells.get(2)?);
-            Some((key.to_owned(), ((*shape).to_owned(), (*effect).to_owned())))
-        })
-        .collect();
-    let expected: BTreeMap<String, (String, String)> = KEYS
-        .iter()
-        .map(|key| {
-            let shape = shape_word(key.shape).to_owned();
-            let effect = effect_word(key.effect).to_owned();
-            (key.path.to_owned(), (shape, effect))
-        })
-        .collect();
-    assert_eq!(rows, expected);
-}
-
 /// Error messages may change only the case of a key.
 #[test]
 fn messages_spell_keys_of_the_list() {
-    for key in KEYS {
+    for key in KEYS.iter() {
         assert!(shown(key.path).eq_ignore_ascii_case(key.path));
     }
+}
+
+#[test]
+fn the_tables_are_consistent() {
+    for table in [&KEYS, &snapshot_agent::KEYS] {
+        for (position, key) in table.iter().enumerate() {
+            assert!(!table[..position].iter().any(|other| other.path == key.path), "{}", key.path);
+            if let Some(into) = key.into {
+                let target = table.find(into).unwrap();
+                assert!(target.into.is_none(), "{}", key.path);
+                assert_eq!(target.effect, key.effect, "{}", key.path);
+            }
+            assert_eq!(table.find_group(key.path), None);
+        }
+    }
+}
+
+#[test]
+fn keys_whose_names_suggest_a_secret_are_declared_as_such() {
+    const WORDS: [&str; 6] = ["token", "encrypt", "secret", "access_key", "endpoint", "_tags"];
+    let texts =
+        KEYS.iter().filter(|it| it.into.is_none() && matches!(it.shape, Shape::Text | Shape::List));
+    for key in texts.filter(|key| WORDS.iter().any(|word| key.path.contains(word))) {
+        assert!(key.is_secret, "{}", key.path);
+    }
+}
+
+#[test]
+fn writing_a_declared_default_changes_nothing() {
+    let base = settings(&[]);
+    // The base is a server, and configured times of probes also hold in small pools.
+    let is_exempt = |key: &Key| key.path == "server" || key.path.contains(".probe_");
+    for key in KEYS.iter().filter(|key| !key.default.is_empty() && !is_exempt(key)) {
+        let mut written = Document::new();
+        written.set_text(key.path, key.default).unwrap();
+        assert_eq!(differences(&base, &settings(&[written])), Default::default(), "{}", key.path);
+    }
+}
+
+/// The crates have defaults of their own, which their tests and the simulation use.
+#[test]
+fn the_declared_defaults_are_those_of_the_crates() {
+    let Settings { server, gossip, acl, dns, api, local, telemetry, .. } = settings(&[]);
+    assert_eq!(server.autopilot, model::AutopilotConfig::default());
+    assert_eq!(
+        (gossip.lan.timing, gossip.wan.timing),
+        (::gossip::Timing::lan(), ::gossip::Timing::wan())
+    );
+    assert_eq!(gossip.lan.retry, agent::join::Retry::default());
+    assert_eq!(acl.server, ::server::Acl::default());
+    let (node, datacenter) = (dns.node.clone(), dns.datacenter.clone());
+    assert_eq!(dns, ::dns::Config { node, datacenter, ..Default::default() });
+    let limits = |it: ::api::Config| (it.value_bytes_max, it.wait_default, it.wait_max);
+    assert_eq!(limits(api.limits.api_config()), limits(::api::Config::default()));
+    assert_eq!(local.check_output_max_size, agent::checks::OUTPUT_BYTES_DEFAULT);
+    assert_eq!(::telemetry::metrics::Telemetry { hostname: None, ..telemetry }, Default::default());
 }

@@ -1,460 +1,721 @@
-//! The table of configuration keys, with the type and effect of each.
-//! Decoding, merging and the "no effect" warning are all driven by this table.
+//! The keys of the agent. Each is declared here and nowhere else.
+//!
+//! `UPDATE_DOCS=1 cargo test -p config reference` writes the texts into `docs/reference/configuration.md`.
 
-/// The JSON type of a key's value.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shape {
-    /// A JSON string.
-    Text,
-    /// A JSON number without a fraction.
-    Int,
-    /// A JSON number that may have a fraction.
-    Float,
-    /// `true` or `false`.
-    Bool,
-    /// A JSON string in Go's duration syntax.
-    Duration,
-    /// A list of strings.
-    List,
-    /// An object of strings.
-    Map,
-    /// An object of durations.
-    DurationMap,
-    /// A list of service, check, watch or replication definitions, whose fields are decoded separately.
-    Definitions,
-    /// One such object; it is added to the list that [`Key::into`] names.
-    Definition,
-    /// Any value; its type is not checked.
-    Any,
+use serde_json::Value;
+
+use crate::COMPATIBLE_VERSION;
+use crate::key::Effect::{Ignored, NoOp, Refused, Supported, Unimplemented};
+use crate::key::Shape::{Any, Bool, Definition, Duration, Int, List, Map, Text};
+use crate::key::{Key, Shape, declare};
+use crate::reload::Live::{
+    AclTokens, Definitions, LeaveOnTerminate, LogLevel, NodeMeta, ResponseHeaders,
+    SkipLeaveOnInterrupt, TlsFiles, Watches,
+};
+use crate::reload::Reload::{self, Like, Live, Restart};
+use crate::reload::restart;
+use crate::settings::{dns_group_differs, https_policy_differs};
+use crate::unsupported::{is_enabled, is_false, is_not_default, is_set, is_true};
+
+declare! {
+    /// The keys of the agent.
+    static KEYS;
+    /// The values of the agent's supported keys.
+    pub(crate) struct Values;
+
+    "Agent" {
+        /// run as a server
+        server: Bool = "false" => restart!(server.enabled);
+        /// this server may elect itself when its data directory is empty; servers only
+        bootstrap: Bool = "false" => restart!(server.bootstrap);
+        /// number of servers that must be present before the first election; 1 equals `bootstrap`; servers only
+        bootstrap_expect: Int => restart!(server.bootstrap_expect);
+        /// letters, digits, `_`, `-`, in lower case
+        datacenter: Text = "dc1" => restart!(node.datacenter);
+        /// directory for persistent data; required, except with `-dev`
+        data_dir: Text => restart!(node.data_dir);
+        /// name of this node; default: the host's name
+        node_name: Text => restart!(node.name);
+        /// permanent id of this node, a UUID; stored in the data directory; default: random, or none with
+        /// `compatible_version = "0.7.1"`
+        node_id: Text => restart!(node.id);
+        /// metadata of this node: at most 64 pairs, names of 1 to 128 letters, digits, `_`, `-`, not starting with
+        /// `consul-`, values of at most 512 bytes
+        node_meta: Map => Live(NodeMeta);
+        /// DNS zone of the cluster, also used in servers' certificates ([tls.md](../guides/tls.md))
+        domain: Text = "consul." => restart!(dns.domain);
+        /// protocol version to announce, 2 or 3
+        protocol: Int = "2" => restart!(node.protocol);
+        /// file for the process id
+        pid_file: Text => restart!(process.pid_file);
+        /// factor for Raft's timeouts, 1 to 10; with `-dev` the default is 1
+        performance_raft_multiplier "performance.raft_multiplier": Int = "5" => restart!(server.raft_multiplier);
+        /// the [Consul version](../guides/cluster.md#version) that the agent announces; `0.7.1` gives the responses of that
+        /// release
+        compatible_version: Text = COMPATIBLE_VERSION => restart!(api.compatible_version);
+        /// see [autopilot](../guides/cluster.md#autopilot)
+        autopilot_cleanup_dead_servers "autopilot.cleanup_dead_servers": Bool => AUTOPILOT, replaces;
+        /// see [autopilot](../guides/cluster.md#autopilot)
+        autopilot_last_contact_threshold "autopilot.last_contact_threshold": Duration = "200ms" => AUTOPILOT, replaces;
+        /// see [autopilot](../guides/cluster.md#autopilot)
+        autopilot_max_trailing_logs "autopilot.max_trailing_logs": Int = "250" => AUTOPILOT;
+        /// see [autopilot](../guides/cluster.md#autopilot)
+        autopilot_min_quorum "autopilot.min_quorum": Int => AUTOPILOT;
+        /// see [autopilot](../guides/cluster.md#autopilot)
+        autopilot_server_stabilization_time "autopilot.server_stabilization_time": Duration = "0s"
+            => AUTOPILOT, replaces;
+    }
+
+    "Log" {
+        /// TRACE, DEBUG, INFO, WARN or ERR; with `-dev` the default is DEBUG
+        log_level: Text = "INFO" => Live(LogLevel);
+        /// also log to this machine's syslog, as `consul`; the agent exits if syslog is unavailable for a minute after the
+        /// start
+        enable_syslog: Bool = "false" => SYSLOG;
+        /// facility of the lines in syslog
+        syslog_facility: Text = "LOCAL0" => SYSLOG;
+        /// write each line as JSON with `@level`, `@message`, `@module` and `@timestamp`
+        log_json: Bool = "false" => restart!(process.log_json);
+        /// also log to this file, or to `consul.log` if the path ends with `/`; its directory must exist; rotation renames
+        /// it to `consul-<nanoseconds>.log`
+        log_file: Text => LOG_FILE;
+        /// rotate at this size; default no limit
+        log_rotate_bytes: Int => LOG_FILE;
+        /// rotate at this age
+        log_rotate_duration: Duration = "24h" => LOG_FILE;
+        /// rotated files to keep; 0, the default, keeps all, and -1 none
+        log_rotate_max_files: Int => LOG_FILE;
+    } [
+        Key::new("enable_debug", Bool, Unimplemented, ""),
+        Key::new("disable_update_check", Bool, NoOp, "there is no update check"),
+        Key::new("disable_anonymous_signature", Bool, NoOp, "there is no update check"),
+    ]
+
+    "Stopping" {
+        /// leave the cluster on SIGTERM; default: true on clients, false on servers
+        leave_on_terminate: Bool => Live(LeaveOnTerminate), replaces;
+        /// stop without leaving on SIGINT; default: false on clients, true on servers
+        skip_leave_on_interrupt: Bool => Live(SkipLeaveOnInterrupt), replaces;
+    }
+
+    "Addresses and ports" {
+        /// address of servers and gossip; with `-dev` the default is 127.0.0.1
+        bind_addr: Text = "0.0.0.0" => restart!(network.bind_addr);
+        /// address of gossip in the datacenter; default `bind_addr`
+        serf_lan_bind: Text => restart!(gossip.lan.bind; unless "bind_addr", "ports.serf_lan");
+        /// address of a server's gossip between datacenters; default `bind_addr`
+        serf_wan_bind: Text => restart!(gossip.wan.bind; unless "bind_addr", "ports.serf_wan");
+        /// address that other agents use; default `bind_addr` if it is a specific address, else the machine's only private
+        /// IPv4 address
+        advertise_addr: Text => restart!(network.advertise_addr; unless "bind_addr");
+        /// address that other datacenters use, on a server also for gossip and calls, so `bind_addr` must cover it; default
+        /// `advertise_addr`
+        advertise_addr_wan: Text => restart!(network.advertise_addr_wan; unless "bind_addr", "advertise_addr");
+        /// the node's tagged address `lan_ipv4`
+        advertise_addr_ipv4: Text => Like("tagged_addresses");
+        /// the node's tagged address `lan_ipv6`
+        advertise_addr_ipv6: Text => Like("tagged_addresses");
+        /// the node's tagged address `wan_ipv4`
+        advertise_addr_wan_ipv4: Text => Like("tagged_addresses");
+        /// the node's tagged address `wan_ipv6`
+        advertise_addr_wan_ipv6: Text => Like("tagged_addresses");
+        /// further tagged addresses of the node, other than `lan` and `wan`
+        tagged_addresses: Map => restart!(network.tagged_addresses);
+        /// `ip:port` that other agents use for gossip; default `advertise_addr` and `ports.serf_lan`
+        advertise_addrs_serf_lan "advertise_addrs.serf_lan": Text
+            => restart!(gossip.lan.advertise; unless "bind_addr", "advertise_addr", "ports.serf_lan");
+        /// `ip:port` that other servers use for WAN gossip; default `advertise_addr_wan` and `ports.serf_wan`
+        advertise_addrs_serf_wan "advertise_addrs.serf_wan": Text
+            => restart!(gossip.wan.advertise; unless "bind_addr", "advertise_addr", "advertise_addr_wan", "ports.serf_wan");
+        /// `ip:port` that other agents use for calls; default `advertise_addr` and `ports.server`
+        advertise_addrs_rpc "advertise_addrs.rpc": Text
+            => restart!(network.rpc_advertise; unless "bind_addr", "advertise_addr", "ports.server");
+        /// addresses of HTTP, HTTPS and DNS, separated by spaces as in `addresses`: IP addresses or `unix:///path`
+        client_addr: Text = "127.0.0.1" => restart!(network.client_addr);
+        /// address of DNS, over UDP and TCP; default `client_addr`; no socket
+        addresses_dns "addresses.dns": Text => restart!(network.dns; unless "client_addr", "ports.dns");
+        /// address of HTTP; default `client_addr`
+        addresses_http "addresses.http": Text => restart!(network.http; unless "client_addr", "ports.http");
+        /// address of HTTPS; default `client_addr`
+        addresses_https "addresses.https": Text => restart!(network.https; unless "client_addr", "ports.https");
+        /// owner of Unix sockets, a name or a number
+        unix_sockets_user "unix_sockets.user": Text => UNIX_SOCKETS;
+        /// their group, a number
+        unix_sockets_group "unix_sockets.group": Text => UNIX_SOCKETS;
+        /// their mode in octal, such as `0600`
+        unix_sockets_mode "unix_sockets.mode": Text => UNIX_SOCKETS;
+        /// port of DNS; a negative number disables it
+        ports_dns "ports.dns": Int = "8600" => restart!(network.ports.dns);
+        /// port of HTTP; a negative number disables it
+        ports_http "ports.http": Int = "8500" => restart!(network.ports.http);
+        /// port of HTTPS; a negative number disables it; without `cert_file` and `key_file` HTTPS isn't served, with a
+        /// warning
+        ports_https "ports.https": Int = "-1" => restart!(network.ports.https);
+        /// port of gossip in the datacenter
+        ports_serf_lan "ports.serf_lan": Int = "8301" => restart!(network.ports.serf_lan);
+        /// port of gossip between datacenters, servers only; a negative number disables the WAN pool
+        ports_serf_wan "ports.serf_wan": Int = "8302" => restart!(network.ports.serf_wan);
+        /// port of calls between members
+        ports_server "ports.server": Int = "8300" => restart!(network.ports.server);
+        /// return the WAN addresses of nodes in other datacenters
+        translate_wan_addrs: Bool = "false" => restart!(dns.translate_wan_addrs);
+    } [
+        Key::new("addresses.rpc", Text, Ignored, "there is no port 8400; commands use HTTP"),
+        Key::new("ports.rpc", Int, Ignored, "there is no port 8400; commands use HTTP"),
+    ]
+
+    "HTTP" {
+        /// limit on [HTTP connections](limits.md#connections); by default as many as the limit of open files allows
+        http_config_max_connections "http_config.max_connections": Int => restart!(api.connections_max);
+        /// headers to add to every response of `/v1`
+        http_api_response_headers: Map => Live(ResponseHeaders);
+        /// serve the [web console](../guides/console.md) at `/ui/`; default false, with `-dev` true
+        ui: Bool => restart!(api.ui), replaces;
+        /// serve this directory at `/ui/` instead, with or without `ui`; hidden files and those over 16 MiB are not served
+        ui_dir: Text => restart!(api.ui_dir);
+        /// paths with one of these prefixes respond 403; to hide data use [ACLs](../guides/acl.md), since other endpoints
+        /// may return it too
+        http_config_block_endpoints "http_config.block_endpoints": List
+            => restart!(api.limits.restrictions.block_endpoints), secret;
+        /// networks that may write; other clients and unix sockets get 403, also where a `GET` would write; default all
+        http_config_allow_write_http_from "http_config.allow_write_http_from": List
+            => restart!(api.limits.restrictions.allow_write_from);
+        /// connections from one address; further ones get 429, or with HTTPS are closed; default no limit
+        limits_http_max_conns_per_client "limits.http_max_conns_per_client": Int
+            => restart!(api.limits.client_connections_max);
+        /// bytes of a value that is written through this agent, at most 2 MiB
+        limits_kv_max_value_size "limits.kv_max_value_size": Int = "524288" => restart!(api.limits.value_bytes_max);
+        /// bytes of a transaction's body, at most 4 MiB; by default its values together count as one value
+        limits_txn_max_req_len "limits.txn_max_req_len": Int => restart!(api.limits.txn_bytes_max);
+        /// wait of a blocking query without `?wait` at this agent
+        default_query_time: Duration = "5m" => restart!(api.limits.wait_default);
+        /// longest wait of a blocking query at this agent
+        max_query_time: Duration = "10m" => restart!(api.limits.wait_max);
+        /// reads under `/v1/catalog/` and `/v1/health/` without a consistency mode or `?leader` are stale, and are repeated
+        /// on the leader if their server has not heard from it for longer; default 0, the leader answers
+        discovery_max_stale: Duration => restart!(api.limits.discovery_max_stale);
+    } [
+        alias("allow_write_http_from", List, "http_config.allow_write_http_from"),
+    ]
+
+    "Sessions, key replication, coordinates, remote execution" {
+        /// shortest TTL of a session
+        session_ttl_min: Duration = "10s" => restart!(server.session_ttl_min), replaces;
+        /// servers only: prefixes of keys to copy from other datacenters ([kv-replication.md](../guides/kv-replication.md))
+        kv_replication: Definitions => restart!(server.kv_replication);
+        /// don't measure network coordinates
+        disable_coordinates: Bool = "false" => restart!(gossip.disable_coordinates);
+        /// ignore `consul exec`; the original's default is false
+        disable_remote_exec: Bool = "true" => restart!(local.remote_exec), replaces;
+    }
+
+    "Access control" {
+        /// datacenter that manages tokens; setting it enables access control; default: none
+        acl_datacenter: Text => restart!(acl.server.datacenter);
+        /// `allow` or `deny`, for requests that no rule matches; the value on the servers of `acl_datacenter` counts
+        /// ([acl.md](../guides/acl.md))
+        acl_default_policy: Text = "allow" => restart!(acl.server.default_policy);
+        /// what applies when tokens can't be resolved: `extend-cache` or its alias `async-cache` (expired answers, others
+        /// are denied), `allow` or `deny`
+        acl_down_policy: Text = "extend-cache" => restart!(acl.server.down_policy);
+        /// how long other agents cache a token's permissions; the value on the servers of `acl_datacenter` counts
+        acl_ttl: Duration = "30s" => restart!(acl.server.ttl), replaces;
+        /// token for requests without one, for DNS, and for services and checks without one
+        acl_token: Text => Live(AclTokens), secret;
+        /// management token, created if there is none with this id
+        acl_master_token: Text => restart!(acl.server.master_token), secret;
+        /// management token with which servers outside `acl_datacenter` keep a [replica](../guides/acl.md#replication) of
+        /// its tokens; default: none
+        acl_replication_token: Text => Live(AclTokens), secret;
+        /// token for this agent's own catalog entries; default: `acl_token`
+        acl_agent_token: Text => Live(AclTokens), secret;
+        /// token for this agent's own endpoints that works without a server
+        acl_agent_master_token: Text => Live(AclTokens), secret;
+        /// enforce rules for nodes, sessions and agents
+        acl_enforce_version_8: Bool = "false" => restart!(acl.server.enforce_version_8), replaces;
+        /// enable access control, with `acl_enforce_version_8`; `acl_datacenter` enables it regardless
+        acl_enabled "acl.enabled": Bool => Like("acl_datacenter"), replaces;
+        /// with `acl.enabled`, the datacenter that manages tokens; default: `acl_datacenter`, else `datacenter`
+        primary_datacenter: Text => Like("acl_datacenter");
+        /// replaces `acl_ttl` if it is shorter
+        acl_policy_ttl "acl.policy_ttl": Duration => Like("acl_ttl"), replaces;
+        /// replaces `acl_ttl` if it is shorter
+        acl_role_ttl "acl.role_ttl": Duration => Like("acl_ttl"), replaces;
+        /// recursive reads of keys need `list` access to the prefix
+        acl_enable_key_list_policy "acl.enable_key_list_policy": Bool = "false"
+            => restart!(acl.server.enable_key_list_policy), replaces;
+        /// token for DNS lookups; default: `acl_token`
+        acl_tokens_dns "acl.tokens.dns": Text => Live(AclTokens), secret;
+        /// token for services and checks in files that have none; default: `acl_token`
+        acl_tokens_config_file_service_registration "acl.tokens.config_file_service_registration": Text
+            => Live(AclTokens), secret;
+        /// keep [tokens that are set at run time](../guides/acl.md#the-agents-own-tokens) across restarts
+        acl_enable_token_persistence "acl.enable_token_persistence": Bool = "false"
+            => restart!(acl.persist_tokens), replaces;
+    } [
+        alias("acl.default_policy", Text, "acl_default_policy"),
+        alias("acl.down_policy", Text, "acl_down_policy"),
+        alias("acl.token_ttl", Duration, "acl_ttl"),
+        alias("acl.tokens.initial_management", Text, "acl_master_token"),
+        alias("acl.tokens.master", Text, "acl_master_token"),
+        alias("acl.tokens.default", Text, "acl_token"),
+        alias("acl.tokens.agent", Text, "acl_agent_token"),
+        alias("acl.tokens.agent_recovery", Text, "acl_agent_master_token"),
+        alias("acl.tokens.agent_master", Text, "acl_agent_master_token"),
+        alias("acl.tokens.replication", Text, "acl_replication_token"),
+        alias("acl_enable_key_list_policy", Bool, "acl.enable_key_list_policy"),
+        ignored("acl.enable_token_replication", "tokens are replicated whenever a replication token is set"),
+        ignored("acl.disabled_ttl", "built in"),
+        refused("acl.tokens.managed_service_provider", is_set, "create a token with a policy"),
+    ]
+
+    "Joining" {
+        /// agents to join at the start; the agent exits if none responds
+        start_join: List => restart!(gossip.lan.start_join);
+        /// servers whose WAN pool to join at the start; if none responds, the server logs an error and retries like
+        /// `retry_join_wan`. Client agents ignore it
+        start_join_wan: List => restart!(gossip.wan.start_join);
+        /// agents to join in the background until it succeeds: `ip`, `ip:port`, `name`, `name:port`, `[v6]:port`; a name
+        /// stands for all its addresses; the default port is `ports.serf_lan`
+        retry_join: List => restart!(gossip.lan.retry_join, gossip.lan.providers);
+        /// like `retry_join`, for the WAN pool; repeated whenever no other datacenter is alive; the default port is
+        /// `ports.serf_wan`
+        retry_join_wan: List => restart!(gossip.wan.retry_join, gossip.wan.providers);
+        /// time between two attempts
+        retry_interval: Duration = "30s" => restart!(gossip.lan.retry.interval);
+        /// like `retry_interval`, for `retry_join_wan`
+        retry_interval_wan: Duration = "30s" => restart!(gossip.wan.retry.interval);
+        /// number of retries before the agent exits; default 0, unlimited
+        retry_max: Int => restart!(gossip.lan.retry.retries_max);
+        /// validated like `retry_max`, but a WAN join is retried until it succeeds
+        retry_max_wan: Int => restart!(gossip.wan.retry.retries_max);
+        /// default: this instance's region, else `AWS_REGION` or the profile's
+        retry_join_ec2_region "retry_join_ec2.region": Text => DISCOVERY;
+        /// join running instances with this tag, at their private IPv4 address or else their IPv6 address, in addition to
+        /// `retry_join`
+        retry_join_ec2_tag_key "retry_join_ec2.tag_key": Text => DISCOVERY;
+        /// value of the tag; both are required
+        retry_join_ec2_tag_value "retry_join_ec2.tag_value": Text => DISCOVERY;
+        /// address to join: `private_v4` (default), `public_v4` or `public_v6`
+        retry_join_ec2_addr_type "retry_join_ec2.addr_type": Text => DISCOVERY;
+        /// default: the same credentials as Amazon's own tools; see
+        /// [credentials](snapshot-agent.md#credentials-for-amazons-services)
+        retry_join_ec2_access_key_id "retry_join_ec2.access_key_id": Text => DISCOVERY, secret;
+        /// belongs to `access_key_id`
+        retry_join_ec2_secret_access_key "retry_join_ec2.secret_access_key": Text => DISCOVERY, secret;
+        /// default: this instance's project
+        retry_join_gce_project_name "retry_join_gce.project_name": Text => DISCOVERY;
+        /// regular expression for complete names of zones; default: all zones of the project
+        retry_join_gce_zone_pattern "retry_join_gce.zone_pattern": Text => DISCOVERY;
+        /// join running instances with this tag, at the internal IPv4 address of their first interface, or else its IPv6
+        /// address; not together with `retry_join_ec2`
+        retry_join_gce_tag_value "retry_join_gce.tag_value": Text => DISCOVERY;
+        /// credentials of any [type that Google issues](snapshot-agent.md#credentials-for-googles-services); default:
+        /// `GOOGLE_APPLICATION_CREDENTIALS`, the file of Google's tool, the instance's service account, in that order
+        retry_join_gce_credentials_file "retry_join_gce.credentials_file": Text => DISCOVERY;
+        /// join the cluster again after a restart, even if the agent had left
+        rejoin_after_leave: Bool = "false" => restart!(gossip.rejoin_after_leave);
+        /// how long a failed member is remembered; at least `8h`
+        reconnect_timeout: Duration = "72h" => restart!(gossip.lan.reconnect_timeout);
+        /// like `reconnect_timeout`, for the WAN pool
+        reconnect_timeout_wan: Duration = "72h" => restart!(gossip.wan.reconnect_timeout);
+        /// first key of gossip, 16, 24 or 32 bytes in base64; an existing keyring takes precedence
+        encrypt: Text => restart!(gossip.encrypt), secret;
+        /// keep gossip keys in memory only, and start with `encrypt` each time
+        disable_keyring_file: Bool = "false" => restart!(gossip.disable_keyring_file);
+        /// time between rounds of broadcasts, `10ms` to `1h`
+        gossip_lan_gossip_interval "gossip_lan.gossip_interval": Duration = "200ms" => GOSSIP_LAN;
+        /// recipients of each round, 1 to 100
+        gossip_lan_gossip_nodes "gossip_lan.gossip_nodes": Int = "3" => GOSSIP_LAN;
+        /// time between probes; becomes twice `probe_timeout` unless it is longer than that timeout
+        gossip_lan_probe_interval "gossip_lan.probe_interval": Duration = "1s" => GOSSIP_LAN;
+        /// time after which indirect probes begin
+        gossip_lan_probe_timeout "gossip_lan.probe_timeout": Duration = "500ms" => GOSSIP_LAN;
+        /// factor for the repetitions of a broadcast
+        gossip_lan_retransmit_mult "gossip_lan.retransmit_mult": Int = "4" => GOSSIP_LAN;
+        /// factor for the time until a suspect member counts as failed
+        gossip_lan_suspicion_mult "gossip_lan.suspicion_mult": Int = "5" => GOSSIP_LAN;
+        /// the same for the WAN pool
+        gossip_wan_gossip_interval "gossip_wan.gossip_interval": Duration = "250ms" => GOSSIP_WAN;
+        /// the same for the WAN pool
+        gossip_wan_gossip_nodes "gossip_wan.gossip_nodes": Int = "4" => GOSSIP_WAN;
+        /// the same for the WAN pool
+        gossip_wan_probe_interval "gossip_wan.probe_interval": Duration = "1.5s" => GOSSIP_WAN;
+        /// the same for the WAN pool
+        gossip_wan_probe_timeout "gossip_wan.probe_timeout": Duration = "750ms" => GOSSIP_WAN;
+        /// the same for the WAN pool
+        gossip_wan_retransmit_mult "gossip_wan.retransmit_mult": Int = "4" => GOSSIP_WAN;
+        /// the same for the WAN pool
+        gossip_wan_suspicion_mult "gossip_wan.suspicion_mult": Int = "3" => GOSSIP_WAN;
+    }
+
+    "TLS" {
+        /// see [tls.md](../guides/tls.md)
+        ca_file: Text => Live(TlsFiles);
+        /// this agent's certificate
+        cert_file: Text => Live(TlsFiles);
+        /// its private key
+        key_file: Text => Live(TlsFiles);
+        /// see [tls.md](../guides/tls.md)
+        server_name: Text => restart!(tls.server_name);
+        /// see [tls.md](../guides/tls.md)
+        verify_incoming: Bool => restart!(tls.verify_incoming);
+        /// see [tls.md](../guides/tls.md)
+        verify_outgoing: Bool => restart!(tls.verify_outgoing);
+        /// see [tls.md](../guides/tls.md)
+        verify_server_hostname: Bool => restart!(tls.verify_server_hostname);
+        /// see [tls.md](../guides/tls.md)
+        tls_min_version: Text => restart!(tls.min_version);
+        /// directory of authorities, used without `ca_file`
+        ca_path: Text => Live(TlsFiles);
+        /// `verify_incoming` for calls between members only
+        verify_incoming_rpc: Bool => Like("verify_incoming");
+        /// `verify_incoming` for HTTPS only
+        verify_incoming_https: Bool => HTTPS;
+        /// overrides `ca_file`
+        tls_defaults_ca_file "tls.defaults.ca_file": Text => Live(TlsFiles);
+        /// overrides `ca_path`
+        tls_defaults_ca_path "tls.defaults.ca_path": Text => Live(TlsFiles);
+        /// overrides `cert_file`
+        tls_defaults_cert_file "tls.defaults.cert_file": Text => Live(TlsFiles);
+        /// overrides `key_file`
+        tls_defaults_key_file "tls.defaults.key_file": Text => Live(TlsFiles);
+        /// overrides `tls_min_version`
+        tls_defaults_tls_min_version "tls.defaults.tls_min_version": Text => Like("tls_min_version");
+        /// overrides `verify_incoming`
+        tls_defaults_verify_incoming "tls.defaults.verify_incoming": Bool => Like("verify_incoming"), replaces;
+        /// overrides `verify_outgoing`
+        tls_defaults_verify_outgoing "tls.defaults.verify_outgoing": Bool => Like("verify_outgoing"), replaces;
+        /// overrides `verify_server_hostname`
+        tls_defaults_verify_server_hostname "tls.defaults.verify_server_hostname": Bool
+            => Like("verify_server_hostname"), replaces;
+        /// `ca_file` for calls between members
+        tls_internal_rpc_ca_file "tls.internal_rpc.ca_file": Text => Live(TlsFiles);
+        /// `ca_path` for calls between members
+        tls_internal_rpc_ca_path "tls.internal_rpc.ca_path": Text => Live(TlsFiles);
+        /// `cert_file` for calls between members
+        tls_internal_rpc_cert_file "tls.internal_rpc.cert_file": Text => Live(TlsFiles);
+        /// `key_file` for calls between members
+        tls_internal_rpc_key_file "tls.internal_rpc.key_file": Text => Live(TlsFiles);
+        /// `tls_min_version` for calls between members
+        tls_internal_rpc_tls_min_version "tls.internal_rpc.tls_min_version": Text => Like("tls_min_version");
+        /// `verify_incoming` for calls between members
+        tls_internal_rpc_verify_incoming "tls.internal_rpc.verify_incoming": Bool => Like("verify_incoming"), replaces;
+        /// `verify_outgoing` for calls between members
+        tls_internal_rpc_verify_outgoing "tls.internal_rpc.verify_outgoing": Bool => Like("verify_outgoing"), replaces;
+        /// `verify_server_hostname` for calls between members
+        tls_internal_rpc_verify_server_hostname "tls.internal_rpc.verify_server_hostname": Bool
+            => Like("verify_server_hostname"), replaces;
+        /// `ca_file` for HTTPS
+        tls_https_ca_file "tls.https.ca_file": Text => Live(TlsFiles);
+        /// `ca_path` for HTTPS
+        tls_https_ca_path "tls.https.ca_path": Text => Live(TlsFiles);
+        /// `cert_file` for HTTPS
+        tls_https_cert_file "tls.https.cert_file": Text => Live(TlsFiles);
+        /// `key_file` for HTTPS
+        tls_https_key_file "tls.https.key_file": Text => Live(TlsFiles);
+        /// `tls_min_version` for HTTPS
+        tls_https_tls_min_version "tls.https.tls_min_version": Text => HTTPS;
+        /// `verify_incoming` for HTTPS
+        tls_https_verify_incoming "tls.https.verify_incoming": Bool => HTTPS, replaces;
+    } [
+        refused("tls.defaults.tls_cipher_suites", is_set, "cipher suites are not configurable"),
+        refused("tls.internal_rpc.tls_cipher_suites", is_set, "cipher suites are not configurable"),
+        ignored("tls.https.verify_outgoing", "the agent calls no other agent over HTTPS"),
+        refused("tls.https.tls_cipher_suites", is_set, "cipher suites are not configurable"),
+        ignored("tls.grpc", "there is no gRPC"),
+    ]
+
+    "DNS" {
+        /// name servers for other domains, in this order: `ip` or `ip:port`
+        recursors: List => restart!(dns.recursors);
+        /// let any server answer from its own state
+        dns_config_allow_stale "dns_config.allow_stale": Bool = "true" => DNS_CONFIG, replaces;
+        /// longest time since such a server heard from the leader; beyond it the leader is asked
+        dns_config_max_stale "dns_config.max_stale": Duration = "87600h" => DNS_CONFIG;
+        /// TTL of records of nodes
+        dns_config_node_ttl "dns_config.node_ttl": Duration = "0s" => DNS_CONFIG;
+        /// TTL of records of services, by name in any case; `web*` for a prefix, `*` for all others; default `0s`
+        dns_config_service_ttl "dns_config.service_ttl": DurationMap => DNS_CONFIG;
+        /// set the TC bit in incomplete UDP responses
+        dns_config_enable_truncate "dns_config.enable_truncate": Bool = "false" => DNS_CONFIG;
+        /// most records in a UDP response, never more than eight
+        dns_config_udp_answer_limit "dns_config.udp_answer_limit": Int = "3" => DNS_CONFIG;
+        /// also leave out instances with warnings
+        dns_config_only_passing "dns_config.only_passing": Bool = "false" => DNS_CONFIG;
+        /// don't compress names in responses
+        dns_config_disable_compression "dns_config.disable_compression": Bool = "false" => DNS_CONFIG;
+        /// timeout of each recursor
+        dns_config_recursor_timeout "dns_config.recursor_timeout": Duration = "2s" => DNS_CONFIG;
+        /// order in which recursors are tried: `sequential` or `random`
+        dns_config_recursor_strategy "dns_config.recursor_strategy": Text = "sequential" => DNS_CONFIG;
+        /// most instances in a response to A, AAAA or ANY, also over TCP; default: no limit
+        dns_config_a_record_limit "dns_config.a_record_limit": Int => DNS_CONFIG;
+        /// field of the SOA record, in seconds
+        dns_config_soa_refresh "dns_config.soa.refresh": Int = "3600" => DNS_CONFIG;
+        /// field of the SOA record, in seconds
+        dns_config_soa_retry "dns_config.soa.retry": Int = "600" => DNS_CONFIG;
+        /// field of the SOA record, in seconds
+        dns_config_soa_expire "dns_config.soa.expire": Int = "86400" => DNS_CONFIG;
+        /// seconds for which resolvers may cache negative responses
+        dns_config_soa_min_ttl "dns_config.soa.min_ttl": Int = "0" => DNS_CONFIG;
+        /// second DNS zone with the same names; responses use the zone of the question, reverse lookups `domain`
+        alt_domain: Text => restart!(dns.alt_domain);
+    } [
+        alias("recursor", Text, "recursors"),
+    ]
+
+    "Services, checks, watches" {
+        /// definitions of services
+        services: Definitions => Live(Definitions);
+        /// definitions of checks
+        checks: Definitions => Live(Definitions);
+        /// how long a change of a check's output alone may wait before it is written to the catalog; `0s` writes it at
+        /// once. The first output of a failing check never waits
+        check_update_interval: Duration = "5m" => restart!(local.check_update_interval), replaces;
+        /// accept script checks over HTTP on all addresses, or with `false` on none; default: only if HTTP is served on
+        /// loopback addresses and Unix sockets alone; not in 0.7.1
+        enable_script_checks: Bool => restart!(local.enable_script_checks), replaces;
+        /// with `false`, script checks in files stay critical without running, and `enable_script_checks` defaults to
+        /// `false`. With `true` or `acl.enabled`, [a token isn't enough](../guides/acl.md#script-checks) to register one
+        /// over HTTP
+        enable_local_script_checks: Bool
+            => restart!(local.acls_enable_scripts, local.runs_file_scripts; unless "acl_datacenter"), replaces;
+        /// let HTTP checks connect to link-local addresses and to the metadata services of clouds; not in 0.7.1
+        enable_link_local_checks: Bool = "false" => restart!(local.enable_link_local_checks), replaces;
+        /// bytes of a check's output that are kept, at most 524288
+        check_output_max_size: Int = "4096" => restart!(local.check_output_max_size);
+        /// let HTTP checks follow redirects to other hosts, as 0.7.1 does, and not only to other names and addresses of the
+        /// same machine; not in 0.7.1
+        follow_redirects: Bool = "false" => restart!(local.follow_redirects), replaces;
+        /// see [watches.md](../guides/watches.md); every reload restarts them
+        watches: Definitions => Live(Watches);
+    } [
+        alias("service", Definition, "services"),
+        alias("check", Definition, "checks"),
+    ]
+
+    "Telemetry" {
+        /// `host:port` of statsite (TCP); see [telemetry.md](telemetry.md)
+        telemetry_statsite_address "telemetry.statsite_address": Text => TELEMETRY;
+        /// `host:port` of statsd (UDP)
+        telemetry_statsd_address "telemetry.statsd_address": Text => TELEMETRY;
+        /// prefix of all names, for every destination
+        telemetry_statsite_prefix "telemetry.statsite_prefix": Text = "consul" => TELEMETRY;
+        /// leave the host's name out of the names of gauges
+        telemetry_disable_hostname "telemetry.disable_hostname": Bool = "false" => TELEMETRY;
+        /// names begin with the prefix only, as in releases since 1.0, where 0.7.1 has `consul.consul.…`; not in 0.7.1
+        telemetry_single_prefix "telemetry.single_prefix": Bool = "false" => TELEMETRY;
+        /// `host:port` of Datadog's daemon (UDP)
+        telemetry_dogstatsd_addr "telemetry.dogstatsd_addr": Text => TELEMETRY;
+        /// tags of all metrics for Datadog; a later file's list replaces an earlier one's
+        telemetry_dogstatsd_tags "telemetry.dogstatsd_tags": List => TELEMETRY, secret, replaces;
+        /// `+prefix` records and `-prefix` drops metrics, by their names in `/v1/agent/metrics`; the longest prefix decides
+        telemetry_prefix_filter "telemetry.prefix_filter": List => TELEMETRY;
+        /// record metrics that no prefix matches
+        telemetry_filter_default "telemetry.filter_default": Bool = "true" => TELEMETRY, replaces;
+        /// base URL of the collector of [traces](tracing.md); default none
+        telemetry_otlp_endpoint "telemetry.otlp_endpoint": Text => restart!(traces.endpoint), secret;
+        /// headers of the requests to that collector
+        telemetry_otlp_headers "telemetry.otlp_headers": Map => restart!(traces.headers), secret;
+        /// share of the requests without `traceparent` that are traced, from 0 (none) to 1; default 1
+        telemetry_trace_sample_ratio "telemetry.trace_sample_ratio": Float => restart!(traces.sampler);
+    } [
+        Key::new("telemetry.circonus_api_token", Text, Ignored, GONE),
+        Key::new("telemetry.circonus_api_app", Text, Ignored, GONE),
+        Key::new("telemetry.circonus_api_url", Text, Ignored, GONE),
+        Key::new("telemetry.circonus_submission_interval", Text, Ignored, GONE),
+        Key::new("telemetry.circonus_submission_url", Text, Ignored, GONE),
+        Key::new("telemetry.circonus_check_id", Text, Ignored, GONE),
+        Key::new("telemetry.circonus_check_force_metric_activation", Text, Ignored, GONE),
+        Key::new("telemetry.circonus_check_instance_id", Text, Ignored, GONE),
+        Key::new("telemetry.circonus_check_search_tag", Text, Ignored, GONE),
+        Key::new("telemetry.circonus_check_display_name", Text, Ignored, GONE),
+        Key::new("telemetry.circonus_check_tags", Text, Ignored, GONE),
+        Key::new("telemetry.circonus_broker_id", Text, Ignored, GONE),
+        Key::new("telemetry.circonus_broker_select_tag", Text, Ignored, GONE),
+        alias("statsite_addr", Text, "telemetry.statsite_address"),
+        alias("statsd_addr", Text, "telemetry.statsd_address"),
+        alias("statsite_prefix", Text, "telemetry.statsite_prefix"),
+        alias("dogstatsd_addr", Text, "telemetry.dogstatsd_addr"),
+        alias("dogstatsd_tags", List, "telemetry.dogstatsd_tags"),
+    ]
+
+    "Other releases and discontinued services" {} [
+        ignored("snapshot_agent", "settings of `consul snapshot agent`, which may read the same files: see [snapshot-agent.md](snapshot-agent.md)"),
+        ignored("atlas_infrastructure", GONE),
+        ignored("atlas_token", GONE),
+        ignored("atlas_acl_token", GONE),
+        ignored("atlas_join", GONE),
+        ignored("atlas_endpoint", GONE),
+        ignored("reap", "belongs to other releases"),
+    ]
+
+    "Later releases" {} [
+        alias("http_config.response_headers", Map, "http_api_response_headers"),
+        alias("serf_lan", Text, "serf_lan_bind"),
+        alias("serf_wan", Text, "serf_wan_bind"),
+        alias("telemetry.metrics_prefix", Text, "telemetry.statsite_prefix"),
+        alias("ui_config.dir", Text, "ui_dir"),
+        alias("ui_config.enabled", Bool, "ui"),
+        refused("audit", is_enabled, "requests are not audited"),
+        refused("auto_config", is_enabled, "use local configuration files"),
+        refused("auto_encrypt", is_set, "give each agent its certificate with ca_file, cert_file and key_file"),
+        refused("enable_agent_tls_for_checks", is_true, "checks present no certificate"),
+        refused("encrypt_verify_incoming", is_false, GOSSIP),
+        refused("encrypt_verify_outgoing", is_false, GOSSIP),
+        refused("non_voting_server", is_true, "every server votes"),
+        refused("partition", is_not_default, "there is only the default partition"),
+        refused("read_replica", is_true, "every server votes"),
+        refused("segment", is_set, "there are no network segments"),
+        refused("segments", is_set, "there are no network segments"),
+        refused("serf_lan_allowed_cidrs", is_set, "restrict gossip with a firewall and a gossip key"),
+        refused("serf_wan_allowed_cidrs", is_set, "restrict gossip with a firewall and a gossip key"),
+        refused("tls_cipher_suites", is_set, "cipher suites are not configurable"),
+        ignored("addresses.grpc", "there is no gRPC"),
+        ignored("addresses.grpc_tls", "there is no gRPC"),
+        ignored("advertise_reconnect_timeout", "see `reconnect_timeout`"),
+        ignored("auto_reload_config", "SIGHUP or `consul reload` reloads the files"),
+        ignored("autopilot.disable_upgrade_migration", "there are no upgrade migrations"),
+        ignored("autopilot.redundancy_zone_tag", "every server votes"),
+        ignored("autopilot.upgrade_version_tag", "upgrade the servers one by one"),
+        ignored("cache", "agents don't cache responses"),
+        ignored("cloud", GONE),
+        ignored("config_entries", NO_MESH),
+        ignored("connect", NO_MESH),
+        ignored("default_intention_policy", NO_MESH),
+        ignored("disable_host_node_id", "ids don't depend on the machine"),
+        ignored("disable_http_unprintable_char_filter", ""),
+        ignored("discard_check_output", "output is kept"),
+        ignored("dns_config.cache_max_age", "agents don't cache responses"),
+        ignored("dns_config.enable_additional_node_meta_txt", "there are no TXT records"),
+        ignored("dns_config.prefer_namespace", "there are no namespaces"),
+        ignored("dns_config.use_cache", "agents don't cache responses"),
+        ignored("enable_acl_replication", "see `acl_replication_token`"),
+        ignored("enable_central_service_config", NO_MESH),
+        ignored("experiments", ""),
+        ignored("http_config.max_header_bytes", "the limit is fixed"),
+        ignored("http_config.use_cache", "agents don't cache responses"),
+        ignored("license_path", "no licence is needed"),
+        ignored("limits.https_handshake_timeout", "this [limit](limits.md) is not configurable"),
+        ignored("limits.request_limits", "writes have [budgets](../concepts/overload.md#budgets) for the whole datacenter; reads have no rate limit"),
+        ignored("limits.rpc_client_timeout", "this [limit](limits.md) is not configurable"),
+        ignored("limits.rpc_handshake_timeout", "this [limit](limits.md) is not configurable"),
+        ignored("limits.rpc_max_burst", "this [limit](limits.md) is not configurable"),
+        ignored("limits.rpc_max_conns_per_client", "this [limit](limits.md) is not configurable"),
+        ignored("limits.rpc_rate", "writes have [budgets](../concepts/overload.md#budgets) for the whole datacenter; reads have no rate limit"),
+        ignored("locality", ""),
+        ignored("peering", "there is no peering"),
+        ignored("performance.grpc_keepalive_interval", "there is no gRPC"),
+        ignored("performance.grpc_keepalive_timeout", "there is no gRPC"),
+        ignored("performance.leave_drain_time", "built in"),
+        ignored("performance.rpc_hold_timeout", "built in"),
+        ignored("ports.expose_max_port", NO_MESH),
+        ignored("ports.expose_min_port", NO_MESH),
+        ignored("ports.grpc", "there is no gRPC"),
+        ignored("ports.grpc_tls", "there is no gRPC"),
+        ignored("ports.proxy_max_port", NO_MESH),
+        ignored("ports.proxy_min_port", NO_MESH),
+        ignored("ports.sidecar_max_port", NO_MESH),
+        ignored("ports.sidecar_min_port", NO_MESH),
+        ignored("primary_gateways", NO_MESH),
+        ignored("primary_gateways_interval", NO_MESH),
+        ignored("raft_logstore", "built in"),
+        ignored("raft_boltdb", "built in"),
+        ignored("raft_prevote_disabled", "built in"),
+        ignored("raft_protocol", "there is a single version"),
+        ignored("raft_snapshot_interval", "built in"),
+        ignored("raft_snapshot_threshold", "built in"),
+        ignored("raft_trailing_logs", "built in"),
+        ignored("reporting", "there are no usage reports"),
+        ignored("rpc", "built in"),
+        ignored("server_rejoin_age_max", "a server may return after any time"),
+        ignored("telemetry.disable_compat_1.9", ""),
+        ignored("telemetry.disable_per_tenancy_usage_metrics", ""),
+        ignored("telemetry.enable_host_metrics", ""),
+        ignored("telemetry.prometheus_retention_time", "`/v1/agent/metrics?format=prometheus` is always available"),
+        ignored("telemetry.retry_failed_connection", "built in"),
+        ignored("tls_prefer_server_cipher_suites", ""),
+        ignored("ui_config.content_path", ""),
+        ignored("ui_config.dashboard_url_templates", ""),
+        ignored("ui_config.metrics_provider", ""),
+        ignored("ui_config.metrics_provider_files", ""),
+        ignored("ui_config.metrics_provider_options_json", ""),
+        ignored("ui_config.metrics_proxy", ""),
+        ignored("ui_content_path", ""),
+        ignored("use_streaming_backend", "built in"),
+        ignored("xds", NO_MESH),
+    ]
 }
 
-/// The effect of a key in this implementation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Effect {
-    /// The key works as documented.
-    Supported,
-    /// The key is validated but has no effect; the agent logs a warning.
-    Unimplemented,
-    /// The key belongs to another release or a discontinued service; the agent logs that it is ignored.
-    Ignored,
-    /// The key belongs to later releases. A value that enables the feature is rejected rather than silently ignored.
-    Refused,
-    /// The key controls a feature that this agent does not have, and is accepted silently.
-    NoOp,
+// Keys that a reload compares and reports together.
+const AUTOPILOT: Reload = restart!("autopilot": server.autopilot, server.replace_dead_servers);
+const DISCOVERY: Reload = restart!("retry_join_ec2 or retry_join_gce": gossip.discovery);
+const DNS_CONFIG: Reload =
+    Restart { name: Some("dns_config"), differs: dns_group_differs, unless: &[] };
+const GOSSIP_LAN: Reload = restart!("gossip_lan": gossip.lan.timing);
+const GOSSIP_WAN: Reload = restart!("gossip_wan": gossip.wan.timing);
+const HTTPS: Reload = Restart {
+    name: Some("tls.https"),
+    differs: https_policy_differs,
+    unless: &["verify_incoming", "tls_min_version"],
+};
+const LOG_FILE: Reload = restart!(
+    "log_file, log_rotate_bytes, log_rotate_duration or log_rotate_max_files": process.log_file
+);
+const SYSLOG: Reload = restart!("enable_syslog or syslog_facility": process.syslog);
+const TELEMETRY: Reload = restart!("telemetry": telemetry);
+const UNIX_SOCKETS: Reload = restart!("unix_sockets": network.unix_sockets);
+
+const GONE: &str = "the service is gone";
+const GOSSIP: &str = "with a key, gossip is always encrypted and verified";
+const NO_MESH: &str = "there is no service mesh";
+
+const fn alias(path: &'static str, shape: Shape, into: &'static str) -> Key {
+    Key { into: Some(into), ..Key::new(path, shape, Supported, "") }
 }
 
-/// A configuration key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Key {
-    /// The dotted path, such as `ports.http`.
-    pub path: &'static str,
-    /// The type of the value.
-    pub shape: Shape,
-    /// The effect of setting the key.
-    pub effect: Effect,
-    /// For an alias, the canonical key that it sets or appends an element to.
-    pub into: Option<&'static str>,
+const fn ignored(path: &'static str, text: &'static str) -> Key {
+    Key::new(path, Any, Ignored, text)
 }
 
-const fn key(path: &'static str, shape: Shape, effect: Effect) -> Key {
-    Key { path, shape, effect, into: None }
+/// Declares a key that is an error if `requests_feature` holds for its value. The error ends with `hint`.
+const fn refused(
+    path: &'static str,
+    requests_feature: fn(&Value) -> bool,
+    hint: &'static str,
+) -> Key {
+    Key { requests_feature: Some(requests_feature), ..Key::new(path, Any, Refused, hint) }
 }
 
-const fn alias(path: &'static str, shape: Shape, effect: Effect, into: &'static str) -> Key {
-    Key { path, shape, effect, into: Some(into) }
-}
+// Rejects a misspelled reference from one key to another at compile time.
+const _: () = {
+    let mut index = 0;
+    while index < KEYS.0.len() {
+        let key = &KEYS.0[index];
+        if let (Some(other), _) | (_, Some(Like(other))) = (key.into, key.reload) {
+            KEYS.position(other);
+        }
+        if let Some(Restart { mut unless, .. }) = key.reload {
+            while let [source, rest @ ..] = unless {
+                KEYS.position(source);
+                unless = rest;
+            }
+        }
+        index += 1;
+    }
+};
 
-use Effect::{Ignored, NoOp, Refused, Supported, Unimplemented};
-use Shape::{Any, Bool, Definition, Definitions, DurationMap, Int, List, Map, Text};
-
-/// The keys, by subject.
-pub const KEYS: &[Key] = &[
-    // identity and role
-    key("server", Bool, Supported),
-    key("bootstrap", Bool, Supported),
-    key("bootstrap_expect", Int, Supported),
-    key("datacenter", Text, Supported),
-    key("data_dir", Text, Supported),
-    key("node_name", Text, Supported),
-    key("node_id", Text, Supported),
-    key("node_meta", Map, Supported),
-    key("domain", Text, Supported),
-    key("protocol", Int, Supported),
-    key("pid_file", Text, Supported),
-    key("performance.raft_multiplier", Int, Supported),
-    key("compatible_version", Text, Supported),
-    key("autopilot.cleanup_dead_servers", Bool, Supported),
-    key("autopilot.last_contact_threshold", Shape::Duration, Supported),
-    key("autopilot.max_trailing_logs", Int, Supported),
-    key("autopilot.min_quorum", Int, Supported),
-    key("autopilot.server_stabilization_time", Shape::Duration, Supported),
-    // logging and diagnostics
-    key("log_level", Text, Supported),
-    key("log_json", Bool, Supported),
-    key("log_file", Text, Supported),
-    key("log_rotate_bytes", Int, Supported),
-    key("log_rotate_duration", Shape::Duration, Supported),
-    key("log_rotate_max_files", Int, Supported),
-    key("enable_syslog", Bool, Supported),
-    key("syslog_facility", Text, Supported),
-    key("enable_debug", Bool, Unimplemented),
-    key("disable_update_check", Bool, NoOp),
-    key("disable_anonymous_signature", Bool, NoOp),
-    // shutdown
-    key("leave_on_terminate", Bool, Supported),
-    key("skip_leave_on_interrupt", Bool, Supported),
-    // addresses and ports
-    key("bind_addr", Text, Supported),
-    key("serf_lan_bind", Text, Supported),
-    key("serf_wan_bind", Text, Supported),
-    key("advertise_addr", Text, Supported),
-    key("advertise_addr_wan", Text, Supported),
-    key("advertise_addr_ipv4", Text, Supported),
-    key("advertise_addr_ipv6", Text, Supported),
-    key("advertise_addr_wan_ipv4", Text, Supported),
-    key("advertise_addr_wan_ipv6", Text, Supported),
-    key("tagged_addresses", Map, Supported),
-    key("advertise_addrs.serf_lan", Text, Supported),
-    key("advertise_addrs.serf_wan", Text, Supported),
-    key("advertise_addrs.rpc", Text, Supported),
-    key("client_addr", Text, Supported),
-    key("addresses.dns", Text, Supported),
-    key("addresses.http", Text, Supported),
-    key("addresses.https", Text, Supported),
-    key("addresses.rpc", Text, Ignored),
-    key("unix_sockets.user", Text, Supported),
-    key("unix_sockets.group", Text, Supported),
-    key("unix_sockets.mode", Text, Supported),
-    key("ports.dns", Int, Supported),
-    key("ports.http", Int, Supported),
-    key("ports.https", Int, Supported),
-    key("ports.rpc", Int, Ignored),
-    key("ports.serf_lan", Int, Supported),
-    key("ports.serf_wan", Int, Supported),
-    key("ports.server", Int, Supported),
-    key("translate_wan_addrs", Bool, Supported),
-    // HTTP
-    key("http_api_response_headers", Map, Supported),
-    key("http_config.max_connections", Int, Supported),
-    key("http_config.block_endpoints", List, Supported),
-    key("http_config.allow_write_http_from", List, Supported),
-    alias("allow_write_http_from", List, Supported, "http_config.allow_write_http_from"),
-    key("limits.http_max_conns_per_client", Int, Supported),
-    key("limits.kv_max_value_size", Int, Supported),
-    key("limits.txn_max_req_len", Int, Supported),
-    key("default_query_time", Shape::Duration, Supported),
-    key("max_query_time", Shape::Duration, Supported),
-    key("discovery_max_stale", Shape::Duration, Supported),
-    key("ui", Bool, Supported),
-    key("ui_dir", Text, Supported),
-    // sessions, coordinates, remote execution
-    key("session_ttl_min", Shape::Duration, Supported),
-    key("disable_coordinates", Bool, Supported),
-    key("disable_remote_exec", Bool, Supported),
-    // replication of keys
-    key("kv_replication", Definitions, Supported),
-    // access control
-    key("acl_datacenter", Text, Supported),
-    key("acl_default_policy", Text, Supported),
-    key("acl_down_policy", Text, Supported),
-    key("acl_ttl", Shape::Duration, Supported),
-    key("acl_token", Text, Supported),
-    key("acl_master_token", Text, Supported),
-    key("acl_replication_token", Text, Supported),
-    key("acl_agent_token", Text, Supported),
-    key("acl_agent_master_token", Text, Supported),
-    key("acl_enforce_version_8", Bool, Supported),
-    key("acl.enabled", Bool, Supported),
-    key("primary_datacenter", Text, Supported),
-    alias("acl.default_policy", Text, Supported, "acl_default_policy"),
-    alias("acl.down_policy", Text, Supported, "acl_down_policy"),
-    alias("acl.token_ttl", Shape::Duration, Supported, "acl_ttl"),
-    key("acl.policy_ttl", Shape::Duration, Supported),
-    key("acl.role_ttl", Shape::Duration, Supported),
-    alias("acl.tokens.initial_management", Text, Supported, "acl_master_token"),
-    alias("acl.tokens.master", Text, Supported, "acl_master_token"),
-    alias("acl.tokens.default", Text, Supported, "acl_token"),
-    alias("acl.tokens.agent", Text, Supported, "acl_agent_token"),
-    alias("acl.tokens.agent_recovery", Text, Supported, "acl_agent_master_token"),
-    alias("acl.tokens.agent_master", Text, Supported, "acl_agent_master_token"),
-    alias("acl.tokens.replication", Text, Supported, "acl_replication_token"),
-    key("acl.enable_key_list_policy", Bool, Supported),
-    alias("acl_enable_key_list_policy", Bool, Supported, "acl.enable_key_list_policy"),
-    key("acl.tokens.dns", Text, Supported),
-    key("acl.tokens.config_file_service_registration", Text, Supported),
-    key("acl.enable_token_persistence", Bool, Supported),
-    key("acl.enable_token_replication", Any, Ignored),
-    key("acl.disabled_ttl", Any, Ignored),
-    key("acl.tokens.managed_service_provider", Any, Refused),
-    // joining
-    key("start_join", List, Supported),
-    key("start_join_wan", List, Supported),
-    key("retry_join", List, Supported),
-    key("retry_join_wan", List, Supported),
-    key("retry_interval", Shape::Duration, Supported),
-    key("retry_interval_wan", Shape::Duration, Supported),
-    key("retry_max", Int, Supported),
-    key("retry_max_wan", Int, Supported),
-    key("retry_join_ec2.region", Text, Supported),
-    key("retry_join_ec2.tag_key", Text, Supported),
-    key("retry_join_ec2.tag_value", Text, Supported),
-    key("retry_join_ec2.addr_type", Text, Supported),
-    key("retry_join_ec2.access_key_id", Text, Supported),
-    key("retry_join_ec2.secret_access_key", Text, Supported),
-    key("retry_join_gce.project_name", Text, Supported),
-    key("retry_join_gce.zone_pattern", Text, Supported),
-    key("retry_join_gce.tag_value", Text, Supported),
-    key("retry_join_gce.credentials_file", Text, Supported),
-    key("rejoin_after_leave", Bool, Supported),
-    key("reconnect_timeout", Shape::Duration, Supported),
-    key("reconnect_timeout_wan", Shape::Duration, Supported),
-    key("encrypt", Text, Supported),
-    key("disable_keyring_file", Bool, Supported),
-    key("gossip_lan.gossip_interval", Shape::Duration, Supported),
-    key("gossip_lan.gossip_nodes", Int, Supported),
-    key("gossip_lan.probe_interval", Shape::Duration, Supported),
-    key("gossip_lan.probe_timeout", Shape::Duration, Supported),
-    key("gossip_lan.retransmit_mult", Int, Supported),
-    key("gossip_lan.suspicion_mult", Int, Supported),
-    key("gossip_wan.gossip_interval", Shape::Duration, Supported),
-    key("gossip_wan.gossip_nodes", Int, Supported),
-    key("gossip_wan.probe_interval", Shape::Duration, Supported),
-    key("gossip_wan.probe_timeout", Shape::Duration, Supported),
-    key("gossip_wan.retransmit_mult", Int, Supported),
-    key("gossip_wan.suspicion_mult", Int, Supported),
-    // TLS
-    key("ca_file", Text, Supported),
-    key("cert_file", Text, Supported),
-    key("key_file", Text, Supported),
-    key("server_name", Text, Supported),
-    key("verify_incoming", Bool, Supported),
-    key("verify_outgoing", Bool, Supported),
-    key("verify_server_hostname", Bool, Supported),
-    key("tls_min_version", Text, Supported),
-    key("ca_path", Text, Supported),
-    key("verify_incoming_rpc", Bool, Supported),
-    key("verify_incoming_https", Bool, Supported),
-    key("tls.defaults.ca_file", Text, Supported),
-    key("tls.defaults.ca_path", Text, Supported),
-    key("tls.defaults.cert_file", Text, Supported),
-    key("tls.defaults.key_file", Text, Supported),
-    key("tls.defaults.tls_min_version", Text, Supported),
-    key("tls.defaults.verify_incoming", Bool, Supported),
-    key("tls.defaults.verify_outgoing", Bool, Supported),
-    key("tls.defaults.verify_server_hostname", Bool, Supported),
-    key("tls.defaults.tls_cipher_suites", Any, Refused),
-    key("tls.internal_rpc.ca_file", Text, Supported),
-    key("tls.internal_rpc.ca_path", Text, Supported),
-    key("tls.internal_rpc.cert_file", Text, Supported),
-    key("tls.internal_rpc.key_file", Text, Supported),
-    key("tls.internal_rpc.tls_min_version", Text, Supported),
-    key("tls.internal_rpc.verify_incoming", Bool, Supported),
-    key("tls.internal_rpc.verify_outgoing", Bool, Supported),
-    key("tls.internal_rpc.verify_server_hostname", Bool, Supported),
-    key("tls.internal_rpc.tls_cipher_suites", Any, Refused),
-    key("tls.https.ca_file", Text, Supported),
-    key("tls.https.ca_path", Text, Supported),
-    key("tls.https.cert_file", Text, Supported),
-    key("tls.https.key_file", Text, Supported),
-    key("tls.https.tls_min_version", Text, Supported),
-    key("tls.https.verify_incoming", Bool, Supported),
-    key("tls.https.verify_outgoing", Any, Ignored),
-    key("tls.https.tls_cipher_suites", Any, Refused),
-    key("tls.grpc", Any, Ignored),
-    // DNS
-    key("recursors", List, Supported),
-    alias("recursor", Text, Supported, "recursors"),
-    key("dns_config.allow_stale", Bool, Supported),
-    key("dns_config.max_stale", Shape::Duration, Supported),
-    key("dns_config.node_ttl", Shape::Duration, Supported),
-    key("dns_config.service_ttl", DurationMap, Supported),
-    key("dns_config.enable_truncate", Bool, Supported),
-    key("dns_config.udp_answer_limit", Int, Supported),
-    key("dns_config.only_passing", Bool, Supported),
-    key("dns_config.disable_compression", Bool, Supported),
-    key("dns_config.recursor_timeout", Shape::Duration, Supported),
-    key("dns_config.recursor_strategy", Text, Supported),
-    key("dns_config.a_record_limit", Int, Supported),
-    key("dns_config.soa.refresh", Int, Supported),
-    key("dns_config.soa.retry", Int, Supported),
-    key("dns_config.soa.expire", Int, Supported),
-    key("dns_config.soa.min_ttl", Int, Supported),
-    key("alt_domain", Text, Supported),
-    // services, checks, watches
-    key("services", Definitions, Supported),
-    alias("service", Definition, Supported, "services"),
-    key("checks", Definitions, Supported),
-    alias("check", Definition, Supported, "checks"),
-    key("check_update_interval", Shape::Duration, Supported),
-    key("enable_script_checks", Bool, Supported),
-    key("enable_local_script_checks", Bool, Supported),
-    key("enable_link_local_checks", Bool, Supported),
-    key("check_output_max_size", Int, Supported),
-    key("follow_redirects", Bool, Supported),
-    key("watches", Definitions, Supported),
-    // telemetry
-    key("telemetry.statsite_address", Text, Supported),
-    key("telemetry.statsd_address", Text, Supported),
-    key("telemetry.statsite_prefix", Text, Supported),
-    key("telemetry.disable_hostname", Bool, Supported),
-    key("telemetry.single_prefix", Bool, Supported),
-    key("telemetry.dogstatsd_addr", Text, Supported),
-    key("telemetry.dogstatsd_tags", List, Supported),
-    key("telemetry.prefix_filter", List, Supported),
-    key("telemetry.filter_default", Bool, Supported),
-    key("telemetry.otlp_endpoint", Text, Supported),
-    key("telemetry.otlp_headers", Map, Supported),
-    key("telemetry.trace_sample_ratio", Shape::Float, Supported),
-    key("telemetry.circonus_api_token", Text, Ignored),
-    key("telemetry.circonus_api_app", Text, Ignored),
-    key("telemetry.circonus_api_url", Text, Ignored),
-    key("telemetry.circonus_submission_interval", Text, Ignored),
-    key("telemetry.circonus_submission_url", Text, Ignored),
-    key("telemetry.circonus_check_id", Text, Ignored),
-    key("telemetry.circonus_check_force_metric_activation", Text, Ignored),
-    key("telemetry.circonus_check_instance_id", Text, Ignored),
-    key("telemetry.circonus_check_search_tag", Text, Ignored),
-    key("telemetry.circonus_check_display_name", Text, Ignored),
-    key("telemetry.circonus_check_tags", Text, Ignored),
-    key("telemetry.circonus_broker_id", Text, Ignored),
-    key("telemetry.circonus_broker_select_tag", Text, Ignored),
-    alias("statsite_addr", Text, Supported, "telemetry.statsite_address"),
-    alias("statsd_addr", Text, Supported, "telemetry.statsd_address"),
-    alias("statsite_prefix", Text, Supported, "telemetry.statsite_prefix"),
-    alias("dogstatsd_addr", Text, Supported, "telemetry.dogstatsd_addr"),
-    alias("dogstatsd_tags", List, Supported, "telemetry.dogstatsd_tags"),
-    // other releases and discontinued services
-    key("snapshot_agent", Any, Ignored),
-    key("atlas_infrastructure", Any, Ignored),
-    key("atlas_token", Any, Ignored),
-    key("atlas_acl_token", Any, Ignored),
-    key("atlas_join", Any, Ignored),
-    key("atlas_endpoint", Any, Ignored),
-    key("reap", Any, Ignored),
-    // later releases: aliases
-    alias("http_config.response_headers", Map, Supported, "http_api_response_headers"),
-    alias("serf_lan", Text, Supported, "serf_lan_bind"),
-    alias("serf_wan", Text, Supported, "serf_wan_bind"),
-    alias("telemetry.metrics_prefix", Text, Supported, "telemetry.statsite_prefix"),
-    alias("ui_config.dir", Text, Supported, "ui_dir"),
-    alias("ui_config.enabled", Bool, Supported, "ui"),
-    // later releases: features that would change the agent's behaviour
-    key("audit", Any, Refused),
-    key("auto_config", Any, Refused),
-    key("auto_encrypt", Any, Refused),
-    key("enable_agent_tls_for_checks", Any, Refused),
-    key("encrypt_verify_incoming", Any, Refused),
-    key("encrypt_verify_outgoing", Any, Refused),
-    key("non_voting_server", Any, Refused),
-    key("partition", Any, Refused),
-    key("read_replica", Any, Refused),
-    key("segment", Any, Refused),
-    key("segments", Any, Refused),
-    key("serf_lan_allowed_cidrs", Any, Refused),
-    key("serf_wan_allowed_cidrs", Any, Refused),
-    key("tls_cipher_suites", Any, Refused),
-    // later releases: safe to ignore
-    key("addresses.grpc", Any, Ignored),
-    key("addresses.grpc_tls", Any, Ignored),
-    key("advertise_reconnect_timeout", Any, Ignored),
-    key("auto_reload_config", Any, Ignored),
-    key("autopilot.disable_upgrade_migration", Any, Ignored),
-    key("autopilot.redundancy_zone_tag", Any, Ignored),
-    key("autopilot.upgrade_version_tag", Any, Ignored),
-    key("cache", Any, Ignored),
-    key("cloud", Any, Ignored),
-    key("config_entries", Any, Ignored),
-    key("connect", Any, Ignored),
-    key("default_intention_policy", Any, Ignored),
-    key("disable_host_node_id", Any, Ignored),
-    key("disable_http_unprintable_char_filter", Any, Ignored),
-    key("discard_check_output", Any, Ignored),
-    key("dns_config.cache_max_age", Any, Ignored),
-    key("dns_config.enable_additional_node_meta_txt", Any, Ignored),
-    key("dns_config.prefer_namespace", Any, Ignored),
-    key("dns_config.use_cache", Any, Ignored),
-    key("enable_acl_replication", Any, Ignored),
-    key("enable_central_service_config", Any, Ignored),
-    key("experiments", Any, Ignored),
-    key("http_config.max_header_bytes", Any, Ignored),
-    key("http_config.use_cache", Any, Ignored),
-    key("license_path", Any, Ignored),
-    key("limits.https_handshake_timeout", Any, Ignored),
-    key("limits.request_limits", Any, Ignored),
-    key("limits.rpc_client_timeout", Any, Ignored),
-    key("limits.rpc_handshake_timeout", Any, Ignored),
-    key("limits.rpc_max_burst", Any, Ignored),
-    key("limits.rpc_max_conns_per_client", Any, Ignored),
-    key("limits.rpc_rate", Any, Ignored),
-    key("locality", Any, Ignored),
-    key("peering", Any, Ignored),
-    key("performance.grpc_keepalive_interval", Any, Ignored),
-    key("performance.grpc_keepalive_timeout", Any, Ignored),
-    key("performance.leave_drain_time", Any, Ignored),
-    key("performance.rpc_hold_timeout", Any, Ignored),
-    key("ports.expose_max_port", Any, Ignored),
-    key("ports.expose_min_port", Any, Ignored),
-    key("ports.grpc", Any, Ignored),
-    key("ports.grpc_tls", Any, Ignored),
-    key("ports.proxy_max_port", Any, Ignored),
-    key("ports.proxy_min_port", Any, Ignored),
-    key("ports.sidecar_max_port", Any, Ignored),
-    key("ports.sidecar_min_port", Any, Ignored),
-    key("primary_gateways", Any, Ignored),
-    key("primary_gateways_interval", Any, Ignored),
-    key("raft_logstore", Any, Ignored),
-    key("raft_boltdb", Any, Ignored),
-    key("raft_prevote_disabled", Any, Ignored),
-    key("raft_protocol", Any, Ignored),
-    key("raft_snapshot_interval", Any, Ignored),
-    key("raft_snapshot_threshold", Any, Ignored),
-    key("raft_trailing_logs", Any, Ignored),
-    key("reporting", Any, Ignored),
-    key("rpc", Any, Ignored),
-    key("server_rejoin_age_max", Any, Ignored),
-    key("telemetry.disable_compat_1.9", Any, Ignored),
-    key("telemetry.disable_per_tenancy_usage_metrics", Any, Ignored),
-    key("telemetry.enable_host_metrics", Any, Ignored),
-    key("telemetry.prometheus_retention_time", Any, Ignored),
-    key("telemetry.retry_failed_connection", Any, Ignored),
-    key("tls_prefer_server_cipher_suites", Any, Ignored),
-    key("ui_config.content_path", Any, Ignored),
-    key("ui_config.dashboard_url_templates", Any, Ignored),
-    key("ui_config.metrics_provider", Any, Ignored),
-    key("ui_config.metrics_provider_files", Any, Ignored),
-    key("ui_config.metrics_provider_options_json", Any, Ignored),
-    key("ui_config.metrics_proxy", Any, Ignored),
-    key("ui_content_path", Any, Ignored),
-    key("use_streaming_backend", Any, Ignored),
-    key("xds", Any, Ignored),
-];
-
-/// Finds a key by its exact path.
-pub fn find(path: &str) -> Option<&'static Key> {
-    KEYS.iter().find(|key| key.path == path)
-}
-
-/// Finds a key by its path, preferring an exact match to a case-insensitive one.
-pub fn find_spelled(path: &str) -> Option<&'static Key> {
-    find(path).or_else(|| KEYS.iter().find(|key| key.path.eq_ignore_ascii_case(path)))
-}
-
-/// Finds a group by name, ignoring case: `ports` for `Ports`.
-pub fn find_group(name: &str) -> Option<&'static str> {
-    groups().find(|group| group.eq_ignore_ascii_case(name))
-}
-
-/// Returns the paths of the groups, such as `acl` and `acl.tokens`, with repetitions.
-pub fn groups() -> impl Iterator<Item = &'static str> {
-    KEYS.iter().flat_map(|key| {
-        let parts = key.path.match_indices('.').map(|(at, _)| key.path.split_at(at));
-        // The dot in `disable_compat_1.9` is part of the name.
-        parts.filter(|(_, rest)| rest[1..].starts_with(char::is_alphabetic)).map(|(group, _)| group)
-    })
+/// Returns `path`, for a constant that refers to a key.
+///
+/// # Panics
+/// If the agent has no such key. In a constant, that is an error at compile time.
+pub const fn known(path: &str) -> &'static str {
+    KEYS.0[KEYS.position(path)].path
 }
 
 /// Formats a path for error messages. The original uses its Go field names for two groups.
-pub fn shown(path: &str) -> String {
+pub(crate) fn shown(path: &str) -> String {
     match path.split_once('.') {
         Some(("ports", name)) => format!("Ports.{name}"),
         Some(("addresses", name)) => format!("Addresses.{name}"),
@@ -463,7 +724,7 @@ pub fn shown(path: &str) -> String {
 }
 
 /// Formats a path for errors about durations: `retry_interval` becomes `RetryInterval`.
-pub fn shown_duration(path: &str) -> String {
+pub(crate) fn shown_duration(path: &str) -> String {
     let name = path.rsplit('.').next().unwrap_or(path);
     name.split('_')
         .map(|word| match word {
@@ -482,19 +743,6 @@ pub fn shown_duration(path: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_list_is_consistent() {
-        for (position, key) in KEYS.iter().enumerate() {
-            assert!(!KEYS[..position].iter().any(|other| other.path == key.path), "{}", key.path);
-            if let Some(into) = key.into {
-                let target = find(into).unwrap();
-                assert!(target.into.is_none(), "{}", key.path);
-                assert_eq!(target.effect, key.effect, "{}", key.path);
-            }
-            assert_eq!(find_group(key.path), None);
-        }
-    }
 
     #[test]
     fn names_in_messages() {

@@ -1,16 +1,19 @@
-//! The agent's configuration: files and flags in, [`Settings`] out.
+//! The configuration of the agent and of the snapshot agent: files and flags in, typed settings out.
 //!
-//! Each file is checked against the table of [`keys`] and decoded into a [`Document`]. The documents are merged, flags
-//! last, and the result is validated once into [`Settings`]. Other modules never look up a key by name.
+//! Each key is declared once, in [`keys`] or in [`snapshot_agent::KEYS`]. A file is checked against that table and
+//! decoded into a [`Document`]. The documents are merged, flags last, and fill a struct with one [`Field`] for each key,
+//! which is validated into [`Settings`]. Redaction, reloads, [`review()`] and the manual follow the same table.
 //!
-//! A new key needs a line in `keys.rs`, and a field with its lines in `read` and `compare` in its part's file under
-//! `settings/`. The tests in `key_tests.rs` then require a sample value and a row in `docs/reference/configuration.md`.
+//! A new key of the agent needs its declaration in `keys.rs`, its use in its part's file under `settings/`, and a sample
+//! value in `key_tests.rs`.
 
 mod definitions;
 pub mod document;
+pub mod field;
 mod foreign;
 mod hcl;
 pub mod host;
+pub mod key;
 #[cfg(test)]
 mod key_tests;
 pub mod keys;
@@ -19,9 +22,12 @@ mod later_tests;
 mod location;
 mod merge;
 mod redact;
+#[cfg(test)]
+mod reference;
 pub mod reload;
 mod review;
 pub mod settings;
+pub mod snapshot_agent;
 mod sources;
 pub mod spelling;
 mod syntax;
@@ -37,15 +43,17 @@ use model::Text;
 use serde_json::Value;
 
 pub use document::{DecodeError, Document, decode, decode_as};
+pub use field::Field;
 pub use host::Host;
 pub use location::Problem;
 pub use reload::{Changes, Live, differences};
 pub use review::{FileReview, Finding, Review, Verdict, review};
 pub use settings::{ClientAddr, EncryptKey, Listener, Pool, Settings};
-pub use sources::{DIRECTORY_FILES_MAX, FILE_SIZE_MAX, read_file, reason};
-pub use syntax::Format;
+pub use sources::{FILE_SIZE_MAX, read_file, reason};
+pub use syntax::{Format, UnknownFormat};
 pub use watches::{Handler, WatchDefinition};
 
+use keys::Values;
 use location::{Files, Step};
 use sources::Loaded;
 
@@ -116,14 +124,12 @@ fn undefined_services(
     settings: &Settings,
     files: &Files,
 ) -> Vec<(Text, String)> {
-    let Some(Value::Array(written)) = document.get("checks") else {
-        return Vec::new();
-    };
+    let written = Values::new(&[document]).checks;
     let definitions = &settings.local.definitions;
     let services = definitions.services.iter().map(|it| &it.service);
     let defined: BTreeSet<&Text> =
         services.map(|it| if it.id.is_empty() { &it.name } else { &it.id }).collect();
-    let checks = written.iter().zip(&definitions.checks);
+    let checks = written.get().iter().zip(&definitions.checks);
     checks
         .filter(|(_, check)| !check.service_id.is_empty() && !defined.contains(&check.service_id))
         // Each reads all files. Further errors lack the line.
@@ -132,7 +138,7 @@ fn undefined_services(
             let id = check.service_id.clone();
             let problem = Problem::from(format!("ServiceID \"{id}\" does not exist"))
                 .below([Step::Member("service_id".to_owned())])
-                .in_element("checks", value);
+                .in_element(written.path, value);
             (id, files.explain(&problem, &Document::new()))
         })
         .collect()
@@ -167,7 +173,7 @@ pub fn read_services(
     let arguments = Arguments { sources: sources.to_vec(), ..Arguments::default() };
     let Loaded { document, files, warnings: of_files, .. } = sources::read(&arguments)?;
     warnings.extend(of_files);
-    let written = document.get("services").and_then(Value::as_array).cloned().unwrap_or_default();
+    let written = Values::new(&[&document]).services.get().to_vec();
     let decoded = definitions::services(&written, warnings)
         .map_err(|problem| ConfigError::Invalid(files.explain(&problem, &arguments.flags)))?;
     Ok((written, decoded))

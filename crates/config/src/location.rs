@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::document::Document;
-use super::keys::{self, KEYS};
+use super::keys::KEYS;
 use super::merge;
 use super::syntax::Parsed;
 
@@ -23,7 +23,8 @@ pub(super) enum Step {
 }
 
 /// A configuration error and the value that caused it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{why}")]
 pub struct Problem {
     /// The error message.
     pub why: String,
@@ -56,21 +57,6 @@ impl Problem {
     pub(super) fn in_element(mut self, key: &'static str, element: &Value) -> Self {
         (self.key, self.element) = (Some(key), Some(element.clone()));
         self
-    }
-}
-
-/// Attributes an error to a key, unless it already has one.
-pub(super) trait InKey<T> {
-    fn in_key(self, key: &'static str) -> Result<T, Problem>;
-}
-
-impl<T, E: Into<Problem>> InKey<T> for Result<T, E> {
-    fn in_key(self, key: &'static str) -> Result<T, Problem> {
-        self.map_err(|problem| {
-            let mut problem = problem.into();
-            problem.key.get_or_insert(key);
-            problem
-        })
     }
 }
 
@@ -111,7 +97,7 @@ impl Files {
 fn locate(parsed: &Parsed, problem: &Problem) -> Option<(String, usize)> {
     let key = problem.key?;
     let aliases = KEYS.iter().filter(|other| other.into == Some(key));
-    let mut found = keys::find(key).into_iter().chain(aliases).filter_map(|key| {
+    let mut found = KEYS.find(key).into_iter().chain(aliases).filter_map(|key| {
         let names = key.path.split('.').map(|name| Step::Member(name.to_owned()));
         let mut steps: Vec<Step> = names.collect();
         let value = lookup(&parsed.root, &steps)?;

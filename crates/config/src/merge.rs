@@ -1,10 +1,11 @@
-//! Merges configuration documents, with one rule for each value type and a table of exceptions.
+//! Merges configuration documents, with one rule for each value type unless a key is declared to replace.
 
 use gocompat::GoDuration;
 use serde_json::Value;
 
 use super::document::Document;
-use super::keys::{self, Shape};
+use super::key::Shape;
+use super::keys::KEYS;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Rule {
@@ -18,41 +19,12 @@ enum Rule {
     MergeByName,
 }
 
-/// Keys that don't follow the rule of their shape.
-const EXCEPTIONS: &[(&str, Rule)] = &[
-    // An explicit `false` differs from an unset key, because the default depends on the mode.
-    ("leave_on_terminate", Rule::Replace),
-    ("skip_leave_on_interrupt", Rule::Replace),
-    ("dns_config.allow_stale", Rule::Replace),
-    ("acl_enforce_version_8", Rule::Replace),
-    ("telemetry.filter_default", Rule::Replace),
-    ("ui", Rule::Replace),
-    ("enable_script_checks", Rule::Replace),
-    ("enable_local_script_checks", Rule::Replace),
-    // The original lacks these keys, and a later file must be able to withdraw what they permit.
-    ("enable_link_local_checks", Rule::Replace),
-    ("follow_redirects", Rule::Replace),
-    // The default differs from the original's, so both values must be settable.
-    ("disable_remote_exec", Rule::Replace),
-    // "0s" is a meaningful value here.
-    ("check_update_interval", Rule::Replace),
-    ("acl_ttl", Rule::Replace),
-    ("session_ttl_min", Rule::Replace),
-    // A list that the original replaces.
-    ("telemetry.dogstatsd_tags", Rule::Replace),
-];
-
 fn rule(path: &str) -> Rule {
-    if let Some((_, rule)) = EXCEPTIONS.iter().find(|(key, _)| *key == path) {
-        return *rule;
-    }
-    // These groups come from later releases, where `false` is a value like any other.
-    let is_in_later_group =
-        ["acl.", "autopilot.", "tls."].iter().any(|group| path.starts_with(group));
-    match keys::find(path).map(|key| key.shape) {
-        Some(Shape::Bool | Shape::Duration) if is_in_later_group => Rule::Replace,
-        // Zero is a meaningful ratio.
-        Some(Shape::Float) => Rule::Replace,
+    let key = KEYS.find(path);
+    match key.map(|key| key.shape) {
+        _ if key.is_some_and(|key| key.always_replaces) => Rule::Replace,
+        // Zero is a meaningful value.
+        Some(Shape::Float | Shape::Uint) => Rule::Replace,
         Some(Shape::List | Shape::Definitions | Shape::Definition) => Rule::Append,
         Some(Shape::Map | Shape::DurationMap) => Rule::MergeByName,
         Some(Shape::Text | Shape::Int | Shape::Bool | Shape::Duration | Shape::Any) | None => {
@@ -69,8 +41,7 @@ pub(super) fn merge(earlier: &mut Document, later: Document) {
             (Rule::ReplaceUnlessEmpty, None, new @ Value::Bool(false)) => earlier.insert(path, new),
             (Rule::ReplaceUnlessEmpty, _, new) if is_zero_value(path, &new) => {}
             (Rule::Replace, _, Value::String(new)) if new.is_empty() => {}
-            (Rule::Append, Some(Value::Array(old)), Value::Array(new)) => old.extend(new),
-            (Rule::MergeByName, Some(Value::Object(old)), Value::Object(new)) => old.extend(new),
+            (Rule::Append | Rule::MergeByName, _, new) => earlier.add(path, new),
             (_, _, new) => earlier.insert(path, new),
         }
     }
@@ -105,7 +76,7 @@ fn is_zero_value(path: &str, value: &Value) -> bool {
         Value::Bool(on) => !on,
         Value::Number(number) => number.as_i64() == Some(0),
         Value::String(text) => {
-            let is_duration = keys::find(path).is_some_and(|key| key.shape == Shape::Duration);
+            let is_duration = KEYS.find(path).is_some_and(|key| key.shape == Shape::Duration);
             text.is_empty() || (is_duration && GoDuration::parse(text) == Ok(GoDuration(0)))
         }
         Value::Array(items) => items.iter().all(is_blank),

@@ -3,29 +3,27 @@
 use serde_json::{Map, Value};
 
 use super::Document;
-use super::keys::{self, Effect, Key, Shape};
+use super::key::{Key, Shape};
 
 const HIDDEN: &str = "<hidden>";
 
-/// A key whose path contains one of these has a secret, or a URL or tag that may contain one.
-const SECRET_WORDS: [&str; 6] = ["token", "encrypt", "secret", "access_key", "endpoint", "_tags"];
-
 /// Returns a JSON object with the keys that are set.
 pub(super) fn to_json(document: &Document) -> String {
-    let entries = document
-        .entries()
-        .filter_map(|(path, value)| Some((path.to_owned(), redact(keys::find(path)?, value))));
+    let entries = document.entries().filter_map(|(path, value)| {
+        Some((path.to_owned(), redact(document.table.find(path)?, value)))
+    });
     Value::from(entries.collect::<Map<_, _>>()).to_string()
 }
 
 fn redact(key: &Key, value: &Value) -> Value {
-    let is_secret =
-        key.effect != Effect::Supported || SECRET_WORDS.iter().any(|it| key.path.contains(it));
     match key.shape {
-        Shape::Int | Shape::Float | Shape::Bool | Shape::Duration | Shape::DurationMap => {
-            value.clone()
-        }
-        Shape::Text | Shape::List if !is_secret => without_provider_arguments(value),
+        Shape::Int
+        | Shape::Uint
+        | Shape::Float
+        | Shape::Bool
+        | Shape::Duration
+        | Shape::DurationMap => value.clone(),
+        Shape::Text | Shape::List if !key.is_secret => without_provider_arguments(value),
         Shape::Text
         | Shape::List
         | Shape::Map

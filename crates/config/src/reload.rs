@@ -1,5 +1,6 @@
 //! Classifies configuration changes into those that a reload applies and those that need a restart.
 
+use super::keys::KEYS;
 use super::{Settings, settings};
 
 /// The difference between the configuration in effect and a new one.
@@ -11,34 +12,39 @@ pub struct Changes {
     pub restart: Vec<&'static str>,
 }
 
-impl Changes {
-    /// Records a change that a reload applies.
-    pub(super) fn live_if(&mut self, part: Live, changed: bool) {
-        if changed {
-            self.live.push(part);
-        }
-    }
-
-    /// Records a change that needs a restart.
-    pub(super) fn restart_if(&mut self, key: &'static str, changed: bool) {
-        if changed {
-            self.restart.push(key);
-        }
-    }
-
-    /// Like [`Self::restart_if`], for a key whose default derives from the keys in `sources`.
-    ///
-    /// The key is omitted if a recorded change of a source explains the difference.
-    pub(super) fn restart_if_derived(
-        &mut self,
-        key: &'static str,
-        changed: bool,
-        sources: &[&str],
-    ) {
-        let is_explained = sources.iter().any(|source| self.restart.contains(source));
-        self.restart_if(key, changed && !is_explained);
-    }
+/// When a change of a key takes effect.
+#[derive(Debug, Clone, Copy)]
+pub enum Reload {
+    /// A reload applies it, with this part of the configuration.
+    Live(Live),
+    /// It needs a restart of the agent.
+    Restart {
+        /// The name in the log, if it is not the key's path.
+        name: Option<&'static str>,
+        /// Whether the key has different effects in two configurations.
+        differs: fn(&Settings, &Settings) -> bool,
+        /// All keys that the default derives from, also indirectly. A change of one of them explains a difference.
+        unless: &'static [&'static str],
+    },
+    /// It decides the same setting as this other key, under whose name a change is reported.
+    Like(&'static str),
+    /// A reload of the snapshot agent applies it, by ending the current work and starting anew.
+    Rebuild,
+    /// The snapshot agent reads it only when its process starts.
+    Startup,
 }
+
+/// Builds a [`Reload::Restart`] that compares these fields of [`Settings`].
+macro_rules! restart {
+    ($($name:literal:)? $($($field:ident).+),+ $(; unless $($source:literal),+)?) => {
+        $crate::reload::Reload::Restart {
+            name: [$($name)?].first().copied(),
+            differs: |old, new| $(old.$($field).+ != new.$($field).+)||+,
+            unless: &[$($($source),+)?],
+        }
+    };
+}
+pub(crate) use restart;
 
 /// A part of the configuration that can change while the agent runs.
 ///
@@ -66,11 +72,47 @@ pub enum Live {
     AclTokens,
 }
 
-/// Compares two validated configurations.
+impl Live {
+    fn differs(self, old: &Settings, new: &Settings) -> bool {
+        match self {
+            Self::LogLevel => old.process.log_level != new.process.log_level,
+            Self::NodeMeta => old.node.meta != new.node.meta,
+            Self::Definitions => old.local.definitions != new.local.definitions,
+            Self::Watches => old.watches != new.watches,
+            Self::TlsFiles => settings::tls_files_differ(old, new),
+            Self::LeaveOnTerminate => {
+                old.process.leave_on_terminate != new.process.leave_on_terminate
+            }
+            Self::SkipLeaveOnInterrupt => {
+                old.process.skip_leave_on_interrupt != new.process.skip_leave_on_interrupt
+            }
+            Self::ResponseHeaders => old.api.response_headers != new.api.response_headers,
+            Self::AclTokens => old.acl.with_tokens_of(&new.acl) != old.acl,
+        }
+    }
+}
+
+/// Compares two validated configurations, as the keys declare.
 pub fn differences(old: &Settings, new: &Settings) -> Changes {
-    let mut changes = Changes::default();
-    settings::compare(old, new, &mut changes);
+    let (mut changes, mut changed) = (Changes::default(), Vec::new());
+    for key in KEYS.iter() {
+        match key.reload {
+            Some(Reload::Live(part)) if part.differs(old, new) => changes.live.push(part),
+            Some(Reload::Restart { name, differs, unless }) if differs(old, new) => {
+                changed.push((name.unwrap_or(key.path), unless));
+            }
+            _ => {}
+        }
+    }
     changes.live.sort();
+    changes.live.dedup();
+    // A key derives from fewer keys than those that derive from it, so it comes before them.
+    changed.sort_by_key(|(_, sources)| sources.len());
+    for (name, sources) in changed {
+        if !changes.restart.iter().any(|it| *it == name || sources.contains(it)) {
+            changes.restart.push(name);
+        }
+    }
     changes
 }
 

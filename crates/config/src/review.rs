@@ -5,10 +5,13 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::sources::{self, Loaded};
-use super::{ConfigError, Document, Host, Problem, document, settings};
+use super::{ConfigError, Document, Host, Problem, document, keys, settings};
 
 /// The most invalid values that are reported. Each costs a validation of the whole configuration.
 const PROBLEMS_MAX: usize = 200;
+
+const DATA_DIR: &str = keys::known("data_dir");
+const ADVERTISE_ADDR: &str = keys::known("advertise_addr");
 
 /// The findings about a configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -94,9 +97,9 @@ fn read(path: &Path, loaded: &mut Loaded) -> Result<Vec<Finding>, ConfigError> {
 impl Review {
     /// Validates the merged configuration, and again without each value that was invalid.
     fn validate(&mut self, mut loaded: Loaded, host: &Host) {
-        if loaded.document.get("data_dir").is_none() {
+        if loaded.document.get(DATA_DIR).is_none() {
             self.warnings.push("no file sets data_dir, so the agent needs -data-dir".to_owned());
-            loaded.document.insert("data_dir", Value::from("."));
+            loaded.document.insert(DATA_DIR, Value::from("."));
         }
         for _ in 0..PROBLEMS_MAX {
             match settings::validate(&loaded.document, false, host) {
@@ -138,8 +141,8 @@ impl Review {
 fn set_aside(problem: &Problem, document: &mut Document) -> bool {
     let Some(key) = problem.key else {
         // A problem without a key is that of a host without a default address.
-        let is_unset = document.get("advertise_addr").is_none();
-        document.insert("advertise_addr", Value::from("127.0.0.1"));
+        let is_unset = document.get(ADVERTISE_ADDR).is_none();
+        document.insert(ADVERTISE_ADDR, Value::from("127.0.0.1"));
         return is_unset;
     };
     if let (Some(element), Some(Value::Array(list))) = (&problem.element, document.get_mut(key))

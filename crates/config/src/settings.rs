@@ -1,7 +1,6 @@
 //! The validated configuration with defaults applied, composed of one configuration for each part of the agent.
 //!
-//! Each part has one file. Its `read` decodes and validates the part's keys, and its `compare` classifies their changes
-//! for a reload.
+//! Each part has one file. Its `read` validates the values of the part's keys.
 
 mod acl;
 mod api;
@@ -22,7 +21,6 @@ mod telemetry;
 mod tests;
 mod tls;
 mod traces;
-mod values;
 
 use ::telemetry::metrics::Telemetry;
 use model::Text;
@@ -38,10 +36,13 @@ pub use self::node::NodeConfig;
 pub use self::process::ProcessConfig;
 pub use self::server::ServerConfig;
 
-use self::values::Values;
-use super::keys::Effect;
+pub(crate) use self::dns::group_differs as dns_group_differs;
+pub(crate) use self::tls::{files_differ as tls_files_differ, https_policy_differs};
+
+use super::key::Effect;
+use super::keys::{KEYS, Values};
 use super::watches::{self, WatchDefinition};
-use super::{Changes, Document, Host, Live, Problem};
+use super::{Document, Host, Problem, merge};
 
 /// The agent's complete, validated configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,7 +99,7 @@ pub struct Diagnostics {
 /// The first problem.
 pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings, Problem> {
     let document = network::resolve_templates(document, host)?;
-    let values = Values(&document);
+    let values = &Values::new(&[&document]);
     let mut warnings = Vec::new();
 
     let node = node::read(values, dev, host)?;
@@ -109,12 +110,11 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
     let dns = dns::read(values, &node, &acl.token, &mut warnings)?;
     let has_https = !network.https.is_empty();
     let tls = tls::read(values, &node.datacenter, &dns.domain, server.enabled, has_https)?;
-    let watches = watches::watches(values.list("watches"))?;
+    let watches = watches::watches(values.watches.get())?;
     if !watches.is_empty() && network.http.is_empty() && !has_https {
-        return Err(Problem::of(
-            "watches",
-            "watches need this agent's HTTP API, which is disabled",
-        ));
+        return Err(values
+            .watches
+            .problem("watches need this agent's HTTP API, which is disabled"));
     }
     let local = local::read(values, &mut warnings)?;
     let gossip = gossip::read(values, &network)?;
@@ -124,8 +124,8 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
     let diagnostics = Diagnostics {
         undefined_services: Vec::new(),
         warnings,
-        no_effect: values.keys_with(&[Effect::Unimplemented]),
-        ignored: values.keys_with(&[Effect::Ignored, Effect::Refused]),
+        no_effect: keys_with(&document, &[Effect::Unimplemented]),
+        ignored: keys_with(&document, &[Effect::Ignored, Effect::Refused]),
         redacted: "{}".to_owned(),
     };
     Ok(Settings {
@@ -146,19 +146,10 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
     })
 }
 
-/// Records the differences in every part. A part comes after those that its defaults derive from.
-pub(super) fn compare(old: &Settings, new: &Settings, changes: &mut Changes) {
-    node::compare(&old.node, &new.node, changes);
-    server::compare(&old.server, &new.server, changes);
-    network::compare(&old.network, &new.network, changes);
-    gossip::compare(&old.gossip, &new.gossip, changes);
-    acl::compare(&old.acl, &new.acl, changes);
-    tls::compare(&old.tls, &new.tls, changes);
-    dns::compare(&old.dns, &new.dns, changes);
-    api::compare(&old.api, &new.api, changes);
-    local::compare(&old.local, &new.local, changes);
-    process::compare(&old.process, &new.process, changes);
-    telemetry::compare(&old.telemetry, &new.telemetry, changes);
-    traces::compare(&old.traces, &new.traces, changes);
-    changes.live_if(Live::Watches, old.watches != new.watches);
+/// Returns the keys that are set and have one of these effects.
+fn keys_with(document: &Document, effects: &[Effect]) -> Vec<String> {
+    let set = document.entries().filter(|(path, value)| !merge::is_silent(path, value));
+    set.filter(|(path, _)| KEYS.find(path).is_some_and(|key| effects.contains(&key.effect)))
+        .map(|(path, _)| path.to_owned())
+        .collect()
 }

@@ -6,6 +6,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
+use super::keys::Values;
 use super::location::Files;
 use super::syntax::{Format, Parsed};
 use super::{
@@ -16,7 +17,7 @@ use super::{
 pub const FILE_SIZE_MAX: u64 = 32 << 20;
 
 /// The maximum number of configuration files in one directory.
-pub const DIRECTORY_FILES_MAX: usize = 10_000;
+const DIRECTORY_FILES_MAX: usize = 10_000;
 
 /// The contents of the configuration files.
 #[derive(Debug, Default)]
@@ -59,7 +60,7 @@ impl Loaded {
     /// Returns the problems of definitions that are errors, and warns about the others.
     /// Call it after the last file, which may select the behaviour of Consul 0.7.1: to ignore all.
     pub(super) fn settle_unknown_keys(&mut self) -> Vec<Problem> {
-        if self.document.get("compatible_version").is_some_and(|it| it == model::LEGACY_VERSION) {
+        if Values::new(&[&self.document]).compatible_version.get() == model::LEGACY_VERSION {
             return Vec::new();
         }
         self.warnings.append(&mut self.ignored_keys);
@@ -101,7 +102,7 @@ pub(super) fn list(
     format: Option<Format>,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<PathBuf>, ConfigError> {
-    let failed = |why: io::Error| ConfigError::Read { path: source.to_owned(), why: reason(&why) };
+    let failed = unreadable(source);
     if !fs::metadata(source).map_err(failed)?.is_dir() {
         return Ok(vec![source.to_owned()]);
     }
@@ -166,9 +167,13 @@ pub fn read_file(path: &Path) -> Result<Vec<u8>, ConfigError> {
 
 /// Parses a file in the given format, or else in that of its name, or else as JSON.
 pub(super) fn parse(path: &Path, format: Option<Format>) -> Result<Parsed, ConfigError> {
-    let name = path.as_os_str().to_ascii_lowercase();
-    let format = format.or_else(|| Format::of(Path::new(&name))).unwrap_or(Format::Json);
+    let format = format.or_else(|| Format::of_any_case(path)).unwrap_or(Format::Json);
     Parsed::new(&read_file(path)?, format).map_err(in_file(path))
+}
+
+/// Attributes an I/O error to a file or directory.
+pub(super) fn unreadable(path: &Path) -> impl Fn(io::Error) -> ConfigError + Copy {
+    move |why| ConfigError::Read { path: path.to_owned(), why: reason(&why) }
 }
 
 /// Attributes an error to a file.

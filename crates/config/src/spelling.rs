@@ -1,6 +1,6 @@
 //! Suggestions for misspelled keys, flags and commands.
 
-use super::keys::{self, KEYS};
+use super::keys::KEYS;
 
 /// The most unknown keys of one file that get a suggestion.
 const SUGGESTIONS_MAX: usize = 20;
@@ -16,7 +16,7 @@ pub(super) fn suggest_keys(unknown: &[String]) -> String {
 fn nearest_key(path: &str) -> Option<&'static str> {
     let path = path.to_ascii_lowercase();
     let own_group = path.rsplit_once('.').map(|(group, _)| group);
-    let groups = || keys::groups().filter(|group| Some(*group) != own_group);
+    let groups = || KEYS.groups().filter(|group| Some(*group) != own_group);
     let known = || KEYS.iter().map(|key| key.path).chain(groups());
     let edits_max = path.len() / 3;
     nearest_within(edits_max.min(2), &path, known())

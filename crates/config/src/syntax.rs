@@ -22,16 +22,26 @@ impl Format {
     pub(super) fn of(path: &Path) -> Option<Self> {
         path.file_name()?.to_string_lossy().rsplit_once('.')?.1.parse().ok()
     }
+
+    /// Like [`Self::of`], but ignores the case of the name.
+    pub(super) fn of_any_case(path: &Path) -> Option<Self> {
+        Self::of(Path::new(&path.as_os_str().to_ascii_lowercase()))
+    }
 }
 
-impl FromStr for Format {
-    type Err = String;
+/// A name that is not that of a [`Format`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("-config-format must be either 'hcl' or 'json', not '{0}'")]
+pub struct UnknownFormat(String);
 
-    fn from_str(name: &str) -> Result<Self, String> {
+impl FromStr for Format {
+    type Err = UnknownFormat;
+
+    fn from_str(name: &str) -> Result<Self, UnknownFormat> {
         match name {
             "json" => Ok(Self::Json),
             "hcl" => Ok(Self::Hcl),
-            _ => Err(format!("-config-format must be either 'hcl' or 'json', not '{name}'")),
+            _ => Err(UnknownFormat(name.to_owned())),
         }
     }
 }
@@ -46,6 +56,21 @@ pub(super) struct Parsed {
 
 impl Parsed {
     pub(super) fn new(bytes: &[u8], format: Format) -> Result<Self, DecodeError> {
+        Self::read(bytes, format, |text| {
+            serde_json::Deserializer::from_str(text).into_iter().next()
+        })
+    }
+
+    /// Like [`Self::new`], but text after the first JSON value is an error.
+    pub(super) fn without_trailing_text(bytes: &[u8], format: Format) -> Result<Self, DecodeError> {
+        Self::read(bytes, format, |text| Some(serde_json::from_str(text)))
+    }
+
+    fn read(
+        bytes: &[u8],
+        format: Format,
+        read_json: fn(&str) -> Option<serde_json::Result<Value>>,
+    ) -> Result<Self, DecodeError> {
         let text = wire::text::decode(bytes).map_err(syntax_error)?;
         // A script in a heredoc would fail with CRLF.
         let text = wire::text::with_line_feeds(&text).replace("\r\n", "\n");
@@ -56,8 +81,7 @@ impl Parsed {
         if let Some(excess) = wire::json::excess(&text) {
             return Err(DecodeError::Syntax(excess));
         }
-        let first = serde_json::Deserializer::from_str(&text).into_iter::<Value>().next();
-        let root = first
+        let root = read_json(&text)
             .ok_or(DecodeError::Empty)?
             .map_err(|error| DecodeError::Syntax(wire::json::describe_error(&text, &error)))?;
         Ok(Self { root, text, hcl: None })

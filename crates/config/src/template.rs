@@ -10,6 +10,32 @@ use std::net::IpAddr;
 
 use super::host::{self, Host, Interface};
 
+/// Why a template cannot be expanded.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum TemplateError {
+    /// A pipeline is not closed.
+    #[error("missing }}}}")]
+    Unclosed,
+    /// A string is not closed.
+    #[error("unterminated string")]
+    UnterminatedString,
+    /// The result of a pipeline is not text.
+    #[error(r#"the pipeline must end in attr "address" or join "address" " ""#)]
+    NoText,
+    /// This call is not implemented.
+    #[error("'{0}' is not supported")]
+    Unsupported(String),
+    /// An argument is not a number.
+    #[error("{0:?} is not a number")]
+    Number(String),
+    /// An argument is not a network.
+    #[error("{0:?} is not a network")]
+    Network(String),
+    /// An argument is not a regular expression, for this reason.
+    #[error("{0}")]
+    Pattern(String),
+}
+
 /// The result of a function, and the input of the next one.
 enum Piped<'a> {
     Nothing,
@@ -18,10 +44,10 @@ enum Piped<'a> {
 }
 
 /// Replaces each pipeline in `text` by its result.
-pub(super) fn expand(text: &str, host: &Host) -> Result<String, String> {
+pub(super) fn expand(text: &str, host: &Host) -> Result<String, TemplateError> {
     let (mut expanded, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once("{{") {
-        let (action, after) = after.split_once("}}").ok_or("missing }}")?;
+        let (action, after) = after.split_once("}}").ok_or(TemplateError::Unclosed)?;
         // `{{- ` and ` -}}` remove the white space beside them.
         let (before, action) = action
             .strip_prefix("- ")
@@ -36,7 +62,7 @@ pub(super) fn expand(text: &str, host: &Host) -> Result<String, String> {
     Ok(expanded + rest)
 }
 
-fn evaluate(action: &str, host: &Host) -> Result<String, String> {
+fn evaluate(action: &str, host: &Host) -> Result<String, TemplateError> {
     let mut piped = Piped::Nothing;
     for call in calls(action)? {
         let words: Vec<&str> = call.iter().map(String::as_str).collect();
@@ -48,14 +74,12 @@ fn evaluate(action: &str, host: &Host) -> Result<String, String> {
     }
     match piped {
         Piped::Text(text) => Ok(text),
-        Piped::Nothing | Piped::Interfaces(_) => {
-            Err(r#"the pipeline must end in attr "address" or join "address" " ""#.to_owned())
-        }
+        Piped::Nothing | Piped::Interfaces(_) => Err(TemplateError::NoText),
     }
 }
 
 /// Splits a pipeline into its calls, each a function and its arguments.
-fn calls(action: &str) -> Result<Vec<Vec<String>>, String> {
+fn calls(action: &str) -> Result<Vec<Vec<String>>, TemplateError> {
     let (mut calls, mut call) = (Vec::new(), Vec::new());
     let mut chars = action.chars().peekable();
     while let Some(first) = chars.next() {
@@ -64,7 +88,7 @@ fn calls(action: &str) -> Result<Vec<Vec<String>>, String> {
             '"' | '`' | '\'' => {
                 let mut word = String::new();
                 loop {
-                    match chars.next().ok_or("unterminated string")? {
+                    match chars.next().ok_or(TemplateError::UnterminatedString)? {
                         '\\' if first == '"' => {
                             word.push(chars.next_if(|c| "\\\"".contains(*c)).unwrap_or('\\'))
                         }
@@ -87,7 +111,7 @@ fn calls(action: &str) -> Result<Vec<Vec<String>>, String> {
 }
 
 /// Evaluates the first call of a pipeline.
-fn source<'a>(words: &[&str], host: &'a Host) -> Result<Piped<'a>, String> {
+fn source<'a>(words: &[&str], host: &'a Host) -> Result<Piped<'a>, TemplateError> {
     let all = host.interfaces.iter();
     let running = |keep: fn(IpAddr) -> bool| host.running().filter(|ip| keep(*ip)).collect();
     let (function, mut addresses): (&str, Vec<IpAddr>) = match *words {
@@ -117,7 +141,7 @@ fn source<'a>(words: &[&str], host: &'a Host) -> Result<Piped<'a>, String> {
 }
 
 /// Returns the private or public interfaces that other hosts can reach, the preferred one first.
-fn routable(host: &Host, is_private: bool) -> Result<Piped<'_>, String> {
+fn routable(host: &Host, is_private: bool) -> Result<Piped<'_>, TemplateError> {
     let mut interfaces: Vec<_> = host.interfaces.iter().collect();
     selectors::retain(&mut interfaces, "flags", "up", true)?;
     selectors::retain(&mut interfaces, "flags", "forwardable", true)?;
@@ -127,7 +151,7 @@ fn routable(host: &Host, is_private: bool) -> Result<Piped<'_>, String> {
 }
 
 /// Evaluates a call after a `|`.
-fn transform<'a>(words: &[&str], mut list: Vec<&'a Interface>) -> Result<Piped<'a>, String> {
+fn transform<'a>(words: &[&str], mut list: Vec<&'a Interface>) -> Result<Piped<'a>, TemplateError> {
     match *words {
         ["include", selector, value] => selectors::retain(&mut list, selector, value, true)?,
         ["exclude", selector, value] => selectors::retain(&mut list, selector, value, false)?,
@@ -156,7 +180,7 @@ fn transform<'a>(words: &[&str], mut list: Vec<&'a Interface>) -> Result<Piped<'
     Ok(Piped::Interfaces(list))
 }
 
-fn attribute(name: &str) -> Result<fn(&Interface) -> String, String> {
+fn attribute(name: &str) -> Result<fn(&Interface) -> String, TemplateError> {
     match name.to_ascii_lowercase().as_str() {
         "address" => Ok(|interface| interface.address.to_string()),
         "name" => Ok(|interface| interface.name.clone()),
@@ -164,10 +188,10 @@ fn attribute(name: &str) -> Result<fn(&Interface) -> String, String> {
     }
 }
 
-fn number(text: &str) -> Result<usize, String> {
-    text.parse().map_err(|_| format!("{text:?} is not a number"))
+fn number(text: &str) -> Result<usize, TemplateError> {
+    text.parse().map_err(|_| TemplateError::Number(text.to_owned()))
 }
 
-fn unsupported(words: &[&str]) -> String {
-    format!("'{}' is not supported", words.join(" "))
+fn unsupported(words: &[&str]) -> TemplateError {
+    TemplateError::Unsupported(words.join(" "))
 }

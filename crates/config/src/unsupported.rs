@@ -1,66 +1,17 @@
-//! Keys of later Consul releases that are rejected, because ignoring them would silently leave a
-//! requested feature off.
-//!
-//! Keys that are safe to ignore are marked as such in [`super::keys`].
+//! Tells whether the value of a refused key requests a feature. Ignoring such a value would silently leave the feature off.
 
 use serde_json::Value;
 
-/// A rule that rejects a key if `applies` is true for its value.
-struct Rule {
-    key: &'static str,
-    applies: fn(&Value) -> bool,
-    /// This program's behaviour, or the key to set instead.
-    hint: &'static str,
-}
-
-const fn rule(key: &'static str, applies: fn(&Value) -> bool, hint: &'static str) -> Rule {
-    Rule { key, applies, hint }
-}
-
-const RULES: &[Rule] = &[
-    rule("audit", is_enabled, "requests are not audited"),
-    rule("auto_config", is_enabled, "use local configuration files"),
-    rule(
-        "auto_encrypt",
-        is_set,
-        "give each agent its certificate with ca_file, cert_file and key_file",
-    ),
-    rule("enable_agent_tls_for_checks", is_true, "checks present no certificate"),
-    rule("encrypt_verify_incoming", is_false, GOSSIP),
-    rule("encrypt_verify_outgoing", is_false, GOSSIP),
-    rule("non_voting_server", is_true, "every server votes"),
-    rule("partition", is_not_default, "there is only the default partition"),
-    rule("read_replica", is_true, "every server votes"),
-    rule("segment", is_set, "there are no network segments"),
-    rule("segments", is_set, "there are no network segments"),
-    rule("tls_cipher_suites", is_set, "cipher suites are not configurable"),
-    rule("acl.tokens.managed_service_provider", is_set, "create a token with a policy"),
-    rule("tls.defaults.tls_cipher_suites", is_set, "cipher suites are not configurable"),
-    rule("tls.internal_rpc.tls_cipher_suites", is_set, "cipher suites are not configurable"),
-    rule("tls.https.tls_cipher_suites", is_set, "cipher suites are not configurable"),
-    rule("serf_lan_allowed_cidrs", is_set, "restrict gossip with a firewall and a gossip key"),
-    rule("serf_wan_allowed_cidrs", is_set, "restrict gossip with a firewall and a gossip key"),
-];
-
-const GOSSIP: &str = "with a key, gossip is always encrypted and verified";
-
-/// Returns an error message if this value of the key requests an unsupported feature.
-pub(super) fn error_for(path: &str, value: &Value) -> Option<String> {
-    let found = RULES.iter().find(|rule| rule.key == path)?;
-    (found.applies)(value)
-        .then(|| format!("{path} belongs to later releases and isn't supported: {}", found.hint))
-}
-
-fn is_true(value: &Value) -> bool {
+pub(super) fn is_true(value: &Value) -> bool {
     *value == Value::Bool(true)
 }
 
-fn is_false(value: &Value) -> bool {
+pub(super) fn is_false(value: &Value) -> bool {
     *value == Value::Bool(false)
 }
 
 /// Whether a block has `enabled: true`. HCL that was converted to JSON wraps blocks in a list.
-fn is_enabled(value: &Value) -> bool {
+pub(super) fn is_enabled(value: &Value) -> bool {
     match value {
         Value::Array(groups) => groups.iter().any(is_enabled),
         group => group.get("enabled").is_some_and(is_true),
@@ -79,7 +30,7 @@ pub(super) fn is_set(value: &Value) -> bool {
     }
 }
 
-fn is_not_default(value: &Value) -> bool {
+pub(super) fn is_not_default(value: &Value) -> bool {
     is_set(value) && value != "default"
 }
 
@@ -87,9 +38,9 @@ fn is_not_default(value: &Value) -> bool {
 mod tests {
     use serde_json::json;
 
-    use super::super::decode;
-    use super::super::keys::{Effect, KEYS};
-    use super::*;
+    use crate::decode;
+    use crate::key::Effect;
+    use crate::keys::KEYS;
 
     #[test]
     fn rejects_only_values_that_enable_a_feature() {
@@ -120,15 +71,9 @@ mod tests {
     }
 
     #[test]
-    fn rules_match_the_key_table() {
-        let listed = KEYS.iter().filter(|key| key.effect == Effect::Refused);
-        let mut listed: Vec<&str> = listed.map(|key| key.path).collect();
-        listed.sort_unstable();
-        let mut known: Vec<&str> = RULES.iter().map(|rule| rule.key).collect();
-        known.sort_unstable();
-        assert_eq!(listed, known);
-        for rule in RULES {
-            assert!(!(rule.applies)(&json!("")), "{}", rule.key);
+    fn no_refused_key_rejects_an_empty_string() {
+        for key in KEYS.iter().filter(|key| key.effect == Effect::Refused) {
+            assert!(!key.requests_feature.unwrap()(&json!("")), "{}", key.path);
         }
     }
 }

@@ -8,7 +8,10 @@ use client::{Plan, WebhookConfig};
 use gocompat::GoDuration;
 use serde_json::{Map, Value};
 
+use super::keys;
 use super::location::Problem;
+
+const KEY: &str = keys::known("watches");
 
 /// The default request timeout of an HTTP handler.
 const DEFAULT_HTTP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,6 +36,40 @@ pub enum Handler {
     Http(Box<WebhookConfig>),
 }
 
+/// Why the handler of a watch is invalid.
+#[derive(Debug, thiserror::Error)]
+enum HandlerError {
+    #[error("Handler type '{0}' not recognized")]
+    UnknownType(String),
+    #[error("Watch {0} must be {1}")]
+    WrongType(&'static str, &'static str),
+    #[error("Handler type 'http' needs http_handler_config")]
+    NoHttpConfig,
+    #[error("http_handler_config needs handler_type 'http'")]
+    NotHttp,
+    #[error("Only one watch handler allowed")]
+    Several,
+    #[error("Must provide watch handler")]
+    Missing,
+    #[error("http_handler_config must be an object")]
+    HttpNotAnObject,
+    #[error("http_handler_config: {0}")]
+    Http(#[from] HttpError),
+}
+
+/// Why `http_handler_config` is invalid.
+#[derive(Debug, thiserror::Error)]
+enum HttpError {
+    #[error("{0} must be {1}")]
+    Field(&'static str, &'static str),
+    #[error("invalid timeout: {0}")]
+    Timeout(#[from] gocompat::DurationError),
+    #[error("Invalid parameters: [{}]", .0.join(" "))]
+    UnknownFields(Vec<String>),
+    #[error("{0}")]
+    Request(String),
+}
+
 /// Decodes a list of watch definitions.
 ///
 /// # Errors
@@ -40,13 +77,11 @@ pub enum Handler {
 pub(super) fn watches(list: &[Value]) -> Result<Vec<WatchDefinition>, Problem> {
     let definitions = list.iter().filter_map(|value| Some((value, value.as_object()?)));
     definitions
-        .map(|(value, fields)| {
-            watch(fields).map_err(|error| Problem::from(error).in_element("watches", value))
-        })
+        .map(|(value, fields)| watch(fields).map_err(|error| error.in_element(KEY, value)))
         .collect()
 }
 
-fn watch(fields: &Map<String, Value>) -> Result<WatchDefinition, String> {
+fn watch(fields: &Map<String, Value>) -> Result<WatchDefinition, Problem> {
     let mut rest = fields.clone();
     let handler_fields = HandlerFields {
         kind: rest.remove("handler_type"),
@@ -72,88 +107,73 @@ struct HandlerFields {
 }
 
 impl HandlerFields {
-    fn handler(self) -> Result<Handler, String> {
+    fn handler(self) -> Result<Handler, HandlerError> {
         let is_http = match self.kind.as_ref().map(Value::as_str) {
             None | Some(Some("" | "script")) => false,
             Some(Some("http")) => true,
-            Some(Some(other)) => return Err(format!("Handler type '{other}' not recognized")),
-            Some(None) => return Err("Watch handler_type must be a string".to_owned()),
+            Some(Some(other)) => return Err(HandlerError::UnknownType(other.to_owned())),
+            Some(None) => return Err(HandlerError::WrongType("handler_type", "a string")),
         };
         match (self.line, self.args, self.http) {
             (None, None, Some(config)) if is_http => {
-                http_handler(&config).map(|http| Handler::Http(Box::new(http)))
+                let config = config.as_object().ok_or(HandlerError::HttpNotAnObject)?;
+                Ok(Handler::Http(Box::new(http_handler(config.clone())?)))
             }
-            (None, None, None) if is_http => {
-                Err("Handler type 'http' needs http_handler_config".to_owned())
-            }
-            (_, _, Some(_)) if !is_http => {
-                Err("http_handler_config needs handler_type 'http'".to_owned())
-            }
-            (Some(_), None, _) | (None, Some(_), _) if is_http => {
-                Err("Only one watch handler allowed".to_owned())
-            }
-            (Some(_), Some(_), _) => Err("Only one watch handler allowed".to_owned()),
-            (None, None, _) => Err("Must provide watch handler".to_owned()),
-            (Some(Value::String(line)), None, _) if line.is_empty() => {
-                Err("Must provide watch handler".to_owned())
-            }
+            (None, None, None) if is_http => Err(HandlerError::NoHttpConfig),
+            (_, _, Some(_)) if !is_http => Err(HandlerError::NotHttp),
+            (Some(_), None, _) | (None, Some(_), _) if is_http => Err(HandlerError::Several),
+            (Some(_), Some(_), _) => Err(HandlerError::Several),
+            (None, None, _) => Err(HandlerError::Missing),
+            (Some(Value::String(line)), None, _) if line.is_empty() => Err(HandlerError::Missing),
             (Some(Value::String(line)), None, _) => Ok(Handler::Shell(line)),
-            (Some(_), None, _) => Err("Watch handler must be a string".to_owned()),
+            (Some(_), None, _) => Err(HandlerError::WrongType("handler", "a string")),
             (None, Some(list), _) => strings(&list)
                 .filter(|list| list.first().is_some_and(|program| !program.is_empty()))
                 .map(Handler::Args)
-                .ok_or_else(|| "Watch args must be a list of strings".to_owned()),
+                .ok_or(HandlerError::WrongType("args", "a list of strings")),
         }
     }
 }
 
 /// Decodes `http_handler_config`, in the format of later Consul releases.
-fn http_handler(config: &Value) -> Result<WebhookConfig, String> {
-    let Value::Object(config) = config else {
-        return Err("http_handler_config must be an object".to_owned());
-    };
-    let mut config = config.clone();
-    let mut text = |name: &str| match config.remove(name) {
+fn http_handler(mut config: Map<String, Value>) -> Result<WebhookConfig, HttpError> {
+    let mut text = |name: &'static str| match config.remove(name) {
         None => Ok(String::new()),
         Some(Value::String(text)) => Ok(text),
-        Some(_) => Err(format!("http_handler_config: {name} must be a string")),
+        Some(_) => Err(HttpError::Field(name, "a string")),
     };
     let (path, method, timeout) = (text("path")?, text("method")?, text("timeout")?);
     if path.is_empty() {
-        return Err("http_handler_config: path must be specified".to_owned());
+        return Err(HttpError::Field("path", "specified"));
     }
     let method = if method.is_empty() { "POST" } else { &method };
     let timeout = match timeout.as_str() {
         "" => DEFAULT_HTTP_TIMEOUT,
-        text => GoDuration::parse(text)
-            .map_err(|error| format!("http_handler_config: invalid timeout: {error}"))?
-            .to_std(),
+        text => GoDuration::parse(text)?.to_std(),
     };
     if timeout.is_zero() {
-        return Err("http_handler_config: timeout must be greater than zero".to_owned());
+        return Err(HttpError::Field("timeout", "greater than zero"));
     }
     let skip_verification = match config.remove("tls_skip_verify") {
         None => false,
         Some(Value::Bool(skip)) => skip,
-        Some(_) => return Err("http_handler_config: tls_skip_verify must be a boolean".to_owned()),
+        Some(_) => return Err(HttpError::Field("tls_skip_verify", "a boolean")),
     };
     let headers = match config.remove("header") {
         None => Vec::new(),
         Some(Value::Object(headers)) => header_pairs(&headers)?,
-        Some(_) => return Err(INVALID_HEADER.to_owned()),
+        Some(_) => return Err(INVALID_HEADER),
     };
     if !config.is_empty() {
-        let names: Vec<String> = config.into_iter().map(|(name, _)| name).collect();
-        let names = names.join(" ");
-        return Err(format!("http_handler_config: Invalid parameters: [{names}]"));
+        return Err(HttpError::UnknownFields(config.into_iter().map(|(name, _)| name).collect()));
     }
     WebhookConfig::new(&path, method, &headers, timeout, skip_verification)
-        .map_err(|error| format!("http_handler_config: {error}"))
+        .map_err(|error| HttpError::Request(error.to_string()))
 }
 
-const INVALID_HEADER: &str = "http_handler_config: header must be an object of lists of strings";
+const INVALID_HEADER: HttpError = HttpError::Field("header", "an object of lists of strings");
 
-fn header_pairs(headers: &Map<String, Value>) -> Result<Vec<(String, String)>, String> {
+fn header_pairs(headers: &Map<String, Value>) -> Result<Vec<(String, String)>, HttpError> {
     let mut header_pairs = Vec::new();
     for (name, values) in headers {
         let values = match values {
@@ -186,6 +206,9 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    const INVALID_HEADER: &str =
+        "http_handler_config: header must be an object of lists of strings";
 
     fn read(definition: Value) -> Result<WatchDefinition, String> {
         let mut read = watches(&[definition]).map_err(|problem| problem.why)?;

@@ -61,8 +61,6 @@ use crate::flags::{self, ParseError, Parsed, Syntax};
 use client::AclKind;
 use telemetry::escape::Terminal;
 
-pub use snapshot::agent::has_snapshot_agent_settings;
-
 /// A command of the program.
 #[derive(Debug, Clone, Copy)]
 pub struct Command {

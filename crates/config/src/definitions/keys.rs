@@ -7,7 +7,7 @@ use agent::definition::{
 };
 use serde_json::{Map, Value};
 
-use super::{Definition, list, problem};
+use super::{CHECKS_KEY, Definition, SERVICES_KEY, list, problem};
 use crate::Document;
 use crate::location::{Problem, Step};
 use crate::spelling::nearest;
@@ -43,18 +43,18 @@ const UNKNOWN_MAX: usize = 20;
 /// Returns the keys of definitions that no release of Consul knows, each with the nearest known one, and the fields of
 /// later releases that can't be used. Release 0.0.0 ignored both.
 pub(crate) fn unknown_keys(document: &Document) -> Vec<Problem> {
-    let in_services = list(document, "services").iter().flat_map(|service| {
+    let in_services = list(document, SERVICES_KEY).iter().flat_map(|service| {
         let nested = service.as_object().map(|it| Definition(it).nested_objects());
         let nested = nested.into_iter().flatten().flat_map(|(steps, object, known)| {
             unknown_in(object, known).map(move |problem| problem.below(steps.clone()))
         });
         unknown_in(service, &SERVICE)
             .chain(nested)
-            .map(move |it| it.in_element("services", service))
+            .map(move |it| it.in_element(SERVICES_KEY, service))
     });
-    let in_checks = list(document, "checks")
-        .iter()
-        .flat_map(|check| unknown_in(check, &CHECK).map(move |it| it.in_element("checks", check)));
+    let in_checks = list(document, CHECKS_KEY).iter().flat_map(|check| {
+        unknown_in(check, &CHECK).map(move |it| it.in_element(CHECKS_KEY, check))
+    });
     let unusable = in_definitions(document, |it| it.unusable_fields().collect());
     in_services.chain(in_checks).chain(unusable).take(UNKNOWN_MAX).collect()
 }
@@ -69,7 +69,7 @@ fn in_definitions(
     document: &Document,
     find: fn(Definition<'_>) -> Vec<Problem>,
 ) -> impl Iterator<Item = Problem> {
-    ["services", "checks"].into_iter().flat_map(move |key| {
+    [SERVICES_KEY, CHECKS_KEY].into_iter().flat_map(move |key| {
         list(document, key).iter().flat_map(move |value| {
             let problems = value.as_object().map(|it| find(Definition(it))).unwrap_or_default();
             problems.into_iter().map(move |it| it.in_element(key, value))

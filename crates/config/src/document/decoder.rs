@@ -1,82 +1,89 @@
-//! Checks each value of a parsed file against the table of keys.
+//! Checks each value of a parsed file against a table of keys.
 
-use serde_json::Value;
+use std::collections::HashMap;
+use std::mem::{Discriminant, discriminant};
 
-use super::{DecodeError, Document, check_duration, go_type, integer, shape_error, type_error};
-use crate::keys::{self, Effect, Key, Shape};
-use crate::location::{self, Step};
-use crate::review::{Finding, Verdict};
-use crate::syntax::Parsed;
-use crate::{spelling, unsupported};
+use serde_json::{Map, Value};
 
-/// The most errors of one kind that are reported. Finding the line of each reads the whole file.
-const ERRORS_MAX: usize = 100;
+use super::{Document, InvalidDuration, check_duration, integer};
+use crate::key::{Key, Shape, Table};
+use crate::location::Step;
 
-fn push_error<T>(errors: &mut Vec<T>, error: T) {
-    if errors.len() < ERRORS_MAX {
-        errors.push(error);
-    }
+/// The most faults of one class that are reported. Finding the line of each reads the whole file.
+const FAULTS_MAX: usize = 100;
+
+/// What is wrong with a key or its value. Each program has its own messages for these.
+#[derive(Debug)]
+pub(crate) enum Fault {
+    /// The key is not in the table, or the object has it already in another case.
+    Unknown { path: String, is_repeated: bool },
+    /// The value requests a feature that is missing here.
+    Refused(&'static Key),
+    /// The value of a key or group, or one of its elements, has the wrong type.
+    Type { path: &'static str, is_element: bool, expected: Shape, found: Value },
+    /// A string is not a valid duration.
+    Duration(&'static Key, InvalidDuration),
 }
 
-/// The state of decoding one file. It collects errors, so that the user sees them all at once.
-#[derive(Debug, Default)]
-pub(super) struct Decoder {
+/// The state of decoding one file. It collects faults, so that the user sees them all at once.
+#[derive(Debug)]
+pub(crate) struct Decoder {
     document: Document,
     /// Values of aliases and singular forms such as `service`, merged into their target keys last.
     aliased: Vec<(&'static Key, Value)>,
     /// The path of the current value.
     location: Vec<Step>,
-    /// The effect and the path of each valid key.
-    accepted: Vec<(Effect, Vec<Step>)>,
-    type_errors: Vec<LocatedError>,
-    unknown: Vec<LocatedError>,
-    unsupported: Vec<LocatedError>,
-    duration_errors: Vec<(DecodeError, Vec<Step>)>,
+    /// The number of recorded faults of each class.
+    counts: HashMap<Discriminant<Fault>, usize>,
+    /// The valid keys, each with its path in the file.
+    pub(crate) accepted: Vec<(&'static Key, Vec<Step>)>,
+    /// The faults, each with the path of its value in the file.
+    pub(crate) faults: Vec<(Fault, Vec<Step>)>,
 }
 
-/// An error message and the path of the invalid value.
-type LocatedError = (String, Vec<Step>);
-
 impl Decoder {
-    pub(super) fn read(parsed: &Parsed) -> Result<Self, DecodeError> {
-        let Value::Object(root) = &parsed.root else {
-            return Err(DecodeError::NotAnObject(go_type(&parsed.root)));
+    /// Reads an object whose keys all lie under `group`, which ends with a dot or is empty.
+    pub(crate) fn read(table: &'static Table, group: &str, object: Map<String, Value>) -> Self {
+        let mut decoder = Self {
+            document: Document::of(table),
+            aliased: Vec::new(),
+            location: Vec::new(),
+            counts: HashMap::new(),
+            accepted: Vec::new(),
+            faults: Vec::new(),
         };
-        let mut decoder = Self::default();
-        decoder.object("", root.clone());
-        Ok(decoder)
+        decoder.object(group, object);
+        decoder
     }
 
-    /// Reads an object whose keys all lie under `group`, which ends with a dot or is empty.
-    fn object(&mut self, group: &str, object: serde_json::Map<String, Value>) {
+    fn object(&mut self, group: &str, object: Map<String, Value>) {
+        let table = self.document.table;
         // An exact spelling wins over one that differs in case, whichever comes first.
         let (exact, other): (Vec<_>, Vec<_>) = object.into_iter().partition(|(name, _)| {
             let path = format!("{group}{name}");
-            keys::find(&path).is_some() || keys::groups().any(|group| group == path)
+            table.find(&path).is_some() || table.groups().any(|group| group == path)
         });
         let mut seen = Vec::new();
         for (name, value) in exact.into_iter().chain(other) {
             let path = format!("{group}{name}");
-            let canonical = match keys::find_spelled(&path) {
-                Some(key) => key.path,
-                None => keys::find_group(&path).unwrap_or(""),
-            };
+            let key = table.find_spelled(&path);
             self.location.push(Step::Member(name));
-            if canonical.is_empty() || seen.contains(&canonical) {
-                push_error(&mut self.unknown, (keys::shown(&path), self.location.clone()));
-            } else {
-                seen.push(canonical);
-                match (keys::find(canonical), value) {
-                    (_, Value::Null) => {}
-                    (Some(key), value) => self.value(key, value),
-                    (None, value) => self.group(canonical, value),
+            match key.map(|key| key.path).or_else(|| table.find_group(&path)) {
+                Some(canonical) if !seen.contains(&canonical) => {
+                    seen.push(canonical);
+                    match (key, value) {
+                        (_, Value::Null) => {}
+                        (Some(key), value) => self.value(key, value),
+                        (None, value) => self.group(canonical, value),
+                    }
                 }
+                known => self.fault(Fault::Unknown { path, is_repeated: known.is_some() }, None),
             }
             self.location.pop();
         }
     }
 
-    fn group(&mut self, path: &str, value: Value) {
+    fn group(&mut self, path: &'static str, value: Value) {
         match value {
             Value::Object(members) => self.object(&format!("{path}."), members),
             // HCL that was converted to JSON wraps blocks in a list.
@@ -87,160 +94,88 @@ impl Decoder {
                     self.location.pop();
                 }
             }
-            other => {
-                self.push_type_error(format!("'{path}' expected a map, got '{}'", go_type(&other)))
-            }
+            found => self.wrong_type(path, None, Shape::Definition, found),
         }
     }
 
-    /// Records a type error for the current value.
-    fn push_type_error(&mut self, reason: String) {
-        push_error(&mut self.type_errors, (reason, self.location.clone()));
+    /// Records a fault of the current value, or of one of its elements.
+    fn fault(&mut self, fault: Fault, element: Option<Step>) {
+        let count = self.counts.entry(discriminant(&fault)).or_default();
+        if *count < FAULTS_MAX {
+            *count += 1;
+            self.faults.push((fault, self.location.iter().cloned().chain(element).collect()));
+        }
     }
 
-    /// Records a type error for a child of the current value.
-    fn push_type_error_at(&mut self, step: Step, reason: String) {
-        let location = self.location.iter().cloned().chain([step]);
-        push_error(&mut self.type_errors, (reason, location.collect()));
+    fn wrong_type(
+        &mut self,
+        path: &'static str,
+        step: Option<Step>,
+        expected: Shape,
+        found: Value,
+    ) {
+        self.fault(Fault::Type { path, is_element: step.is_some(), expected, found }, step);
     }
 
-    fn value(&mut self, key: &'static Key, value: Value) {
-        let shown = keys::shown(key.path);
-        let value = match (key.shape, value) {
-            (Shape::Any, value)
-            | (Shape::Text, value @ Value::String(_))
-            | (Shape::Bool, value @ Value::Bool(_))
-            | (Shape::Float, value @ Value::Number(_))
-            | (Shape::Definition, value @ Value::Object(_)) => value,
-            (Shape::Int, Value::Number(number)) => match integer(&number) {
-                Some(integer) => Value::from(integer),
-                None => return self.push_type_error(type_error(&shown, "int", "float64")),
-            },
-            (Shape::Duration, Value::String(text)) => {
-                if let Err(reason) = check_duration(key.path, &text) {
-                    return push_error(&mut self.duration_errors, (reason, self.location.clone()));
-                }
-                Value::String(text)
+    fn value(&mut self, key: &'static Key, mut value: Value) {
+        match (key.shape, &value) {
+            (Shape::Any, _)
+            | (Shape::Text, Value::String(_))
+            | (Shape::Bool, Value::Bool(_))
+            | (Shape::Float, Value::Number(_))
+            | (Shape::Definition, Value::Object(_)) => {}
+            (Shape::Uint, Value::Number(number)) if number.is_u64() => {}
+            (Shape::Int, Value::Number(number)) if integer(number).is_some() => {
+                value = integer(number).into();
             }
-            (Shape::List, Value::Array(items)) => {
-                for (position, item) in items.iter().enumerate() {
-                    if !item.is_string() {
-                        let item_name = format!("{shown}[{position}]");
-                        let reason = type_error(&item_name, "string", go_type(item));
-                        self.push_type_error_at(Step::Element(position), reason);
-                    }
+            (Shape::Duration, Value::String(text)) => {
+                if let Err(why) = check_duration(text) {
+                    return self.fault(Fault::Duration(key, why), None);
                 }
-                Value::Array(items)
+            }
+            (Shape::List | Shape::Definitions, Value::Array(items)) => {
+                for (index, item) in items.iter().enumerate() {
+                    self.element(key, Step::Element(index), item);
+                }
             }
             (Shape::Map | Shape::DurationMap, Value::Object(members)) => {
-                for (name, member) in &members {
-                    let step = Step::Member(name.clone());
-                    match member {
-                        Value::String(text) if key.shape == Shape::DurationMap => {
-                            if let Err(reason) = check_duration(key.path, text) {
-                                let location = self.location.iter().cloned().chain([step]);
-                                push_error(&mut self.duration_errors, (reason, location.collect()));
-                            }
-                        }
-                        Value::String(_) => {}
-                        other => {
-                            let member_name = format!("{shown}[{name}]");
-                            let reason = type_error(&member_name, "string", go_type(other));
-                            self.push_type_error_at(step, reason);
-                        }
-                    }
+                for (name, member) in members {
+                    self.element(key, Step::Member(name.clone()), member);
                 }
-                Value::Object(members)
             }
-            (Shape::Definitions, Value::Array(items)) => {
-                for (position, item) in items.iter().enumerate() {
-                    if !item.is_object() {
-                        let found = go_type(item);
-                        let reason = format!("'{shown}[{position}]' expected a map, got '{found}'");
-                        self.push_type_error_at(Step::Element(position), reason);
-                    }
-                }
-                Value::Array(items)
-            }
-            (shape, value) => return self.push_type_error(shape_error(&shown, shape, &value)),
-        };
-        if let Some(reason) = unsupported::error_for(key.path, &value) {
-            return push_error(&mut self.unsupported, (reason, self.location.clone()));
+            (expected, _) => return self.wrong_type(key.path, None, expected, value),
         }
-        self.accepted.push((key.effect, self.location.clone()));
+        if key.requests_feature.is_some_and(|requests| requests(&value)) {
+            return self.fault(Fault::Refused(key), None);
+        }
+        self.accepted.push((key, self.location.clone()));
         match key.into {
             None => self.document.insert(key.path, value),
             Some(_) => self.aliased.push((key, value)),
         }
     }
 
-    pub(super) fn findings(&self, parsed: &Parsed) -> Vec<Finding> {
-        let mut findings = Vec::new();
-        let mut add = |verdict, message, steps: &[Step]| {
-            let line = parsed.line(steps).unwrap_or(1);
-            findings.push(Finding { key: location::format_path(steps), line, verdict, message });
-        };
-        for (effect, steps) in &self.accepted {
-            match effect {
-                // A refused key is accepted only with a value that describes this program.
-                Effect::Supported | Effect::NoOp | Effect::Refused => {
-                    add(Verdict::Supported, String::new(), steps)
-                }
-                Effect::Unimplemented | Effect::Ignored => {
-                    add(Verdict::NoEffect, "accepted, but has no effect".to_owned(), steps)
+    /// Checks an element of a list or a member of an object.
+    fn element(&mut self, key: &'static Key, step: Step, element: &Value) {
+        let expected =
+            if key.shape == Shape::Definitions { Shape::Definition } else { Shape::Text };
+        match (expected, element) {
+            (Shape::Text, Value::String(text)) if key.shape == Shape::DurationMap => {
+                if let Err(why) = check_duration(text) {
+                    self.fault(Fault::Duration(key, why), Some(step));
                 }
             }
-        }
-        for (name, steps) in &self.unknown {
-            let suggestion = spelling::suggest_keys(std::slice::from_ref(name));
-            add(Verdict::Unknown, format!("unknown key{suggestion}"), steps);
-        }
-        for (reason, steps) in &self.unsupported {
-            add(Verdict::Refused, reason.clone(), steps);
-        }
-        for (reason, steps) in &self.type_errors {
-            add(Verdict::Invalid, reason.clone(), steps);
-        }
-        for (error, steps) in &self.duration_errors {
-            add(Verdict::Invalid, error.to_string(), steps);
-        }
-        findings
-    }
-
-    pub(super) fn finish(mut self, parsed: &Parsed) -> Result<Document, DecodeError> {
-        let line = |location: &[Step]| parsed.line(location).unwrap_or(1);
-        let with_lines = |mut errors: Vec<LocatedError>| -> Vec<String> {
-            errors.sort_by(|one, other| one.0.cmp(&other.0));
-            let errors = errors.iter();
-            errors.map(|(why, location)| format!("{why} (line {})", line(location))).collect()
-        };
-        if !self.type_errors.is_empty() {
-            return Err(DecodeError::Types(with_lines(self.type_errors)));
-        }
-        if !self.unknown.is_empty() {
-            self.unknown.sort_by(|one, other| one.0.cmp(&other.0));
-            let lines = self.unknown.iter().map(|(_, location)| line(location)).collect();
-            let names = self.unknown.into_iter().map(|(name, _)| name).collect();
-            return Err(DecodeError::InvalidKeys(names, lines));
-        }
-        if !self.unsupported.is_empty() {
-            return Err(DecodeError::Unsupported(with_lines(self.unsupported)));
-        }
-        match self.duration_errors.first().cloned() {
-            Some((DecodeError::Duration { name, why }, location)) => {
-                let why = format!("{why} (line {})", line(&location));
-                Err(DecodeError::Duration { name, why })
-            }
-            Some((why, _)) => Err(why),
-            None => Ok(self.into_document()),
+            (Shape::Text, Value::String(_)) | (Shape::Definition, Value::Object(_)) => {}
+            _ => self.wrong_type(key.path, Some(step), expected, element.clone()),
         }
     }
 
     /// Returns the valid keys, with aliases resolved.
-    pub(super) fn into_document(mut self) -> Document {
+    pub(crate) fn into_document(mut self) -> Document {
         for (key, value) in self.aliased {
             let Some(path) = key.into else { continue };
-            match (keys::find(path).map(|target| target.shape), self.document.get_mut(path)) {
+            let shape = self.document.table.find(path).map(|target| target.shape);
+            match (shape, self.document.get_mut(path)) {
                 (Some(Shape::Definitions), Some(Value::Array(list))) => list.push(value),
                 (Some(Shape::List), Some(Value::Array(list))) => match value {
                     Value::Array(more) => list.extend(more),

@@ -6,9 +6,8 @@ use agent::TokenKind;
 use model::{DefaultPolicy, DownPolicy};
 
 use super::node::datacenter_name;
-use super::values::Values;
-use crate::location::{InKey as _, Problem};
-use crate::reload::{Changes, Live};
+use crate::keys::Values;
+use crate::location::Problem;
 
 /// The ACL configuration. An empty token is an unset one.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -66,39 +65,33 @@ impl fmt::Debug for AclConfig {
 }
 
 pub(super) fn read(
-    values: Values<'_>,
+    values: &Values<'_>,
     own_datacenter: &str,
     server: bool,
     warnings: &mut Vec<String>,
 ) -> Result<AclConfig, Problem> {
-    let default_policy = match values.text("acl_default_policy") {
-        None => DefaultPolicy::default(),
-        Some(policy) => DefaultPolicy::parse(policy)
-            .ok_or_else(|| format!("Unsupported default ACL policy: {policy}"))
-            .in_key("acl_default_policy")?,
+    let (default, down) = (values.acl_default_policy, values.acl_down_policy);
+    let default_policy = DefaultPolicy::parse(default.get()).ok_or_else(|| {
+        default.problem(format!("Unsupported default ACL policy: {}", default.get()))
+    })?;
+    let down_policy = match down.get() {
+        "async-cache" => DownPolicy::ExtendCache,
+        policy => DownPolicy::parse(policy)
+            .ok_or_else(|| down.problem(format!("Unsupported down ACL policy: {policy}")))?,
     };
-    let down_policy = match values.text("acl_down_policy") {
-        None => DownPolicy::default(),
-        Some("async-cache") => DownPolicy::ExtendCache,
-        Some(policy) => DownPolicy::parse(policy)
-            .ok_or_else(|| format!("Unsupported down ACL policy: {policy}"))
-            .in_key("acl_down_policy")?,
-    };
-    let token = |path| values.text(path).unwrap_or_default().to_owned();
-    let defaults = server::Acl::default();
     let config = server::Acl {
         datacenter: datacenter(values, own_datacenter)?,
         default_policy,
         down_policy,
         // One cache holds a token with its policies and roles.
-        ttl: ["acl.policy_ttl", "acl.role_ttl"]
+        ttl: [values.acl_policy_ttl, values.acl_role_ttl]
             .iter()
-            .filter_map(|path| values.duration(path))
-            .fold(values.duration("acl_ttl").unwrap_or(defaults.ttl), Ord::min),
-        master_token: token("acl_master_token"),
-        replication_token: token("acl_replication_token"),
-        enforce_version_8: values.is_true("acl_enforce_version_8") || values.is_true("acl.enabled"),
-        enable_key_list_policy: values.is_true("acl.enable_key_list_policy"),
+            .filter_map(|ttl| ttl.given())
+            .fold(values.acl_ttl.get(), Ord::min),
+        master_token: values.acl_master_token.get().to_owned(),
+        replication_token: values.acl_replication_token.get().to_owned(),
+        enforce_version_8: values.acl_enforce_version_8.get() || values.acl_enabled.get(),
+        enable_key_list_policy: values.acl_enable_key_list_policy.get(),
         bootstrap_reset_file: None,
     };
     // Client agents get their policies from the servers, so only servers need `acl_datacenter`.
@@ -115,39 +108,23 @@ pub(super) fn read(
     }
     Ok(AclConfig {
         server: config,
-        token: token("acl_token"),
-        agent_token: token("acl_agent_token"),
-        dns_token: token("acl.tokens.dns"),
-        file_registration_token: token("acl.tokens.config_file_service_registration"),
-        persist_tokens: values.is_true("acl.enable_token_persistence"),
-        agent_master_token: token("acl_agent_master_token"),
+        token: values.acl_token.get().to_owned(),
+        agent_token: values.acl_agent_token.get().to_owned(),
+        dns_token: values.acl_tokens_dns.get().to_owned(),
+        file_registration_token: values
+            .acl_tokens_config_file_service_registration
+            .get()
+            .to_owned(),
+        persist_tokens: values.acl_enable_token_persistence.get(),
+        agent_master_token: values.acl_agent_master_token.get().to_owned(),
     })
 }
 
 /// Returns the datacenter that manages tokens; empty if ACLs are disabled.
-fn datacenter(values: Values<'_>, own: &str) -> Result<String, Problem> {
-    let is_enabled = values.is_true("acl.enabled");
-    let has_primary = is_enabled && values.text("primary_datacenter").is_some();
-    let key = if has_primary { "primary_datacenter" } else { "acl_datacenter" };
-    let name = values.text(key).unwrap_or(if is_enabled { own } else { "" });
-    datacenter_name(name, "ACL datacenter").in_key(key)
-}
-
-pub(super) fn compare(old: &AclConfig, new: &AclConfig, changes: &mut Changes) {
-    changes.restart_if("acl_datacenter", old.server.datacenter != new.server.datacenter);
-    changes
-        .restart_if("acl_default_policy", old.server.default_policy != new.server.default_policy);
-    changes.restart_if("acl_down_policy", old.server.down_policy != new.server.down_policy);
-    changes.restart_if(
-        "acl.enable_key_list_policy",
-        old.server.enable_key_list_policy != new.server.enable_key_list_policy,
-    );
-    changes.restart_if("acl_ttl", old.server.ttl != new.server.ttl);
-    changes.restart_if(
-        "acl_enforce_version_8",
-        old.server.enforce_version_8 != new.server.enforce_version_8,
-    );
-    changes.restart_if("acl_master_token", old.server.master_token != new.server.master_token);
-    changes.restart_if("acl.enable_token_persistence", old.persist_tokens != new.persist_tokens);
-    changes.live_if(Live::AclTokens, old.with_tokens_of(new) != *old);
+fn datacenter(values: &Values<'_>, own: &str) -> Result<String, Problem> {
+    let is_enabled = values.acl_enabled.get();
+    let has_primary = is_enabled && values.primary_datacenter.is_set();
+    let field = if has_primary { values.primary_datacenter } else { values.acl_datacenter };
+    let name = field.given().unwrap_or(if is_enabled { own } else { "" });
+    datacenter_name(name, "ACL datacenter").map_err(|why| field.problem(why))
 }

@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::http_limits::{self, HttpLimits};
-use super::values::Values;
+use crate::field::{Int, Map, Text};
+use crate::keys::Values;
 use crate::location::{Problem, Step};
-use crate::reload::{Changes, Live};
-
-const MAX_CONNECTIONS: &str = "http_config.max_connections";
 
 /// The settings of the HTTP API, other than its listeners.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,65 +28,51 @@ pub struct ApiConfig {
 }
 
 pub(super) fn read(
-    values: Values<'_>,
+    values: &Values<'_>,
     dev: bool,
     warnings: &mut Vec<String>,
 ) -> Result<ApiConfig, Problem> {
-    let version = compatible_version(values)?;
+    let version = compatible_version(values.compatible_version)?;
     Ok(ApiConfig {
         compatible_version: version.to_owned(),
         legacy_responses: version == model::LEGACY_VERSION,
-        response_headers: response_headers(values)?,
-        connections_max: connections_max(values)?,
+        response_headers: response_headers(values.http_api_response_headers)?,
+        connections_max: connections_max(values.http_config_max_connections)?,
         limits: http_limits::read(values, warnings)?,
-        ui: values.boolean("ui").unwrap_or(dev),
-        ui_dir: values.text("ui_dir").map(PathBuf::from),
+        ui: values.ui.given().unwrap_or(dev),
+        ui_dir: values.ui_dir.to_path(),
     })
 }
 
-pub(super) fn compare(old: &ApiConfig, new: &ApiConfig, changes: &mut Changes) {
-    changes.live_if(Live::ResponseHeaders, old.response_headers != new.response_headers);
-    changes.restart_if(MAX_CONNECTIONS, old.connections_max != new.connections_max);
-    changes.restart_if("compatible_version", old.compatible_version != new.compatible_version);
-    http_limits::compare(&old.limits, &new.limits, changes);
-    changes.restart_if("ui", old.ui != new.ui);
-    changes.restart_if("ui_dir", old.ui_dir != new.ui_dir);
-}
-
-fn compatible_version(values: Values<'_>) -> Result<&str, Problem> {
-    const KEY: &str = "compatible_version";
-    let version = values.text(KEY).unwrap_or(crate::COMPATIBLE_VERSION);
+fn compatible_version(field: Text<'_>) -> Result<&str, Problem> {
+    let (key, version) = (field.path, field.get());
     let number = |text: &str| text.parse().ok().filter(|number: &u16| number.to_string() == text);
     match version.split('.').map(number).collect::<Option<Vec<_>>>().as_deref() {
         Some([0, 7, 1] | [1..=u16::MAX, _, _]) => Ok(version),
-        _ => Err(Problem::of(
-            KEY,
-            format!("{KEY} must be 0.7.1, or 1.0.0 or later, not {version:?}"),
-        )),
+        _ => Err(field.problem(format!("{key} must be 0.7.1, or 1.0.0 or later, not {version:?}"))),
     }
 }
 
-fn connections_max(values: Values<'_>) -> Result<Option<usize>, Problem> {
-    let limit = values.int(MAX_CONNECTIONS).map(usize::try_from).transpose();
-    limit.map_err(|_| {
-        Problem::of(MAX_CONNECTIONS, format!("{MAX_CONNECTIONS} must not be negative"))
-    })
+fn connections_max(field: Int<'_>) -> Result<Option<usize>, Problem> {
+    let limit = field.given().map(usize::try_from).transpose();
+    limit.map_err(|_| field.problem(format!("{} must not be negative", field.path)))
 }
 
 /// Reads and validates the headers. An invalid name or value would make every response fail.
-fn response_headers(values: Values<'_>) -> Result<BTreeMap<String, String>, Problem> {
-    const KEY: &str = "http_api_response_headers";
-    let refused =
-        |name: &str, reason| Err(Problem::of(KEY, reason).below([Step::Member(name.to_owned())]));
-    values
-        .map(KEY)
+fn response_headers(field: Map<'_>) -> Result<BTreeMap<String, String>, Problem> {
+    let key = field.path;
+    let refused = |name: &str, reason: String| {
+        Err(field.problem(reason).below([Step::Member(name.to_owned())]))
+    };
+    field
+        .pairs()
         .map(|(name, value)| {
             let token = |b: u8| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b);
             if name.is_empty() || !name.bytes().all(token) {
-                return refused(name, format!("{KEY}: {name:?} is not a valid header name"));
+                return refused(name, format!("{key}: {name:?} is not a valid header name"));
             }
             if !value.bytes().all(|b| b == b'\t' || (b >= 0x20 && b != 0x7f)) {
-                let reason = format!("{KEY}: the value of {name} is not a valid header value");
+                let reason = format!("{key}: the value of {name} is not a valid header value");
                 return refused(name, reason);
             }
             Ok((name.to_owned(), value.to_owned()))

@@ -4,7 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use super::network::parse_ip;
-use super::values::Values;
+use crate::field::Text;
+use crate::keys::Values;
 use crate::location::Problem;
 
 /// The address of an HTTP or HTTPS listener.
@@ -25,14 +26,21 @@ pub enum ClientAddr {
     Unix(PathBuf),
 }
 
+/// Why a string is not a [`ClientAddr`].
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidAddress {
+    #[error("a unix socket needs a path, as in unix:///run/consul.sock")]
+    NoPath,
+    #[error("Failed to parse IP: {0}")]
+    Ip(String),
+}
+
 impl ClientAddr {
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, InvalidAddress> {
         match text.strip_prefix("unix://") {
-            Some("") => Err("a unix socket needs a path, as in unix:///run/consul.sock".to_owned()),
+            Some("") => Err(InvalidAddress::NoPath),
             Some(path) => Ok(Self::Unix(PathBuf::from(path))),
-            None => {
-                parse_ip(text).map(Self::Ip).ok_or_else(|| format!("Failed to parse IP: {text}"))
-            }
+            None => parse_ip(text).map(Self::Ip).ok_or_else(|| InvalidAddress::Ip(text.to_owned())),
         }
     }
 
@@ -45,7 +53,7 @@ impl ClientAddr {
 }
 
 /// Parses addresses that are separated by white space, and drops repeated ones.
-pub(super) fn parse_list(text: &str) -> Result<Vec<ClientAddr>, String> {
+pub(super) fn parse_list(text: &str) -> Result<Vec<ClientAddr>, InvalidAddress> {
     let mut addresses = Vec::new();
     for word in text.split_whitespace() {
         match ClientAddr::parse(word) {
@@ -61,20 +69,18 @@ pub(super) fn parse_list(text: &str) -> Result<Vec<ClientAddr>, String> {
     Ok(addresses)
 }
 
-/// Returns the listeners of the key `path`, or else of `client_addr`; none without a port.
+/// Returns the listeners of `field`, or else of `client_addr`; none without a port.
 pub(super) fn listeners(
-    values: Values<'_>,
-    path: &'static str,
+    field: Text<'_>,
     client_addr: &[ClientAddr],
     port: Option<u16>,
 ) -> Result<Vec<Listener>, Problem> {
-    let protocol = path.trim_start_matches("addresses.").to_uppercase();
+    let protocol = field.path.trim_start_matches("addresses.").to_uppercase();
     let is_ip = |address: &ClientAddr| matches!(address, ClientAddr::Ip(_));
     let mut addresses = client_addr.to_vec();
-    if let Some(text) = values.text(path) {
-        addresses = parse_list(text).map_err(|error| {
-            Problem::of(path, format!("Invalid {protocol} bind address: {error}"))
-        })?;
+    if let Some(text) = field.given() {
+        addresses = parse_list(text)
+            .map_err(|error| field.problem(format!("Invalid {protocol} bind address: {error}")))?;
     } else if protocol != "HTTP" && addresses.iter().any(is_ip) {
         // Only HTTP is served on unix sockets.
         addresses.retain(is_ip);
@@ -84,18 +90,18 @@ pub(super) fn listeners(
 
 /// Returns the DNS bind addresses, which cannot be unix sockets.
 pub(super) fn dns_listeners(
-    values: Values<'_>,
+    values: &Values<'_>,
     client_addr: &[ClientAddr],
     port: Option<u16>,
 ) -> Result<Vec<SocketAddr>, Problem> {
-    const KEY: &str = "addresses.dns";
     if port.is_none() {
         return Ok(Vec::new());
     }
     let address = |listener| match listener {
         Listener::Tcp(address) => Ok(address),
         Listener::Unix(path) => Err(Problem::of(
-            if values.text(KEY).is_some() { KEY } else { "client_addr" },
+            if values.addresses_dns.is_set() { values.addresses_dns } else { values.client_addr }
+                .path,
             format!(
                 "Invalid DNS bind address: cannot serve DNS on the unix socket {}; set addresses.dns to an IP address, \
                  or disable DNS with a negative ports.dns",
@@ -103,5 +109,5 @@ pub(super) fn dns_listeners(
             ),
         )),
     };
-    listeners(values, KEY, client_addr, port)?.into_iter().map(address).collect()
+    listeners(values.addresses_dns, client_addr, port)?.into_iter().map(address).collect()
 }

@@ -7,71 +7,54 @@ use std::time::Duration;
 use gocompat::GoDuration;
 use serde_json::Value;
 
-use super::NodeConfig;
 use super::network::parse_ip;
-use super::values::Values;
-use crate::location::{InKey as _, Problem};
-use crate::reload::Changes;
+use super::{NodeConfig, Settings};
+use crate::field::{Int, List, Text};
+use crate::keys::Values;
+use crate::location::Problem;
 
 pub(super) fn read(
-    values: Values<'_>,
+    values: &Values<'_>,
     node: &NodeConfig,
     token: &str,
     warnings: &mut Vec<String>,
 ) -> Result<dns::Config, Problem> {
     let default = dns::Config::default();
-    // A zero duration selects the default.
-    let duration = |path, default| {
-        let duration = values.duration(path).filter(|duration| !duration.is_zero());
-        duration.unwrap_or(default)
-    };
-    let udp_answer_limit = match values.int("dns_config.udp_answer_limit").map(usize::try_from) {
-        None => default.udp_answer_limit,
-        Some(Ok(limit)) => limit,
-        Some(Err(_)) => {
-            warnings.push(format!(
-                "dns_config.udp_answer_limit must be greater than zero; {} is used",
-                default.udp_answer_limit
-            ));
-            default.udp_answer_limit
-        }
-    };
-    let domain = domain(values.text("domain").unwrap_or("consul.")).in_key("domain")?;
+    let limit = values.dns_config_udp_answer_limit;
+    let udp_answer_limit = usize::try_from(limit.get()).unwrap_or_else(|_| {
+        let (path, default) = (limit.path, default.udp_answer_limit);
+        warnings.push(format!("{path} must be greater than zero; {default} is used"));
+        default
+    });
+    let domain = domain(values.domain)?;
     Ok(dns::Config {
-        alt_domain: values
-            .text("alt_domain")
-            .map(|text| alt_domain(text, &domain, &node.datacenter))
-            .transpose()
-            .in_key("alt_domain")?,
+        alt_domain: alt_domain(values.alt_domain, &domain, &node.datacenter)?,
         domain,
         soa: soa(values)?,
-        a_record_limit: values
-            .int_in("dns_config.a_record_limit", 0..=u32::MAX)?
-            .map(|limit| limit as usize),
-        shuffle_recursors: shuffle_recursors(values)?,
+        a_record_limit: Some(values.dns_config_a_record_limit.within(0..=u32::MAX)? as usize)
+            .filter(|limit| *limit != 0),
+        shuffle_recursors: shuffle_recursors(values.dns_config_recursor_strategy)?,
         datacenter: node.datacenter.as_str().into(),
         node: node.name.as_str().into(),
         token: token.into(),
-        recursors: values.strings("recursors").map(recursor).collect::<Result<_, _>>()?,
-        recursor_timeout: duration("dns_config.recursor_timeout", default.recursor_timeout),
-        allow_stale: values.boolean("dns_config.allow_stale").unwrap_or(default.allow_stale),
-        max_stale: duration("dns_config.max_stale", default.max_stale),
-        node_ttl: duration("dns_config.node_ttl", default.node_ttl),
+        recursors: recursors(values.recursors)?,
+        recursor_timeout: values.dns_config_recursor_timeout.non_zero().get(),
+        allow_stale: values.dns_config_allow_stale.get(),
+        max_stale: values.dns_config_max_stale.non_zero().get(),
+        node_ttl: values.dns_config_node_ttl.non_zero().get(),
         service_ttl: service_ttl(values),
-        enable_truncate: values.is_true("dns_config.enable_truncate"),
+        enable_truncate: values.dns_config_enable_truncate.get(),
         udp_answer_limit,
-        only_passing: values.is_true("dns_config.only_passing"),
-        disable_compression: values.is_true("dns_config.disable_compression"),
-        translate_wan_addrs: values.is_true("translate_wan_addrs"),
+        only_passing: values.dns_config_only_passing.get(),
+        disable_compression: values.dns_config_disable_compression.get(),
+        translate_wan_addrs: values.translate_wan_addrs.get(),
         ..default
     })
 }
 
-pub(super) fn compare(old: &dns::Config, new: &dns::Config, changes: &mut Changes) {
-    changes.restart_if("domain", old.domain != new.domain);
-    changes.restart_if("alt_domain", old.alt_domain != new.alt_domain);
-    changes.restart_if("recursors", old.recursors != new.recursors);
-    changes.restart_if("translate_wan_addrs", old.translate_wan_addrs != new.translate_wan_addrs);
+/// Whether a key of the group `dns_config` has changed.
+pub(crate) fn group_differs(old: &Settings, new: &Settings) -> bool {
+    let (old, new) = (&old.dns, &new.dns);
     // All fields but these come from `dns_config`, so a new key of that group needs no line here.
     let masked = dns::Config {
         domain: old.domain.clone(),
@@ -83,45 +66,45 @@ pub(super) fn compare(old: &dns::Config, new: &dns::Config, changes: &mut Change
         translate_wan_addrs: old.translate_wan_addrs,
         ..new.clone()
     };
-    changes.restart_if("dns_config", *old != masked);
+    *old != masked
 }
 
-fn soa(values: Values<'_>) -> Result<dns::SoaTimes, Problem> {
-    let default = dns::SoaTimes::default();
-    let seconds = |path| values.int_in(path, 0..=i32::MAX.unsigned_abs());
+fn soa(values: &Values<'_>) -> Result<dns::SoaTimes, Problem> {
+    let seconds = |field: Int<'_>| field.within(0..=i32::MAX.unsigned_abs());
     Ok(dns::SoaTimes {
-        refresh: seconds("dns_config.soa.refresh")?.unwrap_or(default.refresh),
-        retry: seconds("dns_config.soa.retry")?.unwrap_or(default.retry),
-        expire: seconds("dns_config.soa.expire")?.unwrap_or(default.expire),
-        min_ttl: seconds("dns_config.soa.min_ttl")?.unwrap_or(default.min_ttl),
+        refresh: seconds(values.dns_config_soa_refresh)?,
+        retry: seconds(values.dns_config_soa_retry)?,
+        expire: seconds(values.dns_config_soa_expire)?,
+        min_ttl: seconds(values.dns_config_soa_min_ttl)?,
     })
 }
 
-fn shuffle_recursors(values: Values<'_>) -> Result<bool, Problem> {
-    const KEY: &str = "dns_config.recursor_strategy";
-    match values.text(KEY) {
-        None | Some("sequential") => Ok(false),
-        Some("random") => Ok(true),
-        Some(other) => {
-            Err(Problem::of(KEY, format!("{KEY} must be sequential or random, not {other}")))
-        }
+fn shuffle_recursors(strategy: Text<'_>) -> Result<bool, Problem> {
+    match strategy.get() {
+        "sequential" => Ok(false),
+        "random" => Ok(true),
+        other => Err(strategy
+            .problem(format!("{} must be sequential or random, not {other}", strategy.path))),
     }
 }
 
 /// Normalizes the second domain, which must not hide names of the first.
-fn alt_domain(text: &str, first: &str, datacenter: &str) -> Result<String, String> {
-    let second = domain(text)?;
+fn alt_domain(field: Text<'_>, first: &str, datacenter: &str) -> Result<Option<String>, Problem> {
+    let Some(text) = field.given() else { return Ok(None) };
+    let second = domain(field)?;
     let hides = |label| format!(".{second}").ends_with(&format!(".{label}.{first}"));
     if ["service", "node", "query", "addr", datacenter].into_iter().any(hides) {
-        return Err(format!("alt_domain {text} would hide names of the domain {first}"));
+        return Err(
+            field.problem(format!("alt_domain {text} would hide names of the domain {first}"))
+        );
     }
-    Ok(second)
+    Ok(Some(second))
 }
 
-fn service_ttl(values: Values<'_>) -> BTreeMap<String, Duration> {
+fn service_ttl(values: &Values<'_>) -> BTreeMap<String, Duration> {
     let ttl = |text| GoDuration::parse(text).map_or(Duration::ZERO, GoDuration::to_std);
     let mut service_ttl = BTreeMap::new();
-    for (name, text) in values.map("dns_config.service_ttl") {
+    for (name, text) in values.dns_config_service_ttl.pairs() {
         let lower = name.to_lowercase();
         // DNS names are case-insensitive. Of several spellings the lower-case one wins, as the original looks up that one.
         if lower == name {
@@ -134,26 +117,30 @@ fn service_ttl(values: Values<'_>) -> BTreeMap<String, Duration> {
 }
 
 /// Normalizes a domain to lower case with a trailing dot. The original accepts invalid domains and then resolves nothing.
-fn domain(text: &str) -> Result<String, String> {
+fn domain(field: Text<'_>) -> Result<String, Problem> {
     const LABEL_MAX: usize = 63;
     const NAME_MAX: usize = 253;
+    let text = field.get();
     let labels = text.strip_suffix('.').unwrap_or(text);
     let is_valid = |label: &str| !label.is_empty() && label.len() <= LABEL_MAX;
     if labels.len() > NAME_MAX || !labels.split('.').all(is_valid) {
-        return Err(format!("Invalid domain: {text}"));
+        return Err(field.problem(format!("Invalid domain: {text}")));
     }
     Ok(format!("{}.", labels.to_lowercase()))
 }
 
-/// Parses the address of an upstream name server. The port defaults to 53.
-fn recursor(text: &str) -> Result<SocketAddr, Problem> {
+/// Parses the addresses of upstream name servers. The port defaults to 53.
+fn recursors(list: List<'_>) -> Result<Vec<SocketAddr>, Problem> {
     const PORT: u16 = 53;
-    let without_port = parse_ip(text).map(|ip| SocketAddr::new(ip, PORT));
-    without_port
-        .or_else(|| text.parse().ok())
-        .filter(|address| address.port() != 0 && !address.ip().is_unspecified())
-        .ok_or_else(|| {
-            let problem = Problem::from(format!("Invalid recursor address: {text}"));
-            problem.in_element("recursors", &Value::from(text))
-        })
+    let parse = |text: &str| {
+        let without_port = parse_ip(text).map(|ip| SocketAddr::new(ip, PORT));
+        without_port
+            .or_else(|| text.parse().ok())
+            .filter(|address| address.port() != 0 && !address.ip().is_unspecified())
+            .ok_or_else(|| {
+                let problem = Problem::from(format!("Invalid recursor address: {text}"));
+                problem.in_element(list.path, &Value::from(text))
+            })
+    };
+    list.strings().map(parse).collect()
 }

@@ -9,12 +9,12 @@ use agent::join::{JoinAddress, Retry};
 use gossip::Timing;
 use serde_json::Value;
 
-use super::gossip_timing;
-use super::network::{NetworkConfig, host_port, parse_ip};
-use super::values::Values;
-use crate::keys;
-use crate::location::{InKey as _, Problem};
-use crate::reload::Changes;
+use super::gossip_timing::{self, TimingKeys};
+use super::network::{NetworkConfig, host_port, ip};
+use crate::field::{self, Int, List, Text};
+use crate::keys::Values;
+
+use crate::location::Problem;
 
 /// The settings of gossip and of joining a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,16 +62,22 @@ pub struct Pool {
 #[derive(Clone, PartialEq, Eq)]
 pub struct EncryptKey(String);
 
+/// Why a string is not an [`EncryptKey`].
+#[derive(Debug, thiserror::Error)]
+enum InvalidKey {
+    #[error("Invalid encryption key: it is not base64")]
+    Encoding,
+    #[error("Failed to configure keyring: Invalid key: key size must be 16, 24 or 32 bytes")]
+    Size,
+}
+
 impl EncryptKey {
-    fn parse(text: &str) -> Result<Self, String> {
-        let bytes = base64_simd::STANDARD
-            .decode_to_vec(text)
-            .map_err(|_| "Invalid encryption key: it is not base64".to_owned())?;
+    fn parse(text: &str) -> Result<Self, InvalidKey> {
+        let bytes = base64_simd::STANDARD.decode_to_vec(text).map_err(|_| InvalidKey::Encoding)?;
         if matches!(bytes.len(), 16 | 24 | 32) {
             Ok(Self(text.to_owned()))
         } else {
-            Err("Failed to configure keyring: Invalid key: key size must be 16, 24 or 32 bytes"
-                .to_owned())
+            Err(InvalidKey::Size)
         }
     }
 
@@ -88,206 +94,144 @@ impl fmt::Debug for EncryptKey {
     }
 }
 
-pub(super) fn read(values: Values<'_>, network: &NetworkConfig) -> Result<GossipConfig, Problem> {
+pub(super) fn read(values: &Values<'_>, network: &NetworkConfig) -> Result<GossipConfig, Problem> {
     let NetworkConfig { bind_addr, advertise_addr, advertise_addr_wan, ports, .. } = *network;
-    let pool = |keys: &PoolKeys, advertise, port| pool(values, keys, bind_addr, advertise, port);
-    if ports.serf_wan == 0 && joins_wan(values) {
-        return Err(Problem::of(
-            WAN.port,
-            "ports.serf_wan cannot be disabled with start_join_wan or retry_join_wan",
-        ));
+    let (lan, wan) = (PoolKeys::lan(values), PoolKeys::wan(values));
+    let joins_wan = wan.start_join.strings().chain(wan.retry_join.strings()).next().is_some();
+    if ports.serf_wan == 0 && joins_wan {
+        let why = "ports.serf_wan cannot be disabled with start_join_wan or retry_join_wan";
+        return Err(values.ports_serf_wan.problem(why));
     }
     Ok(GossipConfig {
-        lan: pool(&LAN, advertise_addr, ports.serf_lan)?,
-        wan: pool(&WAN, advertise_addr_wan, ports.serf_wan)?,
-        requires_wan: requires_wan(values),
+        lan: pool(&lan, bind_addr, advertise_addr, ports.serf_lan)?,
+        wan: pool(&wan, bind_addr, advertise_addr_wan, ports.serf_wan)?,
+        requires_wan: joins_wan
+            || values.ports_serf_wan.is_set()
+            || wan.bind.or(wan.advertise).or(values.advertise_addr_wan).is_set(),
         discovery: discovery(values)?,
-        rejoin_after_leave: values.is_true("rejoin_after_leave"),
-        encrypt: values.text("encrypt").map(EncryptKey::parse).transpose().in_key("encrypt")?,
-        disable_keyring_file: values.is_true("disable_keyring_file"),
-        disable_coordinates: values.is_true("disable_coordinates"),
+        rejoin_after_leave: values.rejoin_after_leave.get(),
+        encrypt: values.encrypt.parse(EncryptKey::parse)?,
+        disable_keyring_file: values.disable_keyring_file.get(),
+        disable_coordinates: values.disable_coordinates.get(),
     })
 }
 
-fn requires_wan(values: Values<'_>) -> bool {
-    values.int(WAN.port).is_some()
-        || [WAN.bind, WAN.advertise, WAN.advertise_ip].iter().any(|key| values.text(key).is_some())
-        || joins_wan(values)
-}
-
-fn joins_wan(values: Values<'_>) -> bool {
-    [WAN.start_join, WAN.retry_join].iter().any(|key| values.strings(key).next().is_some())
-}
-
-pub(super) fn compare(old: &GossipConfig, new: &GossipConfig, changes: &mut Changes) {
-    compare_pool(&LAN, &old.lan, &new.lan, changes);
-    compare_pool(&WAN, &old.wan, &new.wan, changes);
-    changes.restart_if("retry_join_ec2 or retry_join_gce", old.discovery != new.discovery);
-    changes.restart_if("rejoin_after_leave", old.rejoin_after_leave != new.rejoin_after_leave);
-    changes
-        .restart_if("disable_keyring_file", old.disable_keyring_file != new.disable_keyring_file);
-    changes.restart_if("encrypt", old.encrypt != new.encrypt);
-    changes.restart_if("disable_coordinates", old.disable_coordinates != new.disable_coordinates);
-}
-
-fn compare_pool(keys: &PoolKeys, old: &Pool, new: &Pool, changes: &mut Changes) {
-    changes.restart_if(keys.start_join, old.start_join != new.start_join);
-    changes.restart_if(
-        keys.retry_join,
-        old.retry_join != new.retry_join || old.providers != new.providers,
-    );
-    changes.restart_if(keys.timing, old.timing != new.timing);
-    changes.restart_if(keys.retry_interval, old.retry.interval != new.retry.interval);
-    changes.restart_if(keys.retry_max, old.retry.retries_max != new.retry.retries_max);
-    changes.restart_if(keys.reconnect_timeout, old.reconnect_timeout != new.reconnect_timeout);
-    changes.restart_if_derived(keys.bind, old.bind != new.bind, &["bind_addr", keys.port]);
-    changes.restart_if_derived(
-        keys.advertise,
-        old.advertise != new.advertise,
-        &["bind_addr", "advertise_addr", keys.advertise_ip, keys.port],
-    );
-}
-
 /// The configuration keys of one pool.
-struct PoolKeys {
-    timing: &'static str,
-    default_timing: Timing,
-    bind: &'static str,
-    port: &'static str,
-    advertise_ip: &'static str,
-    advertise: &'static str,
-    start_join: &'static str,
-    retry_join: &'static str,
-    retry_interval: &'static str,
-    retry_max: &'static str,
-    reconnect_timeout: &'static str,
+struct PoolKeys<'a> {
+    timing: TimingKeys,
+    bind: Text<'a>,
+    advertise: Text<'a>,
+    start_join: List<'a>,
+    retry_join: List<'a>,
+    retry_interval: field::Duration<'a>,
+    retry_max: Int<'a>,
+    reconnect_timeout: field::Duration<'a>,
     /// The name of `reconnect_timeout` in the original's error message.
     reconnect_timeout_label: &'static str,
 }
 
-const LAN: PoolKeys = PoolKeys {
-    timing: "gossip_lan",
-    default_timing: Timing::lan(),
-    bind: "serf_lan_bind",
-    port: "ports.serf_lan",
-    advertise_ip: "advertise_addr",
-    advertise: "advertise_addrs.serf_lan",
-    start_join: "start_join",
-    retry_join: "retry_join",
-    retry_interval: "retry_interval",
-    retry_max: "retry_max",
-    reconnect_timeout: "reconnect_timeout",
-    reconnect_timeout_label: "ReconnectTimeoutLan",
-};
+impl<'a> PoolKeys<'a> {
+    fn lan(values: &Values<'a>) -> Self {
+        Self {
+            timing: TimingKeys::lan(values),
+            bind: values.serf_lan_bind,
+            advertise: values.advertise_addrs_serf_lan,
+            start_join: values.start_join,
+            retry_join: values.retry_join,
+            retry_interval: values.retry_interval,
+            retry_max: values.retry_max,
+            reconnect_timeout: values.reconnect_timeout,
+            reconnect_timeout_label: "ReconnectTimeoutLan",
+        }
+    }
 
-const WAN: PoolKeys = PoolKeys {
-    timing: "gossip_wan",
-    default_timing: Timing::wan(),
-    bind: "serf_wan_bind",
-    port: "ports.serf_wan",
-    advertise_ip: "advertise_addr_wan",
-    advertise: "advertise_addrs.serf_wan",
-    start_join: "start_join_wan",
-    retry_join: "retry_join_wan",
-    retry_interval: "retry_interval_wan",
-    retry_max: "retry_max_wan",
-    reconnect_timeout: "reconnect_timeout_wan",
-    reconnect_timeout_label: "ReconnectTimeoutWan",
-};
+    fn wan(values: &Values<'a>) -> Self {
+        Self {
+            timing: TimingKeys::wan(values),
+            bind: values.serf_wan_bind,
+            advertise: values.advertise_addrs_serf_wan,
+            start_join: values.start_join_wan,
+            retry_join: values.retry_join_wan,
+            retry_interval: values.retry_interval_wan,
+            retry_max: values.retry_max_wan,
+            reconnect_timeout: values.reconnect_timeout_wan,
+            reconnect_timeout_label: "ReconnectTimeoutWan",
+        }
+    }
+}
 
-fn pool(
-    values: Values<'_>,
-    keys: &PoolKeys,
-    bind: IpAddr,
-    advertise: IpAddr,
-    port: u16,
-) -> Result<Pool, Problem> {
-    const HOUR: Duration = Duration::from_secs(3600);
-    let bind = match values.text(keys.bind) {
-        Some(text) => parse_ip(text)
-            .ok_or_else(|| format!("Failed to parse {}: {text}", keys.bind))
-            .in_key(keys.bind)?,
-        None => bind,
-    };
-    let advertise = match values.text(keys.advertise) {
-        Some(text) => host_port(keys.advertise, text)?,
-        None => SocketAddr::new(advertise, port),
-    };
-    let address = |path, text| join_address(path, text, port);
-    let addresses = |path| -> Result<Vec<JoinAddress>, Problem> {
-        let is_address =
-            |text: &&str| path == keys.start_join || !discover::Config::is_provider_string(text);
-        values.strings(path).filter(is_address).map(|text| address(path, text)).collect()
-    };
+fn pool(keys: &PoolKeys<'_>, bind: IpAddr, advertise: IpAddr, port: u16) -> Result<Pool, Problem> {
+    let bind = ip(keys.bind, keys.bind.path)?.unwrap_or(bind);
+    let advertise = host_port(keys.advertise)?.unwrap_or(SocketAddr::new(advertise, port));
+    let start_join = keys.start_join.strings().map(|it| join_address(keys.start_join, it, port));
+    let start_join = start_join.collect::<Result<Vec<_>, _>>()?;
     // The original exits if it can join none of these. A list of only blank addresses is therefore an error; otherwise
     // the agent could start a cluster of its own.
-    let start_join = addresses(keys.start_join)?;
-    if start_join.is_empty() && !values.list(keys.start_join).is_empty() {
-        address(keys.start_join, "")?;
+    if start_join.is_empty() && !keys.start_join.get().is_empty() {
+        join_address(keys.start_join, "", port)?;
     }
-    let duration = |path| values.duration(path).filter(|duration| !duration.is_zero());
-    let reconnect_timeout = duration(keys.reconnect_timeout).unwrap_or(72 * HOUR);
-    if reconnect_timeout < 8 * HOUR {
-        return Err(Problem::of(
-            keys.reconnect_timeout,
-            format!("{} must be >= 8h0m0s", keys.reconnect_timeout_label),
-        ));
+    let reconnect_timeout = keys.reconnect_timeout.non_zero().get();
+    if reconnect_timeout < Duration::from_secs(8 * 3600) {
+        let why = format!("{} must be >= 8h0m0s", keys.reconnect_timeout_label);
+        return Err(keys.reconnect_timeout.problem(why));
     }
-    let retries_max = match values.int(keys.retry_max) {
-        None => None,
-        Some(count) => Some(
-            u32::try_from(count)
-                .map_err(|_| {
-                    format!("{}: {count} is not a valid number of retries", keys.retry_max)
-                })
-                .in_key(keys.retry_max)?,
-        ),
-    };
+    let retries_max = keys.retry_max.given().map(u32::try_from).transpose().map_err(|_| {
+        let (path, count) = (keys.retry_max.path, keys.retry_max.get());
+        keys.retry_max.problem(format!("{path}: {count} is not a valid number of retries"))
+    })?;
+    let retry_join =
+        keys.retry_join.strings().filter(|it| !discover::Config::is_provider_string(it));
+    let retry_join = retry_join.map(|text| join_address(keys.retry_join, text, port));
     Ok(Pool {
         bind: SocketAddr::new(bind, port),
         advertise,
         start_join,
-        retry_join: addresses(keys.retry_join)?,
-        providers: providers(values, keys.retry_join)?,
-        timing: gossip_timing::read(values, keys.timing, keys.default_timing)?,
-        retry: Retry {
-            interval: duration(keys.retry_interval).unwrap_or(Retry::default().interval),
-            retries_max,
-        },
+        retry_join: retry_join.collect::<Result<_, _>>()?,
+        providers: providers(keys.retry_join)?,
+        timing: gossip_timing::read(&keys.timing)?,
+        retry: Retry { interval: keys.retry_interval.non_zero().get(), retries_max },
         reconnect_timeout,
     })
 }
 
 /// Parses a join address. A provider string may contain secrets, so the error omits it.
-fn join_address(path: &'static str, text: &str, port: u16) -> Result<JoinAddress, Problem> {
+fn join_address(list: List<'_>, text: &str, port: u16) -> Result<JoinAddress, Problem> {
     if discover::Config::is_provider_string(text) {
         return Err(invalid_target(
-            path,
+            list,
             text,
             "only retry_join and retry_join_wan take provider strings",
         ));
     }
-    JoinAddress::parse(text, port).map_err(|reason| invalid_target(path, text, &reason.to_string()))
+    JoinAddress::parse(text, port).map_err(|reason| invalid_target(list, text, reason))
 }
 
-fn providers(values: Values<'_>, path: &'static str) -> Result<Vec<discover::Config>, Problem> {
+fn providers(list: List<'_>) -> Result<Vec<discover::Config>, Problem> {
     let parse = |text| {
         discover::Config::from_provider_string(text)
-            .map_err(|reason| invalid_target(path, text, &reason.to_string()))
+            .map_err(|reason| invalid_target(list, text, reason))
     };
-    values
-        .strings(path)
-        .filter(|text| discover::Config::is_provider_string(text))
-        .map(parse)
-        .collect()
+    list.strings().filter(|text| discover::Config::is_provider_string(text)).map(parse).collect()
 }
 
-fn invalid_target(path: &'static str, text: &str, reason: &str) -> Problem {
-    Problem::from(format!("{path}: {reason}")).in_element(path, &Value::from(text))
+fn invalid_target(list: List<'_>, text: &str, reason: impl fmt::Display) -> Problem {
+    Problem::from(format!("{}: {reason}", list.path)).in_element(list.path, &Value::from(text))
 }
 
 /// Reads the cloud discovery settings, if any.
-fn discovery(values: Values<'_>) -> Result<Option<discover::Config>, Problem> {
+fn discovery(values: &Values<'_>) -> Result<Option<discover::Config>, Problem> {
+    let fields = [
+        values.retry_join_ec2_region,
+        values.retry_join_ec2_tag_key,
+        values.retry_join_ec2_tag_value,
+        values.retry_join_ec2_addr_type,
+        values.retry_join_ec2_access_key_id,
+        values.retry_join_ec2_secret_access_key,
+        values.retry_join_gce_project_name,
+        values.retry_join_gce_zone_pattern,
+        values.retry_join_gce_tag_value,
+        values.retry_join_gce_credentials_file,
+    ];
     let mut chosen = None;
     for provider in discover::PROVIDERS {
         let group = format!("retry_join_{}.", provider.name);
@@ -296,9 +240,10 @@ fn discovery(values: Values<'_>) -> Result<Option<discover::Config>, Problem> {
             .options
             .iter()
             .filter_map(|option| {
-                let key = keys::find(&format!("{group}{option}"))?.path;
-                let text = values.text(key)?;
-                first_key.get_or_insert(key);
+                let field =
+                    fields.iter().find(|it| it.path.strip_prefix(&group) == Some(*option))?;
+                let text = field.given()?;
+                first_key.get_or_insert(field.path);
                 Some((*option, text))
             })
             .collect();

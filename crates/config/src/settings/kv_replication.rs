@@ -4,15 +4,43 @@ use model::{KvSource, Text};
 use serde_json::Value;
 use server::KvReplication;
 
-use super::node::datacenter_name;
+use super::node::{InvalidDatacenter, datacenter_name};
+use crate::keys;
 use crate::location::Problem;
 
-const KEY: &str = "kv_replication";
+const KEY: &str = keys::known("kv_replication");
 
 const FIELDS: [&str; 5] = ["source_datacenter", "prefix", "target_prefix", "exclude", "token"];
 
 /// The most replications, and the most exclusions of one.
 const LIST_MAX: usize = 256;
+
+/// Why an element is not a valid replication.
+#[derive(Debug, thiserror::Error)]
+enum Invalid {
+    #[error("more than {LIST_MAX} entries; use shorter prefixes")]
+    TooMany,
+    #[error("unknown field {:?}; expected {}", .0, FIELDS.join(", "))]
+    UnknownField(String),
+    #[error("{0} must be a string")]
+    NotAString(&'static str),
+    #[error("source_datacenter is missing")]
+    NoSource,
+    #[error(transparent)]
+    Source(#[from] InvalidDatacenter),
+    #[error("source_datacenter is this datacenter, {0}; set it on the target's servers")]
+    OwnDatacenter(String),
+    #[error("prefix is missing; use \"\" for all keys")]
+    NoPrefix,
+    #[error("{0} must not begin with a slash")]
+    LeadingSlash(&'static str),
+    #[error("the target prefixes {0:?} and {1:?} overlap; a key can have only one source")]
+    Overlap(String, String),
+    #[error("exclude must be a list of at most {LIST_MAX} strings")]
+    Exclusions,
+    #[error("exclude has {0}; expected a longer prefix that begins with {1:?}")]
+    Exclusion(Value, String),
+}
 
 /// Decodes the replications of an agent in `datacenter`.
 pub(super) fn read(
@@ -32,29 +60,24 @@ pub(super) fn read(
     Ok(all)
 }
 
-fn decode(value: &Value, own: &str, earlier: &[KvReplication]) -> Result<KvReplication, String> {
+fn decode(value: &Value, own: &str, earlier: &[KvReplication]) -> Result<KvReplication, Invalid> {
     if earlier.len() >= LIST_MAX {
-        return Err(format!("more than {LIST_MAX} entries; use shorter prefixes"));
+        return Err(Invalid::TooMany);
     }
     let mut names = value.as_object().into_iter().flat_map(|fields| fields.keys());
     if let Some(name) = names.find(|name| !FIELDS.contains(&name.as_str())) {
-        return Err(format!("unknown field {name:?}; expected {}", FIELDS.join(", ")));
+        return Err(Invalid::UnknownField(name.clone()));
     }
     let source = text(value, "source_datacenter")?.filter(|name| !name.is_empty());
-    let source =
-        datacenter_name(source.ok_or("source_datacenter is missing")?, "source_datacenter")?;
+    let source = datacenter_name(source.ok_or(Invalid::NoSource)?, "source_datacenter")?;
     if source == own {
-        return Err(format!(
-            "source_datacenter is this datacenter, {own}; set it on the target's servers"
-        ));
+        return Err(Invalid::OwnDatacenter(source));
     }
-    let prefix = key_prefix(value, "prefix")?.ok_or("prefix is missing; use \"\" for all keys")?;
+    let prefix = key_prefix(value, "prefix")?.ok_or(Invalid::NoPrefix)?;
     let target = key_prefix(value, "target_prefix")?.unwrap_or(prefix);
     let mut others = earlier.iter().map(|other| other.target_prefix.to_string());
     if let Some(other) = others.find(|it| it.starts_with(target) || target.starts_with(it)) {
-        return Err(format!(
-            "the target prefixes {other:?} and {target:?} overlap; a key can have only one source"
-        ));
+        return Err(Invalid::Overlap(other, target.to_owned()));
     }
     let exclude = exclusions(&value["exclude"], prefix)?;
     Ok(KvReplication {
@@ -64,35 +87,31 @@ fn decode(value: &Value, own: &str, earlier: &[KvReplication]) -> Result<KvRepli
     })
 }
 
-fn text<'a>(object: &'a Value, name: &str) -> Result<Option<&'a str>, String> {
+fn text<'a>(object: &'a Value, name: &'static str) -> Result<Option<&'a str>, Invalid> {
     match &object[name] {
         Value::Null => Ok(None),
         Value::String(text) => Ok(Some(text)),
-        _ => Err(format!("{name} must be a string")),
+        _ => Err(Invalid::NotAString(name)),
     }
 }
 
-fn key_prefix<'a>(object: &'a Value, name: &str) -> Result<Option<&'a str>, String> {
+fn key_prefix<'a>(object: &'a Value, name: &'static str) -> Result<Option<&'a str>, Invalid> {
     match text(object, name)? {
-        Some(prefix) if prefix.starts_with('/') => {
-            Err(format!("{name} must not begin with a slash"))
-        }
+        Some(prefix) if prefix.starts_with('/') => Err(Invalid::LeadingSlash(name)),
         prefix => Ok(prefix),
     }
 }
 
 /// Decodes the exclusions. They are sorted, so that their order in a server's files doesn't invalidate the cursor.
-fn exclusions(value: &Value, prefix: &str) -> Result<Vec<Text>, String> {
+fn exclusions(value: &Value, prefix: &str) -> Result<Vec<Text>, Invalid> {
     let list = match value {
         Value::Null => return Ok(Vec::new()),
         Value::Array(list) if list.len() <= LIST_MAX => list,
-        _ => return Err(format!("exclude must be a list of at most {LIST_MAX} strings")),
+        _ => return Err(Invalid::Exclusions),
     };
     let decode = |item: &Value| match item.as_str() {
         Some(text) if text.starts_with(prefix) && text != prefix => Ok(Text::from(text)),
-        _ => {
-            Err(format!("exclude has {item}; expected a longer prefix that begins with {prefix:?}"))
-        }
+        _ => Err(Invalid::Exclusion(item.clone(), prefix.to_owned())),
     };
     let mut exclusions = list.iter().map(decode).collect::<Result<Vec<_>, _>>()?;
     exclusions.sort();
@@ -137,7 +156,7 @@ mod tests {
             ("exclude", json!(["secret/"]), "begins with \"app/\""),
             ("token", json!(7), "token must be a string"),
         ] {
-            let error = decode(&with(name, value), "dc2", &earlier).unwrap_err();
+            let error = decode(&with(name, value), "dc2", &earlier).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

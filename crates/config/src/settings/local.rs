@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use agent::Definitions;
-use agent::checks::OUTPUT_BYTES_DEFAULT;
 
-use super::values::Values;
 use crate::definitions;
+use crate::keys::Values;
 use crate::location::Problem;
-use crate::reload::{Changes, Live};
 
 /// The largest `check_output_max_size`. Every server keeps every output in memory.
 const OUTPUT_BYTES_MAX: u32 = 512 << 10;
@@ -37,55 +35,30 @@ pub struct LocalConfig {
     pub follow_redirects: bool,
 }
 
-pub(super) fn read(values: Values<'_>, warnings: &mut Vec<String>) -> Result<LocalConfig, Problem> {
+pub(super) fn read(
+    values: &Values<'_>,
+    warnings: &mut Vec<String>,
+) -> Result<LocalConfig, Problem> {
     let definitions = Definitions {
-        services: definitions::services(values.list("services"), warnings)?,
-        checks: definitions::checks(values.list("checks"))?,
+        services: definitions::services(values.services.get(), warnings)?,
+        checks: definitions::checks(values.checks.get())?,
     };
-    let runs_file_scripts = values.boolean("enable_local_script_checks").unwrap_or(true);
+    let runs_file_scripts = values.enable_local_script_checks.given().unwrap_or(true);
     Ok(LocalConfig {
         definitions,
         check_output_max_size: values
-            .size_limit("check_output_max_size", OUTPUT_BYTES_MAX, warnings)?
-            .unwrap_or(OUTPUT_BYTES_DEFAULT),
-        check_update_interval: values
-            .duration("check_update_interval")
-            .unwrap_or(Duration::from_secs(5 * 60)),
+            .check_output_max_size
+            .size_limit(OUTPUT_BYTES_MAX, warnings)?,
+        check_update_interval: values.check_update_interval.get(),
         enable_script_checks: values
-            .boolean("enable_script_checks")
+            .enable_script_checks
+            .given()
             .or((!runs_file_scripts).then_some(false)),
         runs_file_scripts,
-        acls_enable_scripts: !values.is_true("acl.enabled")
-            && !values.is_true("enable_local_script_checks"),
+        acls_enable_scripts: !values.acl_enabled.get() && !values.enable_local_script_checks.get(),
         // The original enables this by default, which has been exploited to take over hosts.
-        remote_exec: !values.boolean("disable_remote_exec").unwrap_or(true),
-        enable_link_local_checks: values.is_true("enable_link_local_checks"),
-        follow_redirects: values.is_true("follow_redirects"),
+        remote_exec: !values.disable_remote_exec.get(),
+        enable_link_local_checks: values.enable_link_local_checks.get(),
+        follow_redirects: values.follow_redirects.get(),
     })
-}
-
-pub(super) fn compare(old: &LocalConfig, new: &LocalConfig, changes: &mut Changes) {
-    changes.live_if(Live::Definitions, old.definitions != new.definitions);
-    changes.restart_if(
-        "check_update_interval",
-        old.check_update_interval != new.check_update_interval,
-    );
-    changes
-        .restart_if("enable_script_checks", old.enable_script_checks != new.enable_script_checks);
-    changes.restart_if_derived(
-        "enable_local_script_checks",
-        (old.acls_enable_scripts, old.runs_file_scripts)
-            != (new.acls_enable_scripts, new.runs_file_scripts),
-        &["acl_datacenter"],
-    );
-    changes.restart_if("disable_remote_exec", old.remote_exec != new.remote_exec);
-    changes.restart_if(
-        "enable_link_local_checks",
-        old.enable_link_local_checks != new.enable_link_local_checks,
-    );
-    changes.restart_if(
-        "check_output_max_size",
-        old.check_output_max_size != new.check_output_max_size,
-    );
-    changes.restart_if("follow_redirects", old.follow_redirects != new.follow_redirects);
 }

@@ -7,9 +7,9 @@ use serde_json::Value;
 
 use super::client_addresses::{self, ClientAddr, Listener};
 use super::tls;
-use super::values::Values;
-use crate::location::{InKey as _, Problem};
-use crate::reload::Changes;
+use crate::field::{Int, Text};
+use crate::keys::Values;
+use crate::location::Problem;
 use crate::{Document, Host, host, keys};
 
 /// The addresses that the agent listens on and advertises.
@@ -68,25 +68,22 @@ pub struct UnixSockets {
 }
 
 pub(super) fn read(
-    values: Values<'_>,
+    values: &Values<'_>,
     dev: bool,
     host: &Host,
     warnings: &mut Vec<String>,
 ) -> Result<NetworkConfig, Problem> {
     let mut ports = ports(values)?;
     let (bind_addr, advertise_addr, advertise_addr_wan) = addresses(values, dev, host)?;
-    let client_addr = client_addresses::parse_list(
-        values.text("client_addr").unwrap_or("127.0.0.1"),
-    )
-    .map_err(|error| Problem::of("client_addr", format!("Invalid client address: {error}")))?;
-    let listeners = |path, port| client_addresses::listeners(values, path, &client_addr, port);
-    let http = listeners("addresses.http", ports.http)?;
-    let mut https = listeners("addresses.https", ports.https)?;
+    let client_addr = client_addresses::parse_list(values.client_addr.get())
+        .map_err(|error| values.client_addr.problem(format!("Invalid client address: {error}")))?;
+    let listeners = |field, port| client_addresses::listeners(field, &client_addr, port);
+    let http = listeners(values.addresses_http, ports.http)?;
+    let mut https = listeners(values.addresses_https, ports.https)?;
     endpoints_unique(values, ports)?;
     // Different strings can denote the same address.
     if http.iter().any(|listener| https.contains(listener)) {
-        return Err(Problem::of(
-            "ports.https",
+        return Err(values.ports_https.problem(
             "All listening endpoints must be unique: HTTPS address already configured for HTTP",
         ));
     }
@@ -105,10 +102,8 @@ pub(super) fn read(
         bind_addr,
         advertise_addr,
         advertise_addr_wan,
-        rpc_advertise: match values.text("advertise_addrs.rpc") {
-            Some(text) => host_port("advertise_addrs.rpc", text)?,
-            None => SocketAddr::new(advertise_addr, ports.server),
-        },
+        rpc_advertise: host_port(values.advertise_addrs_rpc)?
+            .unwrap_or(SocketAddr::new(advertise_addr, ports.server)),
         client_addr,
         http,
         https,
@@ -117,118 +112,90 @@ pub(super) fn read(
     })
 }
 
-pub(super) fn compare(old: &NetworkConfig, new: &NetworkConfig, changes: &mut Changes) {
-    changes.restart_if("bind_addr", old.bind_addr != new.bind_addr);
-    changes.restart_if("client_addr", old.client_addr != new.client_addr);
-    changes.restart_if("tagged_addresses", old.tagged_addresses != new.tagged_addresses);
-    changes.restart_if("unix_sockets", old.unix_sockets != new.unix_sockets);
-    changes.restart_if("ports.dns", old.ports.dns != new.ports.dns);
-    changes.restart_if("ports.http", old.ports.http != new.ports.http);
-    changes.restart_if("ports.https", old.ports.https != new.ports.https);
-    changes.restart_if("ports.serf_lan", old.ports.serf_lan != new.ports.serf_lan);
-    changes.restart_if("ports.serf_wan", old.ports.serf_wan != new.ports.serf_wan);
-    changes.restart_if("ports.server", old.ports.server != new.ports.server);
-    changes.restart_if_derived(
-        "advertise_addr",
-        old.advertise_addr != new.advertise_addr,
-        &["bind_addr"],
-    );
-    changes.restart_if_derived("addresses.dns", old.dns != new.dns, &["client_addr", "ports.dns"]);
-    changes.restart_if_derived(
-        "addresses.http",
-        old.http != new.http,
-        &["client_addr", "ports.http"],
-    );
-    changes.restart_if_derived(
-        "addresses.https",
-        old.https != new.https,
-        &["client_addr", "ports.https"],
-    );
-    changes.restart_if_derived(
-        "advertise_addrs.rpc",
-        old.rpc_advertise != new.rpc_advertise,
-        &["bind_addr", "advertise_addr", "ports.server"],
-    );
-    changes.restart_if_derived(
-        "advertise_addr_wan",
-        old.advertise_addr_wan != new.advertise_addr_wan,
-        &["bind_addr", "advertise_addr"],
-    );
-}
-
 /// Returns a copy of the document with address templates, such as `{{ GetPrivateIP }}`, resolved for this host.
 pub(super) fn resolve_templates(document: &Document, host: &Host) -> Result<Document, Problem> {
-    const SINGLE: [&str; 5] =
-        ["advertise_addr", "advertise_addr_wan", "bind_addr", "serf_lan_bind", "serf_wan_bind"];
-    const SEVERAL: [&str; 4] =
-        ["addresses.dns", "addresses.http", "addresses.https", "client_addr"];
-    const LISTS: [&str; 5] =
-        ["recursors", "retry_join", "retry_join_wan", "start_join", "start_join_wan"];
-    let (values, mut resolved) = (Values(document), document.clone());
-    for path in SINGLE.into_iter().chain(SEVERAL).chain(TAGGED.map(|(path, ..)| path)) {
-        if let Some(text) = values.text(path) {
-            let resolve = if SEVERAL.contains(&path) { Host::resolve_all } else { Host::resolve };
-            resolved.insert(path, Value::from(resolve(host, text).in_key(path)?));
+    let (values, mut resolved) = (Values::new(&[document]), document.clone());
+    let single = [
+        values.advertise_addr,
+        values.advertise_addr_wan,
+        values.bind_addr,
+        values.serf_lan_bind,
+        values.serf_wan_bind,
+    ];
+    let several =
+        [values.addresses_dns, values.addresses_http, values.addresses_https, values.client_addr];
+    for field in single.into_iter().chain(several).chain(tagged(&values).map(|(field, ..)| field)) {
+        let has_several = several.iter().any(|it| it.path == field.path);
+        let resolve = if has_several { Host::resolve_all } else { Host::resolve };
+        if let Some(text) = field.parse(|text| resolve(host, text))? {
+            resolved.insert(field.path, Value::from(text));
         }
     }
-    for path in LISTS {
+    let lists = [
+        values.recursors,
+        values.retry_join,
+        values.retry_join_wan,
+        values.start_join,
+        values.start_join_wan,
+    ];
+    for field in lists {
         let mut list = Vec::new();
-        for element in values.list(path) {
+        for element in field.get() {
             // An error would quote the secrets of a provider string.
             match element.as_str().filter(|text| text.contains("{{") && !text.contains("provider="))
             {
                 Some(text) => list.extend(
-                    host.resolve_all(text).in_key(path)?.split_whitespace().map(Value::from),
+                    host.resolve_all(text)
+                        .map_err(|why| field.problem(why))?
+                        .split_whitespace()
+                        .map(Value::from),
                 ),
                 None => list.push(element.clone()),
             }
         }
-        resolved.insert(path, Value::Array(list));
+        resolved.insert(field.path, Value::Array(list));
     }
     Ok(resolved)
 }
 
-fn ports(values: Values<'_>) -> Result<Ports, Problem> {
-    let port = |path: &'static str, default: i64| {
-        let number = values.int(path).unwrap_or(default);
+fn ports(values: &Values<'_>) -> Result<Ports, Problem> {
+    let port = |field: Int<'_>| {
+        let number = field.get();
         if number > i64::from(u16::MAX) {
-            let reason = format!("{}: {number} is not a valid port number", keys::shown(path));
-            return Err(Problem::of(path, reason));
+            let reason =
+                format!("{}: {number} is not a valid port number", keys::shown(field.path));
+            return Err(field.problem(reason));
         }
         // A negative number disables the listener.
         Ok(u16::try_from(number).ok().filter(|port| *port != 0))
     };
-    let required = |path: &'static str, default: i64| {
-        port(path, default)?
-            .ok_or_else(|| Problem::of(path, format!("{} cannot be disabled", keys::shown(path))))
+    let required = |field: Int<'_>| {
+        port(field)?
+            .ok_or_else(|| field.problem(format!("{} cannot be disabled", keys::shown(field.path))))
     };
     Ok(Ports {
-        server: required("ports.server", 8300)?,
-        serf_lan: required("ports.serf_lan", 8301)?,
-        serf_wan: port("ports.serf_wan", 8302)?.unwrap_or(0),
-        http: port("ports.http", 8500)?,
-        https: port("ports.https", -1)?,
-        dns: port("ports.dns", 8600)?,
+        server: required(values.ports_server)?,
+        serf_lan: required(values.ports_serf_lan)?,
+        serf_wan: port(values.ports_serf_wan)?.unwrap_or(0),
+        http: port(values.ports_http)?,
+        https: port(values.ports_https)?,
+        dns: port(values.ports_dns)?,
     })
 }
 
 /// Returns the bind address and the advertised LAN and WAN addresses.
 fn addresses(
-    values: Values<'_>,
+    values: &Values<'_>,
     dev: bool,
     host: &Host,
 ) -> Result<(IpAddr, IpAddr, IpAddr), Problem> {
-    let bind = match values.text("bind_addr") {
-        Some(text) => parse_ip(text)
-            .ok_or_else(|| format!("Failed to parse bind address: {text}"))
-            .in_key("bind_addr")?,
+    let bind = match ip(values.bind_addr, "bind address")? {
+        Some(bind) => bind,
         None if dev => IpAddr::V4(Ipv4Addr::LOCALHOST),
-        None => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+        None => parse_ip(values.bind_addr.get()).expect("the default is an address"),
     };
-    let advertise = match values.text("advertise_addr") {
-        Some(text) => parse_ip(text)
-            .ok_or_else(|| format!("Failed to parse advertise address: {text}"))
-            .in_key("advertise_addr")?,
+    let advertise = match ip(values.advertise_addr, "advertise address")? {
+        Some(advertise) => advertise,
         None if !bind.is_unspecified() => bind,
         None if bind.is_ipv4() => host
             .private_ipv4()
@@ -238,17 +205,11 @@ fn addresses(
             .map_err(|error| format!("Failed to get advertise address: {error}"))?,
     };
     if advertise.is_unspecified() {
-        return Err(Problem::of(
-            "advertise_addr",
-            format!("Failed to parse advertise address: {advertise} is the unspecified address"),
-        ));
+        return Err(values.advertise_addr.problem(format!(
+            "Failed to parse advertise address: {advertise} is the unspecified address"
+        )));
     }
-    let wan = match values.text("advertise_addr_wan") {
-        Some(text) => parse_ip(text)
-            .ok_or_else(|| format!("Failed to parse advertise address for wan: {text}"))
-            .in_key("advertise_addr_wan")?,
-        None => advertise,
-    };
+    let wan = ip(values.advertise_addr_wan, "advertise address for wan")?.unwrap_or(advertise);
     Ok((bind, advertise, wan))
 }
 
@@ -258,25 +219,37 @@ pub(super) fn parse_ip(text: &str) -> Option<IpAddr> {
     bare.parse().ok()
 }
 
-pub(super) fn host_port(path: &'static str, text: &str) -> Result<SocketAddr, Problem> {
-    let parsed = text.parse::<SocketAddr>().ok();
-    parsed
-        .filter(|address| address.port() != 0 && !address.ip().is_unspecified())
-        .ok_or_else(|| Problem::of(path, format!("{path}: {text} is not a valid host:port")))
+/// Reads an IP address. The error calls it `what`.
+pub(super) fn ip(field: Text<'_>, what: &str) -> Result<Option<IpAddr>, Problem> {
+    field.parse(|text| parse_ip(text).ok_or_else(|| format!("Failed to parse {what}: {text}")))
+}
+
+pub(super) fn host_port(field: Text<'_>) -> Result<Option<SocketAddr>, Problem> {
+    field.parse(|text| {
+        let parsed = text.parse::<SocketAddr>().ok();
+        parsed
+            .filter(|address| address.port() != 0 && !address.ip().is_unspecified())
+            .ok_or_else(|| format!("{}: {text} is not a valid host:port", field.path))
+    })
 }
 
 /// Rejects two listeners on the same address. Like the original, it compares the configured strings.
-fn endpoints_unique(values: Values<'_>, ports: Ports) -> Result<(), Problem> {
-    let address = |path| values.text(path).unwrap_or("0.0.0.0");
+fn endpoints_unique(values: &Values<'_>, ports: Ports) -> Result<(), Problem> {
+    let address = |field| Text::given(field).unwrap_or("0.0.0.0");
     let endpoints = [
-        ("DNS", "ports.dns", address("addresses.dns"), ports.dns),
-        ("HTTP", "ports.http", address("addresses.http"), ports.http),
-        ("HTTPS", "ports.https", address("addresses.https"), ports.https),
-        ("RPC Server", "ports.server", address("advertise_addr"), Some(ports.server)),
-        ("Serf LAN", "ports.serf_lan", address("advertise_addr"), Some(ports.serf_lan)),
-        ("Serf WAN", "ports.serf_wan", address("advertise_addr_wan"), Some(ports.serf_wan)),
+        ("DNS", values.ports_dns, address(values.addresses_dns), ports.dns),
+        ("HTTP", values.ports_http, address(values.addresses_http), ports.http),
+        ("HTTPS", values.ports_https, address(values.addresses_https), ports.https),
+        ("RPC Server", values.ports_server, address(values.advertise_addr), Some(ports.server)),
+        ("Serf LAN", values.ports_serf_lan, address(values.advertise_addr), Some(ports.serf_lan)),
+        (
+            "Serf WAN",
+            values.ports_serf_wan,
+            address(values.advertise_addr_wan),
+            Some(ports.serf_wan),
+        ),
     ];
-    for (position, (name, key, address, port)) in endpoints.iter().enumerate() {
+    for (position, (name, field, address, port)) in endpoints.iter().enumerate() {
         // The port is irrelevant for a unix socket.
         let is_socket = address.starts_with("unix://");
         let clash = endpoints[..position].iter().find(|(_, _, other, other_port)| {
@@ -289,60 +262,44 @@ fn endpoints_unique(values: Values<'_>, ports: Ports) -> Result<(), Problem> {
             let reason = format!(
                 "All listening endpoints must be unique: {name} address already configured for {other}"
             );
-            return Err(Problem::of(key, reason));
+            return Err(field.problem(reason));
         }
     }
     Ok(())
 }
 
-/// The keys that set a tagged address, with its tag and IP version.
-const TAGGED: [(&str, &str, u8); 4] = [
-    ("advertise_addr_ipv4", "lan_ipv4", 4),
-    ("advertise_addr_ipv6", "lan_ipv6", 6),
-    ("advertise_addr_wan_ipv4", "wan_ipv4", 4),
-    ("advertise_addr_wan_ipv6", "wan_ipv6", 6),
-];
-
-fn tagged_addresses(values: Values<'_>) -> Result<BTreeMap<String, String>, Problem> {
-    let given = values.map("tagged_addresses").filter(|(tag, _)| !matches!(*tag, "lan" | "wan"));
-    let mut tagged: BTreeMap<_, _> =
-        given.map(|(tag, text)| (tag.to_owned(), text.to_owned())).collect();
-    for (path, tag, version) in TAGGED {
-        let Some(text) = values.text(path) else { continue };
-        let ip = parse_ip(text).filter(|ip| ip.is_ipv4() == (version == 4));
-        let ip = ip.ok_or_else(|| format!("{path} must be an IPv{version} address, not {text}"));
-        tagged.insert(tag.to_owned(), ip.in_key(path)?.to_string());
-    }
-    Ok(tagged)
+/// Returns the keys that set a tagged address, each with its tag and IP version.
+fn tagged<'a>(values: &Values<'a>) -> [(Text<'a>, &'static str, u8); 4] {
+    [
+        (values.advertise_addr_ipv4, "lan_ipv4", 4),
+        (values.advertise_addr_ipv6, "lan_ipv6", 6),
+        (values.advertise_addr_wan_ipv4, "wan_ipv4", 4),
+        (values.advertise_addr_wan_ipv6, "wan_ipv6", 6),
+    ]
 }
 
-fn unix_sockets(values: Values<'_>) -> Result<UnixSockets, Problem> {
-    let user = match values.text("unix_sockets.user") {
-        Some(user) => Some(
-            host::user_id(user)
-                .ok_or_else(|| format!("invalid user specified: {user}"))
-                .in_key("unix_sockets.user")?,
-        ),
-        None => None,
+fn tagged_addresses(values: &Values<'_>) -> Result<BTreeMap<String, String>, Problem> {
+    let given = values.tagged_addresses.pairs().filter(|(tag, _)| !matches!(*tag, "lan" | "wan"));
+    let mut all: BTreeMap<_, _> =
+        given.map(|(tag, text)| (tag.to_owned(), text.to_owned())).collect();
+    for (field, tag, version) in tagged(values) {
+        let ip = field.parse(|text| {
+            let ip = parse_ip(text).filter(|ip| ip.is_ipv4() == (version == 4));
+            ip.ok_or_else(|| format!("{} must be an IPv{version} address, not {text}", field.path))
+        })?;
+        all.extend(ip.map(|ip| (tag.to_owned(), ip.to_string())));
+    }
+    Ok(all)
+}
+
+fn unix_sockets(values: &Values<'_>) -> Result<UnixSockets, Problem> {
+    let read = |field: Text<'_>, what: &str, parse: fn(&str) -> Option<u32>| {
+        field.parse(|text| parse(text).ok_or_else(|| format!("invalid {what} specified: {text}")))
     };
-    let group = match values.text("unix_sockets.group") {
-        Some(group) => Some(
-            group
-                .parse()
-                .map_err(|_| format!("invalid group specified: {group}"))
-                .in_key("unix_sockets.group")?,
-        ),
-        None => None,
-    };
-    let mode = match values.text("unix_sockets.mode") {
-        Some(mode) => Some(
-            u32::from_str_radix(mode, 8)
-                .ok()
-                .filter(|bits| *bits <= 0o7777)
-                .ok_or_else(|| format!("invalid mode specified: {mode}"))
-                .in_key("unix_sockets.mode")?,
-        ),
-        None => None,
-    };
-    Ok(UnixSockets { user, group, mode })
+    let mode = |text: &str| u32::from_str_radix(text, 8).ok().filter(|bits| *bits <= 0o7777);
+    Ok(UnixSockets {
+        user: read(values.unix_sockets_user, "user", host::user_id)?,
+        group: read(values.unix_sockets_group, "group", |text| text.parse().ok())?,
+        mode: read(values.unix_sockets_mode, "mode", mode)?,
+    })
 }

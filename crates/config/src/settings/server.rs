@@ -5,9 +5,8 @@ use std::time::Duration;
 use model::AutopilotConfig;
 
 use super::kv_replication;
-use super::values::Values;
-use crate::location::{InKey as _, Problem};
-use crate::reload::Changes;
+use crate::keys::Values;
+use crate::location::Problem;
 
 /// The settings of the server role.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,72 +30,58 @@ pub struct ServerConfig {
 }
 
 pub(super) fn read(
-    values: Values<'_>,
+    values: &Values<'_>,
     dev: bool,
     datacenter: &str,
     warnings: &mut Vec<String>,
 ) -> Result<ServerConfig, Problem> {
-    let enabled = dev || values.is_true("server");
+    let enabled = dev || values.server.get();
     let (bootstrap, bootstrap_expect) = bootstrap(values, dev, enabled, warnings)?;
     Ok(ServerConfig {
         enabled,
         bootstrap,
         bootstrap_expect,
-        raft_multiplier: raft_multiplier(values, dev).in_key("performance.raft_multiplier")?,
-        session_ttl_min: values.duration("session_ttl_min").unwrap_or(Duration::from_secs(10)),
-        kv_replication: kv_replication::read(values.list("kv_replication"), datacenter, enabled)?,
+        raft_multiplier: raft_multiplier(values, dev)?,
+        session_ttl_min: values.session_ttl_min.get(),
+        kv_replication: kv_replication::read(values.kv_replication.get(), datacenter, enabled)?,
         autopilot: autopilot(values)?,
-        replace_dead_servers: values.boolean("autopilot.cleanup_dead_servers") != Some(false),
+        replace_dead_servers: values.autopilot_cleanup_dead_servers.given() != Some(false),
     })
-}
-
-pub(super) fn compare(old: &ServerConfig, new: &ServerConfig, changes: &mut Changes) {
-    changes.restart_if("server", old.enabled != new.enabled);
-    changes.restart_if("bootstrap", old.bootstrap != new.bootstrap);
-    changes.restart_if("bootstrap_expect", old.bootstrap_expect != new.bootstrap_expect);
-    changes.restart_if("performance.raft_multiplier", old.raft_multiplier != new.raft_multiplier);
-    changes.restart_if("session_ttl_min", old.session_ttl_min != new.session_ttl_min);
-    let rules = |config: &ServerConfig| (config.autopilot, config.replace_dead_servers);
-    changes.restart_if("autopilot", rules(old) != rules(new));
-    changes.restart_if("kv_replication", old.kv_replication != new.kv_replication);
 }
 
 /// Returns the effective values of `bootstrap` and `bootstrap_expect`.
 fn bootstrap(
-    values: Values<'_>,
+    values: &Values<'_>,
     dev: bool,
     server: bool,
     warnings: &mut Vec<String>,
 ) -> Result<(bool, Option<u32>), Problem> {
-    const EXPECT: &str = "bootstrap_expect";
-    let mut bootstrap = values.is_true("bootstrap");
-    let expect = match values.int(EXPECT) {
+    let mut bootstrap = values.bootstrap.get();
+    let expect = match values.bootstrap_expect.given() {
         None => None,
-        Some(count) => Some(
-            u32::try_from(count)
-                .map_err(|_| Problem::of(EXPECT, "bootstrap_expect must not be negative"))?,
-        ),
+        Some(count) => Some(u32::try_from(count).map_err(|_| {
+            values.bootstrap_expect.problem("bootstrap_expect must not be negative")
+        })?),
     };
     if bootstrap && !server {
-        return Err(Problem::of(
-            "bootstrap",
-            "Bootstrap mode cannot be enabled when server mode is not enabled",
-        ));
+        return Err(values
+            .bootstrap
+            .problem("Bootstrap mode cannot be enabled when server mode is not enabled"));
     }
     if expect.is_some() && dev {
-        return Err(Problem::of(EXPECT, "Expect mode cannot be enabled when dev mode is enabled"));
+        return Err(values
+            .bootstrap_expect
+            .problem("Expect mode cannot be enabled when dev mode is enabled"));
     }
     if expect.is_some() && !server {
-        return Err(Problem::of(
-            EXPECT,
-            "Expect mode cannot be enabled when server mode is not enabled",
-        ));
+        return Err(values
+            .bootstrap_expect
+            .problem("Expect mode cannot be enabled when server mode is not enabled"));
     }
     if expect.is_some() && bootstrap {
-        return Err(Problem::of(
-            EXPECT,
-            "Bootstrap cannot be provided with an expected server count",
-        ));
+        return Err(values
+            .bootstrap_expect
+            .problem("Bootstrap cannot be provided with an expected server count"));
     }
     let expect = match expect {
         Some(1) => {
@@ -119,32 +104,23 @@ fn bootstrap(
     Ok((bootstrap, expect))
 }
 
-fn raft_multiplier(values: Values<'_>, dev: bool) -> Result<u32, String> {
-    match values.int("performance.raft_multiplier") {
-        None if dev => Ok(1),
-        None => Ok(5),
-        Some(factor) => match u32::try_from(factor) {
-            Ok(factor @ 1..=10) => Ok(factor),
-            Ok(_) => Err("Performance.RaftMultiplier must be <= 10".to_owned()),
-            Err(_) => Err("Performance.RaftMultiplier must not be negative".to_owned()),
-        },
+fn raft_multiplier(values: &Values<'_>, dev: bool) -> Result<u32, Problem> {
+    let factor = values.performance_raft_multiplier;
+    match u32::try_from(factor.get()) {
+        _ if dev && !factor.is_set() => Ok(1),
+        Ok(factor @ 1..=10) => Ok(factor),
+        Ok(_) => Err(factor.problem("Performance.RaftMultiplier must be <= 10")),
+        Err(_) => Err(factor.problem("Performance.RaftMultiplier must not be negative")),
     }
 }
 
-fn autopilot(values: Values<'_>) -> Result<AutopilotConfig, Problem> {
-    let default = AutopilotConfig::default();
-    let count =
-        |key, default| values.int_in(key, 0..=u32::MAX).map(|it| it.map_or(default, u64::from));
+fn autopilot(values: &Values<'_>) -> Result<AutopilotConfig, Problem> {
     Ok(AutopilotConfig {
-        cleanup_dead_servers: values.is_true("autopilot.cleanup_dead_servers"),
-        last_contact_threshold: values
-            .duration("autopilot.last_contact_threshold")
-            .unwrap_or(default.last_contact_threshold),
-        max_trailing_logs: count("autopilot.max_trailing_logs", default.max_trailing_logs)?,
-        min_quorum: count("autopilot.min_quorum", default.min_quorum)?,
-        server_stabilization_time: values
-            .duration("autopilot.server_stabilization_time")
-            .unwrap_or(default.server_stabilization_time),
-        ..default
+        cleanup_dead_servers: values.autopilot_cleanup_dead_servers.get(),
+        last_contact_threshold: values.autopilot_last_contact_threshold.get(),
+        max_trailing_logs: values.autopilot_max_trailing_logs.within(0..=u32::MAX)?.into(),
+        min_quorum: values.autopilot_min_quorum.within(0..=u32::MAX)?.into(),
+        server_stabilization_time: values.autopilot_server_stabilization_time.get(),
+        ..AutopilotConfig::default()
     })
 }

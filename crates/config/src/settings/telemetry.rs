@@ -2,39 +2,38 @@
 
 use telemetry::metrics::{self, PrefixFilter, Telemetry};
 
-use super::values::Values;
 use crate::Host;
-use crate::location::{InKey as _, Problem};
-use crate::reload::Changes;
+use crate::field::Text;
+use crate::keys::Values;
+use crate::location::Problem;
 
 pub(super) fn read(
-    values: Values<'_>,
+    values: &Values<'_>,
     host: &Host,
     warnings: &mut Vec<String>,
 ) -> Result<Telemetry, Problem> {
-    let address = |path| {
-        let text = values.text(path);
-        text.map(|text| metrics::Address::parse(text).map_err(|error| format!("{path}: {error}")))
-            .transpose()
-            .in_key(path)
+    let address = |field: Text<'_>| {
+        field.parse(|text| {
+            metrics::Address::parse(text).map_err(|error| format!("{}: {error}", field.path))
+        })
     };
-    let tags = values.strings("telemetry.dogstatsd_tags");
+    let tags = values.telemetry_dogstatsd_tags.strings();
     Ok(Telemetry {
-        prefix: values.text("telemetry.statsite_prefix").unwrap_or("consul").to_owned(),
-        single_prefix: values.is_true("telemetry.single_prefix"),
-        hostname: (!values.is_true("telemetry.disable_hostname")).then(|| host.name.clone()),
-        statsite: address("telemetry.statsite_address")?,
-        statsd: address("telemetry.statsd_address")?,
-        dogstatsd: address("telemetry.dogstatsd_addr")?,
+        prefix: values.telemetry_statsite_prefix.get().to_owned(),
+        single_prefix: values.telemetry_single_prefix.get(),
+        hostname: (!values.telemetry_disable_hostname.get()).then(|| host.name.clone()),
+        statsite: address(values.telemetry_statsite_address)?,
+        statsd: address(values.telemetry_statsd_address)?,
+        dogstatsd: address(values.telemetry_dogstatsd_addr)?,
         dogstatsd_tags: tags.map(str::to_owned).collect(),
         filter: filter(values, warnings),
     })
 }
 
-fn filter(values: Values<'_>, warnings: &mut Vec<String>) -> PrefixFilter {
-    let drops_others = values.boolean("telemetry.filter_default") == Some(false);
+fn filter(values: &Values<'_>, warnings: &mut Vec<String>) -> PrefixFilter {
+    let drops_others = !values.telemetry_filter_default.get();
     let mut filter = PrefixFilter { drops_others, ..PrefixFilter::default() };
-    for rule in values.strings("telemetry.prefix_filter") {
+    for rule in values.telemetry_prefix_filter.strings() {
         match rule.split_at_checked(1) {
             Some(("+", prefix)) => filter.allowed.push(prefix.to_owned()),
             Some(("-", prefix)) => filter.blocked.push(prefix.to_owned()),
@@ -44,8 +43,4 @@ fn filter(values: Values<'_>, warnings: &mut Vec<String>) -> PrefixFilter {
         }
     }
     filter
-}
-
-pub(super) fn compare(old: &Telemetry, new: &Telemetry, changes: &mut Changes) {
-    changes.restart_if("telemetry", old != new);
 }

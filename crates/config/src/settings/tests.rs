@@ -11,7 +11,8 @@ use telemetry::logging::{Facility, LogLevel};
 use telemetry::metrics::{self, Telemetry};
 
 use super::{AclConfig, ClientAddr, Listener, Pool, Settings, UnixSockets, validate};
-use crate::keys::{self, Shape};
+use crate::key::Shape;
+use crate::keys::KEYS;
 use crate::{Host, decode, host, merge};
 
 fn host() -> Host {
@@ -144,13 +145,14 @@ fn pools() {
 #[test]
 fn empty_strings_count_as_unset() {
     let plain = server("{}").unwrap();
-    for key in keys::KEYS {
+    for key in KEYS.iter() {
         let value = match key.shape {
             Shape::Text | Shape::Duration => r#""""#,
             // Blank addresses are an error here, as in the original.
             Shape::List if key.path.starts_with("start_join") => r#"[]"#,
             Shape::List => r#"["", " "]"#,
             Shape::Int
+            | Shape::Uint
             | Shape::Float
             | Shape::Bool
             | Shape::Map
@@ -250,7 +252,7 @@ fn cloud_discovery() {
     for provider in discover::PROVIDERS {
         for option in provider.options {
             let path = format!("retry_join_{}.{option}", provider.name);
-            assert!(keys::find(&path).is_some(), "{path}");
+            assert!(KEYS.find(&path).is_some(), "{path}");
         }
     }
 }

@@ -2,28 +2,34 @@
 
 use std::path::PathBuf;
 
-use super::values::Values;
-use crate::keys;
-use crate::location::{InKey as _, Problem};
-use crate::reload::{Changes, Live};
+use super::Settings;
+use crate::field::{Bool, Text};
+use crate::keys::Values;
 
-const RPC: &str = "tls.internal_rpc";
-const HTTPS: &str = "tls.https";
+use crate::location::Problem;
 
 pub(super) fn read(
-    values: Values<'_>,
+    values: &Values<'_>,
     datacenter: &str,
     domain: &str,
     server: bool,
     https: bool,
 ) -> Result<tls::Config, Problem> {
-    let (rpc, https_port) = (port(values, RPC)?, port(values, HTTPS)?);
+    let (rpc, https_port) = (rpc_port(values)?, https_port(values)?);
     let is_separate =
         https && (files(&rpc), policy(&rpc)) != (files(&https_port), policy(&https_port));
     Ok(tls::Config {
-        verify_outgoing: values.is_true(deciding_key(values, RPC, "verify_outgoing")),
-        verify_server_hostname: values.is_true(deciding_key(values, RPC, "verify_server_hostname")),
-        server_name: values.text("server_name").map(str::to_owned),
+        verify_outgoing: values
+            .tls_internal_rpc_verify_outgoing
+            .or(values.tls_defaults_verify_outgoing)
+            .or(values.verify_outgoing)
+            .get(),
+        verify_server_hostname: values
+            .tls_internal_rpc_verify_server_hostname
+            .or(values.tls_defaults_verify_server_hostname)
+            .or(values.verify_server_hostname)
+            .get(),
+        server_name: values.server_name.given().map(str::to_owned),
         datacenter: datacenter.to_owned(),
         domain: domain.to_owned(),
         server,
@@ -34,59 +40,60 @@ pub(super) fn read(
 }
 
 /// Whether HTTPS has a certificate or requires one of clients.
-pub(super) fn is_set_for_https(values: Values<'_>) -> Result<bool, Problem> {
-    let https = port(values, HTTPS)?;
+pub(super) fn is_set_for_https(values: &Values<'_>) -> Result<bool, Problem> {
+    let https = https_port(values)?;
     Ok(https.cert_file.is_some() || https.key_file.is_some() || https.verify_incoming)
 }
 
-/// Reads the settings that each port has for itself.
-fn port(values: Values<'_>, group: &str) -> Result<tls::Config, Problem> {
-    let key = |name| deciding_key(values, group, name);
-    let file = |name| values.text(key(name)).map(PathBuf::from);
-    let version =
-        values.text(key("tls_min_version")).map(str::parse::<tls::MinVersion>).transpose();
-    let flat_switch = if group == RPC { "verify_incoming_rpc" } else { "verify_incoming_https" };
+fn rpc_port(values: &Values<'_>) -> Result<tls::Config, Problem> {
+    let texts = [
+        values.tls_internal_rpc_ca_file,
+        values.tls_internal_rpc_ca_path,
+        values.tls_internal_rpc_cert_file,
+        values.tls_internal_rpc_key_file,
+        values.tls_internal_rpc_tls_min_version,
+    ];
+    port(values, texts, values.tls_internal_rpc_verify_incoming, values.verify_incoming_rpc)
+}
+
+fn https_port(values: &Values<'_>) -> Result<tls::Config, Problem> {
+    let texts = [
+        values.tls_https_ca_file,
+        values.tls_https_ca_path,
+        values.tls_https_cert_file,
+        values.tls_https_key_file,
+        values.tls_https_tls_min_version,
+    ];
+    port(values, texts, values.tls_https_verify_incoming, values.verify_incoming_https)
+}
+
+/// Reads the settings that each port has for itself. A key of its group overrides that of `tls.defaults` and the flat one.
+fn port<'a>(
+    values: &Values<'a>,
+    [ca_file, ca_path, cert_file, key_file, min_version]: [Text<'a>; 5],
+    verify: Bool<'a>,
+    flat_verify: Bool<'a>,
+) -> Result<tls::Config, Problem> {
+    let min_version =
+        min_version.or(values.tls_defaults_tls_min_version).or(values.tls_min_version);
+    let verify = verify.or(values.tls_defaults_verify_incoming).or(values.verify_incoming);
     Ok(tls::Config {
-        ca_file: file("ca_file"),
-        ca_path: file("ca_path"),
-        cert_file: file("cert_file"),
-        key_file: file("key_file"),
-        verify_incoming: values.is_true(key("verify_incoming")) || values.is_true(flat_switch),
-        min_version: version
-            .map_err(|error| error.to_string())
-            .in_key(key("tls_min_version"))?
-            .unwrap_or_default(),
+        ca_file: ca_file.or(values.tls_defaults_ca_file).or(values.ca_file).to_path(),
+        ca_path: ca_path.or(values.tls_defaults_ca_path).or(values.ca_path).to_path(),
+        cert_file: cert_file.or(values.tls_defaults_cert_file).or(values.cert_file).to_path(),
+        key_file: key_file.or(values.tls_defaults_key_file).or(values.key_file).to_path(),
+        verify_incoming: verify.get() || flat_verify.get(),
+        min_version: min_version.parse(str::parse::<tls::MinVersion>)?.unwrap_or_default(),
         ..tls::Config::default()
     })
 }
 
-/// Returns the first key that is set: that of the port's group, that of `tls.defaults`, or the flat one.
-fn deciding_key(values: Values<'_>, group: &str, name: &'static str) -> &'static str {
-    [group, "tls.defaults"]
-        .iter()
-        .filter_map(|group| keys::find(&format!("{group}.{name}")))
-        .find(|key| values.text(key.path).is_some() || values.boolean(key.path).is_some())
-        .map_or(name, |key| key.path)
+pub(crate) fn files_differ(old: &Settings, new: &Settings) -> bool {
+    files(&old.tls) != files(&new.tls) || files(old.tls.for_https()) != files(new.tls.for_https())
 }
 
-pub(super) fn compare(old: &tls::Config, new: &tls::Config, changes: &mut Changes) {
-    changes.live_if(
-        Live::TlsFiles,
-        files(old) != files(new) || files(old.for_https()) != files(new.for_https()),
-    );
-    changes.restart_if("server_name", old.server_name != new.server_name);
-    changes.restart_if("verify_incoming", old.verify_incoming != new.verify_incoming);
-    changes.restart_if("verify_outgoing", old.verify_outgoing != new.verify_outgoing);
-    changes.restart_if(
-        "verify_server_hostname",
-        old.verify_server_hostname != new.verify_server_hostname,
-    );
-    changes.restart_if("tls_min_version", old.min_version != new.min_version);
-    changes.restart_if_derived(
-        HTTPS,
-        policy(old.for_https()) != policy(new.for_https()),
-        &["verify_incoming", "tls_min_version"],
-    );
+pub(crate) fn https_policy_differs(old: &Settings, new: &Settings) -> bool {
+    policy(old.tls.for_https()) != policy(new.tls.for_https())
 }
 
 fn policy(config: &tls::Config) -> (bool, tls::MinVersion) {

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use nix::net::if_::InterfaceFlags;
 
-use super::{number, unsupported};
+use super::{TemplateError, number, unsupported};
 use crate::host::Interface;
 
 const RFC_1918: &str = "10.0.0.0/8|172.16.0.0/12|192.168.0.0/16";
@@ -27,7 +27,7 @@ pub(super) fn retain(
     selector: &str,
     value: &str,
     matching: bool,
-) -> Result<(), String> {
+) -> Result<(), TemplateError> {
     let (selector, mut kept) = (selector.to_ascii_lowercase(), Vec::new());
     for interface in list.iter() {
         if is_match(interface, &selector, value)? == matching {
@@ -38,11 +38,11 @@ pub(super) fn retain(
     Ok(())
 }
 
-fn is_match(interface: &Interface, selector: &str, value: &str) -> Result<bool, String> {
+fn is_match(interface: &Interface, selector: &str, value: &str) -> Result<bool, TemplateError> {
     let ip = interface.address;
     let search = |text: &str| match gocompat::re2::compile(value.as_bytes()) {
         Ok(pattern) => Ok(pattern.is_match(text.as_bytes())),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(TemplateError::Pattern(error.to_string())),
     };
     match selector {
         "name" => search(&interface.name),
@@ -64,19 +64,19 @@ fn is_match(interface: &Interface, selector: &str, value: &str) -> Result<bool, 
 /// Whether one of the alternatives between `|` holds. All of them must be valid.
 fn any(
     alternatives: &str,
-    mut holds: impl FnMut(&str) -> Result<bool, String>,
-) -> Result<bool, String> {
+    mut holds: impl FnMut(&str) -> Result<bool, TemplateError>,
+) -> Result<bool, TemplateError> {
     alternatives.split('|').try_fold(false, |found, alternative| Ok(holds(alternative)? || found))
 }
 
-fn is_in(ip: IpAddr, networks: &str) -> Result<bool, String> {
+fn is_in(ip: IpAddr, networks: &str) -> Result<bool, TemplateError> {
     any(networks, |text| {
         let network = text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-        Ok(network.map_err(|_| format!("{text:?} is not a network"))?.contains(&ip))
+        Ok(network.map_err(|_| TemplateError::Network(text.to_owned()))?.contains(&ip))
     })
 }
 
-fn is_in_rfc(ip: IpAddr, rfc: &str) -> Result<bool, String> {
+fn is_in_rfc(ip: IpAddr, rfc: &str) -> Result<bool, TemplateError> {
     match rfc {
         "1918" => is_in(ip, RFC_1918),
         "4193" => is_in(ip, RFC_4193),
@@ -89,7 +89,7 @@ fn is_in_rfc(ip: IpAddr, rfc: &str) -> Result<bool, String> {
 }
 
 /// As in go-sockaddr, the interface must have all flags of interfaces, or its address one flag of addresses.
-fn has_flags(interface: &Interface, names: &str) -> Result<bool, String> {
+fn has_flags(interface: &Interface, names: &str) -> Result<bool, TemplateError> {
     let ip = interface.address;
     let mut required = InterfaceFlags::empty();
     let by_address = any(&names.to_ascii_lowercase(), |name| {
@@ -110,7 +110,7 @@ fn has_flags(interface: &Interface, names: &str) -> Result<bool, String> {
 }
 
 /// Sorts by criteria between commas. A `-` before one reverses it.
-pub(super) fn sort(list: &mut [&Interface], order: &str) -> Result<(), String> {
+pub(super) fn sort(list: &mut [&Interface], order: &str) -> Result<(), TemplateError> {
     // The sort is stable, so the criterion that is applied last takes precedence.
     for criterion in order.to_ascii_lowercase().rsplit(',').map(str::trim) {
         let compare: fn(&Interface, &Interface) -> Ordering =

@@ -58,6 +58,7 @@ fn text_stays_and_unsupported_parts_are_named() {
         ("{{ GetInterfaceIP `eth0 }}", Err("unterminated string")),
         ("{{ GetPrivateIP", Err("missing }}")),
     ] {
-        assert_eq!(expand(text, &machine()).as_deref().map_err(String::as_str), expected, "{text}");
+        let expanded = expand(text, &machine()).map_err(|error| error.to_string());
+        assert_eq!(expanded.as_deref().map_err(String::as_str), expected, "{text}");
     }
 }

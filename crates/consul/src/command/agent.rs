@@ -6,7 +6,7 @@ use super::FAILED;
 use crate::console::Console;
 use crate::flags::fields::{self, Each};
 use crate::flags::{Flag, Ordered, Parsed, Syntax, flags};
-use config::{Arguments, Document, Host, Settings};
+use config::{Arguments, Document, Host, Settings, keys};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "agent",
@@ -51,13 +51,16 @@ flags! {
 
 pub(super) const FILES: &[Flag] = FileFlags::TABLE;
 
+const DATA_DIR: &str = keys::known("data_dir");
+const DATACENTER: &str = keys::known("datacenter");
+
 /// Declares flags that each set a key of the configuration, in the form of `flags!`.
 macro_rules! key_flags {
     ($($(#[doc = $help:literal])* $name:literal: $kind:ty $(as $placeholder:literal)? $(= $default:literal)? => $key:literal,)*) => {
         &[$({
             let value = <$kind as fields::Field>::VALUE;
             $(let value = fields::with_default(value, concat!($default));)?
-            fields::flag($name.as_bytes(), value, concat!($($placeholder)?), concat!($($help),*)).with_key($key)
+            fields::flag($name.as_bytes(), value, concat!($($placeholder)?), concat!($($help),*)).with_key(keys::known($key))
         },)*]
     };
 }
@@ -232,7 +235,7 @@ pub(super) fn file_arguments(parsed: &Parsed) -> Result<Arguments, String> {
     let sources = sources.map(|((), path)| PathBuf::from(path)).collect();
     let mut arguments = Arguments { sources, hcl: flags.hcl, ..Arguments::default() };
     for format in flags.config_format.0.iter().filter(|format| !format.is_empty()) {
-        arguments.format = Some(format.parse()?);
+        arguments.format = Some(format.parse::<config::Format>().map_err(|why| why.to_string())?);
     }
     Ok(arguments)
 }
@@ -250,12 +253,12 @@ pub(super) fn arguments(parsed: &Parsed) -> Result<Arguments, String> {
         }
     }
     if let Some(dir) = DataDirFlag::read(parsed).data_dir {
-        set("data_dir", &dir)?;
+        set(DATA_DIR, &dir)?;
     }
     if !dc.is_empty() {
         let message = "the 'dc' flag has been deprecated. Use 'datacenter' instead";
         arguments.warnings.push(message.to_owned());
-        set("datacenter", &dc)?;
+        set(DATACENTER, &dc)?;
     }
     arguments.flags = flags;
     Ok(arguments)
@@ -274,7 +277,7 @@ mod tests {
     #[test]
     fn every_flag_has_an_effect() {
         for flag in ROLE.iter().chain(SETTINGS) {
-            assert!(config::keys::find(flag.key()).is_some(), "{}", flag.name());
+            assert!(keys::KEYS.find(flag.key()).is_some(), "{}", flag.name());
         }
     }
 

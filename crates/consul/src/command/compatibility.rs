@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use testkit::released;
 
 use super::Command;
-use config::keys::{KEYS, groups};
+use config::keys::KEYS;
 
 #[test]
 fn released_commands_exist() {
@@ -25,7 +25,7 @@ fn released_flags_exist() {
 
 #[test]
 fn released_configuration_keys_exist() {
-    let keys = KEYS.iter().map(|key| key.path).chain(groups()).map(str::to_owned);
+    let keys = KEYS.iter().map(|key| key.path).chain(KEYS.groups()).map(str::to_owned);
     released::assert_released("configuration", keys);
 }
 

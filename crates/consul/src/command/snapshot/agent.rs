@@ -1,17 +1,18 @@
 //! `consul snapshot agent`: reads settings from flags, files and the environment, and runs the agent.
 //!
-//! The agent itself is in `backup::agent`. A new setting is one line in `keys.rs`, one in `docs/reference/snapshot-agent.md`, and a
-//! field of the settings struct that uses it.
+//! The agent itself is in `backup::agent`. Its keys are declared in `config::snapshot_agent`.
 
 mod banner;
-mod document;
-mod keys;
+mod flags;
 mod runner;
 mod settings;
 
+use config::snapshot_agent::KEYS;
+
+use self::flags::{FileFlags, KEY_FLAGS};
 use crate::command::FAILED;
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Flag, Parsed, Syntax};
 
 use settings::RawSettings;
 pub(super) use settings::lookup::{StorageSettings, store_arguments};
@@ -31,27 +32,14 @@ pub(in crate::command) const SYNTAX: Syntax = Syntax {
               consul snapshot agent -aws-s3-region=eu-west-1 -aws-s3-bucket=backups -encrypt-to=age1...\n\
               consul snapshot agent -config-dir=/etc/consul-snapshot.d\n\
               consul snapshot agent -interval=0 -local-path=/var/backups/consul",
-    flags: &[FILES, &keys::FLAGS],
+    flags: &[FILES, &KEY_FLAGS],
 };
 
 /// The flags of the destinations, which other commands accept too.
-pub(super) const STORAGE_FLAGS: &[Flag] = keys::FLAGS.split_at(keys::FIRST_STORAGE).1;
+pub(super) const STORAGE_FLAGS: &[Flag] = KEY_FLAGS.split_at(KEYS.position("local_storage.path")).1;
 
 /// Flags for configuration files.
-pub(super) const FILES: &[Flag] = &[
-    Flag::new(
-        "config-file",
-        Value::List,
-        "path",
-        "JSON configuration file with an object snapshot_agent; its name must end in .json.",
-    ),
-    Flag::new(
-        "config-dir",
-        Value::List,
-        "path",
-        "Directory of configuration files; those that end in .json are read in alphabetical order.",
-    ),
-];
+pub(super) const FILES: &[Flag] = FileFlags::TABLE;
 
 pub(in crate::command) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let started = RawSettings::read(parsed).and_then(|raw| {
@@ -67,12 +55,4 @@ pub(in crate::command) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 
         console.println(format_args!("==> {problem}"));
         FAILED
     })
-}
-
-/// Returns whether a configuration file has settings for the snapshot agent.
-///
-/// # Errors
-/// When the file is invalid.
-pub fn has_snapshot_agent_settings(bytes: &[u8]) -> Result<bool, String> {
-    document::decode(bytes).map(|document| document.is_some())
 }

@@ -15,6 +15,7 @@ use super::settings::{RawSettings, Settings, ensure_writable};
 use crate::command::{FAILED, OK};
 use crate::console::Console;
 use crate::flags::Parsed;
+use config::reload::Reload;
 use daemon::run::say;
 use daemon::signals::{Signal, Signals};
 use telemetry::logging::{self, Log, Syslog};
@@ -243,12 +244,14 @@ impl Runner<'_, '_> {
             }
         };
         self.log.set_level(next.1.log_level);
-        let mut changed = next.0.differences(raw);
-        let needs_restart = |key: &str| key == "log.enable_syslog" || key == "log.syslog_facility";
-        if changed.iter().any(|key| needs_restart(key)) && next.1.syslog != settings.syslog {
+        let changed = next.0.differences(raw);
+        if changed.iter().any(|(_, reload)| matches!(reload, Reload::Startup))
+            && next.1.syslog != settings.syslog
+        {
             tracing::warn!("changes of the syslog settings require a restart");
         }
-        changed.retain(|key| !key.starts_with("log."));
+        let changed = changed.into_iter().filter(|(_, reload)| matches!(reload, Reload::Rebuild));
+        let changed: Vec<_> = changed.map(|(path, _)| path).collect();
         // With TLS files, their content may have changed.
         if changed.is_empty() && next.1.client.tls == Tls::default() {
             tracing::info!("configuration reloaded; no restart needed");

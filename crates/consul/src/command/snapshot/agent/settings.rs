@@ -6,20 +6,22 @@ pub(super) mod lookup;
 mod storage;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use backup::Retention;
-use backup::seal::Recipient;
+use backup::seal::{InvalidRecipient, Recipient};
 use backup::stores::StoreSettings;
 use client::Config;
+use config::Document;
+use config::reload::Reload;
+use config::snapshot_agent::{self, DESTINATIONS, Files, KEYS, StorageKind};
 use gocompat::GoDuration;
 use telemetry::logging::{Facility, LogLevel};
 
 use self::layers::Layers;
-use self::storage::{check_duplicates, required_key};
-use super::document::{self, Document, Values};
-use super::keys::{self, DESTINATIONS, StorageKind};
+use self::storage::check_duplicates;
+use super::flags::FileFlags;
 use crate::command::http;
 use crate::console::Console;
 use crate::flags::Parsed;
@@ -67,8 +69,8 @@ pub(super) struct Storage {
 
 /// Settings from flags and files, before validation.
 pub(super) struct RawSettings {
-    flags: Values,
-    files: Document,
+    flags: Document,
+    files: Files,
 }
 
 impl RawSettings {
@@ -79,41 +81,54 @@ impl RawSettings {
                 parsed.arguments.len()
             ));
         }
-        Ok(Self { flags: document::from_flags(parsed)?, files: document::read_files(parsed)? })
+        Self::with_flags(parsed, parsed.given_flags()).map_err(|error| error.to_string())
     }
 
-    /// Returns the keys whose values differ from `before`.
-    pub(super) fn differences(&self, before: &Self) -> Vec<&'static str> {
-        let is_changed = |key: &&str| {
-            self.flags.get(key) != before.flags.get(key)
-                || self.files.values.get(key) != before.files.values.get(key)
-        };
-        let settings = keys::SETTINGS.iter().map(|setting| setting.key);
-        let mut changed: Vec<_> = settings.filter(is_changed).collect();
+    /// Converts `flags`, and reads the files of the command line.
+    fn with_flags<'a>(
+        parsed: &Parsed,
+        flags: impl Iterator<Item = (&'static str, &'a str)>,
+    ) -> Result<Self, snapshot_agent::Error> {
+        let flags = snapshot_agent::from_flags(flags)?;
+        Ok(Self { flags, files: snapshot_agent::read_files(&FileFlags::read(parsed).sources())? })
+    }
+
+    /// Returns the keys whose values differ from `before`, each with the time at which a change takes effect.
+    pub(super) fn differences(&self, before: &Self) -> Vec<(&'static str, Reload)> {
+        let changed = KEYS.iter().filter(|key| {
+            snapshot_agent::differs(key, &before.flags, &self.flags)
+                || snapshot_agent::differs(key, &before.files.values, &self.files.values)
+        });
+        let mut changed: Vec<_> = changed.filter_map(|key| Some((key.path, key.reload?))).collect();
         if self.files.destinations != before.files.destinations {
-            changed.push(DESTINATIONS);
+            changed.push((DESTINATIONS, Reload::Rebuild));
         }
         changed
     }
 
+    fn layers<'a>(&'a self, env: &'a Document) -> Layers<'a> {
+        Layers::new(vec![&self.flags, &self.files.values, env])
+    }
+
     /// Validates and merges all settings.
     pub(super) fn resolve(&self, console: &mut Console<'_>) -> Result<Settings, String> {
-        let layers = Layers { layers: vec![&self.flags, &self.files.values], env: &console.env };
+        let env = snapshot_agent::from_env(&console.env);
+        let layers = self.layers(&env);
+        let values = &layers.values;
         let mut warnings = self.files.warnings.clone();
         layers.reject_login()?;
-        if layers.is_set("license_path") || console.env_var("CONSUL_LICENSE").is_some() {
+        if values.license_path.is_set() || console.env_var("CONSUL_LICENSE").is_some() {
             warnings.push("ignoring the license: none is needed".to_owned());
         }
-        if layers.is_set("snapshot.local_scratch_path") {
-            let dir = PathBuf::from(layers.text("snapshot.local_scratch_path"));
-            ensure_writable("snapshot.local_scratch_path", &dir)?;
+        if let Some(dir) = values.snapshot_local_scratch_path.to_path() {
+            ensure_writable(values.snapshot_local_scratch_path.path, &dir)?;
             warnings.push(
                 "ignoring snapshot.local_scratch_path: snapshots need no scratch files".to_owned(),
             );
         }
         let retention = layers.retention();
         let destinations = self.destinations(&layers, &mut warnings)?;
-        let interval = match layers.time("snapshot.interval") {
+        let interval = match values.snapshot_interval.get() {
             Duration::ZERO => None,
             interval if !(INTERVAL_MIN..=INTERVAL_MAX).contains(&interval) => {
                 return Err(format!(
@@ -125,26 +140,28 @@ impl RawSettings {
             }
             interval => Some(interval),
         };
-        let syslog = layers
-            .switch("log.enable_syslog")
-            .then(|| Facility::parse(&layers.text("log.syslog_facility")))
+        let syslog = values
+            .log_enable_syslog
+            .get()
+            .then(|| Facility::parse(values.log_syslog_facility.get()))
             .transpose()
             .map_err(|error| format!("log.syslog_facility: {error}"))?;
-        let max_failures = layers.count("snapshot.max_failures");
+        let max_failures = values.snapshot_max_failures.get();
         let settings = Settings {
-            log_level: LogLevel::parse(&layers.text("log.level"))
+            log_level: LogLevel::parse(values.log_level.get())
                 .map_err(|error| format!("log.level: {error}"))?,
             syslog,
             interval,
-            stale: layers.switch("snapshot.stale"),
-            datacenter: layers.text("datacenter"),
-            service: layers.text("snapshot.service"),
-            deregister_after: Some(layers.time("snapshot.deregister_after"))
+            stale: values.snapshot_stale.get(),
+            datacenter: values.datacenter.get().to_owned(),
+            service: values.snapshot_service.get().to_owned(),
+            deregister_after: Some(values.snapshot_deregister_after.get())
                 .filter(|time| !time.is_zero()),
-            lock_key: layers.text("snapshot.lock_key"),
+            lock_key: values.snapshot_lock_key.get().to_owned(),
             max_failures: u32::try_from(max_failures)
                 .map_err(|_| format!("snapshot.max_failures: {max_failures} is too large"))?,
-            recipients: layers.recipients()?,
+            recipients: recipients(values.snapshot_encrypt_to)
+                .map_err(|reason| format!("snapshot.encrypt_to: {reason}"))?,
             retention,
             destinations,
             warnings,
@@ -164,7 +181,7 @@ impl RawSettings {
         for block in &self.files.destinations {
             let storage = layers.with_block(block).storage(block.kind);
             let storage = storage.and_then(|storage| {
-                storage.ok_or_else(|| format!("missing {}", required_key(block.kind)))
+                storage.ok_or_else(|| format!("missing {}", layers.required(block.kind).path))
             });
             all.push(storage.map_err(|error| format!("{}: {error}", block.path))?);
         }
@@ -172,7 +189,7 @@ impl RawSettings {
             for kind in [StorageKind::Aws, StorageKind::Azure, StorageKind::Google] {
                 all.extend(layers.storage(kind)?);
             }
-            match layers.first_key(StorageKind::Local) {
+            match layers.first_key(|path, _| StorageKind::Local.has(path)) {
                 _ if all.is_empty() => all.extend(layers.storage(StorageKind::Local)?),
                 Some(key) => warnings.push(format!(
                     "ignoring {key}: another storage is configured; use {DESTINATIONS} for several"
@@ -180,7 +197,7 @@ impl RawSettings {
                 None => {}
             }
         } else if let Some(key) =
-            StorageKind::ALL.into_iter().find_map(|kind| layers.first_key(kind))
+            StorageKind::ALL.into_iter().find_map(|kind| layers.first_key(|path, _| kind.has(path)))
         {
             return Err(format!(
                 "{key} can't be combined with {DESTINATIONS}: move it into {DESTINATIONS}"
@@ -189,6 +206,13 @@ impl RawSettings {
         check_duplicates(&all, warnings)?;
         Ok(all)
     }
+}
+
+/// Parses the recipients, each once. The error omits the value, which could be a secret key in the wrong place.
+fn recipients(list: config::field::List<'_>) -> Result<Vec<Recipient>, InvalidRecipient> {
+    let list = list.get();
+    let first = list.iter().enumerate().filter(|(index, it)| !list[..*index].contains(it));
+    first.filter_map(|(_, it)| it.as_str()).map(str::parse).collect()
 }
 
 /// Creates the directory if needed and checks that it is writable, to report errors at startup.

@@ -1,15 +1,14 @@
 //! The settings of the connection to the agent.
 
 use client::{Address, Config, Tls};
+use config::snapshot_agent::Values;
 
-use super::super::document::{Value, Values};
 use super::layers::Layers;
 use crate::command::token_file;
 
-impl<'a> Layers<'a> {
+impl Layers<'_> {
     pub(super) fn reject_login(&self) -> Result<(), String> {
-        let set = self.layers.iter().flat_map(|layer| layer.keys());
-        match set.copied().find(|key| key.starts_with("login.")) {
+        match self.first_key(|path, _| path.starts_with("login.")) {
             Some(key) => Err(format!(
                 "{key}: auth methods are not supported by this release; use a token instead"
             )),
@@ -18,33 +17,29 @@ impl<'a> Layers<'a> {
     }
 
     fn token(&self) -> Result<String, client::Error> {
-        let text = |layer: &'a Values, key: &str| match layer.get(key) {
-            Some(Value::Text(text)) => text.as_str(),
-            _ => "",
-        };
-        let variable = |key| self.env_var(key).unwrap_or_default();
-        let layers = self.layers.iter().map(|&it| (text(it, "token_file"), text(it, "token")));
-        token_file::first(layers.chain([(variable("token_file"), variable("token"))]))
+        let sources = self.documents.iter().map(|&document| Values::new(&[document]));
+        token_file::first(sources.map(|it| (it.token_file.get(), it.token.get())))
     }
 
     pub(super) fn client(&self) -> Result<Config, String> {
-        let address = match self.text("http_addr") {
-            address if address.is_empty() => Address::default(),
-            address => {
+        let values = &self.values;
+        let address = match values.http_addr.given() {
+            None => Address::default(),
+            Some(address) => {
                 address.parse().map_err(|reason: client::Error| format!("http_addr: {reason}"))?
             }
         };
-        let server_name = self.text("tls_server_name");
+
         Ok(Config {
             address,
             token: self.token().map_err(|error| error.to_string())?,
             tls: Tls {
-                ca_file: self.path("ca_file"),
-                ca_path: self.path("ca_path"),
-                cert_file: self.path("cert_file"),
-                key_file: self.path("key_file"),
-                server_name: Some(server_name).filter(|name| !name.is_empty()),
-                skip_verification: self.switch("tls_skip_verify"),
+                ca_file: values.ca_file.to_path(),
+                ca_path: values.ca_path.to_path(),
+                cert_file: values.cert_file.to_path(),
+                key_file: values.key_file.to_path(),
+                server_name: values.tls_server_name.given().map(str::to_owned),
+                skip_verification: values.tls_skip_verify.get(),
             },
             ..Config::default()
         })

@@ -5,12 +5,12 @@ use std::path;
 
 use backup::stores::{Azure, Gcs, S3, StoreSettings};
 use client::Client;
+use config::snapshot_agent::{self, StorageKind};
 
-use super::super::keys::StorageKind;
-use super::super::{FILES, STORAGE_FLAGS, document};
+use super::super::{FILES, STORAGE_FLAGS};
 use super::RawSettings;
 use super::layers::Layers;
-use super::storage::required_key;
+
 use crate::command::http;
 use crate::console::Console;
 use crate::flags::Parsed;
@@ -19,6 +19,8 @@ use crate::flags::Parsed;
 pub(in crate::command::snapshot) struct StorageSettings {
     raw: RawSettings,
     env: BTreeMap<String, String>,
+    /// The keys that `env` sets.
+    from_env: config::Document,
 }
 
 impl StorageSettings {
@@ -31,30 +33,32 @@ impl StorageSettings {
         parsed: &Parsed,
         console: &Console<'_>,
     ) -> Result<Self, String> {
-        let failed = |why| format!("Error: {why}");
-        let flags = Self::is_given(parsed).then(|| document::from_flags(parsed));
-        let flags = flags.transpose().map_err(failed)?.unwrap_or_default();
-        let files = document::read_files(parsed).map_err(failed)?;
-        Ok(Self { raw: RawSettings { flags, files }, env: console.env.clone() })
+        let is_given = Self::is_given(parsed);
+        let raw = RawSettings::with_flags(parsed, parsed.given_flags().filter(|_| is_given));
+        let (raw, env) = (raw.map_err(|why| format!("Error: {why}"))?, console.env.clone());
+        Ok(Self { raw, from_env: snapshot_agent::from_env(&env), env })
     }
 
     fn layers(&self) -> Layers<'_> {
-        Layers { layers: vec![&self.raw.flags, &self.raw.files.values], env: &self.env }
+        self.raw.layers(&self.from_env)
     }
 
     /// Returns the settings of the destination with this bucket, or else of the first one of its kind.
     fn layers_of(&self, kind: StorageKind, bucket: Option<&str>) -> Layers<'_> {
         let blocks = self.raw.files.destinations.iter().filter(|block| block.kind == kind);
         let all = blocks.map(|block| self.layers().with_block(block));
-        let best =
-            all.min_by_key(|layers| Some(layers.text(required_key(kind)).as_str()) != bucket);
+        let best = all.min_by_key(|layers| Some(layers.required(kind).get()) != bucket);
         best.unwrap_or_else(|| self.layers())
     }
 
     /// Returns the environment for parsing URLs, in which a configured Azure account takes precedence.
     pub(in crate::command::snapshot) fn env_lookup(&self) -> impl Fn(&str) -> Option<String> {
-        let account =
-            self.layers_of(StorageKind::Azure, None).text("azure_blob_storage.account_name");
+        let account = self
+            .layers_of(StorageKind::Azure, None)
+            .values
+            .azure_blob_storage_account_name
+            .get()
+            .to_owned();
         move |name| {
             let is_account = name == "AZURE_STORAGE_ACCOUNT_NAME" && !account.is_empty();
             let value = if is_account { Some(&account) } else { self.env.get(name) };
@@ -95,7 +99,7 @@ impl StorageSettings {
             StoreSettings::Azure(url) => {
                 let layers = self.layers_of(StorageKind::Azure, Some(&url.container_name));
                 let own = layers.azure().map_err(|why| format!("Error: {why}"))?;
-                let has_cloud = layers.is_set("azure_blob_storage.environment");
+                let has_cloud = layers.values.azure_blob_storage_environment.is_set();
                 let own = Azure {
                     account_name: url.account_name,
                     container_name: url.container_name,
@@ -116,7 +120,10 @@ impl StorageSettings {
     ) -> Result<(Client, String), String> {
         let config = self.layers().client().map_err(|why| format!("Error: {why}"))?;
         let client = Client::new(http::apply_env(config, console));
-        Ok((client.map_err(|why| http::connect_error(&why))?, self.layers().text("datacenter")))
+        Ok((
+            client.map_err(|why| http::connect_error(&why))?,
+            self.layers().values.datacenter.get().to_owned(),
+        ))
     }
 }
 

@@ -4,37 +4,50 @@ use std::path::{self, PathBuf};
 
 use backup::Retention;
 use backup::stores::{Azure, AzureCloud, Gcs, S3, StoreSettings};
+use config::field::{Text, Uint};
+use config::snapshot_agent::StorageKind;
 
-use super::super::document::Value;
-use super::super::keys::{RETENTION, StorageKind};
 use super::Storage;
 use super::layers::Layers;
 
-impl Layers<'_> {
+impl<'a> Layers<'a> {
     pub(super) fn retention(&self) -> Retention {
         // A store never has more than `usize::MAX` snapshots.
-        let [newest, hourly, daily, weekly, monthly] =
-            RETENTION.map(|key| usize::try_from(self.count(key)).unwrap_or(usize::MAX));
-        Retention { newest, hourly, daily, weekly, monthly }
+        let count = |field: Uint<'_>| usize::try_from(field.get()).unwrap_or(usize::MAX);
+        Retention {
+            newest: count(self.values.snapshot_retain),
+            hourly: count(self.values.snapshot_retain_hourly),
+            daily: count(self.values.snapshot_retain_daily),
+            weekly: count(self.values.snapshot_retain_weekly),
+            monthly: count(self.values.snapshot_retain_monthly),
+        }
+    }
+
+    /// Returns the value that every destination of this kind needs.
+    pub(super) fn required(&self, kind: StorageKind) -> Text<'a> {
+        match kind {
+            StorageKind::Local => self.values.local_storage_path,
+            StorageKind::Aws => self.values.aws_storage_s3_bucket,
+            StorageKind::Azure => self.values.azure_blob_storage_container_name,
+            StorageKind::Google => self.values.google_storage_bucket,
+        }
     }
 
     /// Returns the destination of this kind, if it is configured.
     pub(super) fn storage(&self, kind: StorageKind) -> Result<Option<Storage>, String> {
-        let name = required_key(kind);
-        if self.text(name).is_empty() {
+        let required = self.required(kind);
+        if required.get().is_empty() {
             // Sample files set the key prefix without a bucket.
-            let values = self.layers.iter().flat_map(|layer| layer.iter());
-            let orphan_key = values
-                .filter(|(_, value)| **value != Value::Switch(false))
-                .map(|(key, _)| *key)
-                .find(|key| key.starts_with(kind.group()) && !key.ends_with("key_prefix"));
+            let orphan_key = self.first_key(|path, value| {
+                kind.has(path) && value.as_bool() != Some(false) && !path.ends_with("key_prefix")
+            });
             return match orphan_key {
-                Some(key) => Err(format!("{key} requires {name}")),
+                Some(key) => Err(format!("{key} requires {}", required.path)),
                 None => Ok(None),
             };
         }
         let destination = match kind {
-            StorageKind::Local => StoreSettings::Local(PathBuf::from(self.text(name))),
+            StorageKind::Local => StoreSettings::Local(PathBuf::from(required.get())),
             StorageKind::Aws => StoreSettings::S3(self.s3()),
             StorageKind::Azure => StoreSettings::Azure(self.azure()?),
             StorageKind::Google => StoreSettings::Gcs(self.google()),
@@ -43,63 +56,56 @@ impl Layers<'_> {
     }
 
     pub(super) fn s3(&self) -> S3 {
-        let text = |name: &str| self.text(&format!("aws_storage.{name}"));
-        let switch = |name: &str| self.switch(&format!("aws_storage.{name}"));
+        let values = &self.values;
         S3 {
-            region: text("s3_region"),
-            bucket: text("s3_bucket"),
-            key_prefix: text("s3_key_prefix"),
-            access_key_id: text("access_key_id"),
-            secret_access_key: text("secret_access_key"),
-            session_token: text("session_token"),
-            endpoint: text("s3_endpoint"),
-            force_path_style: switch("s3_force_path_style"),
-            server_side_encryption: switch("s3_server_side_encryption"),
-            enable_kms: switch("s3_enable_kms"),
-            kms_key: text("s3_kms_key"),
-            static_snapshot_name: text("s3_static_snapshot_name"),
-            role_arn: text("role_arn"),
-            role_session_name: text("role_session_name"),
-            web_identity_token_file: text("web_identity_token_file"),
-            sts_endpoint: text("sts_endpoint"),
-            iam_endpoint: text("iam_endpoint"),
+            region: values.aws_storage_s3_region.get().to_owned(),
+            bucket: values.aws_storage_s3_bucket.get().to_owned(),
+            key_prefix: values.aws_storage_s3_key_prefix.get().to_owned(),
+            access_key_id: values.aws_storage_access_key_id.get().to_owned(),
+            secret_access_key: values.aws_storage_secret_access_key.get().to_owned(),
+            session_token: values.aws_storage_session_token.get().to_owned(),
+            endpoint: values.aws_storage_s3_endpoint.get().to_owned(),
+            force_path_style: values.aws_storage_s3_force_path_style.get(),
+            server_side_encryption: values.aws_storage_s3_server_side_encryption.get(),
+            enable_kms: values.aws_storage_s3_enable_kms.get(),
+            kms_key: values.aws_storage_s3_kms_key.get().to_owned(),
+            static_snapshot_name: values.aws_storage_s3_static_snapshot_name.get().to_owned(),
+            role_arn: values.aws_storage_role_arn.get().to_owned(),
+            role_session_name: values.aws_storage_role_session_name.get().to_owned(),
+            web_identity_token_file: values.aws_storage_web_identity_token_file.get().to_owned(),
+            sts_endpoint: values.aws_storage_sts_endpoint.get().to_owned(),
+            iam_endpoint: values.aws_storage_iam_endpoint.get().to_owned(),
         }
     }
 
     pub(super) fn azure(&self) -> Result<Azure, String> {
-        let text = |name: &str| self.text(&format!("azure_blob_storage.{name}"));
-        let cloud = text("environment");
+        let values = &self.values;
+        let cloud = values.azure_blob_storage_environment.get();
         Ok(Azure {
-            account_name: text("account_name"),
-            account_key: text("account_key"),
-            container_name: text("container_name"),
-            prefix: text("key_prefix"),
-            environment: AzureCloud::parse(&cloud).ok_or_else(|| {
+            account_name: values.azure_blob_storage_account_name.get().to_owned(),
+            account_key: values.azure_blob_storage_account_key.get().to_owned(),
+            container_name: values.azure_blob_storage_container_name.get().to_owned(),
+            prefix: values.azure_blob_storage_key_prefix.get().to_owned(),
+            environment: AzureCloud::parse(cloud).ok_or_else(|| {
                 format!(
                     "azure_blob_storage.environment: unknown cloud {cloud:?}: expected AZUREPUBLICCLOUD, AZURECHINACLOUD, \
                      AZUREGERMANCLOUD or AZUREUSGOVERNMENTCLOUD"
                 )
             })?,
-            service_principal_id: text("service_principal_id"),
-            service_principal_secret: text("service_principal_secret"),
-            tenant_id: text("tenant_id"),
-            endpoint: text("endpoint"),
+            service_principal_id: values.azure_blob_storage_service_principal_id.get().to_owned(),
+            service_principal_secret: values.azure_blob_storage_service_principal_secret.get().to_owned(),
+            tenant_id: values.azure_blob_storage_tenant_id.get().to_owned(),
+            endpoint: values.azure_blob_storage_endpoint.get().to_owned(),
         })
     }
 
     pub(super) fn google(&self) -> Gcs {
-        let text = |name: &str| self.text(&format!("google_storage.{name}"));
-        Gcs { bucket: text("bucket"), prefix: text("key_prefix"), endpoint: text("endpoint") }
-    }
-}
-
-/// Returns the key that every destination of this kind needs.
-pub(super) fn required_key(kind: StorageKind) -> &'static str {
-    match kind {
-        StorageKind::Local => "local_storage.path",
-        StorageKind::Aws => "aws_storage.s3_bucket",
-        StorageKind::Azure => "azure_blob_storage.container_name",
-        StorageKind::Google => "google_storage.bucket",
+        let values = &self.values;
+        Gcs {
+            bucket: values.google_storage_bucket.get().to_owned(),
+            prefix: values.google_storage_key_prefix.get().to_owned(),
+            endpoint: values.google_storage_endpoint.get().to_owned(),
+        }
     }
 }
 

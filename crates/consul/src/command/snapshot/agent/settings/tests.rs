@@ -318,9 +318,11 @@ fn lists_changed_keys() {
         RawSettings::read(&SYNTAX.parse(&args).unwrap()).unwrap()
     };
     let before = raw(&["-token=a", "-retain=3"]);
-    assert_eq!(before.differences(&before), [""; 0]);
+    let changed =
+        |after: &RawSettings| Vec::from_iter(after.differences(&before).iter().map(|it| it.0));
+    assert_eq!(changed(&before), [""; 0]);
     let after = raw(&["-token=b", "-stale"]);
-    assert_eq!(after.differences(&before), ["token", "snapshot.retain", "snapshot.stale"]);
+    assert_eq!(changed(&after), ["token", "snapshot.retain", "snapshot.stale"]);
 }
 
 #[test]
