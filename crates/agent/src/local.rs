@@ -135,6 +135,9 @@ pub enum LocalError {
     /// The service of a check does not exist.
     #[error("ServiceID \"{0}\" does not exist")]
     UnknownServiceOfCheck(Text),
+    /// The check of this name in the configuration cannot be registered, for this reason.
+    #[error("Failed to register check '{0}': {1}")]
+    ConfiguredCheck(Text, Box<Self>),
     /// There is no TTL check of this id.
     #[error("CheckID \"{0}\" does not have associated TTL")]
     NotTtl(Text),

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use config::Settings;
+use config::{Arguments, Settings};
 use spans::Tracer;
 use telemetry::logging::{self, Log, Syslog};
 use telemetry::metrics::Registry;
@@ -68,14 +68,11 @@ struct Process<'a> {
 
 /// Runs an agent until it stops, and returns the exit status.
 ///
-/// `reread` loads the configuration again for a reload.
+/// A reload reads the configuration from `arguments` again.
 ///
 /// # Errors
 /// If the agent cannot start.
-pub fn agent(
-    settings: Settings,
-    reread: &dyn Fn() -> Result<Settings, String>,
-) -> anyhow::Result<u8> {
+pub fn agent(settings: Settings, arguments: &Arguments) -> anyhow::Result<u8> {
     let raised = open_files::raise_limit();
     open_files::grow_table();
     let log = Log::start(settings.process.log_level)?;
@@ -102,7 +99,7 @@ pub fn agent(
         let notifier = Notifier::from_environment();
         let mut process =
             Process { log: &log, metrics: &metrics, tracer, signals, notifier, open_files };
-        Box::pin(run(settings, reread, &mut process)).await
+        Box::pin(run(settings, arguments, &mut process)).await
     })?;
     if let Some(traces) = traces {
         traces.finish();
@@ -124,7 +121,7 @@ pub fn check(settings: &Settings) -> anyhow::Result<()> {
 
 async fn run(
     mut settings: Settings,
-    reread: &dyn Fn() -> Result<Settings, String>,
+    arguments: &Arguments,
     process: &mut Process<'_>,
 ) -> anyhow::Result<u8> {
     if let Some(facility) = settings.process.syslog {
@@ -161,7 +158,7 @@ async fn run(
     let servers = listeners.serve(&settings, &components);
     let mut reload = Reload {
         current: settings.clone(),
-        reread,
+        arguments,
         log: process.log,
         tls: &tls,
         reporter: Arc::clone(&components.node.reporter),

@@ -29,7 +29,7 @@ use crate::{ClientVerifier, ExpectedName, ServerVerifier, provider};
 pub use config::{Config, MinVersion, UnknownVersion};
 pub use handshake::{Acceptor, Connector, HANDSHAKE_TIMEOUT, HandshakeError, Stream};
 pub use identity::PeerIdentity;
-pub use material::{FileProblem, TlsError};
+pub use material::{FileProblem, TlsError, Warning, WarningKind};
 
 use handshake::Handshakes;
 use material::Material;
@@ -69,13 +69,24 @@ impl Tls {
         for warning in config.check()? {
             tracing::warn!("{warning}");
         }
-        let loaded = TlsConfigs::new(&config)?;
+        let loaded = TlsConfigs::new(&config, log)?;
         Ok(Self(Arc::new(Inner {
             config,
             current: ArcSwap::from_pointee(loaded),
             rpc_handshakes: Arc::default(),
             https_handshakes: Arc::default(),
         })))
+    }
+
+    /// Validates the settings and the files like [`Tls::load`], and returns the warnings about the files.
+    ///
+    /// # Errors
+    /// As for [`Tls::load`].
+    pub fn inspect(config: &Config) -> Result<Vec<Warning>, TlsError> {
+        config.check()?;
+        let mut warnings = Vec::new();
+        TlsConfigs::new(config, |warning| warnings.push(warning))?;
+        Ok(warnings)
     }
 
     /// Reads the files again. New connections use their contents.
@@ -105,7 +116,7 @@ impl Tls {
         let config = self.0.config.with_files_of(settings);
         // The warnings were logged at the start.
         config.check()?;
-        Ok(Prepared(Arc::new(TlsConfigs::new(&config)?)))
+        Ok(Prepared(Arc::new(TlsConfigs::new(&config, log)?)))
     }
 
     /// The second step of [`Tls::reload_from`]: new connections use the prepared configurations.
@@ -163,8 +174,12 @@ impl fmt::Debug for Tls {
     }
 }
 
+fn log(warning: Warning) {
+    tracing::warn!("{}", warning.text);
+}
+
 impl TlsConfigs {
-    fn new(config: &Config) -> Result<Self, TlsError> {
+    fn new(config: &Config, warn: impl FnMut(Warning)) -> Result<Self, TlsError> {
         let provider = provider();
         let https = config.for_https();
         let material = Material::read(config, &provider)?;
@@ -181,9 +196,7 @@ impl TlsConfigs {
             let alone = Config { cert_file: https.cert_file.clone(), ..Config::default() };
             warnings.extend(material.warnings(&alone, UnixTime::now()));
         }
-        for warning in warnings {
-            tracing::warn!("{warning}");
-        }
+        warnings.into_iter().for_each(warn);
         let https_material = https_material.as_ref().unwrap_or(&material);
         let https_versions = versions(https.min_version);
         let versions = versions(config.min_version);

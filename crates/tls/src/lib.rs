@@ -22,7 +22,7 @@ pub use authorities::{Authorities, NoSystemAuthorities};
 pub use certificate::{Certificate, Purpose};
 pub use connections::{
     Acceptor, Config, Connector, FileProblem, HANDSHAKE_TIMEOUT, HandshakeError, MinVersion,
-    PeerIdentity, Prepared, Stream, Tls, TlsError, UnknownVersion,
+    PeerIdentity, Prepared, Stream, Tls, TlsError, UnknownVersion, Warning, WarningKind,
 };
 pub use rejection::{explain, io_reason, reason};
 pub use verifier::{ClientVerifier, ExpectedName, InsecureServerVerifier, ServerVerifier};

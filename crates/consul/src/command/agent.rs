@@ -197,8 +197,8 @@ pub(super) const SETTINGS: &[Flag] = key_flags! {
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let settings = match load(parsed) {
-        Ok(settings) => settings,
+    let (settings, arguments) = match load(parsed) {
+        Ok(loaded) => loaded,
         Err(problem) => {
             console.println(format_args!("==> {problem}"));
             // Without files the mistake is in the command line.
@@ -214,7 +214,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             return FAILED;
         }
     };
-    match daemon::run::agent(settings, &|| load(parsed)) {
+    match daemon::run::agent(settings, &arguments) {
         Ok(status) => status,
         Err(problem) => {
             console.println(format_args!("==> Error starting agent: {problem:#}"));
@@ -223,9 +223,10 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     }
 }
 
-fn load(parsed: &Parsed) -> Result<Settings, String> {
+fn load(parsed: &Parsed) -> Result<(Settings, Arguments), String> {
     let arguments = arguments(parsed)?;
-    config::load(arguments, &Host::detect()).map_err(|problem| problem.to_string())
+    let settings = config::load(arguments.clone(), &Host::detect());
+    Ok((settings.map_err(|problem| problem.to_string())?, arguments))
 }
 
 /// Converts the flags of [`FILES`].
@@ -271,7 +272,7 @@ mod tests {
 
     fn settings(line: &str) -> Result<Settings, String> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        load(&SYNTAX.parse(&words).unwrap())
+        load(&SYNTAX.parse(&words).unwrap()).map(|(settings, _)| settings)
     }
 
     #[test]

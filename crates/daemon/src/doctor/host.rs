@@ -9,10 +9,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use doctor::facts::{self, Certificate, Disk, Host, Observed};
 use futures::future::OptionFuture;
-use tls::Tls;
-use tracing::level_filters::LevelFilter;
+use tls::{Tls, WarningKind};
 
-use super::logged::capture;
 use super::timeout::{TIMEOUT, bounded, on_thread};
 use crate::run::datacenter_file;
 
@@ -85,16 +83,20 @@ fn read_tls(config: &tls::Config) -> facts::Tls {
     let configs = [config].into_iter().chain(config.https_override.as_deref());
     let paths: BTreeSet<&PathBuf> =
         configs.flat_map(|it| [&it.cert_file, &it.ca_file]).flatten().collect();
-    // Loading also warns of settings that may be intended. Reloading warns only of the files.
-    let (loaded, _) = capture(LevelFilter::OFF, || Tls::load(config.clone()));
-    let (reloaded, mut messages) = capture(LevelFilter::WARN, || loaded?.reload());
-    if let Err(error) = reloaded {
-        return facts::Tls { errors: vec![error.to_string()], ..facts::Tls::default() };
-    }
-    // That warning judges the certificate as an RPC server's. One for a client or for HTTPS alone need not pass.
+    let mut found = match Tls::inspect(config) {
+        Ok(found) => found,
+        Err(error) => {
+            return facts::Tls { errors: vec![error.to_string()], ..facts::Tls::default() };
+        }
+    };
+    found.truncate(super::logged::MESSAGES_MAX);
+    // `Untrusted` judges the certificate as an RPC server's. One for a client or for HTTPS alone need not pass.
     let serves_rpc = config.server && (config.verify_outgoing || config.verify_server_hostname);
-    messages.retain(|it| serves_rpc || !it.contains("members that trust only"));
-    let (errors, warnings) = messages.into_iter().partition(|it| it.starts_with("cert_file"));
+    found.retain(|it| serves_rpc || it.kind != WarningKind::Untrusted);
+    let (errors, warnings): (Vec<_>, Vec<_>) =
+        found.into_iter().partition(|it| it.kind != WarningKind::Authority);
+    let [errors, warnings] =
+        [errors, warnings].map(|all| all.into_iter().map(|it| it.text).collect());
     let mut certificates: Vec<_> = paths.into_iter().flat_map(|it| read_certificates(it)).collect();
     certificates.sort_by_key(|it| (it.remaining == 0, it.remaining));
     certificates.truncate(CERTIFICATES_MAX);

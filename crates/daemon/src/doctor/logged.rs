@@ -10,7 +10,7 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 
 /// Further messages are dropped.
-const MESSAGES_MAX: usize = 32;
+pub(super) const MESSAGES_MAX: usize = 32;
 
 /// Runs `work`, and returns the messages of this thread instead of logging them.
 pub(super) fn capture<T>(level: LevelFilter, work: impl FnOnce() -> T) -> (T, Vec<String>) {

@@ -96,10 +96,10 @@ impl Components {
         let http = http_server::Server::new(api.clone(), limits);
 
         let joined = interruptible(process, start_join(settings, &node)).await;
-        if joined != Some(Ok(())) {
+        if !matches!(joined, Some(Ok(()))) {
             local_tasks.stop().await;
             node.shutdown().await;
-            return joined.transpose().map(|_| None).map_err(anyhow::Error::msg);
+            return joined.transpose().map(|_| None);
         }
         local_tasks.start_sync();
 
@@ -119,7 +119,7 @@ fn membership(settings: &Settings, node: &Node) -> GossipPool {
     GossipPool::new(node.gossip.clone(), ports.serf_lan).with_wan(wan)
 }
 
-async fn start_join(settings: &Settings, node: &Node) -> Result<(), String> {
+async fn start_join(settings: &Settings, node: &Node) -> anyhow::Result<()> {
     join::start_join(settings, &node.gossip).await?;
     join_wan::start_join(settings, node.wan.as_ref()).await;
     Ok(())

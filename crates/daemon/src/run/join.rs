@@ -17,7 +17,7 @@ const STARTUP_JOIN_INTERVAL: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 /// If none of them could be reached.
-pub(super) async fn start_join(settings: &Settings, gossip: &Gossip) -> Result<(), String> {
+pub(super) async fn start_join(settings: &Settings, gossip: &Gossip) -> anyhow::Result<()> {
     if settings.gossip.lan.start_join.is_empty() {
         return Ok(());
     }
@@ -30,7 +30,7 @@ pub(super) async fn start_join(settings: &Settings, gossip: &Gossip) -> Result<(
     };
     let reached = join::join_once(&sources, |addresses| agent::join_through(gossip, addresses))
         .await
-        .map_err(|error| error.to_string())?;
+        .map_err(anyhow::Error::msg)?;
     say(&format!("    Join completed. Synced with {reached} initial agents"));
     Ok(())
 }

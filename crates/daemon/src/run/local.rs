@@ -98,13 +98,18 @@ impl LocalTasks {
 }
 
 /// Formats a registration error, with the file and line of the definition if they are known.
-pub(super) fn registration_error(settings: &Settings, reason: &LocalError) -> String {
-    let text = reason.to_string();
-    let located = settings.diagnostics.undefined_services.iter().find_map(|(id, located)| {
-        let before = text.strip_suffix(&format!("ServiceID \"{id}\" does not exist"))?;
-        Some(format!("{before}{located}"))
-    });
-    located.unwrap_or(text)
+pub(super) fn registration_error(settings: &Settings, reason: &LocalError) -> LocalError {
+    let mut undefined = settings.diagnostics.undefined_services.iter();
+    match reason {
+        LocalError::ConfiguredCheck(name, cause) => {
+            LocalError::ConfiguredCheck(name.clone(), Box::new(registration_error(settings, cause)))
+        }
+        LocalError::UnknownServiceOfCheck(id) => match undefined.find(|(other, _)| other == id) {
+            Some((_, located)) => LocalError::Refused(located.clone()),
+            None => reason.clone(),
+        },
+        _ => reason.clone(),
+    }
 }
 
 /// Builds the configuration of the local state.
@@ -222,15 +227,15 @@ mod tests {
         let located = "ServiceID \"db\" does not exist (check.service_id in /a, line 2)";
         settings.diagnostics.undefined_services = vec![("db".into(), located.to_owned())];
         let unknown = |id: &str| LocalError::UnknownServiceOfCheck(id.into());
-        assert_eq!(registration_error(&settings, &unknown("db")), located);
+        assert_eq!(registration_error(&settings, &unknown("db")).to_string(), located);
         // Startup adds this prefix.
-        let start = format!("Failed to register check 'c': {}", unknown("db"));
+        let start = LocalError::ConfiguredCheck("c".into(), Box::new(unknown("db")));
         assert_eq!(
-            registration_error(&settings, &LocalError::Refused(start)),
+            registration_error(&settings, &start).to_string(),
             format!("Failed to register check 'c': {located}")
         );
         let other = unknown("web");
-        assert_eq!(registration_error(&settings, &other), other.to_string());
+        assert_eq!(registration_error(&settings, &other), other);
     }
 
     #[test]

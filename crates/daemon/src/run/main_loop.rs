@@ -7,7 +7,6 @@ use agent::ControlRequest;
 use agent::join::RetriesExhausted;
 use anyhow::Context as _;
 use config::Settings;
-use tokio::sync::oneshot;
 
 use super::components::Components;
 use super::listeners::Servers;
@@ -30,7 +29,7 @@ pub(super) struct Running<'a> {
 enum Exit {
     Signal(Stop),
     /// A client requested a graceful leave and waits for the reply.
-    Leave(oneshot::Sender<Result<(), String>>),
+    Leave(agent::ControlReply),
     /// A component failed; a supervisor should restart the agent.
     Failed(String),
     /// `retry_join` ran out of attempts, and has logged that.
@@ -78,33 +77,34 @@ impl Running<'_> {
         notifier.ready(&status(settings, *outage.borrow(), None));
         loop {
             let reply = tokio::select! {
-                biased;
-                never = notifier.ping_watchdog() => match never {},
-                signal = signals.next() => match signal {
-                    Signal::Stop(signal) => return Exit::Signal(signal),
-                    Signal::Reload => None,
-                },
-                Some(request) = requests.recv() => match request {
-                    ControlRequest::Leave(reply) => return Exit::Leave(reply),
-                    ControlRequest::Reload(reply) => Some(reply),
-                    ControlRequest::SetToken(kind, token, reply) => {
-                        // The client may have disconnected.
-                        let _ = reply.send(tokens.set(kind, token.0.to_string()).await);
-                        agent.local().tokens_changed();
-                        continue;
-                    }
-                },
-                Ok(()) = outage.changed() => {
-                    notifier.status(&status(settings, *outage.borrow(), reload_error.as_deref()));
-                    continue;
-                }
-                reason = node.failed() => return Exit::Failed(reason),
-                () = local_tasks.ended() => return Exit::Failed("the local state task ended unexpectedly".to_owned()),
-                () = tasks::ended(&mut self.servers.dns) => return Exit::Failed("the DNS server ended unexpectedly".to_owned()),
-                RetriesExhausted = &mut retry_join => return Exit::JoinFailed,
-                never = &mut retry_join_wan => match never {},
-                result = &mut self.servers.http => return Exit::HttpEnded(result),
-            };
+                            biased;
+                            never = notifier.ping_watchdog() => match never {},
+                            signal = signals.next() => match signal {
+                                Signal::Stop(signal) => return Exit::Signal(signal),
+                                Signal::Reload => None,
+                            },
+                            Some(request) = requests.recv() => match request {
+                                ControlRequest::Leave(reply) => return Exit::Leave(reply),
+                                ControlRequest::Reload(reply) => Some(reply),
+                                ControlRequest::SetToken(kind, token, reply) => {
+                                    // The client may have disconnected.
+                                    let set = tokens.set(kind, token.0.to_string()).await;
+            let _ = reply.send(set.map_err(|error| error.to_string()));
+                                    agent.local().tokens_changed();
+                                    continue;
+                                }
+                            },
+                            Ok(()) = outage.changed() => {
+                                notifier.status(&status(settings, *outage.borrow(), reload_error.as_deref()));
+                                continue;
+                            }
+                            reason = node.failed() => return Exit::Failed(reason),
+                            () = local_tasks.ended() => return Exit::Failed("the local state task ended unexpectedly".to_owned()),
+                            () = tasks::ended(&mut self.servers.dns) => return Exit::Failed("the DNS server ended unexpectedly".to_owned()),
+                            RetriesExhausted = &mut retry_join => return Exit::JoinFailed,
+                            never = &mut retry_join_wan => match never {},
+                            result = &mut self.servers.http => return Exit::HttpEnded(result),
+                        };
             notifier.reloading();
             // Keep serving HTTP, including the request that waits for this reload.
             let reloaded = tokio::select! {
@@ -115,6 +115,7 @@ impl Running<'_> {
                 reason = node.failed() => return Exit::Failed(reason),
                 result = &mut self.servers.http => return Exit::HttpEnded(result),
             };
+            let reloaded = reloaded.map_err(|error| error.to_string());
             reload_error = reloaded.clone().err();
             notifier.ready(&status(settings, *outage.borrow(), reload_error.as_deref()));
             if let Some(reply) = reply {

@@ -2,23 +2,36 @@
 
 use std::sync::Arc;
 
-use agent::Agent;
+use agent::{Agent, LocalError};
 use api::Router;
-use config::Settings;
 use config::reload::{Live, differences};
+use config::{Arguments, ConfigError, Host, Settings};
 use telemetry::logging::Log;
-use tls::Tls;
+use tls::{Tls, TlsError};
 
 use super::tokens::TokenStore;
 use super::watches::{Prepared, Watches};
 use super::{banner, describe, local, say};
 use crate::doctor::Reporter;
 
+/// Why a reload changed nothing.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReloadError {
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    #[error("{0:#}")]
+    Watches(anyhow::Error),
+    #[error(transparent)]
+    Definitions(LocalError),
+}
+
 /// The source of the configuration, and the components that a reload updates.
 pub(super) struct Reload<'a> {
     /// The configuration in effect.
     pub(super) current: Settings,
-    pub(super) reread: &'a dyn Fn() -> Result<Settings, String>,
+    pub(super) arguments: &'a Arguments,
     pub(super) log: &'a Log,
     pub(super) tls: &'a Tls,
     pub(super) reporter: Arc<Reporter>,
@@ -29,7 +42,7 @@ pub(super) struct Reload<'a> {
 
 impl Reload<'_> {
     /// Reloads the configuration and applies the live changes. On an error, nothing changes.
-    pub(super) async fn run(&mut self, tokens: &mut TokenStore) -> Result<(), String> {
+    pub(super) async fn run(&mut self, tokens: &mut TokenStore) -> Result<(), ReloadError> {
         say("==> Reloading configuration...");
         let outcome = self.apply(tokens).await;
         if let Err(error) = &outcome {
@@ -57,18 +70,20 @@ impl Reload<'_> {
         current.clone_from(new);
     }
 
-    async fn apply(&mut self, tokens: &mut TokenStore) -> Result<(), String> {
-        let new = (self.reread)()?;
+    async fn apply(&mut self, tokens: &mut TokenStore) -> Result<(), ReloadError> {
+        let new = config::load(self.arguments.clone(), &Host::detect())?;
         let changes = differences(&self.current, &new);
         // The files may have changed even if their paths have not.
-        let files = self.tls.prepare(&new.tls).map_err(|error| error.to_string())?;
-        let watches = Prepared::new(&new.watches, &self.current, &new.tls)
-            .map_err(|error| format!("{error:#}"))?;
+        let files = self.tls.prepare(&new.tls)?;
+        let watches =
+            Prepared::new(&new.watches, &self.current, &new.tls).map_err(ReloadError::Watches)?;
         // This runs even without a change, since configured definitions may have been deregistered over HTTP.
         // It is the last step that can fail.
         let reloaded =
             self.agent.local().reload(new.local.definitions.clone(), local::node_meta(&new));
-        reloaded.await.map_err(|error| local::registration_error(&new, &error))?;
+        reloaded
+            .await
+            .map_err(|error| ReloadError::Definitions(local::registration_error(&new, &error)))?;
         self.tls.apply(files);
         self.watches.start(watches);
         for change in &changes.live {

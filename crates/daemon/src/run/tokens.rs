@@ -19,6 +19,14 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 type Tokens = BTreeMap<TokenKind, String>;
 
+/// The tokens cannot be written to their file.
+#[derive(Debug, thiserror::Error)]
+#[error("Failed to persist tokens in {}: {cause}", .path.display())]
+pub(super) struct PersistError {
+    path: PathBuf,
+    cause: io::Error,
+}
+
 /// The owner of the agent's tokens.
 pub(super) struct TokenStore {
     config: AclConfig,
@@ -65,15 +73,15 @@ impl TokenStore {
     }
 
     /// Overrides a token. Nothing changes if it can't be persisted.
-    pub(super) async fn set(&mut self, kind: TokenKind, token: String) -> Result<(), String> {
+    pub(super) async fn set(&mut self, kind: TokenKind, token: String) -> Result<(), PersistError> {
         let mut overrides = self.overrides.clone();
         overrides.insert(kind, token);
         if let Some(dir) = self.dir.clone() {
             let (path, tokens) = (dir.join(FILE), overrides.clone());
             let written = tokio::task::spawn_blocking(move || write(&dir, &tokens)).await;
-            written.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
-                format!("Failed to persist tokens in {}: {error}", path.display())
-            })?;
+            written
+                .unwrap_or_else(|error| Err(error.into()))
+                .map_err(|cause| PersistError { path, cause })?;
         }
         self.overrides = overrides;
         self.publish();
@@ -181,7 +189,9 @@ mod tests {
     async fn disk_errors_change_nothing_and_reveal_no_token() {
         let dir = tempfile::tempdir().unwrap();
         let mut store = TokenStore::open(&config("a", true), Some(&dir.path().join("x"))).unwrap();
-        assert!(store.set(TokenKind::Agent, "b".into()).await.unwrap_err().contains(FILE));
+        assert!(
+            store.set(TokenKind::Agent, "b".into()).await.unwrap_err().to_string().contains(FILE)
+        );
         assert_eq!(in_effect(&store), "a,a,,,a,a");
         fs::write(dir.path().join(FILE), r#""s3cret""#).unwrap();
         let error = TokenStore::open(&config("a", true), Some(dir.path())).err().unwrap();

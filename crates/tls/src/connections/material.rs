@@ -16,6 +16,26 @@ use wire::pem::{self, FILE_BYTES_MAX, PemError};
 use super::Config;
 use crate::{Authorities, Certificate};
 
+/// A warning about a certificate that other members will reject.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Warning {
+    /// What it is about.
+    pub kind: WarningKind,
+    /// The message, which names the setting and the file.
+    pub text: String,
+}
+
+/// The subject of a [`Warning`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WarningKind {
+    /// An authority is outside of its validity period.
+    Authority,
+    /// The agent's certificate is outside of its validity period, or lacks a server's name.
+    Invalid,
+    /// The authorities don't accept the agent's certificate as a server's.
+    Untrusted,
+}
+
 /// Why TLS can't be configured.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -116,26 +136,20 @@ impl Material {
     }
 
     /// Returns warnings about certificates that other members will reject.
-    pub(super) fn warnings(&self, config: &Config, now: UnixTime) -> Vec<String> {
+    pub(super) fn warnings(&self, config: &Config, now: UnixTime) -> Vec<Warning> {
         let mut warnings = Vec::new();
-        let mut check_validity = |setting: &str, file: &Path, der: &[u8]| {
-            let file = file.display();
-            match Certificate::read(der) {
-                Some(read) if read.not_after < now.as_secs() => {
-                    warnings.push(format!("{setting} {file}: the certificate has expired"))
-                }
-                Some(read) if read.not_before > now.as_secs() => {
-                    warnings.push(format!("{setting} {file}: the certificate is not valid yet"))
-                }
-                Some(_) => {}
-                None => warnings.push(format!(
-                    "{setting} {file}: cannot read the certificate's validity period"
-                )),
-            }
+        let mut check_validity = |kind, setting: &str, file: &Path, der: &[u8]| {
+            let why = match Certificate::read(der) {
+                Some(read) if read.not_after < now.as_secs() => "the certificate has expired",
+                Some(read) if read.not_before > now.as_secs() => "the certificate is not valid yet",
+                Some(_) => return,
+                None => "cannot read the certificate's validity period",
+            };
+            warnings.push(Warning { kind, text: format!("{setting} {}: {why}", file.display()) });
         };
         if let Some((setting, path)) = config.authorities() {
             for authority in &self.authorities {
-                check_validity(setting, path, authority);
+                check_validity(WarningKind::Authority, setting, path, authority);
             }
         }
         let Some((own, cert_file)) = self.identity.as_ref().zip(config.cert_file.as_ref()) else {
@@ -144,7 +158,7 @@ impl Material {
         let Some((end, between)) = own.chain.split_first() else {
             return warnings;
         };
-        check_validity("cert_file", cert_file, end);
+        check_validity(WarningKind::Invalid, "cert_file", cert_file, end);
 
         let Ok(parsed) = ParsedCertificate::try_from(end) else {
             return warnings;
@@ -154,11 +168,12 @@ impl Material {
             // Its validity period was checked above.
             let is_valid = Certificate::read(end).is_some_and(|it| it.is_valid_at(now.as_secs()));
             if is_valid && let Err(error) = roots.verify_server(end, between, now) {
-                warnings.push(format!(
+                let text = format!(
                     "cert_file {file}: members that trust only {} will reject this certificate: {}",
                     ca.display(),
                     crate::reason(&error)
-                ));
+                );
+                warnings.push(Warning { kind: WarningKind::Untrusted, text });
             }
         }
         if config.server && config.verify_server_hostname {
@@ -166,9 +181,10 @@ impl Material {
             let valid = ServerName::try_from(name.as_str())
                 .is_ok_and(|name| verify_server_name(&parsed, &name).is_ok());
             if !valid {
-                warnings.push(format!(
+                let text = format!(
                     "cert_file {file}: members with verify_server_hostname will reject this certificate: it is not valid for {name}"
-                ));
+                );
+                warnings.push(Warning { kind: WarningKind::Invalid, text });
             }
         }
         warnings

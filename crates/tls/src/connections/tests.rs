@@ -305,7 +305,7 @@ fn warns_of_certificates_that_peers_will_reject() {
     let authority = Authority::new();
     let warnings_of = |config: &Config| {
         let material = Material::read(config, &provider()).unwrap();
-        material.warnings(config, UnixTime::now())
+        Vec::from_iter(material.warnings(config, UnixTime::now()).into_iter().map(|it| it.text))
     };
     let pair = authority.sign("good", SERVER);
     assert_eq!(warnings_of(&server(&authority, &pair)), [""; 0]);

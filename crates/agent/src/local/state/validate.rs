@@ -9,7 +9,7 @@ use crate::definition::{CheckDefinition, CheckKind};
 use crate::local::LocalError;
 
 pub(super) fn check_registration_error(name: &Text, error: &LocalError) -> LocalError {
-    LocalError::Refused(format!("Failed to register check '{name}': {error}"))
+    LocalError::ConfiguredCheck(name.clone(), Box::new(error.clone()))
 }
 
 pub(super) fn invalid_check_type() -> LocalError {
