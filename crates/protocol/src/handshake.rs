@@ -111,6 +111,13 @@ mod tests {
     }
 
     #[test]
+    fn the_handshake_of_level_five_is_understood() {
+        let (level, _) = welcome(b"\x93\x81\xa9FirstFrom\x05\xa4Ping\x92\xc0\xc0").unwrap();
+        assert_eq!(level, FeatureLevel::Five);
+        assert_eq!(Hello::FIRST.outcome(b"\x81\xa5level\x05"), Outcome::Agreed(level));
+    }
+
+    #[test]
     fn an_overloaded_server_tells_nothing_about_its_level() {
         let busy = format1::Limit::Requests.error();
         let reply = Reply::<Response>::new(Err(ServerError::Failed(busy.clone())), Format::One);

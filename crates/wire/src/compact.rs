@@ -68,10 +68,12 @@ pub fn from_slice_skipping<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T,
 }
 
 fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8], unknown: UnknownTags) -> Result<T, DecodeError> {
-    let mut structure = msgpack::Decoder::new(bytes);
-    structure.skip()?;
-    structure.finish()?;
-    Ok(deserializer::decode(bytes, unknown)?)
+    let (value, rest) = deserializer::decode(bytes, unknown).map_err(|error| {
+        // Damage explains the failure better than the type that was expected there.
+        msgpack::Decoder::new(bytes).skip().map_or_else(DecodeError::from, |()| error.into())
+    })?;
+    rest.finish()?;
+    Ok(value)
 }
 
 #[cfg(test)]

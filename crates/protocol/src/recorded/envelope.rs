@@ -1,4 +1,4 @@
-//! What accompanies a request, and the handshake.
+//! What accompanies a request.
 
 use std::net::Ipv6Addr;
 
@@ -6,7 +6,6 @@ use testkit::each_variant;
 
 use super::{Messages, encoded, only};
 use crate::format1::call::{Hop, Message};
-use crate::handshake::{self, Hello};
 use crate::{Call, FeatureLevel, Format, Request, Source, SpanIds};
 
 pub(super) fn parts() -> Messages {
@@ -26,13 +25,7 @@ pub(super) fn parts() -> Messages {
     let call = Call { source, trace, ..Call::new(crate::Hop::First, Request::Ping) };
     let second = encoded(vec![("Envelope".to_owned(), call)]);
 
-    let hello = Hello::FIRST.encode();
-    let (_, welcome) = handshake::welcome(&hello).unwrap();
-    let handshake = vec![
-        ("Hello".to_owned(), Format::Two, hello),
-        ("Welcome".to_owned(), Format::Two, welcome),
-    ];
-    [sources, only(Format::One, first), only(Format::Two, second), hops(), handshake].concat()
+    [sources, only(Format::One, first), only(Format::Two, second), hops()].concat()
 }
 
 fn hops() -> Messages {

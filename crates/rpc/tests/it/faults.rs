@@ -94,11 +94,21 @@ async fn a_connection_that_is_cut_at_any_byte_ends_the_call_and_nothing_else() {
         // A partial frame is discarded.
         assert_eq!(writes(), 0, "{cut}");
     }
+    let (_, welcome_size) = frame::decode(&answered).unwrap().unwrap();
     for cut in 0..answered.len() {
         let proxy = Proxy::start(listening.server.address, usize::MAX, cut).await;
         let called = pool().call(&server(proxy.address), Hop::First, put("key", vec![1; 20]));
         let error = timeout(SOON, called).await.unwrap().unwrap_err();
-        assert!(matches!(error, CallError::OutcomeUnknown(_)), "{cut}: {error:?}");
+        if cut <= welcome_size {
+            // The request follows the handshake.
+            assert_eq!(writes(), 0, "{cut}");
+            assert!(
+                cut == welcome_size || matches!(error, CallError::NotSent(_)),
+                "{cut}: {error:?}"
+            );
+        } else {
+            assert!(matches!(error, CallError::OutcomeUnknown(_)), "{cut}: {error:?}");
+        }
     }
     assert_eq!(value(&pool(), &listening.server, "k").await, b"k");
 }
@@ -345,7 +355,7 @@ async fn an_unresponsive_server_times_out() {
     });
     let called = pool().call(&server(address), Hop::First, get("k", 1));
     let error = called.await.unwrap_err();
-    assert!(matches!(&error, CallError::OutcomeUnknown(_)), "{error:?}");
+    assert_eq!(error, CallError::not_sent("no response from the server for 15 s"));
     let bytes = silent.await.unwrap();
     assert!(bytes.ends_with(&framed(&[], &[(Kind::Ping, 0, b"")])));
 }

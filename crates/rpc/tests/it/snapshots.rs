@@ -175,8 +175,12 @@ async fn a_connection_that_is_cut_is_never_taken_for_the_end() {
             let through = server(proxy.local_addr().unwrap());
             let to = listening.server.address;
             let task = tokio::spawn(async move {
+                // The first connection only agrees on the format.
+                let (requests, _) = proxy.accept().await.unwrap();
+                let agreeing = tokio::spawn(cut_after(requests, to, 1 << 20, false));
                 let (near, _) = proxy.accept().await.unwrap();
                 cut_after(near, to, cut, !is_save).await;
+                agreeing.abort();
             });
             let pool = pool();
             if is_save {

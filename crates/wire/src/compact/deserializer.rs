@@ -28,13 +28,14 @@ pub(super) enum UnknownTags {
     Skip,
 }
 
-/// Decodes the first value of `bytes`.
+/// Decodes the first value of `bytes`, and returns what follows it.
 pub(super) fn decode<'de, T: Deserialize<'de>>(
     bytes: &'de [u8],
     unknown: UnknownTags,
-) -> Result<T, Cause> {
-    T::deserialize(&mut Deserializer { input: Decoder::new(bytes), depth: 0, unknown })
-        .map_err(|error| *error.0)
+) -> Result<(T, Decoder<'de>), Cause> {
+    let mut deserializer = Deserializer { input: Decoder::new(bytes), depth: 0, unknown };
+    let value = T::deserialize(&mut deserializer).map_err(|error| *error.0)?;
+    Ok((value, deserializer.input))
 }
 
 /// An error of one word, which keeps the error path of each field short.
@@ -123,6 +124,10 @@ impl<'de> Deserializer<'de> {
     }
 
     fn enter(&mut self, len: u32) -> Result<Items<'_, 'de>, Error> {
+        // Each item has at least one byte, which bounds what a visitor reserves.
+        if len as usize > self.input.remaining() {
+            return Err(Error::new(Cause::LengthMismatch(len)));
+        }
         self.descend()?;
         Ok(Items { deserializer: self, len, remaining: len, tags: None })
     }
@@ -240,7 +245,8 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         if !self.input.nil() {
-            self.fields(&[])?.finish()?;
+            let is_skipping = self.unknown == UnknownTags::Skip;
+            if is_skipping { self.fields(&[]) } else { self.array() }?.finish()?;
         }
         visitor.visit_unit()
     }
@@ -302,6 +308,22 @@ impl Items<'_, '_> {
             self.remaining -= u32::from(has_item);
             return Ok(has_item);
         };
+        // Between members of one release, the next tag is the expected one.
+        if tags.found.is_none()
+            && self.remaining > 0
+            && let Some(tag) = tags.all.get(tags.next)
+            && self.deserializer.input.accept_short_string(tag)
+        {
+            (self.remaining, tags.next) = (self.remaining - 1, tags.next + 1);
+            return Ok(true);
+        }
+        self.search_tag()
+    }
+
+    /// Reads tags until one belongs to a field that is still to come. Returns whether that is the next field.
+    #[inline(never)]
+    fn search_tag(&mut self) -> Result<bool, Error> {
+        let Some(tags) = &mut self.tags else { return Ok(false) };
         let (passed, ahead) = tags.all.split_at(tags.next.min(tags.all.len()));
         while tags.found.is_none() && self.remaining > 0 {
             self.remaining -= 1;
@@ -326,8 +348,8 @@ impl Items<'_, '_> {
     /// Fails if items remain, so that a field without a tag is never dropped silently.
     #[inline(never)]
     fn finish(mut self) -> Result<(), Error> {
-        if self.tags.is_some() {
-            self.advance()?;
+        if self.remaining > 0 {
+            self.search_tag()?;
         }
         self.deserializer.depth -= 1;
         match self.remaining {

@@ -77,6 +77,24 @@ impl<'a> Decoder<'a> {
         self.at == self.bytes.len()
     }
 
+    /// Returns the number of bytes that are not read yet.
+    pub fn remaining(&self) -> usize {
+        self.bytes.len() - self.at
+    }
+
+    /// Reads the next value if it is this string, in the form for up to 31 bytes.
+    #[inline]
+    pub fn accept_short_string(&mut self, text: &str) -> bool {
+        let Some((marker, rest)) = self.bytes[self.at..].split_first() else { return false };
+        let is_next = text.len() < 32
+            && usize::from(*marker) == 0xa0 + text.len()
+            && rest.len() >= text.len()
+            // Not `memcmp`, whose call takes longer than the one or two bytes of most tags.
+            && text.bytes().zip(rest).all(|(a, b)| a == *b);
+        self.at += if is_next { 1 + text.len() } else { 0 };
+        is_next
+    }
+
     /// Returns the first byte of the next value, which tells its type; `None` at the end.
     pub fn peek(&self) -> Option<u8> {
         self.bytes.get(self.at).copied()

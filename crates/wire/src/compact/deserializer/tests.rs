@@ -99,7 +99,8 @@ fn values_of_another_shape_are_rejected() {
         (b"\x81\xa5Tuple\x91\x90", "invalid length 1"),
         (b"\x81\xa5Tuple\x93\x90\x01\x02", "incorrect length, expected 2"),
         (b"\x81\xa5Tuple\x92\x90\xce\x00\x01\x00\x00", "expected u16"),
-        (b"\x81\xa6Struct\x80", "expected an array, found a map"),
+        (b"\x81\xa6Struct\x80", "invalid length 0"),
+        (b"\x81\xa5Tuple\x80", "expected an array, found a map"),
     ] {
         let error = from_slice::<Value>(bytes).unwrap_err().to_string();
         assert!(error.contains(message), "{bytes:?}: {error}");
