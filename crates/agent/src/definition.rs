@@ -6,7 +6,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use model::{Check, Text};
+use model::{Check, CheckType, Text};
 
 mod check;
 mod field;
@@ -153,18 +153,18 @@ impl CheckKind {
         }
     }
 
-    /// The name of the variant. In lower case it is the check's `Type` in the catalog.
-    pub(crate) fn name(&self) -> &'static str {
+    /// The check's `Type` in the catalog.
+    pub(crate) fn check_type(&self) -> CheckType {
         match self {
-            Self::Ttl(_) => "Ttl",
-            Self::Script { .. } => "Script",
-            Self::Http { .. } => "Http",
-            Self::Tcp { .. } => "Tcp",
-            Self::Udp { .. } => "Udp",
-            Self::Grpc { .. } => "Grpc",
-            Self::H2Ping { .. } => "H2Ping",
-            Self::Alias(_) => "Alias",
-            Self::Docker { .. } => "Docker",
+            Self::Ttl(_) => CheckType::Ttl,
+            Self::Script { .. } => CheckType::Script,
+            Self::Http { .. } => CheckType::Http,
+            Self::Tcp { .. } => CheckType::Tcp,
+            Self::Udp { .. } => CheckType::Udp,
+            Self::Grpc { .. } => CheckType::Grpc,
+            Self::H2Ping { .. } => CheckType::H2Ping,
+            Self::Alias(_) => CheckType::Alias,
+            Self::Docker { .. } => CheckType::Docker,
         }
     }
 
@@ -219,7 +219,7 @@ impl CheckKind {
 /// Omits the fields, which may contain secrets: scripts, URLs with passwords, tokens.
 impl fmt::Debug for CheckKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
+        fmt::Debug::fmt(&self.check_type(), f)
     }
 }
 

@@ -4,7 +4,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Check, SERF_HEALTH, Text};
+use model::{Check, CheckType, SERF_HEALTH, Text};
 use tokio::time::Instant;
 
 use super::validate::{deregister_after, invalid_check_type, too_many, validate_check};
@@ -225,9 +225,12 @@ impl State {
             ..Check::default()
         };
         if !self.is_legacy {
-            let fixed = if is_maintenance(&definition.id) { "maintenance" } else { "" };
-            let kind = definition.kind.as_ref().map_or(fixed, CheckKind::name);
-            check.set_kind(Text::from(kind).to_lowercase().into());
+            let fixed = if is_maintenance(&definition.id) {
+                CheckType::Maintenance
+            } else {
+                CheckType::Unspecified
+            };
+            check.set_kind(definition.kind.as_ref().map_or(fixed, CheckKind::check_type));
         }
         let ttl_state = self.ttl_states.get(&definition.id.to_lowercase());
         if let Some(old) = old.filter(|_| previous == PreviousResult::Kept) {
