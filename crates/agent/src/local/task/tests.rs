@@ -444,6 +444,8 @@ async fn clean_stop_persists_check_results() {
         servers.with(|inner| inner.model.lines().contains(&"tcp passing".to_owned()))
     })
     .await;
+    // The task takes requests only after it has removed the saved results.
+    agent.register("web", 1).await.unwrap();
     agent.kill().await;
 
     let agent = Agent::start(&servers, config_with_data_dir(dir.path())).await;
