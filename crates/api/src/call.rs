@@ -16,6 +16,7 @@ use crate::state::Api;
 
 mod authorization;
 pub(crate) mod blocking;
+mod datacenter;
 mod near;
 pub(crate) mod options;
 pub(crate) mod query_string;

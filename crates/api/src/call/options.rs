@@ -41,11 +41,6 @@ impl Call<'_> {
         self.text_or("dc", || self.api.empty.clone())
     }
 
-    /// The name of the datacenter that answers.
-    pub(crate) fn datacenter_name(&self) -> Text {
-        self.text_or("dc", || self.api.agent.datacenter().as_bytes().into())
-    }
-
     /// The ACL token: `?token`, else `X-Consul-Token`, else `Authorization: Bearer`, else the token of the agent.
     pub(crate) fn token(&self) -> Text {
         self.token_or(|| self.api.config.acl_token.get())

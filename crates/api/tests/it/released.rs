@@ -132,6 +132,7 @@ fn subject(file: &str) -> &str {
         ["agent", "profile"] => "agent_profile",
         ["agent", "services"] => "agent_services",
         ["call", "blocking"] | ["path"] => "routes",
+        ["call", "datacenter"] => "catalog",
         ["router", "bearer"] => "options",
         ["agent" | "call" | "operator" | "router", module, ..] | [module, ..] => module,
         [] => "",
