@@ -116,9 +116,10 @@ async fn an_older_server_blocks_new_features_by_name() {
     let name = peer(follower).name;
     for (level, kind) in [("2", ""), ("3", "ttl")] {
         advertise_level(&env, follower, Some(level)).await;
-        let refusal = |feature| {
-            let text = format!("{feature} need all servers on this release; {name} is older");
-            (level == "2").then_some(Error::Unavailable(text))
+        let refusal = |feature: &str| {
+            let (name, lacks) = (name.clone(), model::Lacks::Feature(feature.to_owned()));
+            let older = model::OlderServer { name, lacks, has_reported: true };
+            (level == "2").then(|| Error::ServerTooOld(Box::new(older)))
         };
         env.write(leader, register(|_| {})).await.unwrap();
         let found = env.read(leader, instances(), Consistency::Default).await.unwrap().response;
