@@ -72,24 +72,24 @@ impl CallError {
 /// A call ends when its future is dropped, when the connection breaks, or at the implementation's timeout. A blocking query may in addition take as long as its options allow.
 /// Calls are never retried.
 pub trait RpcClient: Send + Sync + 'static {
-    /// Sends a request to this server.
+    /// Sends a request to this server, without a source and a trace.
     fn call(
         &self,
         server: &ServerAddress,
         hop: Hop,
         request: Request,
-    ) -> BoxFuture<'static, Result<Response, CallError>>;
+    ) -> BoxFuture<'static, Result<Response, CallError>> {
+        self.call_with_envelope(server, hop, request, Envelope::default())
+    }
 
-    /// Sends a request with its envelope. By default the envelope is left out.
+    /// Sends a request with its envelope.
     fn call_with_envelope(
         &self,
         server: &ServerAddress,
         hop: Hop,
         request: Request,
-        _envelope: Envelope,
-    ) -> BoxFuture<'static, Result<Response, CallError>> {
-        self.call(server, hop, request)
-    }
+        envelope: Envelope,
+    ) -> BoxFuture<'static, Result<Response, CallError>>;
 
     /// Requests a snapshot from this server.
     fn save(
@@ -154,11 +154,12 @@ fn not_sent<T: Send + 'static>() -> BoxFuture<'static, Result<T, CallError>> {
 }
 
 impl RpcClient for DisconnectedClient {
-    fn call(
+    fn call_with_envelope(
         &self,
         _: &ServerAddress,
         _: Hop,
         _: Request,
+        _: Envelope,
     ) -> BoxFuture<'static, Result<Response, CallError>> {
         not_sent()
     }

@@ -362,15 +362,6 @@ fn closes_at_once(key: &SlotKey) -> CallError {
 }
 
 impl RpcClient for Pool {
-    fn call(
-        &self,
-        server: &ServerAddress,
-        hop: Hop,
-        request: Request,
-    ) -> BoxFuture<'static, Result<Response, CallError>> {
-        self.call_with_envelope(server, hop, request, Envelope::default())
-    }
-
     fn call_with_envelope(
         &self,
         server: &ServerAddress,

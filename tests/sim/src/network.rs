@@ -444,15 +444,6 @@ impl Transport for Endpoint {
 }
 
 impl RpcClient for Endpoint {
-    fn call(
-        &self,
-        server: &ServerAddress,
-        hop: Hop,
-        request: Request,
-    ) -> BoxFuture<'static, Result<Response, CallError>> {
-        self.call_with_envelope(server, hop, request, Envelope::default())
-    }
-
     fn call_with_envelope(
         &self,
         server: &ServerAddress,

@@ -4,7 +4,7 @@ use model::{KvGet, KvOp, KvVerb, Text};
 use protocol::FeatureLevel;
 
 use super::*;
-use crate::{DisconnectedClient, Meta};
+use crate::{DisconnectedClient, Envelope, Meta};
 
 /// An RPC client that returns scripted outcomes in order, and records each call and its server.
 #[derive(Clone, Default)]
@@ -36,11 +36,12 @@ impl ScriptedClient {
 }
 
 impl RpcClient for ScriptedClient {
-    fn call(
+    fn call_with_envelope(
         &self,
         server: &ServerAddress,
         hop: Hop,
         request: Request,
+        _: Envelope,
     ) -> BoxFuture<'static, Result<Response, CallError>> {
         let wait = match &request {
             Request::Read(_, options) => Some(options.wait),

@@ -207,15 +207,6 @@ impl SimRpcClient {
 }
 
 impl RpcClient for SimRpcClient {
-    fn call(
-        &self,
-        server: &ServerAddress,
-        hop: Hop,
-        request: Request,
-    ) -> BoxFuture<'static, Result<Response, CallError>> {
-        self.call_with_envelope(server, hop, request, Envelope::default())
-    }
-
     fn call_with_envelope(
         &self,
         server: &ServerAddress,
