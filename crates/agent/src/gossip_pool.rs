@@ -12,9 +12,6 @@ use crate::{JoinError, Member, MemberStatus, Membership};
 /// The prefix of internal tags, which are not shown to clients.
 const HIDDEN_TAG_PREFIX: char = '_';
 
-/// The members of the LAN gossip pool.
-pub type LanPool = GossipPool;
-
 /// The members of the LAN or WAN gossip pool.
 #[derive(Debug, Clone)]
 pub struct GossipPool {

@@ -106,7 +106,7 @@ pub use control::{ControlError, ControlReply, ControlRequest};
 pub use events::{EventBuffer, EventList};
 pub use exec::{RemoteExec, RemoteExecConfig};
 pub use gossip::Versions;
-pub use gossip_pool::{GossipPool, LanPool, join_through};
+pub use gossip_pool::{GossipPool, join_through};
 pub use local::{
     ApiScripts, Definitions, LocalConfig, LocalCounts, LocalError, LocalState, LocalStateTask,
 };

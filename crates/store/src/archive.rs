@@ -11,7 +11,7 @@
 
 use std::io::{self, Write};
 
-use model::{Index, KvParts};
+use model::Index;
 use wire::msgpack::{DecodeError, Decoder, Encoder};
 
 use crate::state::State;
@@ -168,12 +168,4 @@ fn decode_header(bytes: &[u8]) -> Result<Index, DecodeError> {
     })?;
     decoder.finish()?;
     Ok(last_index)
-}
-
-/// Decodes the object of a [`RecordKind::Kvs`] record.
-///
-/// # Errors
-/// [`InvalidRecord`] if it is invalid.
-pub fn key_value(object: &[u8]) -> Result<KvParts<'_>, InvalidRecord> {
-    kv::decode(object)
 }

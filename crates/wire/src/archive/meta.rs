@@ -66,8 +66,6 @@ pub struct Suffrage(
 impl Suffrage {
     /// The server votes.
     pub const VOTER: Self = Self(0);
-    /// The server follows the log without a vote.
-    pub const NON_VOTER: Self = Self(1);
 }
 
 /// Reason why a valid archive can't be restored. The texts are those of the original.
