@@ -67,7 +67,7 @@ impl DenialLog {
         drop(period);
         if is_last {
             tracing::warn!(
-            target: TARGET,
+                target: TARGET,
                 "too many denials of unenforced policies; the others of this minute are only counted"
             );
             return;

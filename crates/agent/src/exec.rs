@@ -274,8 +274,7 @@ impl Job {
                 consistency,
                 ..ReadOptions::default()
             };
-            let response = self.exec.cluster.read(query, options).await;
-            let answered = response?;
+            let answered = self.exec.cluster.read(query, options).await?;
             if let Some(entry) = answered.response {
                 return JobSpec::parse(entry.value());
             }

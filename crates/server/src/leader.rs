@@ -82,8 +82,9 @@ pub(crate) struct MachineSignals {
 
 /// Returns the replicator of ACLs, for the duty and for an operator's request.
 pub(crate) fn acl_replicator(core: &Core) -> acl_replication::Replicator<'_> {
-    let Core { local, datacenters, proposer, duties, .. } = core;
-    acl_replication::Replicator { local, datacenters, proposer, progress: &duties.acl_replication }
+    let Core { local, datacenters, resolver, proposer, duties, .. } = core;
+    let progress = &duties.acl_replication;
+    acl_replication::Replicator { local, datacenters, resolver, proposer, progress }
 }
 
 /// Runs the duties whenever this server is the leader. Never returns.

@@ -57,31 +57,22 @@ fn bootstrap(
     warnings: &mut Vec<String>,
 ) -> Result<(bool, Option<u32>), Problem> {
     let mut bootstrap = values.bootstrap.get();
-    let expect = match values.bootstrap_expect.given() {
-        None => None,
-        Some(count) => Some(u32::try_from(count).map_err(|_| {
-            values.bootstrap_expect.problem("bootstrap_expect must not be negative")
-        })?),
-    };
+    let invalid = |why| values.bootstrap_expect.problem(why);
+    let expect = values.bootstrap_expect.given().map(u32::try_from).transpose();
+    let expect = expect.map_err(|_| invalid("bootstrap_expect must not be negative"))?;
     if bootstrap && !server {
         return Err(values
             .bootstrap
             .problem("Bootstrap mode cannot be enabled when server mode is not enabled"));
     }
     if expect.is_some() && dev {
-        return Err(values
-            .bootstrap_expect
-            .problem("Expect mode cannot be enabled when dev mode is enabled"));
+        return Err(invalid("Expect mode cannot be enabled when dev mode is enabled"));
     }
     if expect.is_some() && !server {
-        return Err(values
-            .bootstrap_expect
-            .problem("Expect mode cannot be enabled when server mode is not enabled"));
+        return Err(invalid("Expect mode cannot be enabled when server mode is not enabled"));
     }
     if expect.is_some() && bootstrap {
-        return Err(values
-            .bootstrap_expect
-            .problem("Bootstrap cannot be provided with an expected server count"));
+        return Err(invalid("Bootstrap cannot be provided with an expected server count"));
     }
     let expect = match expect {
         Some(1) => {

@@ -19,7 +19,6 @@ use super::Resolver;
 use super::privileges_cache::Scope;
 use super::resolve::{Resolved, evaluate, find};
 use super::token_cache::{Answer, TokenCache};
-use crate::datacenters::Datacenters;
 use crate::local::LocalServer;
 use crate::metrics;
 
@@ -131,11 +130,11 @@ pub(crate) async fn refresh_tokens(resolver: &Resolver) {
 
 /// Executes an operation in the ACL datacenter.
 pub(crate) async fn ask_source(
-    local: &LocalServer,
-    datacenters: &Datacenters,
+    resolver: &Resolver,
     operation: Operation,
     token: Text,
 ) -> Result<OperationResponse, Error> {
+    let Resolver { local, datacenters, .. } = resolver;
     let datacenter = Text::from(local.config.acl.datacenter.as_str());
     let options = OperateOptions { token, datacenter, ..OperateOptions::default() };
     within(CALL_TIMEOUT, Box::pin(datacenters.operate(Hop::First, &operation, &options))).await
@@ -160,16 +159,9 @@ async fn look_up(resolver: &Resolver, token: &Text) -> Result<Answer, LookupErro
     let (asked_at, replica_index) =
         (Instant::now(), resolver.local.state.view().acl_replica().modify_index);
     let lookup = Operation::ResolveRules(Text::from(resolver.local.config.datacenter.as_str()));
-    let mut response =
-        ask_source(&resolver.local, &resolver.datacenters, lookup, token.clone()).await;
+    let mut response = ask_source(resolver, lookup, token.clone()).await;
     if response.as_ref().is_err_and(Error::is_server_too_old) {
-        response = ask_source(
-            &resolver.local,
-            &resolver.datacenters,
-            Operation::ResolveToken,
-            token.clone(),
-        )
-        .await;
+        response = ask_source(resolver, Operation::ResolveToken, token.clone()).await;
     }
     let answered = match response {
         Ok(OperationResponse::Policy(resolved)) if resolved.grant != Grant::Disabled => {

@@ -71,13 +71,7 @@ async fn source(core: &Core) -> Result<Text, Error> {
     if !core.local.config.acl.is_enabled() {
         return Err(Error::AclsDisabled);
     }
-    access::ask_source(
-        &core.local,
-        &core.datacenters,
-        Operation::AclVersion(None),
-        Text::default(),
-    )
-    .await?;
+    access::ask_source(&core.resolver, Operation::AclVersion(None), Text::default()).await?;
     Ok(Text::from(core.local.config.acl.datacenter.as_str()))
 }
 

@@ -25,7 +25,7 @@ use self::plan::History;
 use self::status::Reporter;
 pub(crate) use self::status::{Progress, status};
 pub use self::token::ReplicationToken;
-use crate::access::{ask_source, within};
+use crate::access::{Resolver, ask_source, within};
 use crate::datacenters::Datacenters;
 use crate::local::LocalServer;
 use crate::proposer::Proposer;
@@ -44,6 +44,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) struct Replicator<'a> {
     pub(super) local: &'a LocalServer,
     pub(super) datacenters: &'a Datacenters,
+    pub(super) resolver: &'a Resolver,
     pub(super) proposer: &'a Proposer,
     pub(super) progress: &'a Progress,
 }
@@ -129,14 +130,8 @@ impl Replicator<'_> {
     }
 
     async fn next_version(&self, known: Option<AclVersion>) -> Result<AclVersion, Error> {
-        match ask_source(
-            self.local,
-            self.datacenters,
-            Operation::AclVersion(known.map(Box::new)),
-            Text::default(),
-        )
-        .await?
-        {
+        let operation = Operation::AclVersion(known.map(Box::new));
+        match ask_source(self.resolver, operation, Text::default()).await? {
             OperationResponse::AclVersion(version) => Ok(*version),
             _ => Err(unexpected_response()),
         }

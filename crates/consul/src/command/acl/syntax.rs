@@ -2,7 +2,7 @@
 
 use crate::command::http::{AGENT, DATACENTER, STALE};
 use crate::command::output::FORMAT;
-use crate::flags::{Flag, GoTime, Ordered, Syntax, flags};
+use crate::flags::{GoTime, Ordered, Syntax, flags};
 
 flags! {
     /// Flag for the details of objects.
@@ -95,7 +95,10 @@ flags! {
     }
 }
 
-const META: &[Flag] = Meta::TABLE;
+/// Lists the flags of a command that prints ACL objects: its own, and those that all such commands have.
+macro_rules! printing {
+    ($($own:expr),*) => { &[$($own,)* FORMAT, Meta::TABLE, DATACENTER, STALE, AGENT] };
+}
 
 pub(super) const BOOTSTRAP: Syntax = Syntax {
     name: "acl bootstrap",
@@ -103,7 +106,7 @@ pub(super) const BOOTSTRAP: Syntax = Syntax {
     summary: "Create the first management token",
     about: "Create the first management token. Its secret is generated, or is the UUID in FILE; - reads standard input. This is refused while a management token exists.",
     example: "consul acl bootstrap -format=json",
-    flags: &[FORMAT, META, DATACENTER, STALE, AGENT],
+    flags: printing![],
 };
 
 pub(super) const POLICY_CREATE: Syntax = Syntax {
@@ -112,7 +115,7 @@ pub(super) const POLICY_CREATE: Syntax = Syntax {
     summary: "Create a policy",
     about: "Create a policy: named rules that tokens and roles can link.",
     example: "consul acl policy create -name=web -rules=@web.hcl",
-    flags: &[Name::TABLE, Description::TABLE, Rules::TABLE, FORMAT, META, DATACENTER, STALE, AGENT],
+    flags: printing![Name::TABLE, Description::TABLE, Rules::TABLE],
 };
 
 pub(super) const POLICY_DELETE: Syntax = Syntax {
@@ -130,7 +133,7 @@ pub(super) const POLICY_LIST: Syntax = Syntax {
     summary: "List the policies",
     about: "List all policies, without their rules.",
     example: "consul acl policy list -format=json",
-    flags: &[FORMAT, META, DATACENTER, STALE, AGENT],
+    flags: printing![],
 };
 
 pub(super) const POLICY_READ: Syntax = Syntax {
@@ -139,7 +142,7 @@ pub(super) const POLICY_READ: Syntax = Syntax {
     summary: "Show a policy",
     about: "Show a policy with its rules, by ID or name.",
     example: "consul acl policy read -name=web",
-    flags: &[Id::TABLE, Name::TABLE, FORMAT, META, DATACENTER, STALE, AGENT],
+    flags: printing![Id::TABLE, Name::TABLE],
 };
 
 pub(super) const POLICY_UPDATE: Syntax = Syntax {
@@ -148,18 +151,7 @@ pub(super) const POLICY_UPDATE: Syntax = Syntax {
     summary: "Change a policy",
     about: "Change the given fields of a policy. With -id, -name renames it.",
     example: "consul acl policy update -name=web -rules=@web.hcl",
-    flags: &[
-        Id::TABLE,
-        Name::TABLE,
-        Description::TABLE,
-        Rules::TABLE,
-        NoMerge::TABLE,
-        FORMAT,
-        META,
-        DATACENTER,
-        STALE,
-        AGENT,
-    ],
+    flags: printing![Id::TABLE, Name::TABLE, Description::TABLE, Rules::TABLE, NoMerge::TABLE],
 };
 
 pub(super) const ROLE_CREATE: Syntax = Syntax {
@@ -168,16 +160,7 @@ pub(super) const ROLE_CREATE: Syntax = Syntax {
     summary: "Create a role",
     about: "Create a role: a named set of policies and identities that tokens can link.",
     example: "consul acl role create -name=shop -policy-name=web -service-identity=cart",
-    flags: &[
-        Name::TABLE,
-        Description::TABLE,
-        Grants::TABLE,
-        FORMAT,
-        META,
-        DATACENTER,
-        STALE,
-        AGENT,
-    ],
+    flags: printing![Name::TABLE, Description::TABLE, Grants::TABLE],
 };
 
 pub(super) const ROLE_DELETE: Syntax = Syntax {
@@ -195,7 +178,7 @@ pub(super) const ROLE_LIST: Syntax = Syntax {
     summary: "List the roles",
     about: "List all roles with their policies and identities.",
     example: "consul acl role list -format=json",
-    flags: &[FORMAT, META, DATACENTER, STALE, AGENT],
+    flags: printing![],
 };
 
 pub(super) const ROLE_READ: Syntax = Syntax {
@@ -204,7 +187,7 @@ pub(super) const ROLE_READ: Syntax = Syntax {
     summary: "Show a role",
     about: "Show a role by ID or name.",
     example: "consul acl role read -name=shop",
-    flags: &[Id::TABLE, Name::TABLE, FORMAT, META, DATACENTER, STALE, AGENT],
+    flags: printing![Id::TABLE, Name::TABLE],
 };
 
 pub(super) const ROLE_UPDATE: Syntax = Syntax {
@@ -213,18 +196,7 @@ pub(super) const ROLE_UPDATE: Syntax = Syntax {
     summary: "Change a role",
     about: "Change the given fields of a role, and add policies and identities. With -id, -name renames it.",
     example: "consul acl role update -name=shop -policy-name=db",
-    flags: &[
-        Id::TABLE,
-        Name::TABLE,
-        Description::TABLE,
-        Grants::TABLE,
-        NoMerge::TABLE,
-        FORMAT,
-        META,
-        DATACENTER,
-        STALE,
-        AGENT,
-    ],
+    flags: printing![Id::TABLE, Name::TABLE, Description::TABLE, Grants::TABLE, NoMerge::TABLE],
 };
 
 pub(super) const SET_AGENT_TOKEN: Syntax = Syntax {
@@ -244,7 +216,7 @@ pub(super) const TOKEN_CLONE: Syntax = Syntax {
     summary: "Copy a token",
     about: "Create a token with the privileges and the expiration time of another one.",
     example: "consul acl token clone -accessor-id=6a12 -description=staging",
-    flags: &[Accessor::TABLE, Description::TABLE, FORMAT, META, DATACENTER, STALE, AGENT],
+    flags: printing![Accessor::TABLE, Description::TABLE],
 };
 
 flags! {
@@ -267,17 +239,7 @@ pub(super) const TOKEN_CREATE: Syntax = Syntax {
     summary: "Create a token",
     about: "Create a token with at least one policy, role or identity, and show its secret.",
     example: "consul acl token create -policy-name=web -expires-ttl=24h",
-    flags: &[
-        Description::TABLE,
-        Grants::TABLE,
-        Roles::TABLE,
-        NewToken::TABLE,
-        FORMAT,
-        META,
-        DATACENTER,
-        STALE,
-        AGENT,
-    ],
+    flags: printing![Description::TABLE, Grants::TABLE, Roles::TABLE, NewToken::TABLE],
 };
 
 pub(super) const TOKEN_DELETE: Syntax = Syntax {
@@ -295,7 +257,7 @@ pub(super) const TOKEN_LIST: Syntax = Syntax {
     summary: "List the tokens",
     about: "List all tokens. Secrets are hidden unless the caller may write ACLs.",
     example: "consul acl token list -format=json",
-    flags: &[FORMAT, META, DATACENTER, STALE, AGENT],
+    flags: printing![],
 };
 
 flags! {
@@ -312,7 +274,7 @@ pub(super) const TOKEN_READ: Syntax = Syntax {
     summary: "Show a token",
     about: "Show a token. Every token may read itself.",
     example: "consul acl token read -self",
-    flags: &[Accessor::TABLE, OwnToken::TABLE, FORMAT, META, DATACENTER, STALE, AGENT],
+    flags: printing![Accessor::TABLE, OwnToken::TABLE],
 };
 
 pub(super) const TOKEN_UPDATE: Syntax = Syntax {
@@ -322,17 +284,12 @@ pub(super) const TOKEN_UPDATE: Syntax = Syntax {
     about: "Change the given fields of a token. Policies, roles and identities replace those of their kind, unless \
             they are appended. A legacy token that gets any of them loses its rules.",
     example: "consul acl token update -accessor-id=anonymous -append-policy-name=dns",
-    flags: &[
+    flags: printing![
         Accessor::TABLE,
         Description::TABLE,
         Grants::TABLE,
         Roles::TABLE,
-        Append::TABLE,
-        FORMAT,
-        META,
-        DATACENTER,
-        STALE,
-        AGENT,
+        Append::TABLE
     ],
 };
 
