@@ -130,14 +130,21 @@ fn is_same_node(local: &Node, remote: &Node) -> bool {
 }
 
 fn is_same_service(local: &Service, tags: &Option<Vec<Text>>, remote: &Service) -> bool {
-    local.id == remote.id
-        && local.name == remote.name
-        && *tags == remote.tags
-        && local.address == remote.address
-        && local.port == remote.port
-        && local.enable_tag_override == remote.enable_tag_override
-        && local.meta == remote.meta
-        && local.details == remote.details
+    let Service {
+        id,
+        name,
+        tags: _,
+        address,
+        port,
+        enable_tag_override,
+        meta,
+        create_index: _,
+        modify_index: _,
+        details,
+    } = local;
+    (id, name, tags, address) == (&remote.id, &remote.name, &remote.tags, &remote.address)
+        && (*port, *enable_tag_override) == (remote.port, remote.enable_tag_override)
+        && (meta, details) == (&remote.meta, &remote.details)
 }
 
 fn is_same_check(state: &State, local_check: &LocalCheck, remote: &Check) -> bool {

@@ -25,10 +25,22 @@ pub(super) fn registration(mut row: Registration, losses: &mut Losses) -> Regist
     count("Meta of nodes", !take(&mut row.node.meta).is_empty() && is_node);
     row.node.id = Text::default();
     if let Some(service) = &mut row.service {
-        count("Meta of services", !take(&mut service.meta).is_empty());
         count("Weights of services", service.weights() != Weights::default());
         count("TaggedAddresses of services", !service.tagged_addresses().is_empty());
-        service.details = Default::default();
+        let model::Service {
+            id: _,
+            name: _,
+            tags: _,
+            address: _,
+            port: _,
+            enable_tag_override: _,
+            meta,
+            create_index: _,
+            modify_index: _,
+            details,
+        } = service;
+        count("Meta of services", !take(meta).is_empty());
+        *details = None;
     }
     for check in &mut row.checks {
         count("Definition of checks", !check.definition().is_empty());

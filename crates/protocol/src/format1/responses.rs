@@ -101,7 +101,19 @@ fn transaction(outcome: &mut CatalogTxnOutcome, level: FeatureLevel) {
 
 fn service(row: &mut Arc<Service>, level: FeatureLevel) {
     if row.level() > level {
-        Arc::make_mut(row).details.take_if(|_| level < Three);
+        let Service {
+            id: _,
+            name: _,
+            tags: _,
+            address: _,
+            port: _,
+            enable_tag_override: _,
+            meta: _,
+            create_index: _,
+            modify_index: _,
+            details,
+        } = Arc::make_mut(row);
+        details.take_if(|_| level < Three);
     }
 }
 

@@ -88,26 +88,38 @@ pub(super) fn encode_in(
 }
 
 fn put_service(out: &mut Encoder<'_>, service: &Service) {
-    let meta = !service.meta.is_empty();
+    let Service {
+        id,
+        name,
+        tags,
+        address,
+        port,
+        enable_tag_override,
+        meta,
+        create_index,
+        modify_index,
+        details: _,
+    } = service;
+    let has_meta = !meta.is_empty();
     let addresses = !service.tagged_addresses().is_empty();
     let weights = service.weights() != Weights::default();
-    out.map_len(8 + usize::from(meta) + usize::from(addresses) + usize::from(weights));
-    out.raw(b"Address").raw(&service.address);
-    out.raw(b"CreateIndex").uint(service.create_index);
-    out.raw(b"EnableTagOverride").bool(service.enable_tag_override);
-    out.raw(b"ID").raw(&service.id);
-    if meta {
+    out.map_len(8 + usize::from(has_meta) + usize::from(addresses) + usize::from(weights));
+    out.raw(b"Address").raw(address);
+    out.raw(b"CreateIndex").uint(*create_index);
+    out.raw(b"EnableTagOverride").bool(*enable_tag_override);
+    out.raw(b"ID").raw(id);
+    if has_meta {
         out.raw(b"Meta");
-        put_pairs(out, Some(&service.meta));
+        put_pairs(out, Some(meta));
     }
-    out.raw(b"ModifyIndex").uint(service.modify_index);
-    out.raw(b"Port").int(service.port);
-    out.raw(b"Service").raw(&service.name);
+    out.raw(b"ModifyIndex").uint(*modify_index);
+    out.raw(b"Port").int(*port);
+    out.raw(b"Service").raw(name);
     if addresses {
         catalog_details::put_addresses(out.raw(b"TaggedAddresses"), service.tagged_addresses());
     }
     out.raw(b"Tags");
-    put_texts(out, service.tags.as_deref());
+    put_texts(out, tags.as_deref());
     if weights {
         catalog_details::put_weights(out.raw(b"Weights"), service.weights());
     }
@@ -168,7 +180,8 @@ fn decode_service(value: &mut Decoder<'_>) -> Result<Option<Service>, InvalidRec
             7 => service.modify_index = value.uint()?,
             8 => service.meta = pairs(value, "Meta")?.unwrap_or_default(),
             9 => service.set_tagged_addresses(catalog_details::addresses(value)?),
-            _ => service.set_weights(catalog_details::weights(value)?),
+            10 => service.set_weights(catalog_details::weights(value)?),
+            _ => unreachable!("each name in SERVICE_FIELDS has its arm"),
         }
         Ok::<_, InvalidRecord>(())
     })?;

@@ -22,9 +22,21 @@ pub(super) fn too_many(what: &str) -> LocalError {
 
 /// Validates the size of a service.
 pub(super) fn validate_service(service: &Service) -> Result<(), LocalError> {
-    let names = [&service.id, &service.name, &service.address];
-    let tags = service.tags.iter().flatten();
-    let meta = service.meta.iter().flat_map(|(name, value)| [name, value]);
+    let Service {
+        id,
+        name,
+        tags,
+        address,
+        port: _,
+        enable_tag_override: _,
+        meta,
+        create_index: _,
+        modify_index: _,
+        details: _,
+    } = service;
+    let names = [id, name, address];
+    let tags = tags.iter().flatten();
+    let meta = meta.iter().flat_map(|(name, value)| [name, value]);
     let tagged = service.tagged_addresses().iter().flat_map(|(tag, it)| [tag, &it.address]);
     // Each item has some overhead.
     let size = tags.chain(meta).chain(tagged).map(|text| text.len() + 8).sum();

@@ -108,14 +108,26 @@ fn write_node_identity(node: &Node, o: &mut Object<'_>, format: &RowFormat) {
 impl EncodeRow for Service {
     fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
         let no_tags: Option<&[Text]> = if format.is_legacy { None } else { Some(&[]) };
-        o.field("ID", &self.id)
-            .field("Service", &self.name)
-            .field("Tags", &self.tags.as_deref().or(no_tags))
-            .field("Address", &self.address)
-            .field("Port", &self.port)
-            .field("EnableTagOverride", &self.enable_tag_override);
-        if format.shows(self.meta.is_empty()) {
-            o.field("Meta", &self.meta);
+        let Self {
+            id,
+            name,
+            tags,
+            address,
+            port,
+            enable_tag_override,
+            meta,
+            create_index,
+            modify_index,
+            details: _,
+        } = self;
+        o.field("ID", id)
+            .field("Service", name)
+            .field("Tags", &tags.as_deref().or(no_tags))
+            .field("Address", address)
+            .field("Port", port)
+            .field("EnableTagOverride", enable_tag_override);
+        if format.shows(meta.is_empty()) {
+            o.field("Meta", meta);
         }
         if !format.is_legacy {
             o.field("Weights", &self.weights());
@@ -123,7 +135,7 @@ impl EncodeRow for Service {
                 o.field("TaggedAddresses", self.tagged_addresses());
             }
         }
-        o.field("CreateIndex", &self.create_index).field("ModifyIndex", &self.modify_index);
+        o.field("CreateIndex", create_index).field("ModifyIndex", modify_index);
     }
 }
 
