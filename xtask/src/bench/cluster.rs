@@ -424,5 +424,5 @@ fn client(setup: &Setup) -> Result<Vec<Measure>> {
     let cluster = Cluster::start(setup)?;
     let client = cluster.client_agent(setup)?;
     let memory = client.private_memory()? / 1e6;
-    Ok(vec![Measure::info("3 servers: idle client agent: private memory", "MB", memory)])
+    Ok(vec![Measure::at_most("3 servers: idle client agent: private memory", "MB", memory, 4.0)])
 }

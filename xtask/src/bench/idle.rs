@@ -17,7 +17,7 @@ pub(super) fn idle(setup: &Setup) -> Result<Vec<Measure>> {
             agent.ready_after.as_secs_f64() * 1e3,
             100.0,
         ),
-        Measure::info("idle agent: private memory", "MB", agent.private_memory()? / 1e6),
+        Measure::at_most("idle agent: private memory", "MB", agent.private_memory()? / 1e6, 4.0),
         Measure::at_most("binary, stripped", "MB", binary as f64 / 1e6, 20.0),
     ])
 }

@@ -48,7 +48,7 @@ const FIRST_MAX: Duration = Duration::from_secs(60);
 /// Measures the private memory of a snapshot agent that has saved and verified its first snapshot and is idle.
 pub(super) fn snapshot_agent(setup: &Setup) -> Result<Vec<Measure>> {
     let memory = run_snapshot_agent(setup, &setup.agent()?)? / MEGABYTE;
-    Ok(vec![Measure::info("idle snapshot agent: private memory", "MB", memory)])
+    Ok(vec![Measure::at_most("idle snapshot agent: private memory", "MB", memory, 4.0)])
 }
 
 /// Runs a snapshot agent until it is idle after its first snapshot, and returns its private memory in bytes.
