@@ -174,7 +174,7 @@ impl Lock {
         }
         let in_use = LockError::InUse("lock");
         let (key, modified) = (&self.options.key, pair.modify_index);
-        remove_key(self, "remove_key lock", key, modified, in_use).await
+        remove_key(self, "remove lock", key, modified, in_use).await
     }
 
     /// Waits before the next attempt to lock a free key: for the retry time, or until the key changes.

@@ -193,7 +193,7 @@ impl Semaphore {
             return Ok(Cleanup::Absent);
         }
         let (key, in_use) = (self.key(COORDINATION), LockError::InUse("semaphore"));
-        remove_key(self, "remove_key semaphore", &key, seen.modified, in_use).await
+        remove_key(self, "remove semaphore", &key, seen.modified, in_use).await
     }
 
     /// Waits until the session holds a slot, and returns the index to monitor from; `None` if cancelled.
@@ -383,7 +383,7 @@ impl SessionLock for Semaphore {
         let options = self.write_options();
         let key = self.key(session);
         let removal = self.client.kv_delete(&key, DeleteCondition::Always, &options);
-        call_with_timeout("remove_key contender entry", removal).await?;
+        call_with_timeout("remove contender entry", removal).await?;
         Ok(was_holder)
     }
 }

@@ -168,7 +168,7 @@ fn http_handler(mut config: Map<String, Value>) -> Result<WebhookConfig, HttpErr
         return Err(HttpError::UnknownFields(config.into_iter().map(|(name, _)| name).collect()));
     }
     WebhookConfig::new(&path, method, &headers, timeout, skip_verification)
-        .map_err(|error| HttpError::Request(error.to_string()))
+        .map_err(HttpError::Request)
 }
 
 const INVALID_HEADER: HttpError = HttpError::Field("header", "an object of lists of strings");

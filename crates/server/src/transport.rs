@@ -23,9 +23,7 @@ impl Transport for PoolTransport {
             Ok(address) => address,
             Err(error) => {
                 let reason = format!("{}: {error}", peer.address);
-                return Box::pin(std::future::ready(Err(TransportError::Unreachable(
-                    reason.to_string(),
-                ))));
+                return Box::pin(std::future::ready(Err(TransportError::Unreachable(reason))));
             }
         };
         let response = self.0.send_raft_message(address, &peer.name, message);

@@ -320,7 +320,7 @@ impl Pool {
         if sender == self.local.identity.id {
             self.handle_alive(now, &request.own, request.own.identity.generation);
             return Err(SyncError::NameTaken(
-                self.local.record.name.to_string(),
+                self.local.record.name.clone(),
                 self.local.identity.address,
             ));
         }
