@@ -578,6 +578,13 @@ fn row_of(world: &World, entry: &KvEntry) -> Row {
     }
 }
 
+/// Parses a number behind any amount of zeros. They are compared in blocks, since each sample reads all marks.
+fn padded_number(value: &[u8]) -> Option<Generation> {
+    const ZEROS: [u8; 256] = [b'0'; 256];
+    let padding = value.chunks_exact(ZEROS.len()).take_while(|block| *block == ZEROS).count();
+    str::from_utf8(&value[padding * ZEROS.len()..]).ok()?.parse().ok()
+}
+
 /// Records a server's local state, and returns the canaries in it.
 pub(crate) async fn sample(world: &World, handle: &ServerHandle) -> Option<Vec<u64>> {
     let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
@@ -614,8 +621,7 @@ pub(crate) async fn sample(world: &World, handle: &ServerHandle) -> Option<Vec<u
         } else if let Some(number) = name.strip_prefix("keep/") {
             kept.extend(number.parse::<u64>());
         } else if name.starts_with("gen/") {
-            let text = String::from_utf8_lossy(entry.value());
-            marks.push(text.trim_start_matches('0').parse().unwrap_or(0));
+            marks.push(padded_number(entry.value()).unwrap_or(0));
         }
     }
     sample.generation = marks.first().copied().unwrap_or(0);
