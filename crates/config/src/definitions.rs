@@ -19,7 +19,7 @@ use super::unsupported;
 mod keys;
 mod objects;
 
-pub(super) use keys::{mesh_fields, unknown_keys};
+pub(super) use keys::{mesh_fields, unknown_keys, unusable_fields};
 
 const SERVICES_KEY: &str = known("services");
 const CHECKS_KEY: &str = known("checks");

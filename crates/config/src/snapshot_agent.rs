@@ -170,9 +170,22 @@ fn list(source: Source<'_>, warnings: &mut Vec<String>) -> Result<Vec<PathBuf>, 
         Format::of(path) != Some(Format::Hcl)
             || sources::read_file(path)
                 .inspect_err(|error| warnings.push(format!("skipped a file: {error}")))
-                .is_ok_and(|bytes| wire::text::decode(&bytes).is_ok_and(|it| it.contains(ROOT)))
+                .is_ok_and(|bytes| wire::text::decode(&bytes).is_ok_and(|it| has_section(&it)))
     });
     Ok(paths)
+}
+
+/// Returns whether HCL text has the snapshot agent's block. In text with an error, a line must begin with its name.
+fn has_section(text: &str) -> bool {
+    let text = wire::text::with_line_feeds(text);
+    match wire::hcl::read(text.as_bytes()) {
+        Ok(items) => {
+            items.iter().any(|it| it.names.first().is_some_and(|it| **it == *ROOT.as_bytes()))
+        }
+        Err(_) => {
+            text.lines().any(|it| it.trim_start_matches([' ', '\t', '{', '"']).starts_with(ROOT))
+        }
+    }
 }
 
 /// Converts the names and values of flags. Other flags and empty values are skipped.

@@ -37,6 +37,7 @@ impl Loaded {
     /// Merges the keys of a file over what was read before.
     pub(super) fn add(&mut self, path: &Path, parsed: Parsed, document: Document) {
         let unknown = definitions::unknown_keys(&document);
+        let unusable = definitions::unusable_fields(&document);
         let is_hcl = parsed.is_hcl();
         if let Some(part) = parsed.ignored_part() {
             self.ignored_keys.push(format!("{}: ignoring {part}", path.display()));
@@ -47,13 +48,15 @@ impl Loaded {
                 .push(format!("ignoring {}", self.files.explain(&field, &Document::new())));
         }
         if is_hcl {
-            self.refused_keys.extend(unknown);
+            self.refused_keys.extend(unknown.into_iter().chain(unusable));
             self.refused_keys.extend(definitions::incomplete_checks(&document));
             merge::overwrite(&mut self.document, document);
         } else {
             merge::merge(&mut self.document, document);
-            let located = unknown.iter().map(|it| self.files.explain(it, &Document::new()));
-            self.ignored_keys.extend(located.map(|text| format!("ignoring {text}")));
+            for (problems, what) in [(unknown, "ignoring"), (unusable, "ignoring a field:")] {
+                let located = problems.iter().map(|it| self.files.explain(it, &Document::new()));
+                self.ignored_keys.extend(located.map(|text| format!("{what} {text}")));
+            }
         }
     }
 

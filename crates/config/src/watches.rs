@@ -190,11 +190,12 @@ fn strings(list: &Value) -> Option<Vec<String>> {
     items.map(|item| item.as_str().map(str::to_owned)).collect()
 }
 
-/// Returns a copy with secrets redacted, because errors end up in logs.
+/// Returns a copy with secrets redacted, because errors end up in logs. An unknown name may be a misspelled `token`.
 fn without_secrets(fields: &Map<String, Value>) -> Map<String, Value> {
+    const SHOWN: &str = "type datacenter stale key prefix service tag passingonly state name handler handler_type args";
     let mut redacted = fields.clone();
     for (name, value) in &mut redacted {
-        if name.eq_ignore_ascii_case("token") || name == "http_handler_config" {
+        if !SHOWN.split(' ').any(|shown| shown == name) {
             *value = Value::from("<hidden>");
         }
     }
@@ -278,7 +279,7 @@ mod tests {
         let refused = |mut definition: Value, why: &str| {
             let error = read(definition.clone()).unwrap_err();
             let fields = definition.as_object_mut().unwrap();
-            for secret in ["token", "Token", "http_handler_config"] {
+            for secret in ["token", "Token", "tokn", "http_handler_config"] {
                 if let Some(value) = fields.get_mut(secret) {
                     *value = json!("<hidden>");
                 }
@@ -303,6 +304,10 @@ mod tests {
             (
                 json!({"type": "nodes", "handler": "x", "token": {"a": "secret"}}),
                 "Expecting token to be a string",
+            ),
+            (
+                json!({"type": "nodes", "handler": "x", "tokn": "secret"}),
+                "Invalid parameters: [tokn]",
             ),
             (json!({"type": "nodes", "token": "secret"}), "!Must provide watch handler"),
             (json!({"type": "nodes", "handler": ""}), "!Must provide watch handler"),

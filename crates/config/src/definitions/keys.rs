@@ -40,8 +40,7 @@ type Known = &'static [&'static str];
 /// The most unknown keys of one file that are reported.
 const UNKNOWN_MAX: usize = 20;
 
-/// Returns the keys of definitions that no release of Consul knows, each with the nearest known one, and the fields of
-/// later releases that can't be used. Release 0.0.0 ignored both.
+/// Returns the keys of definitions that no release of Consul knows, each with the nearest known one.
 pub(crate) fn unknown_keys(document: &Document) -> Vec<Problem> {
     let in_services = list(document, SERVICES_KEY).iter().flat_map(|service| {
         let nested = service.as_object().map(|it| Definition(it).nested_objects());
@@ -55,8 +54,12 @@ pub(crate) fn unknown_keys(document: &Document) -> Vec<Problem> {
     let in_checks = list(document, CHECKS_KEY).iter().flat_map(|check| {
         unknown_in(check, &CHECK).map(move |it| it.in_element(CHECKS_KEY, check))
     });
-    let unusable = in_definitions(document, |it| it.unusable_fields().collect());
-    in_services.chain(in_checks).chain(unusable).take(UNKNOWN_MAX).collect()
+    in_services.chain(in_checks).take(UNKNOWN_MAX).collect()
+}
+
+/// Returns the fields of later releases that can't be used. Release 0.0.0 ignored them, like unknown keys.
+pub(crate) fn unusable_fields(document: &Document) -> Vec<Problem> {
+    in_definitions(document, |it| it.unusable_fields().collect()).take(UNKNOWN_MAX).collect()
 }
 
 /// Returns the fields of the service mesh, without which definitions are registered.

@@ -324,7 +324,7 @@ fn hcl_files_of_other_programs_are_passed_over() {
         ("a.json", r#"{"snapshot_agent": {"token": "a", "datacenter": "d"}}"#),
         ("agent.hcl", "server = true"),
         ("b.hcl", r#"snapshot_agent { token = "b" }"#),
-        ("job.hcl", "count = var.count + 1"),
+        ("job.hcl", "# for snapshot_agent\ncount = var.count + 1"),
         ("policy.hcl", r#"key "" { policy = "read" }"#),
     ] {
         fs::write(dir.path().join(name), text).unwrap();

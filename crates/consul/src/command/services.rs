@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use agent::definition::{CheckFields, MESH_KEYS, ServiceDefinition, ServiceFields, Slot};
+use agent::definition::{CheckFields, ServiceDefinition, ServiceFields, Slot};
 use serde_json::{Map, Value as Json, json};
 
 use super::{http, usage_error};
@@ -166,19 +166,23 @@ fn from_definition((written, decoded): (&Map<String, Json>, &ServiceDefinition))
             service.tags.iter().flatten().map(ToString::to_string).collect(),
         );
     }
-    // Reading the file has warned about these.
-    for key in MESH_KEYS {
-        body.remove(&key.replace('_', ""));
-    }
+    // Reading the file has warned about the others.
+    body.retain(|name, _| {
+        let mut fields = ServiceFields::default();
+        let is_field = fields.slots().any(|(field, _)| field.has_key(name.as_bytes()));
+        is_field || name == "check" || name == "checks"
+    });
     // Files have other defaults than the API, and looser types.
     let weights = service.weights();
     body.entry("weights")
         .and_modify(|it| *it = json!({"passing": weights.passing, "warning": weights.warning}));
     let meta = service.meta.iter().map(|(key, value)| (key.to_string(), value.to_string()));
     body.entry("meta").and_modify(|it| *it = meta.collect());
-    if let Some(Json::Object(addresses)) = body.get_mut("taggedaddresses") {
-        addresses.values_mut().filter_map(Json::as_object_mut).for_each(|it| *it = api_fields(it));
-    }
+    let addresses = service.tagged_addresses().iter();
+    let addresses = addresses.map(|(tag, it)| {
+        (tag.to_string(), json!({"address": it.address.to_string(), "port": it.port}))
+    });
+    body.entry("taggedaddresses").and_modify(|it| *it = addresses.collect());
     body.entry("check").and_modify(convert_checks);
     body.entry("checks").and_modify(convert_checks);
     let id = if service.id.is_empty() { &service.name } else { &service.id };
@@ -242,6 +246,23 @@ mod tests {
             assert_eq!(mock.run("services register", flags).0, 1, "{flags}");
         }
         assert_eq!(mock.requests(), []);
+    }
+
+    #[test]
+    fn fields_that_a_warning_names_are_not_sent() {
+        let file = tempfile::Builder::new().suffix(".json").tempfile().unwrap();
+        let definition =
+            r#"{"service": {"name": "z", "namespace": "team", "tagged_addresses": []}}"#;
+        std::fs::write(&file, definition).unwrap();
+        let mock = MockAgent::tcp(|_| MockResponse::ok(""));
+        let (status, output) = mock.run("services register", file.path().to_str().unwrap());
+        assert_eq!(status, 0, "{output}");
+        assert!(
+            output.contains("ignoring a field: a definition's 'namespace' can only"),
+            "{output}"
+        );
+        let sent: Value = serde_json::from_slice(&mock.requests()[0].body).unwrap();
+        assert_eq!(sent, json!({"name": "z", "taggedaddresses": {}}));
     }
 
     #[test]
