@@ -13,7 +13,8 @@ fn read(mut service: Value) -> Result<ServiceDefinition, String> {
     let list = [service];
     let mut document = Document::new();
     document.insert("services", json!(list));
-    let read = unknown_keys(&document).pop().map_or_else(|| services(&list, &mut Vec::new()), Err);
+    let problem = unusable_fields(&document).pop().or_else(|| unknown_keys(&document).pop());
+    let read = problem.map_or_else(|| services(&list, &mut Vec::new()), Err);
     read.map(|mut services| services.remove(0)).map_err(|problem| problem.why)
 }
 

@@ -255,12 +255,12 @@ mod tests {
             r#"{"service": {"name": "z", "namespace": "team", "tagged_addresses": []}}"#;
         std::fs::write(&file, definition).unwrap();
         let mock = MockAgent::tcp(|_| MockResponse::ok(""));
-        let (status, output) = mock.run("services register", file.path().to_str().unwrap());
-        assert_eq!(status, 0, "{output}");
-        assert!(
-            output.contains("ignoring a field: a definition's 'namespace' can only"),
-            "{output}"
-        );
+        let (address, path) =
+            (format!("-http-addr={}", mock.address), file.path().to_str().unwrap());
+        let printed =
+            crate::console::tests::consul(&["services", "register", &address, path], b"", &[]);
+        let warning = "ignoring a field: a definition's 'namespace' can only";
+        assert!(printed.status == 0 && printed.stderr.contains(warning), "{}", printed.stderr);
         let sent: Value = serde_json::from_slice(&mock.requests()[0].body).unwrap();
         assert_eq!(sent, json!({"name": "z", "taggedaddresses": {}}));
     }
