@@ -44,6 +44,9 @@ const CHECK_ORDER: &[&str] = &[
 /// The one later field that stands among those of the original.
 const ARGS: &str = "Args";
 
+/// The fields that are read from the file's `Check`. Their copies in `ChkType` are skipped, whatever their type.
+const OF_THE_CHECK: &[&str] = &["ID", "CheckID", "Name", "ServiceID"];
+
 /// The field `Service` in the file of a service.
 #[derive(Default)]
 pub(super) struct ServiceShape {
@@ -188,7 +191,9 @@ impl<'de> Visitor<'de> for KindShape {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
         while let Some(name) = map.next_key::<String>()? {
-            read_value(&mut map, &name, self.0.slots())?;
+            let own =
+                self.0.slots().filter(|(field, _)| !OF_THE_CHECK.contains(&field.stored_name));
+            read_value(&mut map, &name, own)?;
         }
         Ok(self)
     }

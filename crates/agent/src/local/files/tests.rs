@@ -397,3 +397,13 @@ fn later_fields_keep_their_place() {
         assert_eq!(digest(&kind), md5(expected.as_bytes()), "{expected}");
     }
 }
+
+#[test]
+fn ids_inside_of_the_definition_are_ignored() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir(dir.path().join("checks")).unwrap();
+    let file = r#"{"Check":{"CheckID":"c","Name":"c"},"Token":"",
+        "ChkType":{"ID":[],"CheckID":7,"Name":null,"ServiceID":{},"TTL":30000000000}}"#;
+    fs::write(dir.path().join("checks").join(file_name(&"c".into())), file).unwrap();
+    assert_eq!(load(dir.path()).checks.len(), 1);
+}
