@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use agent::SharedToken;
 use futures::future::BoxFuture;
-use model::Text;
+use model::{BehaviorVersion, Text};
 
 use crate::restrictions::Restrictions;
 
@@ -28,6 +28,8 @@ pub struct Config {
     pub pretty: bool,
     /// Whether responses have only the fields of Consul 0.7.1, and transactions its limit of operations. Default: no.
     pub legacy_responses: bool,
+    /// The release of Consul to follow where they differ. Default: 0.7.
+    pub behavior: BehaviorVersion,
     /// Whether coordinates are disabled, so that `/v1/coordinate/` responds 401. Default: no.
     pub disable_coordinates: bool,
     /// Whether nodes of other datacenters have their WAN address in responses. Default: no.
@@ -100,6 +102,7 @@ impl Default for Config {
             response_headers: Vec::new(),
             pretty: false,
             legacy_responses: false,
+            behavior: BehaviorVersion::default(),
             disable_coordinates: false,
             translate_wan_addrs: false,
             ui: None,

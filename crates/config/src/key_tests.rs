@@ -54,6 +54,7 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("http_api_response_headers", json!({"A": "b"})),
         alone("http_config.max_connections", json!(100)),
         alone("compatible_version", json!("0.7.1")),
+        alone("behavior_version", json!("1.22")),
         alone("autopilot.cleanup_dead_servers", json!(true)),
         alone("autopilot.last_contact_threshold", json!("1s")),
         alone("autopilot.max_trailing_logs", json!(9)),

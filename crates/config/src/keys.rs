@@ -53,6 +53,8 @@ declare! {
         /// the [Consul version](../guides/cluster.md#version) that the agent announces; `0.7.1` gives the responses of that
         /// release
         compatible_version: Text = COMPATIBLE_VERSION => restart!(api.compatible_version);
+        /// `0.7` or `1.22`: the release of Consul to follow where [they differ](behavior.md)
+        behavior_version: Text = "0.7" => restart!(behavior);
         /// see [autopilot](../guides/cluster.md#autopilot)
         autopilot_cleanup_dead_servers "autopilot.cleanup_dead_servers": Bool => AUTOPILOT, replaces;
         /// see [autopilot](../guides/cluster.md#autopilot)

@@ -4,6 +4,7 @@
 
 mod acl;
 mod api;
+mod behavior;
 mod client_addresses;
 mod dns;
 mod gossip;
@@ -23,7 +24,7 @@ mod tls;
 mod traces;
 
 use ::telemetry::metrics::Telemetry;
-use model::Text;
+use model::{BehaviorVersion, Text};
 
 pub use self::acl::AclConfig;
 pub use self::api::ApiConfig;
@@ -47,6 +48,8 @@ use super::{Document, Host, Problem, merge};
 /// The agent's complete, validated configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
+    /// The release of Consul to follow where they differ.
+    pub behavior: BehaviorVersion,
     /// The node's identity and data directory.
     pub node: NodeConfig,
     /// The server role.
@@ -102,6 +105,7 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
     let values = &Values::new(&[&document]);
     let mut warnings = Vec::new();
 
+    let behavior = behavior::read(values)?;
     let node = node::read(values, dev, host)?;
     let server = server::read(values, dev, &node.datacenter, &mut warnings)?;
     let network = network::read(values, dev, host, &mut warnings)?;
@@ -129,6 +133,7 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
         redacted: "{}".to_owned(),
     };
     Ok(Settings {
+        behavior,
         node,
         server,
         network,

@@ -13,6 +13,7 @@
 //! ```
 
 mod acl;
+mod behavior;
 mod catalog;
 mod command;
 mod coordinate;
@@ -48,6 +49,7 @@ pub use acl::{
     ANONYMOUS, AclInfo, AclList, AclToken, DefaultPolicy, DownPolicy, Grant, ResolvedToken,
     TokenCheck, TokenId, TokenKind,
 };
+pub use behavior::{BehaviorChange, BehaviorVersion};
 pub use catalog::check_details::{CheckDetails, CheckType};
 pub use catalog::filter::{CheckList, MatchedServices, MatchingChecks, MatchingServices};
 pub use catalog::health::{

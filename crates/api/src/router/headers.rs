@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use agent::Agent;
 use http_server::{HeaderValue, Response};
+use model::BehaviorVersion;
 
 use crate::config::Config;
 
-/// The headers of every response: the validated ones of the configuration, and the default ACL policy.
+/// The headers of every response: the validated ones of the configuration, the default ACL policy and the behaviour.
 pub(super) type Headers = Arc<[(Cow<'static, str>, HeaderValue)]>;
 
 pub(super) fn response_headers(
@@ -20,10 +21,15 @@ pub(super) fn response_headers(
         let policy = agent.settings().acl_default_policy.clone();
         (Cow::Borrowed("X-Consul-Default-Acl-Policy"), HeaderValue::from(policy))
     });
+    let behavior = (config.behavior != BehaviorVersion::default()).then(|| {
+        let version = config.behavior.to_string();
+        (Cow::Borrowed(BehaviorVersion::HEADER), HeaderValue::from(version))
+    });
     let allowed = configured.iter().filter(|(name, _)| is_configurable(name));
     allowed
         .map(|(name, value)| (Cow::Owned(title_case(name)), HeaderValue::from(value.clone())))
         .chain(default_policy)
+        .chain(behavior)
         .collect()
 }
 

@@ -171,6 +171,8 @@ pub(super) const SETTINGS: &[Flag] = key_flags! {
     "max-query-time": String as "time" => "max_query_time",
     /// Consul version to announce; 0.7.1 gives that release's responses. [default: 1.8.0]
     "compatible-version": String as "version" => "compatible_version",
+    /// Follow Consul 0.7 or 1.22 where they differ. [default: 0.7]
+    "behavior-version": String as "version" => "behavior_version",
     /// File to write the agent's process ID to.
     "pid-file": String as "path" => "pid_file",
     /// Log to syslog as well.

@@ -75,6 +75,7 @@ pub(super) fn api_config(settings: &Settings, tokens: &TokenStore) -> api::Confi
         acl_token: tokens.shared(agent::TokenKind::Default),
         response_headers: response_headers(settings),
         legacy_responses: settings.api.legacy_responses,
+        behavior: settings.behavior,
         disable_coordinates: settings.gossip.disable_coordinates,
         translate_wan_addrs: settings.dns.translate_wan_addrs,
         seed: rand::random(),
