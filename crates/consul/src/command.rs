@@ -378,10 +378,8 @@ fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> u8 
 }
 
 /// Prints why a command line is invalid and where to find help, and returns the exit status.
-///
-/// The message goes to standard output, where the original's scripts look for it, the rest to standard error.
 fn usage_error(console: &mut Console<'_>, syntax: &Syntax, message: impl Display) -> u8 {
-    console.println(message);
+    console.eprintln(message);
     console.eprintln(syntax.hint());
     FAILED
 }
@@ -457,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn failing_commands_exit_with_1() {
+    fn failing_commands_exit_with_1_and_leave_standard_output_empty() {
         // An agent that rejects every request.
         let refusing = MockAgent::tcp(|_| MockResponse::status(500, "no"));
         let flag = format!("-http-addr={}", refusing.address);
@@ -534,8 +532,7 @@ mod tests {
             };
             let printed = consul(&[&name[..], arguments].concat(), b"", &[]);
             assert_eq!(printed.status, 1, "{command:?}: {printed:?}");
-            // The original prints errors to standard output.
-            assert!(!printed.stdout.is_empty(), "{command:?}: {printed:?}");
+            assert!(!printed.error().is_empty(), "{command:?}");
             let printed = consul(&[&name[..], &["-no-such-flag"]].concat(), b"", &[]);
             assert_eq!(printed.status, 1, "{command:?}");
             assert!(

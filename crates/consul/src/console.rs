@@ -11,9 +11,9 @@ use telemetry::escape;
 pub struct Console<'a> {
     /// Standard input.
     pub stdin: &'a mut (dyn Read + Send),
-    /// Standard output, for results and error messages.
+    /// Standard output, for results only: scripts take it for a value or a backup.
     pub stdout: &'a mut (dyn Write + Send),
-    /// Standard error, for warnings and hints.
+    /// Standard error, for errors, warnings and hints.
     pub stderr: &'a mut dyn Write,
     /// Whether standard output is a terminal; text from the cluster is escaped there.
     pub stdout_is_terminal: bool,
@@ -31,8 +31,6 @@ impl Console<'_> {
     }
 
     /// Prints a line to standard output.
-    ///
-    /// Error messages go there too, as in the original: scripts look for them there.
     pub fn println(&mut self, line: impl Display) {
         // A closed pipe is no error; the exit status still reports the outcome.
         let _ = writeln!(self.stdout, "{line}");
@@ -81,6 +79,24 @@ pub(crate) mod tests {
         pub(crate) status: u8,
         pub(crate) stdout: String,
         pub(crate) stderr: String,
+    }
+
+    impl Output {
+        /// Returns the error message without the usage lines after it, and checks that standard output is empty.
+        pub(crate) fn error(&self) -> &str {
+            assert_eq!(self.stdout, "", "{}", self.stderr);
+            self.stderr.rsplit_once("Usage: consul ").map_or(&self.stderr, |(message, _)| message)
+        }
+
+        /// Returns the error message if the command failed, and its result otherwise.
+        pub(crate) fn text(&self) -> &str {
+            if self.status == 1 { self.error() } else { &self.stdout }
+        }
+
+        /// Returns the exit status with [`Self::text`].
+        pub(crate) fn outcome(&self) -> (u8, String) {
+            (self.status, self.text().to_owned())
+        }
     }
 
     /// Runs a command line as `main` would.

@@ -13,7 +13,7 @@ use client::{AclObject, Client};
 
 use self::lookup::Lookup;
 use self::print::{Format, Outcome};
-use super::{FAILED, OK, http, token_file};
+use super::{OK, http, token_file};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 
@@ -68,7 +68,6 @@ impl AclCommand {
         }
     }
 
-    /// Errors go to standard error, as in a current Consul: scripts redirect the output to keep a secret.
     pub(super) fn run(self, parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         let result = http::block_on(async {
             // The format is checked first, so that a typo doesn't lose a new secret.
@@ -78,13 +77,7 @@ impl AclCommand {
             let text = format.render(&outcome, console);
             console.write(text.as_bytes()).map_err(|error| format!("Error writing output: {error}"))
         });
-        match result {
-            Ok(()) => OK,
-            Err(error) => {
-                console.eprintln(error);
-                FAILED
-            }
-        }
+        result.map_or_else(|error| http::fail(console, error), |()| OK)
     }
 
     fn failure(self) -> String {

@@ -110,7 +110,7 @@ Cause             why\n";
             let flag = format!("-http-addr={}", mock.address);
             let line = [&["acl", "replication", &flag, "-datacenter=dc2"], words].concat();
             let printed = consul(&line, b"", &[]);
-            assert_eq!((printed.status, printed.stdout.as_str()), (status, output));
+            assert_eq!((printed.status, printed.text()), (status, output));
             assert_eq!(mock.request_lines(), requests[..sent]);
         }
     }

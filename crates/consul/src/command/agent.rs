@@ -202,7 +202,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let (settings, arguments) = match load(parsed) {
         Ok(loaded) => loaded,
         Err(problem) => {
-            console.println(format_args!("==> {problem}"));
+            console.eprintln(format_args!("==> {problem}"));
             // Without files the mistake is in the command line.
             let FileFlags { config_file, config_dir, .. } = FileFlags::read(parsed);
             if config_file.is_empty() && config_dir.is_empty() {
@@ -219,7 +219,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     match daemon::run::agent(settings, &arguments) {
         Ok(status) => status,
         Err(problem) => {
-            console.println(format_args!("==> Error starting agent: {problem:#}"));
+            console.eprintln(format_args!("==> Error starting agent: {problem:#}"));
             FAILED
         }
     }
@@ -334,9 +334,8 @@ mod tests {
     #[test]
     fn invalid_settings_print_one_error() {
         let cases = [
-            (&["agent"][..], "==> Must specify data directory using -data-dir\n"),
             (
-                &["agent", "-dev", "-retry-interval=5"],
+                &["agent", "-dev", "-retry-interval=5"][..],
                 "==> Error: RetryInterval invalid: time: missing unit in duration 5\n",
             ),
             (
@@ -346,12 +345,12 @@ mod tests {
         ];
         for (line, output) in cases {
             let printed = consul(line, b"", &[]);
-            assert_eq!((printed.status, printed.stdout.as_str()), (1, output), "{line:?}");
+            assert_eq!((printed.status, printed.text()), (1, output), "{line:?}");
         }
         let printed = consul(&["agent", "-server"], b"", &[]);
-        assert_eq!(printed.stdout, "==> Must specify data directory using -data-dir\n");
+        let error = "==> Must specify data directory using -data-dir\nAdd -data-dir=<path> ";
         let hint = "Usage: consul agent [options]\nFor more information, try 'consul agent -h'.\n";
-        assert!(printed.stderr.starts_with("Add -data-dir=<path> "), "{}", printed.stderr);
+        assert!(printed.error().starts_with(error), "{}", printed.stderr);
         assert!(printed.stderr.ends_with(hint), "{}", printed.stderr);
     }
 }

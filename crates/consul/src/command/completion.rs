@@ -327,7 +327,7 @@ mod tests {
     fn unsupported_shells() {
         let printed = consul(&["completion", "cmd"], b"", &[]);
         assert_eq!(
-            (printed.status, printed.stdout.as_str()),
+            (printed.status, printed.text()),
             (1, "unsupported shell \"cmd\": expected bash, zsh or fish\n")
         );
         let printed = consul(&["completion"], b"", &[]);

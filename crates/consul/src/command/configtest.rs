@@ -157,8 +157,8 @@ mod tests {
                     None => (0, expected.to_owned()),
                 };
                 assert_eq!(printed.status, status, "{content}: {printed:?}");
-                assert!(printed.stdout.starts_with(&beginning), "{content}: {printed:?}");
-                assert_eq!(printed.stdout.is_empty(), beginning.is_empty(), "{content}");
+                assert!(printed.text().starts_with(&beginning), "{content}: {printed:?}");
+                assert_eq!(printed.text().is_empty(), beginning.is_empty(), "{content}");
             }
         }
     }
@@ -172,11 +172,11 @@ mod tests {
         fs::write(dir.path().join("notes.txt"), "no configuration").unwrap();
         let printed =
             consul(&["validate", "-quiet", "-data-dir=/d", "-bind=10.0.0.1", &folder], b"", &[]);
-        assert_eq!((printed.status, printed.stdout.as_str()), (0, ""));
+        assert_eq!((printed.status, printed.text()), (0, ""));
         assert!(printed.stderr.contains("WARNING: atlas_token is ignored\n"), "{printed:?}");
         let flag = format!("-config-dir={folder}");
         let printed = consul(&["configtest", &flag], b"", &[]);
-        assert_eq!((printed.status, printed.stdout.as_str()), (0, ""));
+        assert_eq!((printed.status, printed.text()), (0, ""));
         for (line, reason) in [
             (&["configtest"][..], "Must specify config using -config-file or -config-dir\n"),
             (
@@ -189,7 +189,7 @@ mod tests {
             ),
         ] {
             let printed = consul(line, b"", &[]);
-            assert_eq!((printed.status, printed.stdout.as_str()), (1, reason));
+            assert_eq!((printed.status, printed.text()), (1, reason));
         }
     }
 }

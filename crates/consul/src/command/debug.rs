@@ -112,7 +112,7 @@ fn save(plan: &Plan, parsed: &Parsed, console: &mut Console<'_>) -> Result<u8, S
     })?;
     for (name, cause) in &mut archive.failures {
         *cause = scrubber.line(cause);
-        console.println(format_args!("Failed to capture {name}: {cause}"));
+        console.eprintln(format_args!("Failed to capture {name}: {cause}"));
     }
     if archive.is_empty() {
         return Err("Nothing was captured; check -http-addr and -token".to_owned());

@@ -121,7 +121,7 @@ mod tests {
         });
         let address = format!("-http-addr={}", mock.address);
         let printed = consul(&[&["event", &address], arguments].concat(), b"", &[]);
-        (printed.status, printed.stdout, mock.requests())
+        (printed.status, printed.text().to_owned(), mock.requests())
     }
 
     #[test]
@@ -184,7 +184,7 @@ mod tests {
         let flag = format!("-http-addr={address}");
         let printed = consul(&["event", &flag, "-name=x"], b"", &[]);
         let expected = format!("Error querying Consul agent: Get http://{address}/v1/agent/self: ");
-        assert!(printed.stdout.starts_with(&expected), "{}", printed.stdout);
+        assert!(printed.error().starts_with(&expected), "{printed:?}");
         assert_eq!(printed.status, 1);
     }
 }

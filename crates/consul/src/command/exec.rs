@@ -270,7 +270,7 @@ impl Job {
                     let text = format!("finished with exit code {code}");
                     console.println(prefix_lines("==>", &node, &text));
                 }
-                NodeEvent::Unexpected(error) => console.println(error),
+                NodeEvent::Unexpected(error) => console.eprintln(error),
             }
         }
         console
@@ -330,7 +330,7 @@ enum NodeEvent {
     Heartbeat,
     Output(String),
     Exit(i64),
-    /// A key or value of an unknown form; contains the message to print.
+    /// A key that is unreadable or of an unknown form; contains the message to print.
     Unexpected(String),
 }
 
@@ -400,7 +400,13 @@ impl<'a> Results<'a> {
         };
         let options = self.job.query_options();
         let response = self.job.client.kv_get(key, &options).await;
-        let value = response.ok()?.value?.value;
+        let value = match response {
+            Ok(response) => response.value?.value,
+            Err(error) => {
+                let line = format!("Failed to read key {key:?}: {error}");
+                return Some((node.to_owned(), NodeEvent::Unexpected(line)));
+            }
+        };
         let text = String::from_utf8_lossy(&value);
         let event = match is_exit {
             Some(_) => match text.parse() {

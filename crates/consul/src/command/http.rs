@@ -210,9 +210,9 @@ pub(super) fn stop_signal(
     }))
 }
 
-/// Prints an error to standard output, as the original does, and returns the exit status.
+/// Prints an error to standard error, and returns the exit status.
 pub(super) fn fail(console: &mut Console<'_>, reason: impl std::fmt::Display) -> u8 {
-    console.println(reason);
+    console.eprintln(reason);
     FAILED
 }
 
@@ -310,7 +310,7 @@ mod tests {
         ];
         for (flag, output) in cases {
             let printed = consul(&["kv", "get", &flag, "k"], b"", &[]);
-            assert_eq!((printed.status, printed.stdout), (1, output));
+            assert_eq!(printed.outcome(), (1, output));
         }
     }
 
@@ -380,7 +380,7 @@ mod tests {
         };
         let found = || (0, "5\n".to_owned());
         let check = |printed: crate::console::tests::Output, expected: (u8, String)| {
-            assert_eq!((printed.status, printed.stdout), expected);
+            assert_eq!(printed.outcome(), expected);
         };
 
         // Certificate authorities.
@@ -393,7 +393,7 @@ mod tests {
             found(),
         );
         let printed = get(&agent, &["-ca-file", &foreign], &[]);
-        assert!(printed.stdout.contains("TLS: invalid peer certificate: "), "{}", printed.stdout);
+        assert!(printed.error().contains("TLS: invalid peer certificate: "), "{}", printed.stderr);
         check(get(&agent, &["-tls-skip-verify"], &[]), found());
         check(get(&agent, &[], &[("CONSUL_HTTP_SSL_VERIFY", "false")]), found());
         check(
@@ -407,10 +407,10 @@ mod tests {
         // The system's certificate authorities, if there are any, don't include the test authority.
         let printed = get(&agent, &[], &[]);
         assert!(
-            (printed.status, printed.stdout.clone()) == failed(&agent, unknown)
-                || printed.stdout.contains("the system's certificate authorities can't be used"),
+            printed.outcome() == failed(&agent, unknown)
+                || printed.error().contains("the system's certificate authorities can't be used"),
             "{}",
-            printed.stdout
+            printed.stderr
         );
 
         // The environment can set the scheme.
@@ -426,11 +426,11 @@ mod tests {
         let trusted = ["-ca-file", &foreign];
         let printed = get(&elsewhere, &trusted, &[]);
         assert!(
-            printed.stdout.contains(
+            printed.error().contains(
                 " is valid for agent.example, but not for 127.0.0.1: use one of these names, or create a certificate with subjectAltName=IP:127.0.0.1"
             ),
             "{}",
-            printed.stdout
+            printed.stderr
         );
         let name = "agent.example";
         check(get(&elsewhere, &[&trusted[..], &["-tls-server-name", name]].concat(), &[]), found());
@@ -501,7 +501,7 @@ mod tests {
                 &[],
             );
             let output = format!("Error connecting to Consul agent: {text}\n");
-            assert_eq!((printed.status, printed.stdout), (1, output));
+            assert_eq!(printed.outcome(), (1, output));
         }
         // Without TLS the files aren't read.
         let mock = MockAgent::tcp(|_| MockResponse::ok(r#"[{"Key":"k","Value":"NQ=="}]"#));
@@ -522,9 +522,9 @@ mod tests {
         thread.join().unwrap();
         assert_eq!(printed.status, 1);
         assert!(
-            printed.stdout.contains("TLS: the server doesn't speak TLS on this port"),
+            printed.error().contains("TLS: the server doesn't speak TLS on this port"),
             "{}",
-            printed.stdout
+            printed.stderr
         );
     }
 

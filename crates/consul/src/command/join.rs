@@ -97,7 +97,7 @@ mod tests {
         let printed = consul(&["join", "-wan", &flag, "10.9.0.1"], b"", &[]);
         assert_eq!(printed.status, 1);
         assert_eq!(
-            printed.stdout,
+            printed.error(),
             "Error joining the cluster: 1 error(s) occurred:\n\n* Failed to join 10.9.0.1: connection refused\n"
         );
         assert_eq!(mock.request_lines(), ["PUT /v1/agent/join/10.9.0.1?wan=1"]);
@@ -107,10 +107,11 @@ mod tests {
     fn an_address_is_required() {
         let printed = consul(&["join"], b"", &[]);
         assert_eq!(printed.status, 1);
-        assert_eq!(printed.stdout, "At least one address to join must be specified.\n");
+        assert_eq!(printed.stdout, "");
         assert_eq!(
             printed.stderr,
-            "Usage: consul join [options] ADDRESS...\nFor more information, try 'consul join -h'.\n"
+            "At least one address to join must be specified.\n\
+             Usage: consul join [options] ADDRESS...\nFor more information, try 'consul join -h'.\n"
         );
     }
 }

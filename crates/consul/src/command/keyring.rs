@@ -192,13 +192,10 @@ mod tests {
     #[test]
     fn exactly_one_action_is_required() {
         let printed = consul(&["keyring", "-list", "-use=a"], b"", &[]);
-        assert_eq!(
-            (printed.status, printed.stdout.as_str()),
-            (1, "Only a single action is allowed\n")
-        );
+        assert_eq!((printed.status, printed.text()), (1, "Only a single action is allowed\n"));
         let printed = consul(&["keyring"], b"", &[]);
         assert_eq!(printed.status, 1);
-        assert!(printed.stdout.starts_with("One of -list, "), "{}", printed.stdout);
+        assert!(printed.error().starts_with("One of -list, "), "{printed:?}");
         assert_eq!(consul(&["keyring", "-list", "-relay-factor=6"], b"", &[]).status, 1);
     }
 }

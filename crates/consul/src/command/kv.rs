@@ -738,8 +738,8 @@ mod tests {
         ];
         for (line, request, status, output) in cases {
             let printed = run(&mock, line, b"");
-            assert_eq!((printed.stdout.as_str(), printed.status), (*output, *status), "{line:?}");
-            assert_eq!(printed.stderr, "", "{line:?}");
+            assert_eq!((printed.text(), printed.status), (*output, *status), "{line:?}");
+            assert_eq!(printed.stderr.is_empty(), *status == 0, "{line:?}");
             assert_eq!(mock.request_lines(), [*request], "{line:?}");
         }
     }
@@ -827,7 +827,7 @@ mod tests {
         for (line, problem) in cases {
             let printed = run(&mock, line, b"");
             assert_eq!(
-                (printed.stdout.as_str(), printed.status),
+                (printed.text(), printed.status),
                 (format!("{problem}\n").as_str(), 1),
                 "{line:?}"
             );
@@ -904,10 +904,11 @@ mod tests {
         let list = r#"[{"key":"a","value":""},{"key":"bad","value":""},{"key":"c","value":""}]"#;
         let printed = run(&mock, &["kv", "import", list], b"");
         assert_eq!(
-            (printed.status, printed.stdout.as_str()),
+            (printed.status, printed.stdout.as_str(), printed.stderr.as_str()),
             (
                 1,
-                "Imported: a\nError! Failed writing data for key bad: Unexpected response code: 500 (No cluster leader)\n\
+                "Imported: a\n",
+                "Error! Failed writing data for key bad: Unexpected response code: 500 (No cluster leader)\n\
                  1 of 3 keys were written before it\n"
             )
         );

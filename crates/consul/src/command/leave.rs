@@ -51,7 +51,7 @@ mod tests {
 
         let printed = consul(&["leave", &flag, "x"], b"", &[]);
         assert_eq!(printed.status, 1);
-        assert_eq!(printed.stdout, "Error found unexpected args: [x]\n");
+        assert_eq!(printed.error(), "Error found unexpected args: [x]\n");
         assert!(mock.request_lines().is_empty());
     }
 }

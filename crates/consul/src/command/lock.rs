@@ -261,7 +261,7 @@ impl LockCommand {
             () = std::future::ready(()) => false,
         };
         if signaled || !held.is_held() {
-            console.println(if signaled {
+            console.eprintln(if signaled {
                 "Shutdown triggered during lock acquisition"
             } else {
                 "Lock lost during lock acquisition"
@@ -335,8 +335,8 @@ impl LockCommand {
 
     /// Prints the child's exit error twice, as the original does.
     fn failed(&self, console: &mut Console<'_>, reason: &str) -> bool {
-        console.println(format_args!("Error running handler: {reason}"));
-        console.println(reason);
+        console.eprintln(format_args!("Error running handler: {reason}"));
+        console.eprintln(reason);
         false
     }
 
@@ -447,7 +447,7 @@ mod tests {
         ] {
             let printed = format!("{printed}\n");
             let output = consul(&[&["lock"], words].concat(), b"", &[]);
-            assert_eq!((output.status, output.stdout), (1, printed), "{words:?}");
+            assert_eq!(output.outcome(), (1, printed), "{words:?}");
         }
     }
 
@@ -457,7 +457,7 @@ mod tests {
         let address = format!("-http-addr={}", mock.address);
         let output = consul(&["lock", &address, "p", "c"], b"", &[]);
         let reason = "Lock acquisition failed: failed to create session: Unexpected response code: 403 (Permission denied)\n";
-        assert_eq!((output.status, output.stdout.as_str()), (1, reason));
+        assert_eq!((output.status, output.error()), (1, reason));
     }
 
     #[test]

@@ -141,7 +141,7 @@ mod tests {
         let mock = MockAgent::tcp(move |_| reply.clone());
         let address = format!("-http-addr={}", mock.address);
         let printed = consul(&[&["maint", &address], flags].concat(), b"", &[]);
-        (printed.status, printed.stdout, mock.request_lines())
+        (printed.status, printed.text().to_owned(), mock.request_lines())
     }
 
     #[test]

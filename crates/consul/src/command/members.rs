@@ -142,7 +142,7 @@ mod tests {
         let mock = MockAgent::tcp(|_| MockResponse::ok(MEMBERS));
         let flag = format!("-http-addr={}", mock.address);
         let printed = consul(&[&["members", &flag], flags].concat(), b"", &[]);
-        (printed.status, printed.stdout)
+        printed.outcome()
     }
 
     #[test]

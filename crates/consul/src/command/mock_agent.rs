@@ -117,12 +117,11 @@ impl MockAgent {
         Self { address, received, stopping, wake: Box::new(wake), acceptor: Some(acceptor) }
     }
 
-    /// Runs a command against the mock, and returns its exit status and output. Blanks separate the arguments.
+    /// Runs a command against the mock, and returns its exit status with its result or error. Blanks separate the arguments.
     pub(crate) fn run(&self, command: &str, arguments: &str) -> (u8, String) {
         let line = format!("{command} -http-addr={} {arguments}", self.address);
         let words: Vec<_> = line.split_whitespace().collect();
-        let printed = crate::console::tests::consul(&words, b"", &[]);
-        (printed.status, printed.stdout)
+        crate::console::tests::consul(&words, b"", &[]).outcome()
     }
 
     /// Takes the requests recorded since the last call.

@@ -1,6 +1,6 @@
 //! `consul monitor`.
 
-use super::{FAILED, OK, http};
+use super::{OK, http};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -63,14 +63,10 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         http::until_signal(follow).await
     });
     match ended {
-        Ok(Some(StreamEnd::Disconnected)) if flags.log_json => {
-            console.eprintln("Remote side ended the monitor");
-            FAILED
-        }
-        Ok(Some(StreamEnd::Disconnected)) => {
-            console.println("\nRemote side ended the monitor! This usually means that the\nremote side has exited or crashed.");
-            FAILED
-        }
+        Ok(Some(StreamEnd::Disconnected)) => http::fail(
+            console,
+            "Remote side ended the monitor! This usually means that the\nremote side has exited or crashed.",
+        ),
         Ok(Some(StreamEnd::OutputClosed) | None) => OK,
         Err(error) => http::fail(console, error),
     }
@@ -87,7 +83,8 @@ mod tests {
         let flag = format!("-http-addr={}", mock.address);
         let printed = consul(&["monitor", &flag, "-log-level=debug"], b"", &[]);
         assert_eq!(printed.status, 1);
-        assert!(printed.stdout.starts_with("one\ntwo\n\nRemote side ended the monitor!"));
+        assert_eq!(printed.stdout, "one\ntwo\n");
+        assert!(printed.stderr.starts_with("Remote side ended the monitor!"));
         assert_eq!(mock.request_lines(), ["GET /v1/agent/monitor?loglevel=DEBUG"]);
     }
 
@@ -105,7 +102,7 @@ mod tests {
         let flag = format!("-http-addr={}", mock.address);
         let printed = consul(&["monitor", &flag, "-log-level=BOGUS"], b"", &[]);
         assert_eq!(
-            (printed.status, printed.stdout.as_str()),
+            (printed.status, printed.text()),
             (1, "Error starting monitor: Unknown log level: BOGUS\n")
         );
     }

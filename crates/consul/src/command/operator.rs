@@ -155,8 +155,7 @@ fn peer(parsed: &Parsed) -> Option<String> {
 }
 
 fn fail(console: &mut Console<'_>, reason: impl std::fmt::Display) -> u8 {
-    console.println(format_args!("Operator \"raft\" subcommand failed: {reason}"));
-    FAILED
+    http::fail(console, format_args!("Operator \"raft\" subcommand failed: {reason}"))
 }
 
 #[cfg(test)]
@@ -168,7 +167,7 @@ mod tests {
     fn a_removal_that_would_not_happen_fails() {
         for flags in [&["-address=a:1"][..], &["-list-peers", "-remove-peer", "-address=a:1"]] {
             let printed = consul(&[&["operator", "raft"], flags].concat(), b"", &[]);
-            assert!(printed.status == 1 && printed.stdout.contains("action"), "{flags:?}");
+            assert!(printed.status == 1 && printed.error().contains("action"), "{flags:?}");
         }
     }
 
@@ -218,12 +217,12 @@ n1         10.0.0.1:8300  10.0.0.1:8300  leader    true
     fn invalid_actions() {
         let output = |words: &[&str]| consul(&[&["operator", "raft"], words].concat(), b"", &[]);
         assert_eq!(
-            output(&["-remove-peer"]).stdout,
+            output(&["-remove-peer"]).error(),
             "Operator \"raft\" subcommand failed: an address is required for the peer to remove\n"
         );
         let unknown = output(&["foo"]);
         assert_eq!(
-            (unknown.status, unknown.stdout.as_str()),
+            (unknown.status, unknown.error()),
             (1, "Operator \"raft\" subcommand failed: unknown subcommand \"foo\"\n")
         );
         let nothing = output(&[]);

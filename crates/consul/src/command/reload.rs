@@ -43,7 +43,7 @@ mod tests {
         let flag = format!("-http-addr={}", mock.address);
         let printed = consul(&["reload", &flag], b"", &[]);
         assert_eq!(
-            (printed.status, printed.stdout.as_str()),
+            (printed.status, printed.text()),
             (1, "Error reloading: Unexpected response code: 500 (Config has invalid keys: x)\n")
         );
         assert_eq!(mock.request_lines(), ["PUT /v1/agent/reload"]);
@@ -54,9 +54,6 @@ mod tests {
         let mock = MockAgent::tcp(|_| MockResponse::ok(""));
         let flag = format!("-http-addr={}", mock.address);
         let printed = consul(&["reload", &flag], b"", &[]);
-        assert_eq!(
-            (printed.status, printed.stdout.as_str()),
-            (0, "Configuration reload triggered\n")
-        );
+        assert_eq!((printed.status, printed.text()), (0, "Configuration reload triggered\n"));
     }
 }

@@ -173,7 +173,7 @@ mod tests {
         });
         let flag = format!("-http-addr={}", mock.address);
         let printed = consul(&[&["rtt", &flag], arguments].concat(), b"", &[]);
-        (printed.status, printed.stdout)
+        printed.outcome()
     }
 
     #[test]

@@ -72,8 +72,8 @@ mod tests {
             let env = [("CONSUL_HTTP_TOKEN", "env"), ("CONSUL_HTTP_TOKEN_FILE", path)];
             consul(&[&["members", "-http-addr", &mock.address], flags].concat(), b"", &env)
         };
-        assert!(run(&[]).stdout.ends_with(&format!("token file {path}: it contains no token\n")));
-        assert!(run(&["-token-file=/nonexistent"]).stdout.contains("/nonexistent: no such file"));
+        assert!(run(&[]).error().ends_with(&format!("token file {path}: it contains no token\n")));
+        assert!(run(&["-token-file=/nonexistent"]).error().contains("/nonexistent: no such file"));
         std::fs::write(path, " file\r\n").unwrap();
         for (flags, token) in [
             (&[][..], "file"),

@@ -91,6 +91,6 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let path = file.path().to_str().unwrap();
         let printed = consul(&["kv", "import", path], b"", &[]);
-        assert!(printed.stdout.ends_with(&format!("; to read the file, pass @{path}\n")));
+        assert!(printed.error().ends_with(&format!("; to read the file, pass @{path}\n")));
     }
 }

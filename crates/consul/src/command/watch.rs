@@ -252,7 +252,7 @@ mod tests {
             &[("SHELL", "/bin/sh")],
         );
         assert_eq!(
-            (printed.status, printed.stdout.as_str()),
+            (printed.status, printed.error()),
             (1, "Error executing handler: exit status 1\n")
         );
         let fields = r#""CreateIndex":7,"ModifyIndex":7,"LockIndex":0,"Flags":0"#;
@@ -277,7 +277,7 @@ mod tests {
             &[("SHELL", "/no/shell")],
         );
         assert_eq!(printed.status, 1);
-        assert!(printed.stdout.starts_with("Error executing handler: "), "{}", printed.stdout);
+        assert!(printed.error().starts_with("Error executing handler: "), "{}", printed.error());
     }
 
     #[test]
@@ -297,12 +297,12 @@ mod tests {
             ),
         ] {
             let printed = consul(&[&["watch", &address], flags].concat(), b"", &[]);
-            assert_eq!((printed.status, printed.stdout.as_str()), (1, output), "{flags:?}");
+            assert_eq!((printed.status, printed.error()), (1, output), "{flags:?}");
         }
         let printed = consul(&["watch", &address], b"", &[]);
         assert_eq!(printed.status, 1);
-        assert!(printed.stderr.starts_with("Usage: consul watch "), "{}", printed.stderr);
-        assert_eq!(printed.stdout, "Watch type must be specified\n");
+        assert!(printed.stderr.contains("Usage: consul watch "), "{}", printed.stderr);
+        assert_eq!(printed.error(), "Watch type must be specified\n");
         assert_eq!(mock.request_lines(), [""; 0]);
     }
 
@@ -314,7 +314,7 @@ mod tests {
         let flag = format!("-http-addr={address}");
         let printed = consul(&["watch", &flag, "-type=nodes"], b"", &[]);
         assert_eq!(
-            (printed.status, printed.stdout),
+            printed.outcome(),
             (
                 1,
                 format!(

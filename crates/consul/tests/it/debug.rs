@@ -29,7 +29,7 @@ fn unpack(archive: &mut dyn Read) -> BTreeMap<String, String> {
     files
 }
 
-/// Returns the output and the files of a run that must end with this status.
+/// Returns the errors and the files of a run that must end with this status.
 fn debug(agent: &Agent, token: &str, status: i32) -> (String, BTreeMap<String, String>) {
     let dir = tempfile::tempdir().unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_consul"))
@@ -41,7 +41,7 @@ fn debug(agent: &Agent, token: &str, status: i32) -> (String, BTreeMap<String, S
     assert_eq!(output.status.code(), Some(status), "{output:?}");
     let mut file = File::open(dir.path().join("ticket.tar.gz")).unwrap();
     assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
-    (String::from_utf8(output.stdout).unwrap(), unpack(&mut file))
+    (String::from_utf8(output.stderr).unwrap(), unpack(&mut file))
 }
 
 fn plant_secrets(agent: &Agent) {
@@ -116,7 +116,7 @@ fn the_archive_has_every_part_and_no_secret() {
     // The anonymous token may read everything but the snapshot.
     let (output, files) = debug(&agent, "anonymous", 2);
     assert!(
-        output.starts_with("Failed to capture state.snap: Unexpected response code: 403"),
+        output.contains("Failed to capture state.snap: Unexpected response code: 403"),
         "{output}"
     );
     let index: Value = serde_json::from_str(&files["index.json"]).unwrap();
@@ -156,6 +156,6 @@ fn an_unusable_temporary_directory_is_named() {
         .current_dir(dir.path())
         .output()
         .unwrap();
-    let text = String::from_utf8(output.stdout).unwrap();
+    let text = String::from_utf8(output.stderr).unwrap();
     assert!(text.contains("/absent: ") && text.contains("set TMPDIR"), "{text}");
 }

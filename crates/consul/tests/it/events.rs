@@ -125,7 +125,7 @@ fn events_reach_the_selected_agents() {
     let refused = consul(&client, &["event", "-name=x", "-datacenter=nowhere"], b"");
     let reason =
         "Error firing event: Unexpected response code: 500 (rpc error: No path to datacenter)\n";
-    assert_eq!((refused.status, refused.out.as_str()), (Some(1), reason));
+    assert_eq!((refused.status, refused.errors.as_str()), (Some(1), reason));
 
     // A restarted agent doesn't receive old events again.
     let file = two.path().join("data/serf/local.snapshot");

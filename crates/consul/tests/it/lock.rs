@@ -1,6 +1,6 @@
 //! `consul lock`: keys and sessions, output, and the fate of the child.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Seek as _, Write as _};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -13,12 +13,14 @@ use crate::process::{Agent, TIMEOUT};
 struct Running {
     child: Child,
     out: std::io::Lines<BufReader<std::process::ChildStdout>>,
+    errors: std::fs::File,
 }
 
 /// Exit status and remaining output of a command.
 #[derive(Debug, PartialEq, Eq)]
 struct Ended {
     status: Option<i32>,
+    /// The remaining lines of standard output, and then those of standard error.
     out: Vec<String>,
 }
 
@@ -29,6 +31,7 @@ impl Running {
     }
 
     fn start_by(mut program: Command, agent: &Agent, words: &[&str]) -> Self {
+        let errors = tempfile::tempfile().unwrap();
         let mut child = program
             .arg("lock")
             .arg(format!("-http-addr={}", agent.address))
@@ -36,10 +39,11 @@ impl Running {
             .env("SHELL", "/bin/sh")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
+            .stderr(errors.try_clone().unwrap())
             .spawn()
             .unwrap();
         let out = BufReader::new(child.stdout.take().unwrap()).lines();
-        Self { child, out }
+        Self { child, out, errors }
     }
 
     /// Returns the next line that the command or its child prints.
@@ -59,8 +63,10 @@ impl Running {
     fn ended(mut self) -> Ended {
         // Close standard input, in case the child waits for that.
         drop(self.child.stdin.take());
-        let out = self.out.by_ref().map(Result::unwrap).collect();
+        let mut out: Vec<String> = self.out.by_ref().map(Result::unwrap).collect();
         let status = self.child.wait().unwrap().code();
+        self.errors.rewind().unwrap();
+        out.extend(BufReader::new(&self.errors).lines().map(Result::unwrap));
         Ended { status, out }
     }
 }
@@ -377,7 +383,7 @@ fn exit_statuses() {
         .unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert_eq!(
-        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr),
         format!(
             "Error querying Consul agent: Get http://{address}/v1/agent/self: dial tcp {address}: connect: connection refused\n"
         )

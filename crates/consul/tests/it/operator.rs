@@ -6,10 +6,12 @@ use serde_json::{Value, json};
 
 use crate::process::{Agent, LEGACY};
 
+/// Returns the result of a command, or its error.
 fn consul(agent: &Agent, line: &str) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_consul"));
     command.env("CONSUL_HTTP_ADDR", agent.address.to_string()).args(line.split(' '));
-    String::from_utf8(command.output().unwrap().stdout).unwrap()
+    let output = command.output().unwrap();
+    String::from_utf8(if output.status.success() { output.stdout } else { output.stderr }).unwrap()
 }
 
 fn consul_json(agent: &Agent, line: &str) -> Value {

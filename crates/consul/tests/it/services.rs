@@ -205,7 +205,7 @@ fn invalid_definitions_and_used_ports_prevent_the_start() {
             .args(["agent", "-dev", "-config-dir", &directory])
             .output()
             .unwrap();
-        let printed = String::from_utf8_lossy(&ended.stdout).into_owned();
+        let printed = String::from_utf8_lossy(&ended.stderr).into_owned();
         assert_eq!(ended.status.code(), Some(1), "{printed}");
         printed
     };

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal};
 
 use crate::process::{Agent, free_ports};
 
-/// Runs an agent that exits by itself; returns its exit status and its output.
+/// Runs an agent that exits by itself; returns its exit status, and its output followed by its errors.
 fn ends(flags: &[&str], configuration: &Path, text: &str) -> (Option<i32>, String) {
     std::fs::write(configuration, text).unwrap();
     let ended = Command::new(env!("CARGO_BIN_EXE_consul"))
@@ -18,7 +18,7 @@ fn ends(flags: &[&str], configuration: &Path, text: &str) -> (Option<i32>, Strin
         .args(flags)
         .output()
         .unwrap();
-    let printed = String::from_utf8_lossy(&ended.stdout).into_owned();
+    let printed = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();
     (ended.status.code(), printed)
 }
 

@@ -448,7 +448,7 @@ fn invalid_settings_print_one_error() {
             .output()
             .unwrap();
         assert_eq!(output.status.code(), Some(1), "{args:?}");
-        assert_eq!(String::from_utf8_lossy(&output.stdout), line, "{args:?}");
+        assert_eq!(String::from_utf8_lossy(&output.stderr), line, "{args:?}");
     }
     let output = Command::new(env!("CARGO_BIN_EXE_consul"))
         .args(["snapshot", "agent", "-intervall=1h"])

@@ -163,7 +163,7 @@ fn inspect(file: &Path) -> Value {
         .arg(file)
         .output()
         .unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let mut shown: Value = serde_json::from_slice(&output.stdout).unwrap();
     // Index and term may differ, and the catalog's entries have new indexes after a restore.
     shown

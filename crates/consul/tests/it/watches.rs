@@ -216,7 +216,7 @@ fn an_invalid_watch_prevents_the_start() {
             .unwrap();
         assert_eq!(output.status.code(), Some(1));
         let location = format!("(watches[0] in {configuration}, line 1)");
-        assert_eq!(String::from_utf8_lossy(&output.stdout), format!("{printed} {location}\n"));
+        assert_eq!(String::from_utf8_lossy(&output.stderr), format!("{printed} {location}\n"));
     }
 }
 
@@ -270,7 +270,7 @@ fn the_command_prints_the_value_or_runs_a_program() {
 
     let failing = watch(&agent, &["-type=key", "-key=k", "exit", "4"]);
     let failed = "Error executing handler: exit status 4\n".to_owned();
-    assert_eq!(printed(&failing.wait_with_output().unwrap()), (Some(1), failed, String::new()));
+    assert_eq!(printed(&failing.wait_with_output().unwrap()), (Some(1), String::new(), failed));
 }
 
 #[test]

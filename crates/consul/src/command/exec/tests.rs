@@ -171,24 +171,24 @@ fn filters_go_into_the_event_and_a_script_into_the_job() {
 
 #[test]
 fn the_exit_status_is_2_if_a_node_failed() {
-    const CASES: [(KeyPolls, &str, u8); 3] = [
+    const CASES: [(KeyPolls, &str, &str); 3] = [
         (
             &[&[("a/ack", ""), ("a/exit", "0"), ("b/ack", ""), ("b/exit", "3")]],
             "==> a: finished with exit code 0\n==> b: finished with exit code 3\n2 / 2 node(s) completed / acknowledged\n",
-            2,
+            "",
         ),
-        (&[&[("a/ack", "")]], "0 / 1 node(s) completed / acknowledged\n", 2),
+        (&[&[("a/ack", "")]], "0 / 1 node(s) completed / acknowledged\n", ""),
         (
             &[&[("a/ack", ""), ("a/exit", "x"), ("a/what", "")]],
-            "Failed to parse exit code: invalid digit found in string\nUnknown key \"_rexec/s/a/what\", ignoring.\n0 / 1 node(s) completed / acknowledged\n",
-            2,
+            "0 / 1 node(s) completed / acknowledged\n",
+            "Failed to parse exit code: invalid digit found in string\nUnknown key \"_rexec/s/a/what\", ignoring.\n",
         ),
     ];
-    for (looks, output, status) in CASES {
+    for (looks, output, errors) in CASES {
         let agent = agent(looks, None);
         let (printed, _) = exec(&agent, &["true"]);
-        assert_eq!((printed.stdout.as_str(), printed.status), (output, status));
-        assert_eq!(printed.stderr, "");
+        assert_eq!((printed.stdout.as_str(), printed.status), (output, 2));
+        assert_eq!(printed.stderr, errors);
     }
 }
 
@@ -247,7 +247,7 @@ fn reports_rejected_requests_and_cleans_up() {
     ] {
         let agent = agent(&[&[]], Some((line, 500, "no")));
         let (printed, received) = exec(&agent, &["true"]);
-        assert_eq!((printed.status, printed.stdout.as_str()), (1, output), "{line}");
+        assert_eq!((printed.status, printed.error()), (1, output), "{line}");
         let ends = changes(&received).into_iter();
         let ends = ends.filter(|line| line.contains("/destroy/") || line.starts_with("DELETE "));
         assert_eq!(ends.count(), cleared, "{line}");
@@ -255,7 +255,7 @@ fn reports_rejected_requests_and_cleans_up() {
     let agent = agent(&[&[]], Some(("PUT /v1/kv/_rexec/s/job?acquire=s", 200, "false")));
     let (printed, _) = exec(&agent, &["true"]);
     let expected = "Failed to create job file: failed to acquire key _rexec/s/job\n";
-    assert_eq!((printed.status, printed.stdout.as_str()), (1, expected));
+    assert_eq!((printed.status, printed.error()), (1, expected));
 }
 
 #[test]
@@ -285,10 +285,10 @@ fn invalid_arguments_send_no_request() {
         let agent = agent(&[&[]], None);
         let (printed, received) = exec(&agent, arguments);
         assert_eq!((printed.status, received.len()), (1, 0), "{arguments:?}");
-        assert!(printed.stdout.starts_with(begins), "{}", printed.stdout);
+        assert!(printed.error().starts_with(begins), "{}", printed.error());
     }
     // Standard input is empty.
     let printed = consul(&["exec", "-"], b"", &[]);
     assert_eq!(printed.status, 1);
-    assert!(printed.stdout.starts_with("Must specify a command to execute\n"));
+    assert!(printed.error().starts_with("Must specify a command to execute\n"));
 }

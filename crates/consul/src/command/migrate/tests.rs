@@ -47,7 +47,7 @@ fn reports_the_state_of_the_cluster() {
     ] {
         let mock = MockAgent::tcp(move |_| response.clone());
         let printed = check(&[&format!("-http-addr={}", mock.address)]);
-        assert!(printed.status == status && printed.stdout.contains(expected), "{printed:?}");
+        assert!(printed.status == status && printed.text().contains(expected), "{printed:?}");
         assert!(!printed.stdout.contains("ServiceMeta"), "{printed:?}");
         assert_eq!(mock.request_lines(), ["GET /v1/snapshot"]);
     }

@@ -52,7 +52,7 @@ pub(in crate::command) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 
             .map_err(|why| format!("Error starting snapshot agent: {why:#}"))
     });
     outcome.unwrap_or_else(|problem| {
-        console.println(format_args!("==> {problem}"));
+        console.eprintln(format_args!("==> {problem}"));
         FAILED
     })
 }

@@ -7,7 +7,7 @@ use backup::{Redacted, TypeName};
 use super::download::read_chunks;
 use super::source::{self, Source};
 use super::{describe_with_file, save};
-use crate::command::{FAILED, OK, http, usage_error};
+use crate::command::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 use config::reason;
@@ -28,23 +28,18 @@ pub(in crate::command) const REDACT: Syntax = Syntax {
 };
 
 pub(in crate::command) fn redact(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    // If the snapshot goes to standard output, print messages to standard error.
+    // If the snapshot goes to standard output, the summary goes to standard error.
     let to_output = parsed.arguments.get(1).is_some_and(|to| to == "-");
     let [from, to] = &parsed.arguments[..] else {
         let message = "Two FILE arguments are required: the input and the output";
         return usage_error(console, &REDACT, message);
     };
-    let outcome = write_redacted(from, to, parsed, console);
-    let (text, status) = match outcome {
-        Ok(redacted) => (summary(&redacted), OK),
-        Err(why) => (why, FAILED),
-    };
-    if to_output {
-        console.eprintln(text);
-    } else {
-        console.println(text);
+    match write_redacted(from, to, parsed, console) {
+        Ok(redacted) if to_output => console.eprintln(summary(&redacted)),
+        Ok(redacted) => console.println(summary(&redacted)),
+        Err(why) => return http::fail(console, why),
     }
-    status
+    OK
 }
 
 fn write_redacted(

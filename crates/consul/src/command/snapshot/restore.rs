@@ -144,7 +144,7 @@ pub(in crate::command) fn restore(parsed: &Parsed, console: &mut Console<'_>) ->
                     .println(format_args!("Skipped {count} records of type {type}", type = r#type));
             }
             for warning in warnings {
-                console.println(format_args!("Warning: {}", printable(&warning)));
+                console.eprintln(format_args!("Warning: {}", printable(&warning)));
             }
             OK
         }

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use super::download::{self, read_chunks, verified_content};
 use super::progress::Progress;
 use super::{convert, describe_with_file, file_argument, source};
-use crate::command::{FAILED, OK, http, usage_error};
+use crate::command::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, flags};
 use config::reason;
@@ -67,15 +67,10 @@ pub(in crate::command) const SAVE: Syntax = Syntax {
 };
 
 pub(in crate::command) fn save(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    // If the snapshot goes to standard output, print messages to standard error.
+    // If the snapshot goes to standard output, the summary goes to standard error.
     let to_output = parsed.arguments == ["-"];
     let request = match SaveRequest::read(parsed, console) {
         Ok(request) => request,
-        Err(why) if to_output => {
-            console.eprintln(why);
-            console.eprintln(SAVE.hint());
-            return FAILED;
-        }
         Err(why) => return usage_error(console, &SAVE, why),
     };
     let client = http::client(parsed, console).map_err(|why| http::connect_error(&why));
@@ -84,11 +79,7 @@ pub(in crate::command) fn save(parsed: &Parsed, console: &mut Console<'_>) -> u8
     match (outcome, to_output) {
         (Ok(saved), false) => console.println(saved),
         (Ok(saved), true) => console.eprintln(saved),
-        (Err(why), false) => return http::fail(console, why),
-        (Err(why), true) => {
-            console.eprintln(why);
-            return FAILED;
-        }
+        (Err(why), _) => return http::fail(console, why),
     }
     OK
 }

@@ -87,7 +87,7 @@ fn a_failed_save_leaves_no_file() {
         let file = dir.path().join("a.snap");
         let printed = run(&mock, &["save", file.to_str().unwrap()], b"");
         assert_eq!(printed.status, 1);
-        assert!(printed.stdout.starts_with(problem), "{}", printed.stdout);
+        assert!(printed.error().starts_with(problem), "{}", printed.error());
         assert_eq!(names_in(dir.path()), [""; 0]);
 
         fs::write(&file, "old").unwrap();
@@ -130,7 +130,7 @@ fn saves_to_standard_output_and_devices() {
         ("/", "Error creating snapshot file: open /: is a directory\n"),
     ];
     for (file, problem) in cases {
-        assert_eq!(run(&mock, &["save", file], b"").stdout, problem);
+        assert_eq!(run(&mock, &["save", file], b"").error(), problem);
     }
 }
 
@@ -143,7 +143,7 @@ fn saves_for_another_release() {
         run(&mock, &["save", "-datacenter=dc1", "-for", release, file.to_str().unwrap()], b"")
     };
     let later = fixture("from-1.7.3.snap");
-    assert!(save(&later, "1.0").stdout.starts_with("Unknown release") && !file.exists());
+    assert!(save(&later, "1.0").error().starts_with("Unknown release") && !file.exists());
     assert!(save(&later, "0.7.1").stdout.contains("\n  Weights of services: 2\n"));
     assert_eq!(save(&file, "").stderr, "");
     assert_eq!(save(&file, "current").stdout, "Saved and verified snapshot to index 68\n");
@@ -178,7 +178,7 @@ fn restores_a_part() {
     let run_restore = |words: &[&str]| {
         let line = [&["restore"], words, &["-"]].concat();
         let printed = run(&mock, &line, &archive);
-        (printed.stdout, mock.request_lines().concat())
+        (printed.text().to_owned(), mock.request_lines().concat())
     };
     let part = "PUT /v1/snapshot/part?";
     assert_eq!(
@@ -222,7 +222,7 @@ fn restores_a_part() {
         let line = [&["restore", "-dry-run"], words, &["-"]].concat();
         let printed = run(&mock, &line, &archive);
         mock.requests();
-        (printed.status, printed.stdout)
+        printed.outcome()
     };
     let (status, all) = dry_run(&[]);
     assert_eq!(status, 2);
@@ -249,7 +249,7 @@ fn reports_errors_of_a_restore() {
     });
     let printed = run(&mock, &["restore", "-"], b"x");
     assert_eq!(
-        printed.stdout,
+        printed.error(),
         "Error restoring snapshot: Unexpected response code: 500 (failed to decompress snapshot: gzip: invalid header)\n"
     );
     let cases: &[(&[&str], &str)] = &[
@@ -266,7 +266,7 @@ fn reports_errors_of_a_restore() {
     for (words, problem) in cases {
         let line: Vec<&str> = std::iter::once(&"snapshot").chain(*words).copied().collect();
         let printed = consul(&line, b"", &[]);
-        assert_eq!((printed.stdout.as_str(), printed.status), (*problem, 1), "{words:?}");
+        assert_eq!((printed.text(), printed.status), (*problem, 1), "{words:?}");
     }
     let printed = consul(&["snapshot", "restore", "-stale", "a"], b"", &[]);
     assert_eq!(printed.stderr.lines().next(), Some("flag provided but not defined: -stale"));
@@ -322,7 +322,7 @@ fn inspects_keys_and_prints_json() {
     assert_eq!(json["TotalSizeKV"], 134_145, "{json}");
     let printed = consul(&["snapshot", "inspect", "-format=xml", path], b"", &[]);
     assert_eq!(
-        (printed.stdout.as_str(), printed.status),
+        (printed.text(), printed.status),
         ("Unknown format \"xml\": expected pretty or json\n", 1)
     );
 }
@@ -331,7 +331,7 @@ fn inspects_keys_and_prints_json() {
 fn inspecting_an_invalid_file_fails() {
     let printed = consul(&["snapshot", "inspect", "-"], b"", &[]);
     assert_eq!(
-        (printed.stdout.as_str(), printed.status),
+        (printed.text(), printed.status),
         (
             "Error verifying snapshot: failed to decompress snapshot: EOF (standard input is not a Consul snapshot)\n",
             1
@@ -339,11 +339,11 @@ fn inspecting_an_invalid_file_fails() {
     );
     let edge = fs::read(fixture("edge/reject-meta-version-2.snap")).unwrap();
     let printed = consul(&["snapshot", "inspect", "-"], &edge, &[]);
-    assert!(printed.stdout.ends_with(": unsupported snapshot version 2\n"), "{}", printed.stdout);
+    assert!(printed.stderr.ends_with(": unsupported snapshot version 2\n"), "{}", printed.error());
     for file in fs::read_dir(fixture("edge")).unwrap() {
         let path = file.unwrap().path();
         let printed = consul(&["snapshot", "inspect", path.to_str().unwrap()], b"", &[]);
-        let refused = printed.stdout.contains("Error verifying snapshot: ");
+        let refused = printed.stderr.contains("Error verifying snapshot: ");
         assert_eq!(printed.status == 1, refused, "{path:?}: {}", printed.stdout);
         let verified = consul(&["snapshot", "verify", path.to_str().unwrap()], b"", &[]);
         assert_eq!(verified.status, printed.status, "{path:?}: {}", verified.stdout);
@@ -361,7 +361,7 @@ fn inspecting_names_a_file_that_is_not_a_snapshot() {
         let path = fixture(&format!("edge/reject-{name}.snap"));
         let path = path.to_str().unwrap();
         let printed = consul(&["snapshot", "inspect", path], b"", &[]);
-        let text = printed.stdout.replace(path, "FILE");
+        let text = printed.error().replace(path, "FILE");
         assert!(text.starts_with("Error verifying snapshot: failed to "), "{text}");
         assert!(text.ends_with(ending), "{text}");
         assert_eq!(printed.status, 1);
@@ -428,9 +428,9 @@ fn encrypted_snapshots_require_their_identity() {
         assert_eq!(printed.status, 1, "{words:?}");
         assert!(
             words[0] == "redact"
-                || printed.stdout.contains("encrypted; specify the key with -identity FILE"),
+                || printed.error().contains("encrypted; specify the key with -identity FILE"),
             "{words:?}: {}",
-            printed.stdout
+            printed.error()
         );
     }
     let open = |words: &[&str]| {
@@ -453,7 +453,7 @@ fn encrypted_snapshots_require_their_identity() {
     fs::write(&file, &sealed[..sealed.len() - 1]).unwrap();
     let printed = open(&["restore", &address, &file]);
     assert_eq!(printed.status, 1);
-    assert!(printed.stdout.starts_with("Error reading snapshot file: "), "{}", printed.stdout);
+    assert!(printed.error().starts_with("Error reading snapshot file: "), "{}", printed.error());
 
     for (flag, problem) in [
         ("-encrypt-to=age1x", "Error in -encrypt-to: "),
@@ -461,13 +461,13 @@ fn encrypted_snapshots_require_their_identity() {
     ] {
         let printed = run(&mock, &["save", flag, &file], b"");
         assert_eq!(printed.status, 1);
-        assert!(printed.stdout.starts_with(problem), "{}", printed.stdout);
+        assert!(printed.error().starts_with(problem), "{}", printed.error());
     }
     let printed = open(&["inspect", "-identity=/nonexistent", &file]);
     assert!(
-        printed.stdout.starts_with("Error reading identity file /nonexistent: "),
+        printed.error().starts_with("Error reading identity file /nonexistent: "),
         "{}",
-        printed.stdout
+        printed.error()
     );
 }
 
@@ -491,7 +491,7 @@ fn decodes_to_json_lines() {
     let cut = fs::read(plain).unwrap();
     let printed = consul(&["snapshot", "decode", "-"], &cut[..cut.len() - 1], &[]);
     assert_eq!(printed.status, 1);
-    assert!(printed.stdout.starts_with("Error decoding snapshot: "), "{}", printed.stdout);
+    assert!(printed.error().starts_with("Error decoding snapshot: "), "{}", printed.error());
 }
 
 #[test]
@@ -515,7 +515,7 @@ fn redacts() {
     ] {
         let printed = consul(&[&["snapshot", "redact"], words].concat(), b"", &[]);
         assert_eq!(printed.status, 1);
-        assert!(printed.stdout.starts_with(problem), "{}", printed.stdout);
+        assert!(printed.error().starts_with(problem), "{}", printed.error());
     }
 }
 
@@ -622,15 +622,12 @@ fn reads_and_writes_cloud_storage() {
     let broken = saving(MockResponse::ok(&archive[..1000]));
     let printed = with(Some(&broken), &["save", url]);
     assert_eq!(printed.status, 1);
-    assert!(printed.stdout.starts_with("Error verifying snapshot file: "), "{}", printed.stdout);
+    assert!(printed.error().starts_with("Error verifying snapshot file: "), "{}", printed.error());
     assert!(objects.lock().unwrap().is_empty());
 
     let mock = saving(MockResponse::ok(archive.clone()));
     let printed = with(Some(&mock), &["save", url]);
-    assert_eq!(
-        (printed.stdout.as_str(), printed.status),
-        ("Saved and verified snapshot to index 68\n", 0)
-    );
+    assert_eq!((printed.text(), printed.status), ("Saved and verified snapshot to index 68\n", 0));
     assert_eq!(objects.lock().unwrap()["/backups/a/b.snap"], archive);
 
     let plain = fixture("full-0.7.1.snap");
@@ -671,13 +668,13 @@ fn reads_and_writes_cloud_storage() {
     let printed = with(None, &["inspect", "s3://backups/nothing"]);
     assert_eq!(printed.status, 1);
     assert!(
-        printed.stdout.starts_with("Error opening snapshot file: s3://backups/nothing: "),
+        printed.error().starts_with("Error opening snapshot file: s3://backups/nothing: "),
         "{}",
-        printed.stdout
+        printed.error()
     );
     let printed = consul(&["snapshot", "inspect", url], b"", &[("HOME", "/nonexistent")]);
     assert_eq!(printed.status, 1);
-    assert!(printed.stdout.contains("region"), "{}", printed.stdout);
+    assert!(printed.error().contains("region"), "{}", printed.error());
     for (words, problem) in [
         (&["inspect", "http://x/y"][..], "Error: unsupported URL scheme http://"),
         (&["list", "-"], "STORE must be a directory or a URL"),
@@ -687,7 +684,7 @@ fn reads_and_writes_cloud_storage() {
     ] {
         let printed = with(None, words);
         assert_eq!(printed.status, 1, "{words:?}");
-        assert!(printed.stdout.starts_with(problem), "{}", printed.stdout);
+        assert!(printed.error().starts_with(problem), "{}", printed.error());
     }
 }
 
@@ -743,7 +740,7 @@ fn the_latest_snapshot_is_not_one_of_a_loss_until_the_older_ones_are_released() 
     restores(&["restore", dir.path().to_str().unwrap()], "large-10k.snap");
     fs::copy(fixture("empty.snap"), dir.path().join("consul-2.snap")).unwrap();
     let printed = with(&["restore", "latest"]);
-    assert!(printed.status == 1 && printed.stdout.contains("consul-1.snap, which is from before"));
+    assert!(printed.status == 1 && printed.error().contains("consul-1.snap, which is from before"));
     restores(&["restore", "consul-1.snap"], "large-10k.snap");
     assert!(with(&["list"]).stdout.contains("  held: from before "));
     assert!(with(&["release"]).stdout.starts_with("Released consul-1.snap, "));
@@ -787,7 +784,7 @@ fn lists_a_store() {
     assert_eq!((printed.stdout.as_str(), printed.status), ("No snapshots\n", 0));
     let printed = consul(&["snapshot", "list", "/nonexistent"], b"", &[]);
     assert_eq!(
-        printed.stdout,
+        printed.error(),
         "Error: cannot list the snapshots in /nonexistent: no such file or directory\n"
     );
 }
