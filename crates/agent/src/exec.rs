@@ -168,6 +168,8 @@ impl ExecEvent {
 #[serde(rename_all = "PascalCase", default)]
 struct JobJson {
     command: Option<String>,
+    /// A program and its arguments, which take precedence over `command`.
+    args: Option<Vec<String>>,
     /// Encoded in base64.
     script: Option<String>,
     /// In nanoseconds.
@@ -186,6 +188,8 @@ struct JobSpec {
 enum Program {
     Command(String),
     Script(Vec<u8>),
+    /// A program that runs without a shell, and its arguments.
+    Direct(String, Vec<String>),
 }
 
 /// Why a job cannot be read.
@@ -207,9 +211,12 @@ impl JobSpec {
         let script = spec.script.unwrap_or_default();
         let script = STANDARD.decode_to_vec(script.as_bytes());
         let script = script.map_err(|_| JobError::Script)?;
-        let command = spec.command.unwrap_or_default();
-        let what =
-            if script.is_empty() { Program::Command(command) } else { Program::Script(script) };
+        let mut words = spec.args.unwrap_or_default().into_iter();
+        let what = match words.next() {
+            _ if !script.is_empty() => Program::Script(script),
+            Some(program) => Program::Direct(program, words.collect()),
+            None => Program::Command(spec.command.unwrap_or_default()),
+        };
         let wait = Duration::from_nanos(u64::try_from(spec.wait).unwrap_or(0));
         Ok(Self { program: what, heartbeat: wait.clamp(HEARTBEAT_MIN, HEARTBEAT_MAX) })
     }
@@ -287,6 +294,10 @@ impl Job {
         what: &Program,
     ) -> io::Result<(Option<ScriptFile>, ProcessGroup, pipe::Receiver)> {
         let (script, line) = match what {
+            Program::Direct(program, arguments) => {
+                let (group, output) = process::start(program, arguments).await?;
+                return Ok((None, group, output));
+            }
             Program::Command(line) => (None, line.clone()),
             Program::Script(text) => {
                 let (directory, text) = (self.exec.config.script_dir.clone(), text.clone());

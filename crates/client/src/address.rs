@@ -1,4 +1,6 @@
 //! The address of an agent: `host:port`, `http://host:port`, `https://host:port` or `unix:///path`.
+//!
+//! After a scheme and host, a path may follow, below which a proxy serves the API.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -8,9 +10,9 @@ use crate::Error;
 /// The address of an agent's HTTP API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Address {
-    /// A host and optional port, reached over plain HTTP.
+    /// A host with optional port and path, reached over plain HTTP.
     Http(String),
-    /// A host and optional port, reached over HTTPS.
+    /// A host with optional port and path, reached over HTTPS.
     Https(String),
     /// The path of a unix socket.
     Unix(PathBuf),
@@ -39,7 +41,9 @@ impl Address {
     /// The address as error messages show it, for example `tcp 127.0.0.1:8500`.
     pub(crate) fn dialled(&self) -> String {
         match self {
-            Self::Http(authority) | Self::Https(authority) => format!("tcp {authority}"),
+            Self::Http(address) | Self::Https(address) => {
+                format!("tcp {}", address.split('/').next().unwrap_or_default())
+            }
             Self::Unix(path) => format!("unix {}", path.display()),
         }
     }
@@ -68,9 +72,11 @@ impl FromStr for Address {
             (_, Some(rest)) => (true, rest),
             (None, None) => (false, text),
         };
+        let has_scheme = authority.len() < text.len();
         let authority = authority.strip_suffix('/').unwrap_or(authority);
-        let is_valid = |c: char| !c.is_whitespace() && !c.is_control() && !"/?#@\\".contains(c);
-        if authority.is_empty() || !authority.chars().all(is_valid) {
+        let is_valid = |c: char| !c.is_whitespace() && !c.is_control() && !"?#@\\".contains(c);
+        let is_valid_part = |part: &str| !part.is_empty() && part.chars().all(is_valid);
+        if !authority.split('/').all(is_valid_part) || (authority.contains('/') && !has_scheme) {
             return Err(invalid());
         }
         let authority = authority.to_owned();
@@ -91,6 +97,7 @@ mod tests {
             ("[::1]:80", http("[::1]:80")),
             ("http://a:1", http("a:1")),
             ("http://a:1/", http("a:1")),
+            ("http://a:1/b/c/", http("a:1/b/c")),
             ("https://a:1", Address::Https("a:1".to_owned())),
             ("unix:///run/c.sock", Address::Unix(PathBuf::from("/run/c.sock"))),
         ];

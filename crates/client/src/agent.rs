@@ -238,6 +238,15 @@ impl Client {
         self.send_ok(force_leave(node).parameter("prune", "1")).await.map(drop)
     }
 
+    /// Forces a failed server into the left state in the WAN pool only, and with `prunes` removes it from the lists.
+    ///
+    /// # Errors
+    /// If the request fails.
+    pub async fn agent_force_leave_wan(&self, node: &str, prunes: bool) -> Result<(), Error> {
+        let request = force_leave(node).parameters(pool(true));
+        self.send_ok(if prunes { request.parameter("prune", "1") } else { request }).await.map(drop)
+    }
+
     /// Makes the agent leave the cluster and stop.
     ///
     /// # Errors

@@ -79,7 +79,7 @@ pub use health::{HealthCheck, HealthService, ServiceEntry};
 pub use kv::{DeleteCondition, KvPair, KvPut, PutCondition};
 pub use lanes::{LaneUsage, Limits, SourceUsage};
 pub use lock::{Cleanup, HeldLock, LOCK_FLAGS, Lock, LockOptions};
-pub use model::{Lane, PartError, PartParams, RestoreMode, RestorePart, Section};
+pub use model::{BehaviorVersion, Lane, PartError, PartParams, RestoreMode, RestorePart, Section};
 pub use operator::{KeyChange, Keyring, RaftConfiguration, RaftServer};
 pub use options::{Answer, Consistency, Meta, QueryOptions, Wait, WriteOptions};
 pub use registration::{CheckStatus, NewService, NewTtlCheck};

@@ -1,8 +1,8 @@
 //! Requests to an agent: building, sending, and reading the response within bounds.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -17,7 +17,7 @@ use crate::clock::BootInstant;
 use crate::error::Error;
 use crate::retry::{RETRY_TIMEOUT, retry_delay};
 use crate::transport::{Body, HttpTransport, Pieces, Request, Response, Transport};
-use crate::{Address, Answer, Meta, QueryOptions, Tls};
+use crate::{Address, Answer, BehaviorVersion, Meta, QueryOptions, Tls};
 
 /// The configuration of a client.
 #[derive(Clone)]
@@ -80,6 +80,8 @@ pub struct Client {
     transport: Arc<dyn Transport>,
     config: Config,
     retry_timeout: Duration,
+    /// The version in the agent's last response.
+    behavior: Arc<Mutex<BehaviorVersion>>,
 }
 
 /// A request before it is sent. It has no `Debug`, because of its token.
@@ -157,7 +159,8 @@ impl Client {
         config: Config,
     ) -> Result<Self, Error> {
         let transport = Arc::new(transport);
-        let client = Self { transport, config, retry_timeout: RETRY_TIMEOUT };
+        let client =
+            Self { transport, config, retry_timeout: RETRY_TIMEOUT, behavior: Arc::default() };
         client.headers("")?;
         Ok(client)
     }
@@ -174,6 +177,11 @@ impl Client {
     /// Returns the token of requests that name no other.
     pub fn token(&self) -> &str {
         &self.config.token
+    }
+
+    /// Returns the `behavior_version` that the agent named in its last response, and the default before the first.
+    pub fn behavior_version(&self) -> BehaviorVersion {
+        *self.behavior.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sets how long a request is retried that the servers refuse with 429 and `Retry-After`. Default: 20 s.
@@ -218,10 +226,14 @@ impl Client {
             (url.as_str().parse()).map_err(|_| Error::Address(url.to_string()))?;
         let failed = |why| Error::Request { verb, url: url.to_string(), why };
         let response = self.transport.send(http_request);
-        match self.unless_idle(&request.sent, response).await {
-            Some(response) => response.map_err(|why| failed(why.to_string())),
-            None => Err(failed("i/o timeout".to_owned())),
-        }
+        let response = match self.unless_idle(&request.sent, response).await {
+            Some(response) => response.map_err(|why| failed(why.to_string()))?,
+            None => return Err(failed("i/o timeout".to_owned())),
+        };
+        let named = response.headers().get(BehaviorVersion::HEADER);
+        let named = named.and_then(|value| BehaviorVersion::parse(value.to_str().ok()?));
+        *self.behavior.lock().unwrap_or_else(PoisonError::into_inner) = named.unwrap_or_default();
+        Ok(response)
     }
 
     fn url(&self, request: &ApiRequest) -> Result<Url, Error> {

@@ -46,7 +46,9 @@ mod snapshot;
 mod supervisor;
 mod table;
 mod token_file;
+mod troubleshoot;
 mod typos;
+pub mod unsupported;
 mod version;
 mod watch;
 
@@ -164,6 +166,7 @@ impl Command {
         Self::new(&snapshot::SAVE, snapshot::save),
         Self::new(&snapshot::SHOW, snapshot::show),
         Self::new(&snapshot::VERIFY, snapshot::verify),
+        Self::new(&troubleshoot::PORTS, troubleshoot::ports),
         Self::new(&configtest::VALIDATE, configtest::validate),
         Self::new(&version::SYNTAX, version::run),
         Self::new(&watch::SYNTAX, watch::run),
@@ -180,6 +183,10 @@ impl Command {
     /// Returns the command's flags, arguments and help.
     pub fn syntax(self) -> &'static Syntax {
         self.syntax
+    }
+
+    fn parse(self, arguments: &[String]) -> Result<Parsed, ParseError> {
+        self.syntax.parse_with(arguments, &unsupported::flags_of(self.syntax.name))
     }
 
     fn run(self, parsed: &Parsed, console: &mut Console<'_>) -> u8 {
@@ -254,6 +261,11 @@ const GROUPS: &[Group] = &[
         about: "Save the state of a cluster to a file or to cloud storage, restore it, and inspect, compare or list \
                 snapshots. A snapshot contains secrets: every ACL token and every value.",
     },
+    Group {
+        name: "troubleshoot",
+        summary: "Test the ports of a host",
+        about: "Test the ports of a host. To examine an agent and its cluster, use consul doctor.",
+    },
 ];
 
 /// Exit status of a successful command.
@@ -299,17 +311,18 @@ pub fn main() -> ExitCode {
 
 /// Runs the command that the arguments name and returns the exit status.
 pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
-    // The original accepts a version flag at any position, even after a command.
-    let before_dashes = arguments.iter().take_while(|argument| *argument != "--");
-    if before_dashes.into_iter().any(|argument| argument == "-v" || argument == "--version") {
-        version::print(console);
-        return OK;
-    }
-
     let leading = arguments.iter().take_while(|argument| argument.starts_with('-')).count();
     let (flags_before, words) = arguments.split_at(leading);
     let chosen = (Command::ALL.iter())
         .find_map(|command| Some((*command, strip_name(words, command.syntax().name)?)));
+    if wants_version(flags_before, words, chosen) {
+        version::print(console);
+        return OK;
+    }
+    if let Some(error) = [words, flags_before].into_iter().find_map(unsupported::refuse_command) {
+        return http::fail(console, error);
+    }
+
     let groups = GROUPS.iter().filter_map(|group| Some((group, strip_name(words, group.name)?)));
     let group = groups.min_by_key(|(_, rest)| rest.len());
     let is_help = |flag: &str| matches!(flag, "-h" | "-help" | "--help");
@@ -350,6 +363,19 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
     FAILED
 }
 
+/// Returns whether the command line has a version flag.
+///
+/// The original accepts one at any position. As in a current Consul, the `-v` of `consul lock p grep -v x` is none.
+fn wants_version(flags: &[String], words: &[String], chosen: Option<(Command, &[String])>) -> bool {
+    let has_arguments = |(command, rest): (Command, &[String])| {
+        !command.syntax.arguments.is_empty() && command.parse(rest).is_ok()
+    };
+    let words = if chosen.is_some_and(has_arguments) { &[] } else { words };
+    let mut before_dashes = flags.iter().chain(words).take_while(|word| *word != "--");
+    flags.iter().any(|flag| flag == "-version")
+        || before_dashes.any(|word| word == "-v" || word == "--version")
+}
+
 /// Returns the words after the name of a command or group, if they begin with it.
 fn strip_name<'a>(words: &'a [String], name: &str) -> Option<&'a [String]> {
     let (first, rest) = words.split_at_checked(name.split(' ').count())?;
@@ -358,8 +384,11 @@ fn strip_name<'a>(words: &'a [String], name: &str) -> Option<&'a [String]> {
 
 fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> u8 {
     let syntax = command.syntax();
-    match syntax.parse(arguments) {
+    match command.parse(arguments) {
         Ok(parsed) => {
+            if let Err(status) = unsupported::check(syntax.name, &parsed, console) {
+                return status;
+            }
             let status = command.run(&parsed, console);
             if status == FAILED
                 && let Some(hint) = typos::flag_among_arguments(syntax, &parsed)
@@ -510,6 +539,7 @@ mod tests {
             ("snapshot save", &[&flag, "/nonexistent/s"]),
             ("snapshot show", &["/nonexistent/consul-1.snap"]),
             ("snapshot verify", &["/nonexistent"]),
+            ("troubleshoot ports", &[]),
             ("validate", &["/nonexistent"]),
             ("watch", &[&flag, "-type=nodes"]),
         ];
@@ -600,7 +630,6 @@ mod tests {
             &[][..],
             &["-h"],
             &["--help"],
-            &["-version"],
             &["nonsense"],
             &["--help", "nonsense"],
             &["help", "members"],
@@ -641,14 +670,20 @@ mod tests {
     }
 
     #[test]
-    fn a_version_flag_wins_anywhere() {
-        for line in
-            [&["--version"][..], &["-v"], &["agent", "-v"], &["nonsense", "--version", "--"]]
-        {
+    fn a_version_flag_wins_unless_it_is_an_argument() {
+        for line in [
+            &["--version"][..],
+            &["-version"],
+            &["-v"],
+            &["agent", "-v"],
+            &["nonsense", "--version", "--"],
+        ] {
             let printed = consul(line, b"", &[]);
             assert_eq!((printed.status, printed.stderr.as_str()), (0, ""), "{line:?}");
             assert!(printed.stdout.starts_with("Consul v1.8.0\n"), "{}", printed.stdout);
         }
         assert_eq!(consul(&["nonsense", "--", "--version"], b"", &[]).status, 1);
+        let mock = MockAgent::tcp(|_| MockResponse::ok("true"));
+        assert_eq!(mock.run("kv put", "k -v"), (0, "Success! Data written to: k\n".to_owned()));
     }
 }

@@ -153,6 +153,15 @@ impl Syntax {
     /// # Errors
     /// [`ParseError::Help`] if help is requested, [`ParseError::Invalid`] for unknown flags and invalid values.
     pub fn parse(&self, arguments: &[String]) -> Result<Parsed, ParseError> {
+        self.parse_with(arguments, &[])
+    }
+
+    /// Like [`Self::parse`], with further flags that the help doesn't show.
+    pub(crate) fn parse_with(
+        &self,
+        arguments: &[String],
+        more: &[Flag],
+    ) -> Result<Parsed, ParseError> {
         let mut given = Vec::new();
         let mut rest = arguments.iter();
         while let Some(argument) = rest.as_slice().first() {
@@ -172,7 +181,8 @@ impl Syntax {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (body, None),
             };
-            let Some(flag) = self.find(name) else {
+            let Some(flag) = self.find(name).or_else(|| more.iter().find(|flag| flag.name == name))
+            else {
                 if matches!(name, "h" | "help") {
                     return Err(ParseError::Help);
                 }

@@ -83,6 +83,15 @@ async fn until(future: impl Future<Output = ()>, mut condition: impl FnMut() -> 
 }
 
 #[tokio::test]
+async fn args_run_without_a_shell() {
+    let cluster =
+        with_job(r#"{"Command":"false","Args":["printf","%s","$a b"],"Wait":60000000000}"#);
+    let writes = run(&exec(&cluster), &cluster).await;
+    let texts: Vec<&str> = writes.iter().map(|(_, text)| text.as_str()).collect();
+    assert_eq!(texts, ["", "$a b", "0"]);
+}
+
+#[tokio::test]
 async fn command_is_acknowledged_run_and_reported() {
     let wait = r#""Wait":2000000000"#;
     for (command, output, code) in [

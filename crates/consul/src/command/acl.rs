@@ -1,5 +1,6 @@
 //! `consul acl`: bootstrap, tokens, policies, roles, and the agent's own tokens.
 
+mod expanded;
 mod explain;
 mod fields;
 mod lookup;
@@ -13,7 +14,7 @@ use client::{AclObject, Client};
 
 use self::lookup::Lookup;
 use self::print::{Format, Outcome};
-use super::{OK, http, token_file};
+use super::{OK, http, output, token_file};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 
@@ -72,9 +73,10 @@ impl AclCommand {
         let result = http::block_on(async {
             // The format is checked first, so that a typo doesn't lose a new secret.
             let format = Format::from_flags(parsed)?;
-            let outcome = self.execute(parsed, console).await;
-            let outcome = outcome.map_err(|error| format!("{}: {error:#}", self.failure()))?;
-            let text = format.render(&outcome, console);
+            let failed = |error: anyhow::Error| format!("{}: {error:#}", self.failure());
+            let client = http::client(parsed, console).map_err(|error| failed(error.into()))?;
+            let outcome = self.execute(&client, parsed, console).await.map_err(failed)?;
+            let text = format.render(&outcome, output::is_current(&client), console);
             console.write(text.as_bytes()).map_err(|error| format!("Error writing output: {error}"))
         });
         result.map_or_else(|error| http::fail(console, error), |()| OK)
@@ -94,7 +96,12 @@ impl AclCommand {
         }
     }
 
-    async fn execute(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Outcome> {
+    async fn execute(
+        self,
+        client: &Client,
+        parsed: &Parsed,
+        console: &mut Console<'_>,
+    ) -> Result<Outcome> {
         let arguments_max = self.syntax().arguments.split_whitespace().count();
         let rule = if arguments_max == 0 {
             "this command takes only flags"
@@ -106,8 +113,7 @@ impl AclCommand {
             "too many arguments; {rule}\n{}",
             self.syntax().hint()
         );
-        let client = http::client(parsed, console)?;
-        let lookup = Lookup { client: &client, options: http::query_options(parsed) };
+        let lookup = Lookup { client, options: http::query_options(parsed) };
         let options = http::write_options(parsed);
         Ok(match self {
             Self::Bootstrap => {
@@ -120,6 +126,10 @@ impl AclCommand {
                     fields::apply(kind, AclObject::new(), parsed, &lookup, console).await?;
                 fields::check_new(kind, &object)?;
                 Outcome::One(kind, client.acl_write(kind, None, object, &options).await?)
+            }
+            Self::Read(Token) if syntax::ReadToken::read(parsed).expanded => {
+                let token = lookup.selected(Token, parsed).await?;
+                Outcome::Expanded(expanded::expand(&lookup, token).await?)
             }
             Self::Read(kind) => Outcome::One(kind, lookup.selected(kind, parsed).await?),
             Self::List(kind) => {
@@ -142,14 +152,14 @@ impl AclCommand {
                     &syntax::Description::read(parsed).description.unwrap_or_default();
                 Outcome::One(Token, client.acl_clone_token(&id, description, &options).await?)
             }
-            Self::SetAgentToken => set_agent_token(&client, parsed, console).await?,
+            Self::SetAgentToken => set_agent_token(client, parsed, console).await?,
             Self::WhoCan | Self::Why => {
                 let text = if self == Self::Why {
                     explain::why(&lookup, parsed).await?
                 } else {
                     explain::who_can(&lookup, parsed).await?
                 };
-                explain::warn_of_older_agent(&client, console).await;
+                explain::warn_of_older_agent(client, console).await;
                 Outcome::Message(text)
             }
         })
@@ -234,5 +244,16 @@ mod tests {
         // A pipe from a command that failed must not clear the token.
         assert!(run("acl set-agent-token agent -".into()).contains("contains no token"));
         assert_eq!(mock.requests(), []);
+    }
+
+    #[test]
+    fn the_current_layout_spells_times_and_hashes_as_go_does() {
+        let token = r#"{"CreateTime":"2026-01-02T03:04:05.6Z","ExpirationTime":"2026-01-03T00:00:00-05:00","Hash":"Af8="}"#;
+        let mock = MockAgent::tcp(move |_| MockResponse::current(token));
+        let expected = "\
+Create Time:      2026-01-02 03:04:05.6 +0000 UTC
+Expiration Time:  2026-01-03 00:00:00 -0500 -0500
+Hash:             01ff\n";
+        assert_eq!(mock.run("acl token read", "-self -meta"), (0, expected.to_owned()));
     }
 }

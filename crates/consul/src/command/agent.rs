@@ -181,6 +181,10 @@ pub(super) const SETTINGS: &[Flag] = key_flags! {
     "ui": bool => "ui",
     /// Serve a web UI from this directory.
     "ui-dir": String as "path" => "ui_dir",
+    /// Accept HTTP requests that write only from this network.
+    "allow-write-http-from": Vec<String> as "cidr" => "http_config.allow_write_http_from",
+    /// Longest output of a check that is kept. [default: 4096]
+    "check_output_max_size": i64 as "bytes" => "check_output_max_size",
     /// Refuse script checks from other hosts even with an ACL token. Files may always define them.
     "enable-local-script-checks": bool => "enable_local_script_checks",
     /// Allow script checks in registrations over HTTP, even if the HTTP API isn't limited to this host.
@@ -191,6 +195,7 @@ pub(super) const SETTINGS: &[Flag] = key_flags! {
     "disable-host-node-id": bool => "disable_host_node_id",
     "grpc-port": String => "ports.grpc",
     "grpc-tls-port": String => "ports.grpc_tls",
+    "primary-gateway": String => "primary_gateways",
     "raft-protocol": String => "raft_protocol",
     "ui-content-path": String => "ui_content_path",
     "atlas-join": bool => "atlas_join",
@@ -226,7 +231,15 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 }
 
 fn load(parsed: &Parsed) -> Result<(Settings, Arguments), String> {
-    let arguments = arguments(parsed)?;
+    let mut arguments = arguments(parsed)?;
+    if !parsed.arguments.is_empty() {
+        // The words are not shown: they may be secrets, or flags with secrets.
+        let count = parsed.arguments.len();
+        arguments.warnings.push(format!(
+            "the last {count} word(s) of the command line are ignored, from the first that is no flag; write a switch as \
+             -name or -name=false"
+        ));
+    }
     let settings = config::load(arguments.clone(), &Host::detect());
     Ok((settings.map_err(|problem| problem.to_string())?, arguments))
 }
@@ -287,7 +300,8 @@ mod tests {
     #[test]
     fn flags_set_configuration_keys() {
         let all = "-dev -node=n -datacenter=DC2 -bind=10.1.1.1 -client 0.0.0.0 -http-port=81 -log-level=err \
-                   -pid-file=/run/c.pid -join=a -join b -retry-interval 5s -dns-port=-1 -node-meta=rack:7 extra";
+                   -pid-file=/run/c.pid -join=a -join b -retry-interval 5s -dns-port=-1 -node-meta=rack:7 \
+                   -check_output_max_size=99 -allow-write-http-from=10.0.0.0/8 extra";
         let settings = settings(all).unwrap();
         assert!(settings.node.dev);
         assert_eq!(settings.node.name, "n");
@@ -300,7 +314,9 @@ mod tests {
             settings.gossip.lan.start_join.iter().map(ToString::to_string).collect();
         assert_eq!(joined, ["a:8301", "b:8301"]);
         assert_eq!(settings.gossip.lan.retry.interval.as_secs(), 5);
+        assert_eq!(settings.local.check_output_max_size, 99);
         assert_eq!(settings.diagnostics.no_effect, [""; 0]);
+        assert!(settings.diagnostics.warnings.iter().any(|it| it.starts_with("the last 1 word")));
     }
 
     #[test]

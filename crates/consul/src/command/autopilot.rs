@@ -1,6 +1,7 @@
 //! `consul operator autopilot`.
 
-use client::{AutopilotConfiguration, Client};
+use client::{AutopilotConfiguration, AutopilotState, Client};
+use serde_json::Value;
 
 use super::table::Table;
 use super::{http, output};
@@ -90,6 +91,12 @@ pub(super) async fn get_config(
     console.println(format_args!("MaxTrailingLogs = {}", rules.max_trailing_logs));
     console.println(format_args!("MinQuorum = {}", rules.min_quorum));
     console.println(format_args!("ServerStabilizationTime = {}", rules.server_stabilization_time));
+    if output::is_current(client) {
+        // Settings of Consul Enterprise.
+        console.println(
+            "RedundancyZoneTag = \"\"\nDisableUpgradeMigration = false\nUpgradeVersionTag = \"\"",
+        );
+    }
     Ok(())
 }
 
@@ -141,16 +148,78 @@ pub(super) async fn state(
         output::print_json(console, &state);
         return Ok(());
     }
+    if output::is_current(client) {
+        print_blocks(&state, console);
+        return Ok(());
+    }
     console.println(format_args!("Healthy:            {}", state.healthy));
     console.println(format_args!("Failure Tolerance:  {}", state.failure_tolerance));
     console.println(format_args!("Leader:             {}\n", state.leader));
     let mut table = Table::new(COLUMNS);
     for server in state.servers.values() {
-        let cell = |name: &str| {
-            server[name].as_str().map_or_else(|| server[name].to_string(), str::to_owned)
-        };
-        table.row(COLUMNS.map(cell).each_ref().map(String::as_str));
+        table.row(COLUMNS.map(|name| cell(&server[name])).each_ref().map(String::as_str));
     }
     table.print(console);
     Ok(())
+}
+
+/// Prints the state in the layout of a current Consul: a block of lines for each server.
+fn print_blocks(state: &AutopilotState, console: &mut Console<'_>) {
+    /// Without its blanks, each label is the name of a field.
+    const LABELS: [&str; 10] = [
+        "Name",
+        "Address",
+        "Version",
+        "Status",
+        "Node Type",
+        "Node Status",
+        "Healthy",
+        "Last Contact",
+        "Last Term",
+        "Last Index",
+    ];
+    let AutopilotState { healthy, failure_tolerance, servers, leader, voters } = state;
+    let mut lines = vec![
+        format!("Healthy:                      {healthy}"),
+        format!("Failure Tolerance:            {failure_tolerance}"),
+        // Only redundancy zones would add to it.
+        format!("Optimistic Failure Tolerance: {failure_tolerance}"),
+        format!("Leader:                       {leader}"),
+        "Voters:".to_owned(),
+    ];
+    lines.extend(voters.iter().map(|id| format!("   {id}")));
+    lines.push("Servers:".to_owned());
+    for (id, server) in servers {
+        lines.push(format!("   {id}"));
+        lines.extend(LABELS.map(|label| {
+            format!("      {:17}{}", format!("{label}:"), cell(&server[label.replace(' ', "")]))
+        }));
+    }
+    for line in &lines {
+        console.println(console.escape(line));
+    }
+}
+
+fn cell(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::command::mock_agent::{MockAgent, MockResponse};
+
+    #[test]
+    fn the_current_layout_has_a_block_for_each_server() {
+        let state = r#"{"Healthy":true,"Leader":"a","Voters":["a"],"Servers":{"a":{"Name":"n1","LastIndex":9}}}"#;
+        let mock = MockAgent::tcp(move |_| MockResponse::current(state));
+        let (_, output) = mock.run("operator autopilot state", "");
+        assert!(output.starts_with("Healthy:                      true\n"), "{output}");
+        assert!(
+            output.contains("Voters:\n   a\nServers:\n   a\n      Name:            n1\n"),
+            "{output}"
+        );
+        assert!(output.ends_with("      Last Index:      9\n"), "{output}");
+        let (_, output) = mock.run("operator autopilot get-config", "");
+        assert!(output.ends_with("UpgradeVersionTag = \"\"\n"), "{output}");
+    }
 }

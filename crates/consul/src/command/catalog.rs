@@ -14,12 +14,15 @@ use crate::flags::{Pairs, Parsed, Syntax, flags};
 flags! {
     /// Flags that select nodes and services.
     struct Criteria {
-        /// List only what matches this filter expression.
+        /// List only what matches this filter expression; @FILE and - read it.
         filter: String as "expression",
         /// Consider only nodes with this metadata.
         node_meta: Pairs as "key=value",
     }
 }
+
+/// The largest filter that is read. Agents have a lower limit.
+const FILTER_BYTES_MAX: u64 = 1 << 20;
 
 pub(super) const DATACENTERS: Syntax = Syntax {
     name: "catalog datacenters",
@@ -140,7 +143,9 @@ fn list<T: Serialize>(
     let subject = syntax.name.trim_start_matches("catalog ");
     let result = http::block_on(async {
         let client = http::client(parsed, console).map_err(|error| http::connect_error(&error))?;
-        let Criteria { filter: expression, node_meta } = Criteria::read(parsed);
+        let Criteria { filter, node_meta } = Criteria::read(parsed);
+        let expression = super::kv::read_data(&filter, FILTER_BYTES_MAX, console)?;
+        let expression = String::from_utf8(expression).map_err(|_| "-filter is not valid UTF-8")?;
         let filter = CatalogFilter { expression, node_meta: node_meta?, near: String::new() };
         let rows = read(&client, filter).await;
         rows.map_err(|error| format!("Error listing {subject}: {error}"))
@@ -219,5 +224,13 @@ mod tests {
             assert_eq!(mock.run(&format!("catalog {command}"), flags), (0, expected.to_owned()));
             assert_eq!(mock.request_lines(), [format!("GET /v1/catalog/{target}")]);
         }
+    }
+
+    #[test]
+    fn reads_a_filter_from_standard_input() {
+        let mock = MockAgent::tcp(|_| MockResponse::ok("[]"));
+        let line = ["catalog", "nodes", "-filter=-", "-http-addr", &mock.address];
+        crate::console::tests::consul(&line, b"x", &[]);
+        assert_eq!(mock.request_lines(), ["GET /v1/catalog/nodes?filter=x"]);
     }
 }

@@ -65,22 +65,24 @@ impl Child {
     /// Call it on the main thread: the kernel signals the supervisor when the thread that started it ends.
     ///
     /// # Errors
-    /// When the shell can't be started.
+    /// When the program can't be started.
     pub(super) fn start_supervised(
-        shell: &str,
-        line: &str,
+        program: &str,
+        arguments: &[String],
         variables: &[(&str, String)],
         input: Stdin,
     ) -> io::Result<Self> {
         // Without /proc, as on macOS, the child runs unsupervised.
         if !Path::new(supervisor::PROGRAM).exists() {
-            return Self::start(shell, line, variables, input);
+            let mut command = Command::new(program);
+            command.args(arguments);
+            return Self::spawn(command, Signal::KILL, variables, input);
         }
         // Check this here, since the supervisor could report it only on standard error.
-        if shell.contains('/') {
-            access(shell, Access::EXEC_OK)?;
+        if program.contains('/') {
+            access(program, Access::EXEC_OK)?;
         }
-        let command = supervisor::supervised_command(shell, &["-c", line]).into();
+        let command = supervisor::supervised_command(program, arguments).into();
         Self::spawn(command, Signal::USR1, variables, input)
     }
 

@@ -17,7 +17,8 @@ fn released_commands_exist() {
 fn released_flags_exist() {
     let flags = Command::ALL.iter().flat_map(|command| {
         let syntax = command.syntax();
-        let flags = syntax.flags.iter().copied().flatten();
+        let flags = syntax.flags.iter().copied().flatten().copied();
+        let flags = flags.chain(super::unsupported::flags_of(syntax.name));
         flags.map(|flag| format!("{} -{}", syntax.name, flag.name()))
     });
     released::assert_released("flags", flags);

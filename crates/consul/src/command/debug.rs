@@ -25,7 +25,10 @@ flags! {
         interval: GoTime as "duration" = "10s",
         /// Name of the archive; .tar.gz is appended if missing. [default: consul-debug-TIME]
         output: String as "file",
-        /// Capture only this part: agent, doctor, host, members, raft, metrics, logs or state.
+        /// Write an archive. With false, write a directory of that name without .tar.gz.
+        archive: bool = true,
+        /// Capture only this part: agent, doctor, host, members, raft, metrics, pprof (the CPU profile, which metrics
+        /// includes), logs or state.
         capture: Vec<String> as "part",
     }
 }
@@ -41,7 +44,8 @@ pub(super) const SYNTAX: Syntax = Syntax {
     flags: &[DebugFlags::TABLE, http::AGENT],
 };
 
-const PARTS: [&str; 8] = ["agent", "doctor", "host", "members", "raft", "metrics", "logs", "state"];
+const PARTS: [&str; 9] =
+    ["agent", "doctor", "host", "members", "raft", "metrics", "pprof", "logs", "state"];
 
 /// The most intervals of a recording.
 const INTERVALS_MAX: u32 = 1000;
@@ -55,6 +59,7 @@ struct Plan {
     interval: Duration,
     parts: Vec<String>,
     path: String,
+    is_directory: bool,
 }
 
 impl Plan {
@@ -74,7 +79,10 @@ impl Plan {
                 "-duration is more than {INTERVALS_MAX} intervals; raise -interval"
             ));
         }
-        let parts = flags.capture;
+        // `cluster` is Consul's former name of `members`.
+        let parts = flags.capture.into_iter();
+        let parts: Vec<_> =
+            parts.map(|it| if it == "cluster" { "members".into() } else { it }).collect();
         if let Some(part) = parts.iter().find(|part| !PARTS.contains(&part.as_str())) {
             return Err(format!("Unknown part {part:?}: expected one of {}", PARTS.join(", ")));
         }
@@ -84,7 +92,8 @@ impl Plan {
             }
             name => name.strip_suffix(".tar.gz").unwrap_or(name).to_owned(),
         };
-        Ok(Self { duration, interval, parts, path: name + ".tar.gz" })
+        let path = if flags.archive { name + ".tar.gz" } else { name };
+        Ok(Self { duration, interval, parts, path, is_directory: !flags.archive })
     }
 
     fn has(&self, part: &str) -> bool {
@@ -103,8 +112,8 @@ fn save(plan: &Plan, parsed: &Parsed, console: &mut Console<'_>) -> Result<u8, S
     let client = http::client(parsed, console).map_err(|error| http::connect_error(&error))?;
     let mut scrubber = Scrubber::new(client.token().to_owned());
     let writing = |error| format!("Error writing {}: {error}", plan.path);
-    let mut archive = Archive::create(plan.path.as_ref()).map_err(writing)?;
-    if plan.has("metrics") || plan.has("logs") {
+    let mut archive = Archive::create(plan.path.as_ref(), plan.is_directory).map_err(writing)?;
+    if ["metrics", "pprof", "logs"].iter().any(|part| plan.has(part)) {
         console.eprintln(format_args!("Recording for {}...", DebugFlags::read(parsed).duration.0));
     }
     http::block_on(async {

@@ -26,6 +26,8 @@ flags! {
     struct ExecFlags {
         /// Prefix of the keys for the job and its output.
         prefix: String as "key" = "_rexec",
+        /// Join the words of COMMAND and pass them to the shell. With false, the first is a program, the others its arguments.
+        shell: bool = true,
         /// Time without results after which the command ends; doubled while a node is still executing.
         wait: GoTime as "duration" = "2s",
         /// Time to let the job replicate to all servers before nodes are notified.
@@ -83,6 +85,9 @@ struct Job {
 struct JobSpec {
     #[serde(skip_serializing_if = "String::is_empty")]
     command: String,
+    /// A program and its arguments, which take precedence over `command`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    args: Vec<String>,
     /// In base64.
     #[serde(skip_serializing_if = "String::is_empty")]
     script: String,
@@ -102,7 +107,15 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let flags = ExecFlags::read(parsed);
     let mut command = parsed.arguments.join(" ");
     let mut script = Vec::new();
-    if command == "-" {
+    let args = if flags.shell { Vec::new() } else { parsed.arguments.clone() };
+    if !flags.shell {
+        if command == "-" {
+            return usage_error(console, &SYNTAX, "A script on standard input needs -shell=true");
+        }
+        // Agents before release 0.4.0 ignore `Args`, and would report the success of an empty command.
+        let quoted = args.iter().map(|word| format!("'{}'", word.replace('\'', r"'\''")));
+        command = quoted.collect::<Vec<_>>().join(" ");
+    } else if command == "-" {
         command.clear();
         let mut input = (&mut *console.stdin).take(SCRIPT_MAX);
         if let Err(error) = input.read_to_end(&mut script) {
@@ -122,6 +135,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let wait = flags.wait.to_std().unwrap_or_default();
     let spec = JobSpec {
         command,
+        args,
         script: STANDARD.encode_to_string(script),
         wait: u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX),
     };

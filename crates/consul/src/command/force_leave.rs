@@ -9,6 +9,8 @@ flags! {
     struct ForceLeaveFlags {
         /// Also remove the member from the member lists.
         prune: bool,
+        /// Change only the WAN pool, where NODE is the name of a server, a dot and its datacenter.
+        wan: bool,
     }
 }
 
@@ -32,18 +34,19 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         let message = "A single node name must be specified to force leave.";
         return usage_error(console, &SYNTAX, message);
     };
-    let client = match http::client_ignoring_rpc_addr(parsed, console) {
+    let client = match http::client_with_rpc_addr(parsed, console) {
         Ok(client) => client,
         Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     let done = http::block_on(async {
-        let done = if ForceLeaveFlags::read(parsed).prune {
-            client.agent_prune(node).await
-        } else {
-            client.agent_force_leave(node).await
+        let ForceLeaveFlags { prune, wan } = ForceLeaveFlags::read(parsed);
+        let done = match (wan, prune) {
+            (true, _) => client.agent_force_leave_wan(node, prune).await,
+            (false, true) => client.agent_prune(node).await,
+            (false, false) => client.agent_force_leave(node).await,
         };
         done.map_err(|error| format!("Error force leaving: {error}"))?;
-        Ok(client.status_leader().await.is_ok_and(|leader| leader.is_empty()))
+        Ok(!wan && client.status_leader().await.is_ok_and(|leader| leader.is_empty()))
     });
     match done {
         Ok(lacks_leader) => {
@@ -68,11 +71,16 @@ mod tests {
         let printed = consul(&["force-leave", &flag, "db 3"], b"", &[]);
         assert_eq!((printed.status, printed.stdout.as_str(), printed.stderr.as_str()), (0, "", ""));
         assert_eq!(consul(&["force-leave", &flag, "-prune", "a"], b"", &[]).status, 0);
+        assert_eq!(mock.run("force-leave", "-wan -prune a.dc2").0, 0);
         let mut requests = mock.request_lines();
         requests.retain(|line| line.starts_with("PUT"));
         assert_eq!(
             requests,
-            ["PUT /v1/agent/force-leave/db%203", "PUT /v1/agent/force-leave/a?prune=1"]
+            [
+                "PUT /v1/agent/force-leave/db%203",
+                "PUT /v1/agent/force-leave/a?prune=1",
+                "PUT /v1/agent/force-leave/a.dc2?wan=1&prune=1"
+            ]
         );
         assert_eq!(consul(&["force-leave", &flag], b"", &[]).status, 1);
     }

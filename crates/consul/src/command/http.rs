@@ -48,10 +48,9 @@ flags! {
         stale: bool,
     }
 
-    /// Flag of the original's separate RPC protocol for the command line; accepted and ignored.
+    /// Flag of the original's separate RPC protocol for the command line. Only its host is used.
     struct RpcFlag {
-        // Ignored.
-        rpc_addr: Option<String>,
+        rpc_addr: String,
     }
 }
 
@@ -62,7 +61,10 @@ pub(super) const RPC: &[Flag] = RpcFlag::TABLE;
 
 /// Creates a client from flags and environment variables.
 pub(super) fn client(parsed: &Parsed, console: &mut Console<'_>) -> Result<Client, client::Error> {
-    let flags = AgentFlags::read(parsed);
+    client_from(AgentFlags::read(parsed), console)
+}
+
+fn client_from(flags: AgentFlags, console: &mut Console<'_>) -> Result<Client, client::Error> {
     let or_env = |flag: String, name| {
         Some(flag).filter(|it| !it.is_empty()).or_else(|| console.env_var(name).map(str::to_owned))
     };
@@ -105,15 +107,49 @@ pub(super) fn apply_env(mut config: Config, console: &mut Console<'_>) -> Config
     config
 }
 
-/// Creates a client for a command that used the original's RPC protocol, and warns about `-rpc-addr`.
-pub(super) fn client_ignoring_rpc_addr(
+/// Creates a client for a command that used the original's RPC protocol, and so takes `-rpc-addr` and `CONSUL_RPC_ADDR`.
+pub(super) fn client_with_rpc_addr(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Client, client::Error> {
-    if RpcFlag::read(parsed).rpc_addr.is_some() {
+    let (mut flags, RpcFlag { rpc_addr }) = (AgentFlags::read(parsed), RpcFlag::read(parsed));
+    let variable = |name| console.env_var(name).unwrap_or_default();
+    let http = variable("CONSUL_HTTP_ADDR");
+    let (source, derived) = match rpc_addr.as_str() {
+        _ if flags.http_addr.as_ref().is_some_and(|address| !address.is_empty()) => ("", None),
+        "" if http.is_empty() => ("CONSUL_RPC_ADDR", at_rpc_host(variable("CONSUL_RPC_ADDR"), "")),
+        address => ("-rpc-addr", at_rpc_host(address, http)),
+    };
+    if let Some(address) = derived {
+        console.eprintln(format_args!(
+            "only the host of {source} is used: requests go to the HTTP API at {address}, see -http-addr"
+        ));
+        flags.http_addr = Some(address);
+    } else if !rpc_addr.is_empty() {
         console.eprintln("-rpc-addr is ignored: requests go to the HTTP API, see -http-addr");
     }
-    client(parsed, console)
+    client_from(flags, console)
+}
+
+/// Returns the address of the HTTP API on the host of an RPC address, with the scheme and port of `http` if that has them.
+///
+/// Returns `None` for a Unix socket and for the default host, which say nothing about the HTTP API.
+fn at_rpc_host(rpc: &str, http: &str) -> Option<String> {
+    let (host, _) = split_host(rpc);
+    if rpc.contains('/') || matches!(host, "" | "127.0.0.1" | "localhost") {
+        return None;
+    }
+    Some(match http.parse() {
+        Ok(Address::Http(address)) => format!("http://{host}{}", split_host(&address).1),
+        Ok(Address::Https(address)) => format!("https://{host}{}", split_host(&address).1),
+        Ok(Address::Unix(_)) | Err(_) => format!("{host}:8500"),
+    })
+}
+
+/// Splits an address in front of its port or path. An IPv6 address keeps its brackets.
+pub(super) fn split_host(address: &str) -> (&str, &str) {
+    let end = address.find(']').map(|bracket| bracket + 1).or_else(|| address.find([':', '/']));
+    address.split_at(end.unwrap_or(address.len()))
 }
 
 /// Returns the value of `-datacenter`, which is empty for the agent's own.
@@ -562,5 +598,33 @@ mod tests {
         assert_eq!(empty, read(&shown.to_string(), "the folder contains no files"));
         let gone = get(&folder.join("gone")).unwrap_err();
         assert!(gone.contains(&format!("{shown}/gone")), "{gone}");
+    }
+
+    #[test]
+    fn an_rpc_address_names_the_host() {
+        for (rpc, http, expected) in [
+            ("10.0.0.5:8400", "", Some("10.0.0.5:8500")),
+            ("[fd00::5]:8400", "unix:///c.sock", Some("[fd00::5]:8500")),
+            ("db", "https://[::1]:8501", Some("https://db:8501")),
+            ("127.0.0.1:8400", "other:80", None),
+            ("unix:///rpc.sock", "", None),
+            ("", "", None),
+        ] {
+            assert_eq!(super::at_rpc_host(rpc, http).as_deref(), expected, "{rpc}");
+        }
+        // The address of the HTTP API overrides the variable.
+        let mock = MockAgent::tcp(|_| MockResponse::ok(""));
+        let environment = [("CONSUL_RPC_ADDR", "a b:8400"), ("CONSUL_HTTP_ADDR", &mock.address)];
+        assert_eq!(consul(&["reload"], b"", &environment).status, 0);
+        let printed = consul(&["reload"], b"", &environment[..1]);
+        assert!(printed.error().ends_with("invalid address \"a b:8500\"\n"), "{printed:?}");
+    }
+
+    #[test]
+    fn the_address_may_have_the_path_of_a_proxy() {
+        let mock = MockAgent::tcp(|_| MockResponse::ok(""));
+        let flag = format!("-http-addr=http://{}/consul/", mock.address);
+        assert_eq!(consul(&["reload", &flag], b"", &[]).status, 0);
+        assert_eq!(mock.request_lines(), ["PUT /consul/v1/agent/reload"]);
     }
 }

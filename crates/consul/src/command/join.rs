@@ -27,7 +27,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         let message = "At least one address to join must be specified.";
         return usage_error(console, &SYNTAX, message);
     }
-    let client = match http::client_ignoring_rpc_addr(parsed, console) {
+    let client = match http::client_with_rpc_addr(parsed, console) {
         Ok(client) => client,
         Err(cause) => return http::fail(console, http::connect_error(&cause)),
     };

@@ -1,8 +1,12 @@
 //! `consul keyring`.
 
-use client::KeyChange;
+use std::collections::BTreeMap;
 
-use super::{FAILED, OK, http, output, usage_error};
+use client::{Client, KeyChange, Keyring};
+use serde::{Deserialize, Serialize};
+use telemetry::escape;
+
+use super::{OK, http, output, usage_error};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -17,6 +21,10 @@ flags! {
         remove: String as "key",
         /// List all keys and the number of members that have each.
         list: bool,
+        /// List the primary keys and the number of members that encrypt with each.
+        list_primary: bool,
+        /// List only the keys of the agent's own datacenter.
+        local_only: bool,
         /// Number of members to relay each response through, from 0 to 5. Accepted for compatibility; not needed.
         relay_factor: u64 as "n",
     }
@@ -44,15 +52,20 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         (KeyChange::Remove, &flags.remove),
     ];
     changes.retain(|(_, key)| !key.is_empty());
-    if changes.len() + usize::from(flags.list) > 1 {
+    let lists = usize::from(flags.list) + usize::from(flags.list_primary);
+    if changes.len() + lists > 1 {
         return usage_error(console, &SYNTAX, "Only a single action is allowed");
     }
     if flags.relay_factor > RELAY_FACTOR_MAX {
         let message = "Error parsing relay factor: Relay factor must be in range: [0, 5]";
         return usage_error(console, &SYNTAX, message);
     }
-    if changes.is_empty() && !flags.list {
-        let message = "One of -list, -install, -use or -remove must be specified";
+    if changes.is_empty() && lists == 0 {
+        let message = "One of -list, -list-primary, -install, -use or -remove must be specified";
+        return usage_error(console, &SYNTAX, message);
+    }
+    if flags.local_only && lists == 0 {
+        let message = "-local-only applies only to lists: a key changes in all datacenters";
         return usage_error(console, &SYNTAX, message);
     }
     let is_json = match output::wants_json(parsed) {
@@ -62,29 +75,26 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Ok(is_json) => is_json,
         Err(error) => return usage_error(console, &SYNTAX, error),
     };
-    let client = match http::client_ignoring_rpc_addr(parsed, console) {
+    let client = match http::client_with_rpc_addr(parsed, console) {
         Ok(client) => client,
         Err(error) => return http::fail(console, http::connect_error(&error)),
     };
-    match changes.first() {
-        Some((change, key)) => {
-            console.println(match change {
-                KeyChange::Install => "==> Installing new gossip encryption key...",
-                KeyChange::Use => "==> Changing primary gossip encryption key...",
-                KeyChange::Remove => "==> Removing gossip encryption key...",
-            });
-            let done = http::block_on(async {
-                let done = client.change_key(*change, key).await;
-                done.map_err(error_text)
-            });
-            if let Err(error) = done {
-                return http::fail(console, error);
-            }
-            console.println("==> Done!");
-            OK
-        }
-        None => list(&client, is_json, console),
+    let Some((change, key)) = changes.first() else {
+        return list(&client, &flags, is_json, console);
+    };
+    let done = http::block_on(async { client.change_key(*change, key).await.map_err(error_text) });
+    if let Err(error) = done {
+        return http::fail(console, error);
     }
+    console.println(match change {
+        KeyChange::Install => "==> Installing new gossip encryption key...",
+        KeyChange::Use => "==> Changing primary gossip encryption key...",
+        KeyChange::Remove => "==> Removing gossip encryption key...",
+    });
+    if !output::is_current(&client) {
+        console.println("==> Done!");
+    }
+    OK
 }
 
 /// Returns the agent's error message, without the HTTP status.
@@ -95,42 +105,69 @@ fn error_text(reason: client::Error) -> String {
     }
 }
 
-fn list(client: &client::Client, is_json: bool, console: &mut Console<'_>) -> u8 {
-    if !is_json {
-        console.println("==> Gathering installed encryption keys...");
-    }
-    let pools = http::block_on(async {
-        let pools = client.keyring().await;
-        pools.map_err(error_text)
-    });
-    let mut pools = match pools {
+/// The keys of a pool, with the field that [`Keyring`] lacks.
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Pool {
+    #[serde(flatten)]
+    keyring: Keyring,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    primary_keys: Option<BTreeMap<String, u64>>,
+}
+
+async fn read_pools(client: &Client, is_local: bool) -> Result<Vec<Pool>, client::Error> {
+    let parameters: &[_] = if is_local { &[("local-only", "true")] } else { &[] };
+    let body = client.document("/v1/operator/keyring", parameters).await?;
+    let pools = serde_json::from_slice::<Option<Vec<Pool>>>(&body);
+    let mut pools =
+        pools.map_err(|error| client::Error::Decode(error.to_string()))?.unwrap_or_default();
+    pools.sort_by_key(|pool| (!pool.keyring.wan, pool.keyring.datacenter.clone()));
+    Ok(pools)
+}
+
+fn list(client: &Client, flags: &KeyringFlags, is_json: bool, console: &mut Console<'_>) -> u8 {
+    let pools =
+        http::block_on(async { read_pools(client, flags.local_only).await.map_err(error_text) });
+    let pools = match pools {
         Ok(pools) => pools,
         Err(error) => return http::fail(console, error),
     };
-    pools.sort_by(|a, b| (!a.wan, &a.datacenter).cmp(&(!b.wan, &b.datacenter)));
+    let mut status = OK;
+    let mut blocks = Vec::new();
+    for Pool { keyring: pool, primary_keys } in &pools {
+        let name = if pool.wan { "WAN".to_owned() } else { format!("{} (LAN)", pool.datacenter) };
+        let keys = if flags.list_primary { primary_keys.as_ref() } else { Some(&pool.keys) };
+        match (keys, pool.error.as_str()) {
+            (Some(keys), "") => {
+                let lines =
+                    keys.iter().map(|(key, have)| format!("\n  {key} [{have}/{}]", pool.members));
+                blocks.push(format!("\n{name}:{}", lines.collect::<String>()));
+            }
+            (_, error) => {
+                let error =
+                    if error.is_empty() { "the agent doesn't report primary keys" } else { error };
+                status = http::fail(console, format_args!("{name} error: {error}"));
+                for (member, message) in &pool.messages {
+                    console.eprintln(format_args!(
+                        "  {}: {}",
+                        escape::field(member),
+                        escape::field(message)
+                    ));
+                }
+            }
+        }
+    }
     if is_json {
         output::print_json(console, &pools);
-        return if pools.iter().all(|pool| pool.error.is_empty()) { OK } else { FAILED };
-    }
-    let mut status = OK;
-    for pool in &pools {
-        let name = if pool.wan { "WAN".to_owned() } else { format!("{} (LAN)", pool.datacenter) };
-        if !pool.error.is_empty() {
-            console.println(format_args!("\n{name} error: {}", pool.error));
-            for (member, message) in &pool.messages {
-                let line = format!("  {}: {}", console.escape(member), console.escape(message));
-                console.println(line);
-            }
-            status = FAILED;
-            continue;
+    } else if status == OK || !blocks.is_empty() {
+        let kind = if flags.list_primary { "primary " } else { "" };
+        console.println(format_args!("==> Gathering installed {kind}encryption keys..."));
+        for block in blocks {
+            console.println(block);
         }
-        console.println(format_args!("\n{name}:"));
-        for (key, have) in &pool.keys {
-            console.println(format_args!("  {key} [{have}/{}]", pool.members));
+        if status == OK && !output::is_current(client) {
+            console.println("\n==> Done!");
         }
-    }
-    if status == OK {
-        console.println("\n==> Done!");
     }
     status
 }
@@ -166,12 +203,9 @@ mod tests {
         let flag = format!("-http-addr={}", mock.address);
         let printed = consul(&["keyring", "-list", &flag], b"", &[]);
         assert_eq!(printed.status, 1);
-        assert!(
-            printed.stdout.ends_with(
-                "\ndc1 (LAN) error: 1/1 nodes reported failure\n  n1: Keyring is empty (encryption not enabled)\n"
-            ),
-            "{}",
-            printed.stdout
+        assert_eq!(
+            printed.error(),
+            "dc1 (LAN) error: 1/1 nodes reported failure\n  n1: Keyring is empty (encryption not enabled)\n"
         );
     }
 
@@ -197,5 +231,17 @@ mod tests {
         assert_eq!(printed.status, 1);
         assert!(printed.error().starts_with("One of -list, "), "{printed:?}");
         assert_eq!(consul(&["keyring", "-list", "-relay-factor=6"], b"", &[]).status, 1);
+    }
+
+    #[test]
+    fn lists_the_primary_keys_of_one_datacenter() {
+        let pools =
+            r#"[{"Datacenter":"dc1","Keys":{"a":2,"b":2},"PrimaryKeys":{"b":2},"NumNodes":2}]"#;
+        let mock = MockAgent::tcp(move |_| MockResponse::current(pools));
+        let expected =
+            "==> Gathering installed primary encryption keys...\n\ndc1 (LAN):\n  b [2/2]\n";
+        assert_eq!(mock.run("keyring", "-list-primary -local-only"), (0, expected.to_owned()));
+        assert_eq!(mock.run("keyring", "-use=b -local-only").0, 1);
+        assert_eq!(mock.request_lines(), ["GET /v1/operator/keyring?local-only=true"]);
     }
 }

@@ -79,6 +79,14 @@ pub(super) const GET: Syntax = Syntax {
     flags: &[GetFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER, http::STALE],
 };
 
+flags! {
+    /// Flags of `kv import`.
+    struct ImportFlags {
+        /// Write the keys below this prefix; a slash separates it from each key.
+        prefix: String as "prefix",
+    }
+}
+
 pub(super) const IMPORT: Syntax = Syntax {
     name: "kv import",
     arguments: "DATA",
@@ -88,7 +96,7 @@ pub(super) const IMPORT: Syntax = Syntax {
             order; the first error ends the import.",
     example: "consul kv import @config.json\n\
               consul kv export config/ | consul kv import -http-addr=other:8500 -",
-    flags: &[http::AGENT, http::DATACENTER, http::STALE],
+    flags: &[ImportFlags::TABLE, http::AGENT, http::DATACENTER, http::STALE],
 };
 
 flags! {
@@ -151,12 +159,15 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             return Ok(());
         }
         if flags.keys {
-            let keys = client.kv_keys(key, &flags.separator, &options).await.map_err(failed)?;
+            let keys = list_keys(client, &flags, key, &options).await.map_err(failed)?;
             let on_terminal = console.stdout_is_terminal;
-            return print_chunked(console, keys.value.iter(), |text, key| {
-                text.extend_from_slice(&escape_on_terminal(key.as_bytes(), on_terminal));
-                text.push(b'\n');
-            });
+            // Only a current Consul has details for these flags, without the values.
+            if !(flags.recurse && flags.detailed && output::is_current(client)) {
+                return print_chunked(console, keys.iter(), |text, key| {
+                    text.extend_from_slice(&escape_on_terminal(key.as_bytes(), on_terminal));
+                    text.push(b'\n');
+                });
+            }
         }
         let encode = flags.base64;
         let detailed = flags.detailed;
@@ -178,7 +189,7 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
                 if !std::mem::take(&mut first) {
                     text.push(b'\n');
                 }
-                write_details(text, pair, &value, on_terminal);
+                write_details(text, pair, Some(&*value).filter(|_| !flags.keys), on_terminal);
             });
         }
         let Some(pair) = client.kv_get(key, &options).await.map_err(failed)?.value else {
@@ -188,7 +199,7 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         let on_terminal = console.stdout_is_terminal;
         print_chunked(console, [&pair].into_iter(), |text, pair| {
             if detailed {
-                write_details(text, pair, &value, on_terminal);
+                write_details(text, pair, Some(&value), on_terminal);
             } else {
                 text.extend_from_slice(&value);
                 text.push(b'\n');
@@ -205,12 +216,26 @@ async fn get_json(
     options: &client::QueryOptions,
 ) -> Result<Option<String>, client::Error> {
     Ok(if flags.keys {
-        Some(output::to_json(&client.kv_keys(key, &flags.separator, options).await?.value))
+        Some(output::to_json(&list_keys(client, flags, key, options).await?))
     } else if flags.recurse {
         Some(output::to_json(&client.kv_list(key, options).await?.value))
     } else {
         client.kv_get(key, options).await?.value.as_ref().map(output::to_json)
     })
+}
+
+/// Returns the result of `kv get -keys`. In a current Consul, `-recurse` turns the separator off.
+async fn list_keys(
+    client: &Client,
+    flags: &GetFlags,
+    prefix: &str,
+    options: &client::QueryOptions,
+) -> Result<Vec<String>, client::Error> {
+    let keys = client.kv_keys(prefix, &flags.separator, options).await?.value;
+    if flags.recurse && !flags.separator.is_empty() && output::is_current(client) {
+        return Ok(client.kv_keys(prefix, "", options).await?.value);
+    }
+    Ok(keys)
 }
 
 fn no_key(key: &str) -> String {
@@ -235,11 +260,8 @@ pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         return usage_error(console, &PUT, message);
     }
     let condition = if flags.cas {
-        // An explicit index of 0 means "only if the key doesn't exist", as in the API.
-        let Some(index) = flags.modify_index else {
-            return usage_error(console, &PUT, "Must specify -modify-index with -cas!");
-        };
-        PutCondition::Unchanged(index)
+        // An index of 0 means "only if the key doesn't exist", as in the API.
+        PutCondition::Unchanged(flags.modify_index.unwrap_or(0))
     } else if flags.acquire {
         PutCondition::Acquire(session)
     } else if flags.release {
@@ -261,6 +283,13 @@ pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     };
     let put = KvPut { key: key.to_owned(), value, flags: flags.flags, condition };
     with_client(parsed, console, async |client, console| {
+        if flags.cas && flags.modify_index.is_none() {
+            // Any response tells whether the index defaults to 0, as in a current Consul.
+            let _ = client.status_leader().await;
+            if !output::is_current(client) {
+                return Err("Must specify -modify-index with -cas!".to_owned());
+            }
+        }
         let put = KvPut { key: resolve_key(client, parsed, false).await?, ..put };
         let written = client
             .kv_put(&put, &http::write_options(parsed))
@@ -292,6 +321,12 @@ pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 pub(super) fn delete(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let flags = DeleteFlags::read(parsed);
     let key = match &parsed.arguments[..] {
+        // An unset variable in a script must not delete everything.
+        [] if flags.recurse => {
+            let message =
+                "Error! Missing KEY argument\nTo delete all keys, pass \"\" or / as the prefix.";
+            return usage_error(console, &DELETE, message);
+        }
         [] => return usage_error(console, &DELETE, "Error! Missing KEY argument"),
         [key] => strip_slash(key),
         more => return usage_error(console, &DELETE, too_many("1", more.len())),
@@ -380,13 +415,18 @@ pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         more => return usage_error(console, &IMPORT, too_many("1", more.len())),
     };
     let puts = read_data(data, IMPORT_SIZE_MAX, console).and_then(|json| import::decode(&json));
-    let puts = match puts {
+    let mut puts = match puts {
         Ok(puts) => puts,
         Err(reason) if std::path::Path::new(data).is_file() => {
             return http::fail(console, format_args!("{reason}; to read the file, pass @{data}"));
         }
         Err(reason) => return http::fail(console, reason),
     };
+    let ImportFlags { prefix } = ImportFlags::read(parsed);
+    let prefix = prefix.trim_matches('/');
+    for put in puts.iter_mut().filter(|_| !prefix.is_empty()) {
+        put.key = format!("{prefix}/{}", strip_slash(&put.key));
+    }
     for (first, last) in import::conflicting_duplicates(&puts) {
         let key = &puts[last].key;
         console.eprintln(format_args!(
@@ -503,7 +543,12 @@ pub(super) async fn stored_name<'a>(
     if key.is_empty() || key == typed {
         return Ok(key);
     }
-    let stored = client.kv_keys(typed, "/", options).await?.value;
+    let stored = match client.kv_keys(typed, "/", options).await {
+        Ok(listed) => listed.value,
+        // The token may still have access to the name without the slash.
+        Err(client::Error::Unexpected { code: 403, .. }) => Vec::new(),
+        Err(error) => return Err(error),
+    };
     let is_stored = stored
         .iter()
         .any(|stored| if is_prefix { stored.starts_with(typed) } else { stored == typed });
@@ -534,12 +579,12 @@ fn escape_on_terminal(bytes: &[u8], on_terminal: bool) -> Cow<'_, [u8]> {
 }
 
 /// Appends the details of a key, one field per line.
-fn write_details(text: &mut Vec<u8>, pair: &KvPair, value: &[u8], on_terminal: bool) {
+fn write_details(text: &mut Vec<u8>, pair: &KvPair, value: Option<&[u8]>, on_terminal: bool) {
     let session = if pair.session.is_empty() { "-" } else { &pair.session };
     let key = escape_on_terminal(pair.key.as_bytes(), on_terminal);
     let lines = format!(
         "CreateIndex      {}\nFlags            {}\nKey              {}\nLockIndex        {}\n\
-         ModifyIndex      {}\nSession          {session}\nValue            ",
+         ModifyIndex      {}\nSession          {session}\n",
         pair.create_index,
         pair.flags,
         String::from_utf8_lossy(&key),
@@ -547,8 +592,11 @@ fn write_details(text: &mut Vec<u8>, pair: &KvPair, value: &[u8], on_terminal: b
         pair.modify_index
     );
     text.extend_from_slice(lines.as_bytes());
-    text.extend_from_slice(value);
-    text.push(b'\n');
+    if let Some(value) = value {
+        text.extend_from_slice(b"Value            ");
+        text.extend_from_slice(value);
+        text.push(b'\n');
+    }
 }
 
 pub(super) fn pretty_json(value: &impl Serialize, indent: &[u8]) -> String {
@@ -752,6 +800,9 @@ mod tests {
                 MockResponse::ok(r#"["/old","/old/"]"#)
             }
             "GET /v1/kv//new?keys=&separator=%2F" => MockResponse::status(404, ""),
+            "GET /v1/kv//denied?keys=&separator=%2F" => {
+                MockResponse::status(403, "Permission denied")
+            }
             // Response of a server that cleans the path by itself.
             "GET /v1/kv//clean?keys=&separator=%2F" => MockResponse::ok(r#"["clean"]"#),
             line if line.contains("keys=") => panic!("{line}"),
@@ -760,6 +811,7 @@ mod tests {
         for (line, request) in [
             (&["kv", "get", "/old"][..], "GET /v1/kv//old"),
             (&["kv", "get", "/new"], "GET /v1/kv/new"),
+            (&["kv", "get", "/denied"], "GET /v1/kv/denied"),
             (&["kv", "get", "/clean"], "GET /v1/kv/clean"),
             (&["kv", "get", "/ol"], "GET /v1/kv/ol"),
             (&["kv", "get", "-recurse", "/ol"], "GET /v1/kv//ol?recurse="),
@@ -793,7 +845,6 @@ mod tests {
                 &["kv", "put", "-acquire", "a"],
                 "Error! Missing -session (required with -acquire and -release)",
             ),
-            (&["kv", "put", "-cas", "a"], "Must specify -modify-index with -cas!"),
             (&["kv", "put", "-base64", "a", "?"], "Error! Cannot base 64 decode data"),
             (&["kv", "delete"], "Error! Missing KEY argument"),
             (&["kv", "delete", ""], "Error! Missing KEY argument"),
@@ -926,5 +977,36 @@ mod tests {
         assert_eq!(batch_len(&vec![put(1); 100]), 64);
         assert_eq!(batch_len(&vec![put(100 << 10); 10]), 2);
         assert_eq!(batch_len(&vec![put(600 << 10); 10]), 1);
+    }
+
+    #[test]
+    fn an_import_can_have_a_prefix() {
+        let mock = MockAgent::tcp(agent);
+        let list = r#"[{"key":"a","value":""},{"key":"b/","value":""}]"#;
+        let printed = run(&mock, &["kv", "import", "-prefix=/p/q/", list], b"");
+        assert_eq!(printed.stdout, "Imported: p/q/a\nImported: p/q/b/\n");
+        assert!(String::from_utf8_lossy(&mock.requests()[0].body).contains(r#""Key":"p/q/a""#));
+    }
+
+    #[test]
+    fn the_agents_behavior_version_decides_what_flags_mean() {
+        let old = MockAgent::tcp(agent);
+        let refused = "Must specify -modify-index with -cas!\n".to_owned();
+        assert_eq!(old.run("kv put", "-cas k v"), (1, refused));
+        assert_eq!(old.request_lines(), ["GET /v1/status/leader"]);
+
+        let current = MockAgent::tcp(|request| MockResponse::current(agent(request).body));
+        for (command, arguments, request) in [
+            ("kv put", "-cas k v", "PUT /v1/kv/k?cas=0"),
+            ("kv get", "-keys -recurse", "GET /v1/kv/?keys="),
+        ] {
+            assert_eq!(current.run(command, arguments).0, 0);
+            assert_eq!(current.request_lines().pop().unwrap(), request);
+        }
+        let (_, details) = current.run("kv get", "-keys -recurse -detailed");
+        assert!(
+            details.ends_with("Session          s1\n") && !details.contains("Value"),
+            "{details}"
+        );
     }
 }

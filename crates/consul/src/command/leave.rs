@@ -19,7 +19,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         let message = format!("Error found unexpected args: [{}]", parsed.arguments.join(" "));
         return usage_error(console, &SYNTAX, message);
     }
-    let client = match http::client_ignoring_rpc_addr(parsed, console) {
+    let client = match http::client_with_rpc_addr(parsed, console) {
         Ok(client) => client,
         Err(error) => return http::fail(console, http::connect_error(&error)),
     };

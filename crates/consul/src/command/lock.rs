@@ -15,7 +15,7 @@ use super::child::{self, Child, Stdin};
 use super::remote_session::bind_to_server;
 use super::{OK, http, usage_error};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{GoTime, Parsed, Syntax, flags};
 
 flags! {
     /// Flags of `lock`.
@@ -26,8 +26,12 @@ flags! {
         name: String as "text",
         /// Pass standard input to the child.
         pass_stdin: bool,
-        /// Give up if the lock can't be acquired in this time, for example 10s.
+        /// Give up if the lock can't be acquired in this time, for example 10s; 0s waits forever.
+        timeout: Option<GoTime> as "time",
+        /// Former name of -timeout.
         try_: String as "time",
+        /// Join the words of CHILD and pass them to the shell. With false, the first is a program, the others its arguments.
+        shell: bool = true,
         /// Number of failed checks of the lock in a row, a second apart, before it counts as lost.
         monitor_retry: i64 as "count" = 3,
         /// Exit with 2 if the child exits with another status than 0.
@@ -49,7 +53,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             environment of CHILD contains CONSUL_LOCK_HELD=true.\n\n\
             The exit status is 0 whatever the status of CHILD, unless -child-exit-code is given, and 1 if the lock \
             can't be acquired.",
-    example: "consul lock service/backup ./backup.sh\nconsul lock -n=5 -try=10s service/import \"./import.sh --all\"",
+    example: "consul lock service/backup ./backup.sh\nconsul lock -n=5 -timeout=10s service/import \"./import.sh --all\"",
     flags: &[LockFlags::TABLE, http::AGENT, http::DATACENTER],
 };
 
@@ -61,8 +65,6 @@ const GRACE: Duration = Duration::from_secs(5);
 
 /// Exit status for a failed child with `-child-exit-code`.
 const CHILD_FAILED: u8 = 2;
-
-const MISSING_ARGUMENTS: &str = "Key prefix and child command must be specified";
 
 /// The parsed command line.
 struct LockCommand {
@@ -76,7 +78,9 @@ struct LockCommand {
     try_timeout: Option<Duration>,
     monitor_retries: u32,
     input: Stdin,
-    shell: String,
+    /// The program to run, which is the shell unless `-shell=false` is given.
+    program: String,
+    arguments: Vec<String>,
     report_child_status: bool,
     is_verbose: bool,
 }
@@ -122,21 +126,26 @@ impl LockCommand {
         if limit == 0 {
             return Err("Lock holder limit must be positive".to_owned());
         }
-        let [prefix, words @ ..] = parsed.arguments.as_slice() else {
-            return Err(MISSING_ARGUMENTS.to_owned());
+        let [prefix, program, arguments @ ..] = parsed.arguments.as_slice() else {
+            return Err("Key prefix and child command must be specified".to_owned());
         };
-        if words.is_empty() {
-            return Err(MISSING_ARGUMENTS.to_owned());
-        }
         let prefix = clean_path(prefix.strip_prefix('/').unwrap_or(prefix));
-        let line = words.join(" ");
+        let line = parsed.arguments[1..].join(" ");
+        let (program, arguments) = if flags.shell {
+            (child::shell(console), vec!["-c".to_owned(), line.clone()])
+        } else {
+            (program.clone(), arguments.to_vec())
+        };
         let session_name = match flags.name.as_str() {
             "" => format!("Consul lock for '{line}' at '{prefix}'"),
             name => name.to_owned(),
         };
-        let try_timeout = match flags.try_.as_str() {
-            "" => None,
-            text => Some(try_time(text)?),
+        let try_timeout = match (&flags.timeout, flags.try_.as_str()) {
+            (Some(time), _) => {
+                Some(time.to_std().ok_or("Timeout must be positive")?).filter(|it| !it.is_zero())
+            }
+            (None, "") => None,
+            (None, text) => Some(try_time(text)?),
         };
         let monitor_retries = u32::try_from(flags.monitor_retry)
             .map_err(|_| "Number for 'monitor-retry' must be >= 0".to_owned())?;
@@ -150,7 +159,8 @@ impl LockCommand {
             try_timeout,
             monitor_retries,
             input,
-            shell: child::shell(console),
+            program,
+            arguments,
             report_child_status: flags.child_exit_code,
             is_verbose: flags.verbose,
         })
@@ -273,12 +283,8 @@ impl LockCommand {
             self.log_verbose(console, "Stdin passed to handler process");
         }
         let variables = [("CONSUL_LOCK_HELD", "true".to_owned())];
-        let started = Child::start_supervised(
-            &self.shell,
-            &self.command_line,
-            &variables,
-            self.input.clone(),
-        );
+        let started =
+            Child::start_supervised(&self.program, &self.arguments, &variables, self.input.clone());
         let mut child = match started {
             Ok(child) => child,
             Err(error) => return self.failed(console, &format!("Error starting handler: {error}")),
@@ -443,6 +449,7 @@ mod tests {
             (&["-try=x", "p", "c"], "Error parsing try timeout: time: invalid duration x"),
             (&["-try=0s", "p", "c"], "Try timeout must be positive"),
             (&["-try=-1s", "p", "c"], "Try timeout must be positive"),
+            (&["-timeout=-1s", "p", "c"], "Timeout must be positive"),
             (&["-monitor-retry=-1", "p", "c"], "Number for 'monitor-retry' must be >= 0"),
         ] {
             let printed = format!("{printed}\n");

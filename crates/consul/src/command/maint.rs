@@ -17,8 +17,6 @@ flags! {
         reason: String as "text",
         /// ID of a service, instead of the whole node.
         service: String as "id",
-        // Refused with an explanation.
-        datacenter: Option<String>,
     }
 }
 
@@ -33,14 +31,8 @@ pub(super) const SYNTAX: Syntax = Syntax {
     flags: &[MaintFlags::TABLE, output::FORMAT, http::AGENT],
 };
 
-const NO_DATACENTER: &str = "-datacenter can't be used: maintenance mode is the state of one agent. Use -http-addr \
-                             with the address of that agent";
-
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let flags = MaintFlags::read(parsed);
-    if flags.datacenter.is_some() {
-        return usage_error(console, &SYNTAX, NO_DATACENTER);
-    }
     let (enable, disable) = (flags.enable, flags.disable);
     let (reason, service) = (&flags.reason, &flags.service);
     let change = match (enable, disable) {
@@ -229,12 +221,6 @@ Service:
             let outcome = maint(flags, &MockResponse::ok(""));
             assert_eq!(outcome, (1, output.to_owned(), Vec::new()), "{flags:?}");
         }
-    }
-
-    #[test]
-    fn a_datacenter_is_rejected_with_the_reason() {
-        let outcome = maint(&["-enable", "-datacenter=dc2"], &MockResponse::ok(""));
-        assert_eq!(outcome, (1, format!("{}\n", super::NO_DATACENTER), Vec::new()));
     }
 
     #[test]

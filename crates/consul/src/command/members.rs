@@ -45,7 +45,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             return usage_error(console, &SYNTAX, message);
         }
     };
-    let client = match http::client_ignoring_rpc_addr(parsed, console) {
+    let client = match http::client_with_rpc_addr(parsed, console) {
         Ok(client) => client,
         Err(error) => return http::fail(console, http::connect_error(&error)),
     };
@@ -59,16 +59,22 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     };
     members.retain(|member| wanted.is_match(status(member).as_bytes()));
     members.sort_by(|a, b| a.name.cmp(&b.name));
+    let is_current = output::is_current(&client);
+    if is_current {
+        members.sort_by_key(|member| member.tags.get("role").is_none_or(|role| role != "consul"));
+    }
     let status = output::print(parsed, console, &members, |console| match members.as_slice() {
         [] => {}
         members if flags.detailed => detailed(members).print(console),
-        members => plain(members).print(console),
+        members => plain(members, is_current).print(console),
     });
     if status == OK && members.is_empty() { NO_MEMBERS } else { status }
 }
 
-fn plain(members: &[Member]) -> Table {
-    let mut table = Table::new(["Node", "Address", "Status", "Type", "Build", "Protocol", "DC"]);
+fn plain(members: &[Member], has_segments: bool) -> Table {
+    const COLUMNS: [&str; 8] =
+        ["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Segment"];
+    let mut table = Table::new(COLUMNS);
     for member in members {
         let tag = |name: &str| member.tags.get(name).map(String::as_str);
         let row = match tag("role") {
@@ -80,10 +86,12 @@ fn plain(members: &[Member]) -> Table {
                 }),
                 tag("vsn").unwrap_or_default(),
                 tag("dc").unwrap_or_default(),
+                // What Consul shows without network segments.
+                if role == "consul" { "<all>" } else { "<default>" },
             ],
-            _ => ["unknown", "", "", ""],
+            _ => ["unknown", "", "", "", ""],
         };
-        let [kind, build, protocol, datacenter] = row;
+        let [kind, build, protocol, datacenter, segment] = row;
         table.row([
             &member.name,
             &address(member),
@@ -92,8 +100,10 @@ fn plain(members: &[Member]) -> Table {
             build,
             protocol,
             datacenter,
+            segment,
         ]);
     }
+    table.truncate(COLUMNS.len() - usize::from(!has_segments));
     table
 }
 
@@ -190,5 +200,16 @@ srv1  10.0.0.1:8301  alive   build=0.7.1:a9455cd,dc=dc1,port=8300,role=consul,vs
         let (status, output) = members(&["-status=("]);
         assert_eq!(status, 1);
         assert!(output.starts_with("Failed to compile status regexp: "));
+    }
+
+    #[test]
+    fn the_current_layout_has_segments_and_servers_first() {
+        let expected = "\
+Node  Address         Status  Type     Build  Protocol  DC   Segment
+srv1  10.0.0.1:8301   alive   server   0.7.1  2         dc1  <all>
+cli1  [fd00::2]:8301  failed  client   < 0.3  2         dc1  <default>
+odd   10.0.0.3:8301   left    unknown\n";
+        let mock = MockAgent::tcp(|_| MockResponse::current(MEMBERS));
+        assert_eq!(mock.run("members", "-segment=_all"), (0, expected.to_owned()));
     }
 }

@@ -1,6 +1,7 @@
 //! `consul operator raft`.
 
-use client::Client;
+use client::{Client, Consistency, RaftServer};
+use serde::{Deserialize, Serialize};
 
 use super::table::Table;
 use super::{FAILED, OK, http, output};
@@ -12,7 +13,9 @@ flags! {
     struct RaftFlags {
         /// List the Raft peers.
         list_peers: bool,
-        /// Remove the Raft peer given by -address.
+        /// With list-peers, also show how far each server's log reaches. This needs a leader.
+        detailed: bool,
+        /// Remove the Raft peer given by -address or -id.
         remove_peer: bool,
         /// Address of the server to remove.
         address: String as "ip:port",
@@ -107,29 +110,96 @@ fn unknown_subcommand(console: &mut Console<'_>, word: &str) -> u8 {
     status
 }
 
+/// A server of the Raft configuration, with the fields that [`RaftServer`] lacks.
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Peer {
+    #[serde(flatten)]
+    server: RaftServer,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    protocol_version: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_index: Option<u64>,
+}
+
+async fn read_peers(client: &Client, parsed: &Parsed) -> Result<Vec<Peer>, client::Error> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Configuration {
+        servers: Option<Vec<Peer>>,
+    }
+    let options = http::query_options(parsed);
+    let datacenter = (!options.datacenter.is_empty()).then_some(("dc", &*options.datacenter));
+    let stale = (options.consistency == Consistency::Stale).then_some(("stale", ""));
+    let parameters: Vec<_> = datacenter.into_iter().chain(stale).collect();
+    let body = client.document("/v1/operator/raft/configuration", &parameters).await?;
+    let configuration = serde_json::from_slice::<Configuration>(&body);
+    let configuration = configuration.map_err(|error| client::Error::Decode(error.to_string()))?;
+    let mut peers = configuration.servers.unwrap_or_default();
+    if RaftFlags::read(parsed).detailed {
+        let state = client.autopilot_state(&options).await?;
+        for peer in &mut peers {
+            let health = state.servers.values().find(|it| it["Address"] == peer.server.address);
+            peer.last_index = health.and_then(|it| it["LastIndex"].as_u64());
+        }
+    }
+    Ok(peers)
+}
+
 async fn list(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Result<(), String> {
+    const COLUMNS: [&str; 8] = [
+        "Node",
+        "ID",
+        "Address",
+        "State",
+        "Voter",
+        "RaftProtocol",
+        "Commit Index",
+        "Trails Leader By",
+    ];
     let is_json = output::wants_json(parsed)?;
-    let listed = client.raft_configuration(&http::query_options(parsed)).await;
-    let servers = listed.map_err(|error| error.to_string())?.servers;
+    let peers = read_peers(client, parsed).await.map_err(|error| error.to_string())?;
     if is_json {
-        output::print_json(console, &servers);
+        output::print_json(console, &peers);
         return Ok(());
     }
-    let mut table = Table::new(["Node", "ID", "Address", "State", "Voter"]);
-    for server in &servers {
-        let state = if server.leader { "leader" } else { "follower" };
-        let voter = if server.voter { "true" } else { "false" };
-        table.row([&server.node, &server.id, &server.address, state, voter]);
+    let leader_index = peers.iter().find(|it| it.server.leader).and_then(|it| it.last_index);
+    let mut table = Table::new(COLUMNS);
+    for Peer { server, protocol_version, last_index } in &peers {
+        let lag = leader_index.zip(*last_index).filter(|_| !server.leader);
+        let lag = match lag.map(|(leader, own)| leader.saturating_sub(own)) {
+            None => "-".to_owned(),
+            Some(1) => "1 commit".to_owned(),
+            Some(count) => format!("{count} commits"),
+        };
+        table.row([
+            &server.node,
+            &server.id,
+            &server.address,
+            if server.leader { "leader" } else { "follower" },
+            if server.voter { "true" } else { "false" },
+            protocol_version.as_deref().unwrap_or("-"),
+            &last_index.map_or("-".to_owned(), |index| index.to_string()),
+            &lag,
+        ]);
+    }
+    if !RaftFlags::read(parsed).detailed {
+        table.truncate(if output::is_current(client) { 6 } else { 5 });
     }
     table.print(console);
     Ok(())
 }
 
 async fn remove(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Result<(), String> {
-    let address = peer(parsed).ok_or("an address is required for the peer to remove")?;
-    let removed = client.raft_remove_peer(&address, &http::write_options(parsed)).await;
+    let peer = peer(parsed).ok_or("an address is required for the peer to remove")?;
+    let RaftFlags { address, id, .. } = RaftFlags::read(parsed);
+    if !id.is_empty() && id != peer {
+        console.eprintln("Warning: -id has no effect beside -address");
+    }
+    let removed = client.raft_remove_peer(&peer, &http::write_options(parsed)).await;
     removed.map_err(|error| error.to_string())?;
-    console.println(format_args!("Removed peer with address {address:?}"));
+    let kind = if address.is_empty() && output::is_current(client) { "id" } else { "address" };
+    console.println(format_args!("Removed peer with {kind} {peer:?}"));
     Ok(())
 }
 
@@ -228,5 +298,29 @@ n1         10.0.0.1:8300  10.0.0.1:8300  leader    true
         let nothing = output(&[]);
         assert_eq!(nothing.status, 0);
         assert!(nothing.stdout.starts_with("Usage: consul operator raft"));
+    }
+
+    #[test]
+    fn the_current_layout_has_the_protocol_and_on_request_the_lag() {
+        let mock = MockAgent::tcp(|request| {
+            MockResponse::current(if request.line.contains("autopilot") {
+                r#"{"Servers":{"a":{"Address":"a:1","LastIndex":9},"b":{"Address":"b:1","LastIndex":7}}}"#
+            } else {
+                r#"{"Servers":[{"ID":"a","Node":"n1","Address":"a:1","Leader":true,"Voter":true,"ProtocolVersion":"3"},
+                               {"ID":"b","Node":"n2","Address":"b:1","Voter":true,"ProtocolVersion":"3"}]}"#
+            })
+        });
+        let plain = "\
+Node  ID  Address  State     Voter  RaftProtocol
+n1    a   a:1      leader    true   3
+n2    b   b:1      follower  true   3\n";
+        assert_eq!(mock.run("operator raft list-peers", ""), (0, plain.to_owned()));
+        let detailed = "\
+Node  ID  Address  State     Voter  RaftProtocol  Commit Index  Trails Leader By
+n1    a   a:1      leader    true   3             9             -
+n2    b   b:1      follower  true   3             7             2 commits\n";
+        assert_eq!(mock.run("operator raft list-peers", "-detailed"), (0, detailed.to_owned()));
+        let removed = mock.run("operator raft remove-peer", "-id=b");
+        assert_eq!(removed, (0, "Removed peer with id \"b\"\n".to_owned()));
     }
 }

@@ -1,6 +1,8 @@
 //! `consul operator usage instances`.
 
-use client::Client;
+use std::collections::BTreeMap;
+
+use client::{Client, Usage};
 
 use super::table::Table;
 use super::{http, output};
@@ -40,20 +42,54 @@ pub(super) async fn instances(
         output::print_json(console, &report);
         return Ok(());
     }
-    let total =
-        report.values().map(|it| it.billable_service_instances).fold(0, u64::saturating_add);
+    let total = sum(&report, |it| it.billable_service_instances);
     console.println(format_args!("Billable Service Instances Total: {total}"));
-    let mut table = Table::new(["Datacenter", "Services", "Service instances"]);
     for (name, usage) in &report {
         let instances = usage.billable_service_instances;
         console.println(format_args!("{name} Billable Service Instances: {instances}"));
-        let has_servers = usage.service_instances > instances;
-        let services = usage.services.saturating_sub(has_servers.into());
-        table.row([name, &services.to_string(), &instances.to_string()]);
     }
     console.println("\nBillable Services");
-    table.print(console);
+    let is_current = output::is_current(client);
+    services(&report, is_global, is_current).print(console);
+    if is_current {
+        console.println("\n\nNodes");
+        let mut table = Table::new(["Datacenter", "Count"]);
+        for (name, usage) in &report {
+            table.row([name, &usage.nodes.to_string()]);
+        }
+        table.row([]);
+        table.row(["Total", &sum(&report, |it| it.nodes).to_string()]);
+        table.print(console);
+    }
     Ok(())
+}
+
+/// Counts the services without `consul`. A current Consul names datacenters and adds a total only if all are counted.
+fn services(report: &BTreeMap<String, Usage>, is_global: bool, is_current: bool) -> Table {
+    let names = |usage: &Usage| {
+        let has_servers = usage.service_instances > usage.billable_service_instances;
+        usage.services.saturating_sub(has_servers.into())
+    };
+    let totals = [sum(report, names), sum(report, |it| it.billable_service_instances)];
+    let [all_names, all_instances] = totals.map(|total| total.to_string());
+    if is_current && !is_global {
+        let mut table = Table::new(["Services", "Service instances"]);
+        table.row([&all_names, &all_instances]);
+        return table;
+    }
+    let mut table = Table::new(["Datacenter", "Services", "Service instances"]);
+    for (name, usage) in report {
+        table.row([name, &names(usage).to_string(), &usage.billable_service_instances.to_string()]);
+    }
+    if is_current {
+        table.row([]);
+        table.row(["Total", &all_names, &all_instances]);
+    }
+    table
+}
+
+fn sum(report: &BTreeMap<String, Usage>, count: impl Fn(&Usage) -> u64) -> u64 {
+    report.values().map(count).fold(0, u64::saturating_add)
 }
 
 #[cfg(test)]
@@ -78,5 +114,14 @@ dc2         1         4\n";
         let printed = mock.run("operator usage instances", "-all-datacenters -billable");
         assert_eq!(printed, (0, expected.to_owned()));
         assert_eq!(mock.request_lines(), ["GET /v1/operator/usage?global="]);
+    }
+
+    #[test]
+    fn the_current_layout_counts_nodes() {
+        let body = r#"{"Usage":{"dc1":{"Nodes":4,"Services":3,"ServiceInstances":10,"BillableServiceInstances":7}}}"#;
+        let mock = MockAgent::tcp(move |_| MockResponse::current(body));
+        let (_, output) = mock.run("operator usage instances", "");
+        let tables = "Services  Service instances\n2         7\n\n\nNodes\nDatacenter  Count\ndc1         4\n\nTotal       4\n";
+        assert!(output.ends_with(tables), "{output}");
     }
 }

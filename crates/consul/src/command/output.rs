@@ -1,5 +1,7 @@
-//! The flag `-format`, and output as JSON.
+//! The flag `-format`, output as JSON, and the choice between the layouts of Consul 0.7 and of a current one.
 
+use client::Client;
+use model::BehaviorChange;
 use serde::Serialize;
 
 use super::{OK, http};
@@ -27,6 +29,11 @@ pub(super) fn is_json(format: &str) -> Result<bool, String> {
         "pretty" | "text" => Ok(false),
         other => Err(format!("Unknown format {other:?}: expected pretty or json")),
     }
+}
+
+/// Returns whether to print what a current Consul prints. Call it after a response of the agent, which decides that.
+pub(super) fn is_current(client: &Client) -> bool {
+    client.behavior_version().has(BehaviorChange::CommandOutput)
 }
 
 /// Prints a value as indented JSON.

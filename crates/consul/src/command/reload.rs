@@ -15,7 +15,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let client = match http::client_ignoring_rpc_addr(parsed, console) {
+    let client = match http::client_with_rpc_addr(parsed, console) {
         Ok(client) => client,
         Err(error) => return http::fail(console, http::connect_error(&error)),
     };

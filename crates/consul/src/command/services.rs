@@ -20,14 +20,14 @@ flags! {
         address: String as "address",
         /// Port of the instance.
         port: u64 as "port",
+        /// Path of the instance's Unix socket, instead of an address and port.
+        socket: String as "path",
         /// Add a tag.
         tag: Vec<String> as "tag",
         /// Add metadata.
         meta: Pairs as "key=value",
         /// Add an address such as lan or wan.
         tagged_address: Pairs as "key=host:port",
-        // Refused by the agent.
-        kind: String,
     }
 }
 
@@ -119,16 +119,19 @@ fn from_flags(flags: RegisterFlags) -> Result<Service, String> {
     let addresses = flags.tagged_address?.into_iter();
     let addresses: Result<Map<_, _>, String> =
         addresses.map(|(key, text)| Ok((key, tagged_address(&text)?))).collect();
-    let body = json!({
+    let mut body = json!({
         "ID": flags.id,
         "Name": flags.name,
-        "Kind": flags.kind,
         "Address": flags.address,
         "Port": flags.port,
         "Tags": flags.tag,
         "Meta": flags.meta?,
         "TaggedAddresses": addresses?,
     });
+    // Older agents refuse the field.
+    if !flags.socket.is_empty() {
+        body["SocketPath"] = flags.socket.into();
+    }
     Ok(Service { name: flags.name, body, ..Service::default() })
 }
 
@@ -236,10 +239,13 @@ mod tests {
         let flags = "-name=web -port=80 -tag=a -tag=b -meta=v=x=2 -tagged-address=wan=[::1]:443";
         assert_eq!(mock.run("services register", flags), (0, "Registered service: web\n".into()));
         let expected = json!({
-            "ID": "", "Name": "web", "Kind": "", "Address": "", "Port": 80, "Tags": ["a", "b"],
+            "ID": "", "Name": "web", "Address": "", "Port": 80, "Tags": ["a", "b"],
             "Meta": {"v": "x=2"}, "TaggedAddresses": {"wan": {"Address": "::1", "Port": 443}},
         });
         assert_eq!(serde_json::from_slice::<Value>(&mock.requests()[0].body).unwrap(), expected);
+        mock.run("services register", "-name=web -socket=/run/web.sock");
+        let sent: Value = serde_json::from_slice(&mock.requests()[0].body).unwrap();
+        assert_eq!(sent["SocketPath"], "/run/web.sock");
         for flags in
             ["", "-port=1", "-port=1 web.hcl", "-name=a -meta=v", "-name=a -tagged-address=wan=h:x"]
         {

@@ -46,7 +46,7 @@ const SIGNALS: [Signal; 7] = [
 ];
 
 /// Returns a command that runs `program` under a supervisor.
-pub(super) fn supervised_command(program: &str, arguments: &[&str]) -> Command {
+pub(super) fn supervised_command(program: &str, arguments: &[String]) -> Command {
     reexec(SUPERVISE, program, arguments)
 }
 

@@ -22,6 +22,11 @@ impl Table {
         self.rows.push(cells.map(str::to_owned).to_vec());
     }
 
+    /// Removes the columns after the first `count`.
+    pub(super) fn truncate(&mut self, count: usize) {
+        self.rows.iter_mut().for_each(|row| row.truncate(count));
+    }
+
     /// Prints it. On a terminal no cell breaks out of its place.
     pub(super) fn print(mut self, console: &mut Console<'_>) {
         for cell in self.rows.iter_mut().flatten() {

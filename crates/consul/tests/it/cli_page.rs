@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use consul::command::Command;
+use consul::command::{Command, unsupported};
 use consul::flags::{Flag, Value};
 
 /// Flags that at least this many commands have are described once, at the end.
@@ -15,8 +15,20 @@ const HEAD: &str = "# Commands
 `consul COMMAND -h` prints the help of one command. `consul completion` prints a shell completion script.
 A flag may be written `-name=value`, `-name value` or `--name=value`; a switch is turned off with `-name=false`.
 The exit status is 0 when the command succeeded, 1 when it failed, and 2 in the cases that a command's description lists.
+Standard output has only results; errors and warnings go to standard error.
+The agent's [`behavior_version`](behavior.md) decides the layout of some results.
+The other commands and flags of HashiCorp's Consul 1.21 are [not supported](#not-supported), and say so.
 
 This page is generated. After changing a command, run `UPDATE_DOCS=1 cargo test -p consul --test it cli_page`.
+";
+
+const ENVIRONMENT: &str = "
+An address with a scheme may end in the path below which a proxy serves the API.
+`CONSUL_HTTP_SSL=true` selects HTTPS, and `CONSUL_HTTP_AUTH=user:password` adds basic authentication.
+`CONSUL_GRPC_*` belong to commands that are not supported.
+
+Commands that had `-rpc-addr` in Consul 0.7 send their requests to the HTTP API on its host, with the scheme and port of `CONSUL_HTTP_ADDR` or else on port 8500.
+`-http-addr` overrides it. `CONSUL_RPC_ADDR` counts only if no other address is given.
 ";
 
 fn flag_rows(page: &mut String, flags: &[&Flag]) {
@@ -71,7 +83,28 @@ fn page() -> String {
         "\n## Shared flags\n\nCommands that connect to an agent accept some or all of these.\n",
     );
     flag_rows(&mut page, &shared);
+    page.push_str(ENVIRONMENT);
+    unsupported_rows(&mut page);
     page
+}
+
+fn unsupported_rows(page: &mut String) {
+    page.push_str(
+        "\n## Not supported\n\nA flag that is empty or false is accepted.\n\n\
+         | commands | flags | effect | reason |\n| --- | --- | --- | --- |\n",
+    );
+    for entry in unsupported::ALL {
+        let commands = entry.commands.join("`, `");
+        let flags = entry.flags.iter().map(|flag| format!("`-{}`", flag.name()));
+        let flags: Vec<_> = flags.chain(entry.variable.map(|name| format!("`{name}`"))).collect();
+        let effect = match entry.accepted {
+            _ if entry.is_ignored => "a warning".to_owned(),
+            Some(value) => format!("refused, except `{value}`"),
+            None => "refused".to_owned(),
+        };
+        let _ =
+            writeln!(page, "| `{commands}` | {} | {effect} | {} |", flags.join(", "), entry.reason);
+    }
 }
 
 #[test]

@@ -144,7 +144,7 @@ fn a_child_runs_under_the_lock() {
 
     // Other instances wait or give up.
     let refused = "Shutdown triggered or timeout during lock acquisition";
-    assert_eq!(ends(&agent, &["-try=30ms", "p", "echo never"]), (Some(1), lines(&[refused])));
+    assert_eq!(ends(&agent, &["-timeout=30ms", "p", "echo never"]), (Some(1), lines(&[refused])));
     let conflict = "Lock acquisition failed: Existing key does not match semaphore use";
     assert_eq!(ends(&agent, &["-n=2", "p", "echo never"]), (Some(1), lines(&[conflict])));
     let mut next = Running::start(&agent, &["-name=next", "-verbose", "p", "echo mine"]);
@@ -370,6 +370,7 @@ fn exit_statuses() {
         (&["p", "kill -TERM $$"], 0, &terminated),
         (&["p", "kill -KILL $$"], 0, &killed),
         (&["-child-exit-code", "p", "exit 0"], 0, &[]),
+        (&["-shell=false", "-timeout=0s", "p", "printf", "%s\n", "$a b", "-v"], 0, &["$a b", "-v"]),
         (&["-try=10s", "p/q", "read line;", "echo \"[$line]\""], 0, &["[]"]),
     ] {
         assert_eq!(ends(&agent, words), (Some(status), lines(printed)), "{words:?}");

@@ -5,7 +5,7 @@ use client::{AclKind, AclObject, Client, QueryOptions};
 use model::{ANONYMOUS, ANONYMOUS_ACCESSOR, AclPolicy, parse_uuid};
 use serde_json::Value;
 
-use super::syntax::{Accessor, Id, Name, OwnToken};
+use super::syntax::{Accessor, Id, Name, ReadToken};
 use crate::flags::Parsed;
 
 /// A client with the options of the command's reads.
@@ -17,7 +17,7 @@ pub(super) struct Lookup<'a> {
 impl Lookup<'_> {
     /// Reads the object that the flags select.
     pub(super) async fn selected(&self, kind: AclKind, parsed: &Parsed) -> Result<AclObject> {
-        let is_own = OwnToken::read(parsed).self_;
+        let is_own = ReadToken::read(parsed).self_;
         let id = if is_own { "self".to_owned() } else { self.selected_id(kind, parsed).await? };
         Ok(self.client.acl_read(kind, &id, &self.options).await?.value)
     }

@@ -14,6 +14,8 @@ use crate::flags::Parsed;
 pub(super) enum Outcome {
     One(AclKind, AclObject),
     List(AclKind, Vec<AclObject>),
+    /// A token with the objects that it links.
+    Expanded(AclObject),
     Message(String),
 }
 
@@ -47,15 +49,35 @@ impl Format {
         Ok(Self { is_json: wants_json(parsed)?, shows_meta: Meta::read(parsed).meta })
     }
 
-    pub(super) fn render(&self, outcome: &Outcome, console: &Console<'_>) -> String {
+    /// Returns the text to print. With `is_current`, times and hashes are spelled as a current Consul spells them.
+    pub(super) fn render(
+        &self,
+        outcome: &Outcome,
+        is_current: bool,
+        console: &Console<'_>,
+    ) -> String {
+        let describe = |kind, object: &AclObject, has_heading| {
+            let mut object = object.clone();
+            if is_current {
+                respell(&mut object);
+            }
+            self.describe(kind, &object, has_heading, console)
+        };
         match outcome {
             Outcome::Message(text) => format!("{text}\n"),
-            Outcome::One(_, object) if self.is_json => to_json(object) + "\n",
+            Outcome::One(_, object) | Outcome::Expanded(object) if self.is_json => {
+                to_json(object) + "\n"
+            }
             Outcome::List(_, objects) if self.is_json => to_json(objects) + "\n",
-            Outcome::One(kind, object) => self.describe(*kind, object, false, console),
+            Outcome::One(kind, object) => describe(*kind, object, false),
+            Outcome::Expanded(token) => {
+                let mut own = token.clone();
+                own.retain(|field, _| LISTS.iter().all(|label| label.replace(' ', "") != *field));
+                describe(AclKind::Token, &own, false) + &super::expanded::describe(token)
+            }
             Outcome::List(kind, objects) => {
                 let is_named = *kind != AclKind::Token;
-                let blocks = objects.iter().map(|it| self.describe(*kind, it, is_named, console));
+                let blocks = objects.iter().map(|it| describe(*kind, it, is_named));
                 blocks.collect::<Vec<_>>().join(if is_named { "" } else { "\n" })
             }
         }
@@ -101,7 +123,33 @@ impl Format {
     }
 }
 
-fn privilege(item: &Value) -> String {
+/// Rewrites times from RFC 3339 to the default format of Go, and the hash from base64 to hexadecimal.
+fn respell(object: &mut AclObject) {
+    for (field, value) in object {
+        let Value::String(text) = value else { continue };
+        let respelled = match field.as_str() {
+            "CreateTime" | "ExpirationTime" => go_time(text),
+            "Hash" => (base64_simd::STANDARD.decode_to_vec(&*text).ok())
+                .map(|hash| hash.iter().map(|byte| format!("{byte:02x}")).collect()),
+            _ => None,
+        };
+        if let Some(respelled) = respelled {
+            *text = respelled;
+        }
+    }
+}
+
+fn go_time(rfc3339: &str) -> Option<String> {
+    let (date, time) = rfc3339.split_once('T')?;
+    let (time, zone) = time.split_at(time.find(['Z', '+', '-'])?);
+    Some(match zone.replace(':', "").as_str() {
+        "Z" => format!("{date} {time} +0000 UTC"),
+        // Go repeats the offset of a zone without a name.
+        offset => format!("{date} {time} {offset} {offset}"),
+    })
+}
+
+pub(super) fn privilege(item: &Value) -> String {
     let text = |field: &str| plain(&item[field]);
     let scope = item.get("Datacenters").map_or("all".to_owned(), plain);
     if item.get("ServiceName").is_some() {
@@ -116,7 +164,7 @@ fn privilege(item: &Value) -> String {
     }
 }
 
-fn plain(value: &Value) -> String {
+pub(super) fn plain(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
         Value::String(text) => text.clone(),

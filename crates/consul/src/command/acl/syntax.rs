@@ -262,9 +262,11 @@ pub(super) const TOKEN_LIST: Syntax = Syntax {
 
 flags! {
     /// Flags of `acl token read`.
-    pub(super) struct OwnToken {
+    pub(super) struct ReadToken {
         /// Show the token of this request.
         self_: bool,
+        /// Also show the rules of its policies, roles and identities, and the agent's default policy.
+        expanded: bool,
     }
 }
 
@@ -274,7 +276,7 @@ pub(super) const TOKEN_READ: Syntax = Syntax {
     summary: "Show a token",
     about: "Show a token. Every token may read itself.",
     example: "consul acl token read -self",
-    flags: printing![Accessor::TABLE, OwnToken::TABLE],
+    flags: printing![Accessor::TABLE, ReadToken::TABLE],
 };
 
 pub(super) const TOKEN_UPDATE: Syntax = Syntax {

@@ -1,19 +1,27 @@
-//! The compressed tar file. Only its owner can read it, and it gets its name when it is complete.
+//! The compressed tar file, or a directory with its content. Only its owner can read it, and it gets its name when it is complete.
 
 use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
 use std::io::{self, Read};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use jiff::Timestamp;
 use serde_json::json;
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempDir};
 
 use crate::command::output::to_json;
 
+/// Where the files are until the archive is complete.
+enum Scratch {
+    Tar(Box<tar::Builder<GzEncoder<NamedTempFile>>>),
+    Directory(TempDir),
+}
+
 pub(super) struct Archive {
-    tar: tar::Builder<GzEncoder<NamedTempFile>>,
+    scratch: Scratch,
     path: PathBuf,
     /// The time at which each file was added.
     files: BTreeMap<String, String>,
@@ -22,14 +30,20 @@ pub(super) struct Archive {
 }
 
 impl Archive {
-    pub(super) fn create(path: &Path) -> io::Result<Self> {
+    pub(super) fn create(path: &Path, is_directory: bool) -> io::Result<Self> {
         if path.exists() {
             return Err(io::Error::other("the file exists; choose another -output"));
         }
         let path = std::path::absolute(path)?;
-        let file = NamedTempFile::new_in(path.parent().unwrap_or(&path))?;
-        let tar = tar::Builder::new(GzEncoder::new(file, Compression::default()));
-        Ok(Self { tar, path, files: BTreeMap::new(), failures: BTreeMap::new() })
+        let parent = path.parent().unwrap_or(&path);
+        let scratch = if is_directory {
+            let private = Permissions::from_mode(0o700);
+            Scratch::Directory(tempfile::Builder::new().permissions(private).tempdir_in(parent)?)
+        } else {
+            let file = GzEncoder::new(NamedTempFile::new_in(parent)?, Compression::default());
+            Scratch::Tar(Box::new(tar::Builder::new(file)))
+        };
+        Ok(Self { scratch, path, files: BTreeMap::new(), failures: BTreeMap::new() })
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -38,14 +52,22 @@ impl Archive {
 
     pub(super) fn add(&mut self, name: &str, size: u64, content: &mut dyn Read) -> io::Result<()> {
         let now = Timestamp::now();
+        self.files.insert(name.to_owned(), now.to_string());
+        let tar = match &mut self.scratch {
+            Scratch::Tar(tar) => tar,
+            Scratch::Directory(dir) => {
+                let path = dir.path().join(name);
+                fs::create_dir_all(path.parent().unwrap_or(dir.path()))?;
+                return io::copy(content, &mut File::create(path)?).map(drop);
+            }
+        };
         let mut header = tar::Header::new_gnu();
         header.set_size(size);
         header.set_mode(0o600);
         header.set_uid(0);
         header.set_gid(0);
         header.set_mtime(now.as_second().unsigned_abs());
-        self.files.insert(name.to_owned(), now.to_string());
-        self.tar.append_data(&mut header, format!("consul-debug/{name}"), content)
+        tar.append_data(&mut header, format!("consul-debug/{name}"), content)
     }
 
     pub(super) fn add_text(&mut self, name: &str, text: &str) -> io::Result<()> {
@@ -59,9 +81,15 @@ impl Archive {
     pub(super) fn finish(mut self) -> io::Result<()> {
         let index = json!({"Files": self.files, "Failures": self.failures});
         self.add_text("index.json", &to_json(&index))?;
-        let file = self.tar.into_inner()?.finish()?;
-        file.as_file().sync_all()?;
-        file.persist_noclobber(&self.path)?;
+        match self.scratch {
+            Scratch::Tar(tar) => {
+                let file = tar.into_inner()?.finish()?;
+                file.as_file().sync_all()?;
+                file.persist_noclobber(&self.path)?;
+            }
+            // After that, dropping `dir` finds nothing to remove.
+            Scratch::Directory(dir) => fs::rename(dir.path(), &self.path)?,
+        }
         Ok(())
     }
 }

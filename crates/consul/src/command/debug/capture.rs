@@ -151,7 +151,7 @@ async fn metrics(
 
 async fn sample_stacks(client: &Client, plan: &Plan, stacks: &mut Stacks) -> Result<()> {
     let end = Instant::now() + plan.duration;
-    while plan.has("metrics") && Instant::now() < end {
+    while (plan.has("metrics") || plan.has("pprof")) && Instant::now() < end {
         let until = end.min(Instant::now() + SAMPLE_MAX);
         let sample = format!("{}us", (until - Instant::now()).as_micros());
         match with_timeout(client.document("/v1/agent/profile", &[("sample", &sample)])).await {

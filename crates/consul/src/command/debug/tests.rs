@@ -54,7 +54,8 @@ fn failures_leave_no_file_and_replace_none() {
         ("old", "the file exists"),
         ("new -interval=0s", "-interval must be positive"),
         ("new -duration=24h", "raise -interval"),
-        ("new -capture=pprof", "Unknown part \"pprof\""),
+        ("new -capture=heap", "Unknown part \"heap\""),
+        ("new -archive=false", "Nothing was captured"),
     ] {
         let (status, output) =
             mock.run("debug", &format!("-output={}/{arguments}", dir.path().display()));
@@ -97,4 +98,16 @@ fn an_archive_in_a_directory_gets_the_default_name() {
     assert_eq!(status, 0, "{output}");
     let name = dir.path().read_dir().unwrap().next().unwrap().unwrap().file_name();
     assert!(name.to_string_lossy().starts_with("consul-debug-2"), "{name:?}");
+}
+
+#[test]
+fn without_an_archive_the_files_are_in_a_directory() {
+    let mock = MockAgent::tcp(|_| MockResponse::status(200, "[]"));
+    let dir = tempfile::tempdir().unwrap();
+    let target = dir.path().join("d");
+    let arguments = format!("-archive=false -capture=cluster -output={}", target.display());
+    let (status, output) = mock.run("debug", &arguments);
+    assert_eq!(status, 0, "{output}");
+    assert_eq!(std::fs::read_to_string(target.join("members.json")).unwrap(), "[]");
+    assert!(target.join("index.json").exists() && dir.path().read_dir().unwrap().count() == 1);
 }

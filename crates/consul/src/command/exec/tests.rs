@@ -292,3 +292,14 @@ fn invalid_arguments_send_no_request() {
     assert_eq!(printed.status, 1);
     assert!(printed.error().starts_with("Must specify a command to execute\n"));
 }
+
+#[test]
+fn without_a_shell_the_words_stay_apart_on_every_agent() {
+    let agent = agent(&[&[]], None);
+    let (_, received) = exec(&agent, &["-shell=false", "touch", "it's $1"]);
+    let job = received.iter().find(|received| received.line.starts_with("PUT /v1/kv/")).unwrap();
+    let job: serde_json::Value = serde_json::from_slice(&job.body).unwrap();
+    assert_eq!(job["Args"], serde_json::json!(["touch", "it's $1"]));
+    assert_eq!(job["Command"], r"'touch' 'it'\''s $1'");
+    assert_eq!(exec(&agent, &["-shell=false", "-"]).0.status, 1);
+}

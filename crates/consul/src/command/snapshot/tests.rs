@@ -268,8 +268,6 @@ fn reports_errors_of_a_restore() {
         let printed = consul(&line, b"", &[]);
         assert_eq!((printed.text(), printed.status), (*problem, 1), "{words:?}");
     }
-    let printed = consul(&["snapshot", "restore", "-stale", "a"], b"", &[]);
-    assert_eq!(printed.stderr.lines().next(), Some("flag provided but not defined: -stale"));
 }
 
 #[test]
