@@ -129,7 +129,8 @@ impl AclCommand {
             }
             Self::Read(Token) if syntax::ReadToken::read(parsed).expanded => {
                 let token = lookup.selected(Token, parsed).await?;
-                Outcome::Expanded(expanded::expand(&lookup, token).await?)
+                let path = format!("/v1/acl/token/{}", lookup::id_of(Token, &token));
+                Outcome::Expanded(http::read_json(client, parsed, &path, Some("expanded")).await?)
             }
             Self::Read(kind) => Outcome::One(kind, lookup.selected(kind, parsed).await?),
             Self::List(kind) => {

@@ -58,8 +58,11 @@ fn prepare(arguments: &[String], console: &Console<'_>) -> Result<Command> {
             .map_err(|error| not_writable(config_dir, &error))
             .context("CONSUL_LOCAL_CONFIG")?;
     }
-    let is_ours =
-        |word: &str| word.starts_with('-') || subcommands("").iter().any(|(name, _)| *name == word);
+    let is_ours = |word: &str| {
+        word.starts_with('-')
+            || subcommands("").iter().any(|(name, _)| *name == word)
+            || super::unsupported::refuse_command(arguments).is_some()
+    };
     let mut command = Command::new(std::env::current_exe().context("finding this program")?);
     match arguments {
         [first, rest @ ..] if first == "agent" => {

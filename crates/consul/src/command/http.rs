@@ -6,6 +6,7 @@ use std::task::Poll;
 
 use client::{Address, Client, Config, Consistency, Credentials, QueryOptions, Tls, WriteOptions};
 
+use serde::de::DeserializeOwned;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::FAILED;
@@ -167,6 +168,23 @@ pub(super) fn query_options(parsed: &Parsed) -> QueryOptions {
 /// Returns the options for writes from the flag `-datacenter`.
 pub(super) fn write_options(parsed: &Parsed) -> WriteOptions {
     WriteOptions { datacenter: datacenter(parsed), ..WriteOptions::default() }
+}
+
+/// Reads JSON for which `client` has no type, with the flags `-datacenter` and `-stale` and one optional switch.
+pub(super) async fn read_json<T: DeserializeOwned>(
+    client: &Client,
+    parsed: &Parsed,
+    path: &str,
+    switch: Option<&'static str>,
+) -> Result<T, client::Error> {
+    let datacenter = datacenter(parsed);
+    let parameters = [
+        (!datacenter.is_empty()).then_some(("dc", datacenter.as_str())),
+        StaleFlag::read(parsed).stale.then_some(("stale", "")),
+        switch.map(|name| (name, "true")),
+    ];
+    let body = client.document(path, &Vec::from_iter(parameters.into_iter().flatten())).await?;
+    serde_json::from_slice(&body).map_err(|error| client::Error::Decode(error.to_string()))
 }
 
 /// Runs `work` with a client for the agent, prints its error if it fails, and returns the exit status.

@@ -80,7 +80,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Err(error) => return http::fail(console, http::connect_error(&error)),
     };
     let Some((change, key)) = changes.first() else {
-        return list(&client, &flags, is_json, console);
+        return list(&client, parsed, is_json, console);
     };
     let done = http::block_on(async { client.change_key(*change, key).await.map_err(error_text) });
     if let Err(error) = done {
@@ -115,23 +115,19 @@ struct Pool {
     primary_keys: Option<BTreeMap<String, u64>>,
 }
 
-async fn read_pools(client: &Client, is_local: bool) -> Result<Vec<Pool>, client::Error> {
-    let parameters: &[_] = if is_local { &[("local-only", "true")] } else { &[] };
-    let body = client.document("/v1/operator/keyring", parameters).await?;
-    let pools = serde_json::from_slice::<Option<Vec<Pool>>>(&body);
-    let mut pools =
-        pools.map_err(|error| client::Error::Decode(error.to_string()))?.unwrap_or_default();
-    pools.sort_by_key(|pool| (!pool.keyring.wan, pool.keyring.datacenter.clone()));
-    Ok(pools)
-}
-
-fn list(client: &Client, flags: &KeyringFlags, is_json: bool, console: &mut Console<'_>) -> u8 {
-    let pools =
-        http::block_on(async { read_pools(client, flags.local_only).await.map_err(error_text) });
-    let pools = match pools {
-        Ok(pools) => pools,
+fn list(client: &Client, parsed: &Parsed, is_json: bool, console: &mut Console<'_>) -> u8 {
+    let flags = KeyringFlags::read(parsed);
+    let pools = http::block_on(async {
+        let switch = flags.local_only.then_some("local-only");
+        let pools =
+            http::read_json::<Option<Vec<Pool>>>(client, parsed, "/v1/operator/keyring", switch);
+        pools.await.map_err(error_text)
+    });
+    let mut pools = match pools {
+        Ok(pools) => pools.unwrap_or_default(),
         Err(error) => return http::fail(console, error),
     };
+    pools.sort_by_key(|pool| (!pool.keyring.wan, pool.keyring.datacenter.clone()));
     let mut status = OK;
     let mut blocks = Vec::new();
     for Pool { keyring: pool, primary_keys } in &pools {

@@ -1,6 +1,6 @@
 //! `consul operator raft`.
 
-use client::{Client, Consistency, RaftServer};
+use client::{Client, RaftServer};
 use serde::{Deserialize, Serialize};
 
 use super::table::Table;
@@ -13,7 +13,7 @@ flags! {
     struct RaftFlags {
         /// List the Raft peers.
         list_peers: bool,
-        /// With list-peers, also show how far each server's log reaches. This needs a leader.
+        /// With list-peers, also show how far each server's log reaches.
         detailed: bool,
         /// Remove the Raft peer given by -address or -id.
         remove_peer: bool,
@@ -122,28 +122,10 @@ struct Peer {
     last_index: Option<u64>,
 }
 
-async fn read_peers(client: &Client, parsed: &Parsed) -> Result<Vec<Peer>, client::Error> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "PascalCase")]
-    struct Configuration {
-        servers: Option<Vec<Peer>>,
-    }
-    let options = http::query_options(parsed);
-    let datacenter = (!options.datacenter.is_empty()).then_some(("dc", &*options.datacenter));
-    let stale = (options.consistency == Consistency::Stale).then_some(("stale", ""));
-    let parameters: Vec<_> = datacenter.into_iter().chain(stale).collect();
-    let body = client.document("/v1/operator/raft/configuration", &parameters).await?;
-    let configuration = serde_json::from_slice::<Configuration>(&body);
-    let configuration = configuration.map_err(|error| client::Error::Decode(error.to_string()))?;
-    let mut peers = configuration.servers.unwrap_or_default();
-    if RaftFlags::read(parsed).detailed {
-        let state = client.autopilot_state(&options).await?;
-        for peer in &mut peers {
-            let health = state.servers.values().find(|it| it["Address"] == peer.server.address);
-            peer.last_index = health.and_then(|it| it["LastIndex"].as_u64());
-        }
-    }
-    Ok(peers)
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Configuration {
+    servers: Option<Vec<Peer>>,
 }
 
 async fn list(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Result<(), String> {
@@ -158,7 +140,9 @@ async fn list(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Re
         "Trails Leader By",
     ];
     let is_json = output::wants_json(parsed)?;
-    let peers = read_peers(client, parsed).await.map_err(|error| error.to_string())?;
+    let read = http::read_json(client, parsed, "/v1/operator/raft/configuration", None).await;
+    let Configuration { servers } = read.map_err(|error| error.to_string())?;
+    let peers = servers.unwrap_or_default();
     if is_json {
         output::print_json(console, &peers);
         return Ok(());
@@ -302,14 +286,10 @@ n1         10.0.0.1:8300  10.0.0.1:8300  leader    true
 
     #[test]
     fn the_current_layout_has_the_protocol_and_on_request_the_lag() {
-        let mock = MockAgent::tcp(|request| {
-            MockResponse::current(if request.line.contains("autopilot") {
-                r#"{"Servers":{"a":{"Address":"a:1","LastIndex":9},"b":{"Address":"b:1","LastIndex":7}}}"#
-            } else {
-                r#"{"Servers":[{"ID":"a","Node":"n1","Address":"a:1","Leader":true,"Voter":true,"ProtocolVersion":"3"},
-                               {"ID":"b","Node":"n2","Address":"b:1","Voter":true,"ProtocolVersion":"3"}]}"#
-            })
-        });
+        let peers = r#"{"Servers":[
+            {"ID":"a","Node":"n1","Address":"a:1","Leader":true,"Voter":true,"ProtocolVersion":"3","LastIndex":9},
+            {"ID":"b","Node":"n2","Address":"b:1","Voter":true,"ProtocolVersion":"3","LastIndex":7}]}"#;
+        let mock = MockAgent::tcp(move |_| MockResponse::current(peers));
         let plain = "\
 Node  ID  Address  State     Voter  RaftProtocol
 n1    a   a:1      leader    true   3

@@ -31,6 +31,9 @@ const NO_TEMPLATES: &str =
     "templated policies can't be managed yet; use -service-identity, -node-identity or a policy";
 const NO_SEGMENTS: &str = "there are no network segments";
 
+/// The commands with the flags of an agent.
+const AGENT: &[&str] = &["agent", "validate"];
+
 /// Everything that is not supported.
 pub const ALL: &[Unsupported] = &[
     commands(&["connect", "intention", "troubleshoot proxy", "troubleshoot upstreams"], NO_MESH),
@@ -86,10 +89,10 @@ pub const ALL: &[Unsupported] = &[
         ],
         NO_TEMPLATES,
     ),
-    flags(&["agent"], &[switch("read-replica"), switch("non-voting-server")], "every server votes"),
-    flags(&["agent"], &[text("segment")], NO_SEGMENTS),
+    flags(AGENT, &[switch("read-replica"), switch("non-voting-server")], "every server votes"),
+    flags(AGENT, &[text("segment")], NO_SEGMENTS),
     flags(
-        &["agent"],
+        AGENT,
         &[text("serf-lan-allowed-cidrs"), text("serf-wan-allowed-cidrs")],
         "restrict gossip with a firewall and a gossip key",
     ),

@@ -1,60 +1,13 @@
 //! `consul acl token read -expanded`: a token with the rules of its policies, roles and identities.
-//!
-//! The command reads the linked objects itself, so it works with agents of every release.
 
-use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use acl::RuleSources;
-use anyhow::{Context as _, Result};
-use client::{AclKind, AclObject};
+use client::AclObject;
 use model::{NodeIdentity, Privileges, ServiceIdentity, TemplatedPolicy, Text};
 use serde_json::Value;
 
-use super::lookup::Lookup;
 use super::print::{plain, privilege};
-
-const POLICIES: &str = "ExpandedPolicies";
-const ROLES: &str = "ExpandedRoles";
-
-/// The fields that the agent's configuration adds, each with its name in `/v1/agent/self`.
-const AGENT_FIELDS: [(&str, &str); 3] = [
-    ("ResolvedByAgent", "NodeName"),
-    ("AgentACLDefaultPolicy", "ACLDefaultPolicy"),
-    ("AgentACLDownPolicy", "ACLDownPolicy"),
-];
-
-/// Adds the fields of an expanded token of a current Consul.
-pub(super) async fn expand(lookup: &Lookup<'_>, mut token: AclObject) -> Result<AclObject> {
-    let own = Value::from(token.clone());
-    let roles = read_linked(lookup, AclKind::Role, list(&own["Roles"])).await?;
-    let links = roles.iter().chain([&own]).flat_map(|holder| list(&holder["Policies"]));
-    let policies = read_linked(lookup, AclKind::Policy, links).await?;
-    token.extend([(POLICIES.to_owned(), policies.into()), (ROLES.to_owned(), roles.into())]);
-    let agent: Value = match lookup.client.document("/v1/agent/self", &[]).await {
-        Ok(body) => serde_json::from_slice(&body)?,
-        // Reading tokens doesn't imply reading the agent.
-        Err(client::Error::Unexpected { code: 403, .. }) => return Ok(token),
-        Err(error) => return Err(error).context("reading the agent's ACL settings"),
-    };
-    token.extend(AGENT_FIELDS.map(|(field, name)| (field.into(), agent["Config"][name].clone())));
-    Ok(token)
-}
-
-async fn read_linked<'a>(
-    lookup: &Lookup<'_>,
-    kind: AclKind,
-    links: impl IntoIterator<Item = &'a Value>,
-) -> Result<Vec<Value>> {
-    let ids: BTreeSet<String> = links.into_iter().map(|link| plain(&link["ID"])).collect();
-    let mut objects = Vec::new();
-    for id in ids {
-        let answer = lookup.client.acl_read(kind, &id, &lookup.options).await;
-        objects
-            .push(answer.with_context(|| format!("reading {} {id}", kind.as_str()))?.value.into());
-    }
-    Ok(objects)
-}
 
 /// Describes what an expanded token grants, in the layout of a current Consul.
 pub(super) fn describe(token: &AclObject) -> String {
@@ -62,13 +15,12 @@ pub(super) fn describe(token: &AclObject) -> String {
     let mut text = String::new();
     write_grants(&mut text, "", &token, &token);
     write_list(&mut text, "", "Roles", &token, |text, indent, link| {
-        let role = find(&token[ROLES], link);
+        let role = find(&token["ExpandedRoles"], link);
         write_head(text, indent, "Role", role);
         write_grants(text, &format!("{indent}\t"), role, &token);
     });
-    let [agent, default, down] = AGENT_FIELDS.map(|(field, _)| {
-        token[field].as_str().unwrap_or("(unknown without permission to read the agent)")
-    });
+    let [agent, default, down] = ["ResolvedByAgent", "AgentACLDefaultPolicy", "AgentACLDownPolicy"]
+        .map(|field| plain(&token[field]));
     let _ = write!(
         text,
         "=== End of Authorizer Layer 0: Token ===\n\
@@ -83,7 +35,7 @@ pub(super) fn describe(token: &AclObject) -> String {
 /// Writes the policies and identities of a token or role.
 fn write_grants(text: &mut String, indent: &str, holder: &Value, token: &Value) {
     write_list(text, indent, "Policies", holder, |text, indent, link| {
-        let policy = find(&token[POLICIES], link);
+        let policy = find(&token["ExpandedPolicies"], link);
         write_head(text, indent, "Policy", policy);
         write_rules(text, indent, &plain(&policy["Rules"]));
     });
@@ -164,17 +116,16 @@ mod tests {
 
     #[test]
     fn shows_the_rules_behind_roles_and_identities() {
-        let mock = MockAgent::tcp(|request| {
-            MockResponse::ok(match request.line.as_str() {
-                "GET /v1/acl/token/self" => {
-                    r#"{"AccessorID":"t","Roles":[{"ID":"r"}],"NodeIdentities":[{"NodeName":"n","Datacenter":"dc2"}]}"#
-                }
-                "GET /v1/acl/role/r" => r#"{"ID":"r","Name":"ops","Policies":[{"ID":"p"}]}"#,
-                "GET /v1/acl/policy/p" => r#"{"ID":"p","Name":"all","Rules":"acl = \"read\""}"#,
-                _ => r#"{"Config":{"NodeName":"a","ACLDefaultPolicy":"deny"}}"#,
-            })
-        });
+        let token = r#"{"AccessorID":"t","Roles":[{"ID":"r"}],"NodeIdentities":[{"NodeName":"n","Datacenter":"dc2"}],
+            "ExpandedRoles":[{"ID":"r","Name":"ops","Policies":[{"ID":"p"}]}],
+            "ExpandedPolicies":[{"ID":"p","Name":"all","Rules":"acl = \"read\""}],
+            "ResolvedByAgent":"a","AgentACLDefaultPolicy":"deny"}"#;
+        let mock = MockAgent::tcp(move |_| MockResponse::ok(token));
         let (status, output) = mock.run("acl token read", "-self -expanded");
+        assert_eq!(
+            mock.request_lines(),
+            ["GET /v1/acl/token/self", "GET /v1/acl/token/t?expanded=true"]
+        );
         assert_eq!(status, 0, "{output}");
         for part in [
             "AccessorID:       t\nNode Identities:\n\tName: n (Datacenter: dc2)\n\t\tRules:\n",

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use super::download::{self, read_chunks, verified_content};
 use super::progress::Progress;
 use super::{convert, describe_with_file, file_argument, source};
-use crate::command::{OK, http, usage_error};
+use crate::command::{OK, http, output, usage_error};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, flags};
 use config::reason;
@@ -118,8 +118,8 @@ pub(super) fn recipients(parsed: &Parsed) -> Result<Vec<Recipient>, String> {
         .collect()
 }
 
-/// A property of the agent to append to the file name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// A property of the agent to append to the file name, in the order of a current Consul.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum NamePart {
     Version,
     Datacenter,
@@ -202,7 +202,7 @@ async fn save_to(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<String, String> {
-    let SaveRequest { mut location, recipients, name_parts, release } = request;
+    let SaveRequest { mut location, recipients, mut name_parts, release } = request;
     let saving = |error| format!("Error saving snapshot: {error}");
     let has_parts = !name_parts.is_empty();
     if has_parts {
@@ -210,6 +210,9 @@ async fn save_to(
         let datacenter = http::datacenter(parsed);
         if !datacenter.is_empty() {
             agent.datacenter = datacenter;
+        }
+        if output::is_current(client) {
+            name_parts.sort();
         }
         let parts: Vec<&str> = name_parts.iter().map(|part| part.of(&agent)).collect();
         location = location.map_file_name(|name| append_parts(name, &parts));
