@@ -19,6 +19,18 @@ pub struct Action {
 }
 
 impl Action {
+    /// Parses the access: `read` or `write`, or for keys also `list` or `write-prefix`.
+    pub fn new(resource: Resource, access: &str, name: Text) -> Option<Self> {
+        let (access, is_prefix) = match (access, resource) {
+            ("read", _) => (Access::Read, false),
+            ("write", _) => (Access::Write, false),
+            ("list", Resource::Key) => (Access::List, false),
+            ("write-prefix", Resource::Key) => (Access::Write, true),
+            _ => return None,
+        };
+        Some(Self { resource, access, name, is_prefix })
+    }
+
     /// Returns whether the rule applies to the action or to a part of it.
     pub fn matches(&self, rule: &Rule) -> bool {
         rule.resource == self.resource

@@ -12,6 +12,7 @@ mod denial_log;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod legacy;
+mod matching;
 pub mod policy;
 mod sources;
 mod verdict;
@@ -19,5 +20,6 @@ mod verdict;
 pub use action::Action;
 pub use compile::{InvalidPolicy, compile, with_accessor};
 pub use denial_log::DenialLog;
+pub use matching::{MatchingRules, Question};
 pub use sources::{RuleSources, SUPPORTED_TEMPLATES};
 pub use verdict::{Defaults, SourcedRule, TokenRules, Verdict};

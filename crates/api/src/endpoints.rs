@@ -16,6 +16,7 @@ pub(crate) mod status;
 pub(crate) mod summary;
 pub(crate) mod txn;
 pub(crate) mod ui;
+pub(crate) mod yaml;
 
 /// Decodes the bytes as the body of every endpoint.
 pub(crate) fn fuzz(bytes: &[u8]) {
@@ -30,4 +31,5 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     let _ = operator::lanes::decode_limits(bytes);
     agent::definition::fuzz(bytes);
     agent::services::fuzz(bytes);
+    yaml::fuzz(bytes);
 }

@@ -10,6 +10,7 @@ pub(crate) mod role;
 mod rows;
 mod selectors;
 pub(crate) mod token;
+pub(crate) mod why;
 
 use http_server::Response;
 use model::{AclInfo, AclList, AclToken, Command, Text, TokenId, TokenKind};

@@ -7,7 +7,7 @@ use http_server::{Method, Request, Response};
 use crate::call::{Call, Handler, ResponseFuture};
 use crate::endpoints::{
     acl, agent, catalog, coordinate, event, health, kv, openapi, operator, query, session,
-    snapshot, status, summary, txn,
+    snapshot, status, summary, txn, yaml,
 };
 use crate::percent::{self, Part};
 use Path::{Exact, Prefix};
@@ -115,6 +115,7 @@ pub(super) const ROUTES: &[Route] = &[
     route(Delete, Prefix("/v1/acl/role/"), Write, acl::role::delete),
     route(Get, Exact("/v1/acl/roles"), Read, acl::role::list),
     route(Post, Exact("/v1/internal/acl/authorize"), Write, acl::authorize::authorize),
+    route(Get, Prefix("/v1/internal/acl/why/"), Read, acl::why::why),
     route(Put, Prefix("/v1/agent/token/"), Write, acl::agent_token::set),
     route(Any, Exact("/v1/acl/replication"), Read, acl::replication::status),
     route(Put, Exact("/v1/acl/replication/accept-loss"), Write, acl::replication::accept_loss),
@@ -198,6 +199,7 @@ pub(super) const ROUTES: &[Route] = &[
     route(Any, Prefix("/v1/internal/ui/node/"), Read, summary::node),
     route(Get, Exact("/v1/internal/ui/problems"), Read, summary::problems),
     route(Get, Exact("/v1/internal/ui/keys"), Read, summary::keys),
+    route(Post, Exact("/v1/internal/ui/yaml"), Write, yaml::check),
     route(Get, Exact("/v1/snapshot"), Read, snapshot::save),
     route(Put, Exact("/v1/snapshot"), Stream, snapshot::restore),
     route(Put, Exact("/v1/snapshot/part"), Stream, snapshot::restore_part),

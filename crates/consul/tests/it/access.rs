@@ -151,6 +151,10 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             let body = r#"[{"Resource":"service","Segment":"web","Access":"write"}]"#;
             vec![(Read, ("POST", path.to_owned(), body.to_owned()))]
         }
+        ("GET", "/v1/internal/acl/why/") => {
+            vec![get("/v1/internal/acl/why/{token}?resource=key&access=read&name=app/x")]
+        }
+        ("POST", "/v1/internal/ui/yaml") => vec![send("POST", &format!("{path}?key=app/y"), "a")],
         ("PUT", "/v1/agent/token/") => vec![put("/v1/agent/token/dns", r#"{"Token":""}"#)],
         (
             "PUT",

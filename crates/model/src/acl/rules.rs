@@ -257,6 +257,11 @@ impl Policy {
         Self::new(rules, self.default_access)
     }
 
+    /// Returns the access that the default policy grants.
+    pub fn default_access(&self) -> Access {
+        self.default_access
+    }
+
     /// Returns the access to the resource with this name.
     pub fn access(&self, resource: Resource, name: &[u8]) -> Access {
         let exact = self.exact.get(&resource).and_then(|rules| rules.get(name).copied());

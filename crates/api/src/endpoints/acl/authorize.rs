@@ -1,7 +1,7 @@
 //! `/v1/internal/acl/authorize`: which of several actions the caller's token allows.
 
 use http_server::Response;
-use model::{Access, Error, Grant, Operation, OperationResponse, Permissions, Resource, Text};
+use model::{Error, Grant, Operation, OperationResponse, Permissions, Resource, Text};
 use rpc::OperateOptions;
 
 use super::body::{read_objects, read_text};
@@ -69,19 +69,14 @@ impl Action {
         let resource = Resource::parse(&name)
             .ok_or_else(|| bad_request(format!("Invalid ACL resource requested: {name:?}")))?;
         let segment = if resource.is_named() { self.segment.as_bytes() } else { b"" };
-        Ok(match (&*self.access.to_str_lossy().to_lowercase(), resource) {
-            ("read", _) => permissions.allows(resource, segment, Access::Read),
-            ("write", _) => permissions.allows(resource, segment, Access::Write),
-            ("list", Resource::Key) => permissions.allows(resource, segment, Access::List),
-            ("write-prefix", Resource::Key) => {
-                permissions.allows_prefix(resource, segment, Access::Write)
-            }
-            _ => {
-                return Err(bad_request(format!(
-                    "Invalid access level for {name} resource: {}",
-                    self.access
-                )));
-            }
+        let access = self.access.to_str_lossy().to_lowercase();
+        let action = acl::Action::new(resource, &access, segment.into()).ok_or_else(|| {
+            bad_request(format!("Invalid access level for {name} resource: {}", self.access))
+        })?;
+        Ok(if action.is_prefix {
+            permissions.allows_prefix(resource, segment, action.access)
+        } else {
+            permissions.allows(resource, segment, action.access)
         })
     }
 }

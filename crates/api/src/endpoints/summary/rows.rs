@@ -1,7 +1,7 @@
 //! The JSON of the rows of summaries.
 
 use jiff::Timestamp;
-use model::{ChangeTime, CheckSummary, KeySummary, NodeSummary, ServiceSummary};
+use model::{ChangeTime, CheckSummary, KeySummary, NodeSummary, Service, ServiceSummary, Weights};
 
 use crate::endpoints::catalog::{EncodeRow, RowFormat};
 use crate::json::{Encode, object};
@@ -52,14 +52,32 @@ impl Encode for ServiceSummary {
 
 impl Encode for NodeSummary {
     fn encode(&self, out: &mut Vec<u8>) {
-        let format = RowFormat::legacy();
-        let services: Vec<_> = self.services.iter().map(|it| format.show(it)).collect();
+        let services: Vec<_> = self.services.iter().map(|it| ServiceRow(it)).collect();
         object(out, |o| {
             o.field("Node", &self.node.name)
                 .field("Address", &self.node.address)
-                .field("TaggedAddresses", &self.node.tagged_addresses)
-                .field("Services", &services)
-                .field("Checks", &self.checks);
+                .field("TaggedAddresses", &self.node.tagged_addresses);
+            if !self.node.meta.is_empty() {
+                o.field("Meta", &self.node.meta);
+            }
+            o.field("Services", &services).field("Checks", &self.checks);
+        });
+    }
+}
+
+/// A service with only those fields of a current Consul that are set, since the lists are long.
+struct ServiceRow<'a>(&'a Service);
+
+impl Encode for ServiceRow<'_> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            self.0.write_fields(o, &RowFormat::legacy());
+            if self.0.weights() != Weights::default() {
+                o.field("Weights", &self.0.weights());
+            }
+            if !self.0.tagged_addresses().is_empty() {
+                o.field("TaggedAddresses", self.0.tagged_addresses());
+            }
         });
     }
 }

@@ -2,7 +2,7 @@
 
 use acl::Action;
 use anyhow::{Context as _, Result, bail, ensure};
-use model::{Access, Resource};
+use model::Resource;
 
 /// Parses `RESOURCE ACCESS [NAME]`.
 pub(super) fn parse(arguments: &[String]) -> Result<Action> {
@@ -12,14 +12,9 @@ pub(super) fn parse(arguments: &[String]) -> Result<Action> {
     let resource = Resource::parse(if kind == "kv" { "key" } else { kind })
             .filter(|it| !matches!(it, Resource::Mesh | Resource::Peering))
             .context("RESOURCE must be kv, service, node, session, agent, event, query, keyring, operator or acl")?;
-    let (access, is_prefix) = match (access.as_str(), resource) {
-        ("read", _) => (Access::Read, false),
-        ("write", _) => (Access::Write, false),
-        ("list", Resource::Key) => (Access::List, false),
-        ("write-prefix", Resource::Key) => (Access::Write, true),
-        _ => bail!("ACCESS must be read or write, or list or write-prefix for kv"),
-    };
+    let action = Action::new(resource, access, name.concat().into())
+        .context("ACCESS must be read or write, or list or write-prefix for kv")?;
     let expected = if resource.is_named() { "needs a" } else { "takes no" };
     ensure!(name.len() == usize::from(resource.is_named()), "{kind} {expected} NAME");
-    Ok(Action { resource, access, name: name.concat().into(), is_prefix })
+    Ok(action)
 }
