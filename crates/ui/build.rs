@@ -16,15 +16,35 @@ fn main() -> io::Result<()> {
     let mut digest = DefaultHasher::new();
     let mut table = String::new();
     for name in names {
-        let content = fs::read(Path::new("web").join(&name))?;
+        let content = without_doc_comments(&fs::read_to_string(Path::new("web").join(&name))?);
         (&name, &content).hash(&mut digest);
         let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
-        encoder.write_all(&content)?;
+        encoder.write_all(content.as_bytes())?;
         table += &format!("({name:?}, b\"{}\"),\n", encoder.finish()?.escape_ascii());
     }
     println!("cargo::rustc-env=UI_DIGEST={:016x}", digest.finish());
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR"));
     fs::write(out.join("files.rs"), format!("&[\n{table}]"))
+}
+
+/// Empties the JSDoc comments that begin a line, which are a fifth of the compressed size. Line numbers stay.
+fn without_doc_comments(mut source: &str) -> String {
+    let mut result = String::new();
+    while let Some(line) = source.split_inclusive('\n').next() {
+        let length = match source.split_once("*/").filter(|_| line.trim_start().starts_with("/**"))
+        {
+            Some((comment, _)) => {
+                result.extend(comment.matches('\n'));
+                comment.len() + "*/".len()
+            }
+            None => {
+                result.push_str(line);
+                line.len()
+            }
+        };
+        source = &source[length..];
+    }
+    result
 }
 
 /// Adds the paths of the files below a directory of `web/`, except hidden ones.

@@ -65,6 +65,18 @@ test("a draft survives navigation, a reload and the deletion of its key", async 
   await until(async () => (await agent.value("draft.json")) === "{ unfinished");
 });
 
+test("the editor numbers its lines, and names the line of invalid YAML", async (t) => {
+  const lines = Array.from({ length: 500 }, (_, at) => `key${at}: 1\n`).join("");
+  await agent.setKeys({ "app.yaml": "a: 1" });
+  const user = await visit(t, agent, "dc1/kv?key=app.yaml");
+  await user.edit(`${lines} indented: 2`);
+  await user.press("Control+End");
+  await user.sees("Invalid YAML at line 501");
+  await until(async () => /^4\d\d .* 501$/.test(await user.text(".numbered div")));
+  await user.fill("Value", lines);
+  await user.page.getByText("Invalid YAML").waitFor({ state: "detached" });
+});
+
 test("line endings, flags and binary values stay exact", async (t) => {
   await agent.put(`kv/crlf?flags=${FLAGS}`, "a\r\nb\r\n");
   await agent.put(`kv/binary?flags=${FLAGS}`, ALL_BYTES);

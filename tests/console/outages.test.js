@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { Agent, until } from "./support/agent.js";
+import { register } from "./support/seed.js";
 import { visit } from "./support/user.js";
 
 describe("outages", { concurrency: true }, () => {
@@ -43,13 +44,58 @@ describe("outages", { concurrency: true }, () => {
     await leader.setKeys({ greeting: "hello" });
     const follower = await leader.addServer("s2");
     const user = await visit(t, follower);
-    await user.sees("No problems", "2 of 2 servers");
+    await user.sees("Register your first service", "2 of 2 servers");
     await leader.kill();
     await user.sees(/No leader: writes fail. Showing data from s2, \d+ \w+ old/);
     assert.equal(await user.text("h1"), "Problems");
     await user.open("dc1/kv?key=greeting");
     await user.sees("hello");
     assert.ok(await user.control("Delete").isDisabled());
+  });
+
+  test("without a quorum, the overview names every dead server and the remedy", async (t) => {
+    const agent = await Agent.start();
+    const [second, third] = [await agent.addServer("s2"), await agent.addServer("s3")];
+    const user = await visit(t, agent);
+    await second.kill();
+    await user.sees("Node s2 is unreachable.");
+    await third.kill();
+    await until(async () => /critical .*s2.*s3.*peers\.json/.test(await user.text(".doctor")));
+    await until(async () => (await user.text(".live")) === "No leader");
+    await user.click("Services", "Find out why");
+    await user.sees("What the doctor finds");
+    await Promise.all([second.run(), third.run()]);
+    await user.sees(/^Live$/, "3 of 3 servers");
+  });
+
+  test("a client agent without servers says why", async (t) => {
+    const server = await Agent.start();
+    const start_join = [`${server.host}:${server.ports.serf_lan}`];
+    const client = await Agent.start({ node_name: "c1", server: false, bootstrap: false, start_join });
+    await server.kill();
+    const user = await visit(t, client);
+    await until(async () => /critical .*s1/.test(await user.text(".doctor")));
+  });
+
+  test("a service without a healthy instance comes first, also behind a failed external node", async (t) => {
+    const agent = await Agent.start();
+    await register(agent, { Service: "api", Node: "a", Status: "critical" });
+    for (const Node of ["b", "vendor"]) await register(agent, { Service: "api", Node });
+    await register(agent, { Service: "payments", Node: "a", Status: "critical" });
+    await register(agent, { Service: "sms", Node: "vendor" });
+    const Check = { CheckID: "ping", Name: "Ping", Status: "critical", Output: "no reply" };
+    await agent.put("catalog/register", { Node: "vendor", Address: "10.0.0.1", Check });
+    const user = await visit(t, agent);
+    await user.sees("2 down, 1 critical", "1 failed");
+    assert.deepEqual(await user.page.locator("article h2").allInnerTexts(), ["Node vendor", "payments", "api"]);
+    assert.match(await user.text("article"), /^down .*2 services affected.* sms down api 1 of 3 healthy$/);
+    await user.click("Services");
+    await user.sees("Healthy instances");
+    const rows = await user.page.locator("tbody tr").allInnerTexts();
+    assert.deepEqual(
+      rows.map((row) => row.trim().split(/\s+/, 2).join(" ")),
+      ["down payments", "down sms", "critical api", "passing consul"],
+    );
   });
 
   test("a datacenter that is cut off blocks no other", async (t) => {

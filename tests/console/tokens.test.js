@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ACL_SETTINGS, Agent, MASTER_TOKEN } from "./support/agent.js";
+import { PHONE } from "./support/browser.js";
 import { CONFIG_KEY, seedShop } from "./support/seed.js";
 import { visit } from "./support/user.js";
 
@@ -38,6 +39,34 @@ test("a missing, wrong, limited or deleted token is explained, and locks nobody 
   await user.click("Sign out");
   await user.sees("You need a token");
   assert.equal(await user.page.evaluate(() => sessionStorage.length), 0);
+});
+
+test("a token's page names the rule that decides, and a phone keeps the datacenter's name", async (t) => {
+  await agent.put("acl/policy", { Name: "why-app", Rules: 'key_prefix "app/" { policy = "write" }' });
+  await agent.put("acl/policy", { Name: "why-guard", Rules: 'key "app/pw" { policy = "deny" }' });
+  await agent.put("acl/role", { Name: "why-team", Policies: [{ Name: "why-guard" }] });
+  const { AccessorID, SecretID } = await agent.put("acl/token", {
+    Description: "A token whose name is far too long for the bar of a phone",
+    Policies: [{ Name: "why-app" }, { Name: "builtin/global-read-only" }],
+    Roles: [{ Name: "why-team" }],
+  });
+  const user = await visit(t, agent, `dc1/tokens/${AccessorID}`);
+  await user.signIn(SecretID);
+  await user.page.getByLabel(/^Access/).selectOption("write");
+  for (const [name, answer] of /** @type {const} */ ([
+    ["app/x", /^Answer Allowed Reason key_prefix "app\/" .* in policy "why-app"/],
+    ["app/pw", /^Answer Denied .* in policy "why-guard" of role "why-team" Overridden .* Remove first/],
+  ])) {
+    await user.fill("Named", name);
+    await user.press("Enter");
+    assert.match(await user.text("[role=status] dl"), answer);
+  }
+  await user.page.getByLabel(/^Resource/).selectOption("operator");
+  await user.click("Explain");
+  await user.sees('operator = "write"');
+
+  await user.page.setViewportSize(PHONE);
+  assert.ok(await user.page.locator(".datacenter span").evaluate((it) => it.clientWidth >= it.scrollWidth));
 });
 
 test("a legacy token is created, edited and deleted without its secret in any address", async (t) => {

@@ -7,7 +7,7 @@ import { navigation, pageBody, topBar } from "./frame/layout.js";
 import { applyTheme, openPalette } from "./frame/palette.js";
 import { SECTIONS } from "./frame/sections.js";
 import { find, h, mount, phone, redraw } from "./lib/dom.js";
-import { listDatacenters, loadAgent, loadTokenName } from "./lib/identity.js";
+import { identity, listDatacenters, loadAgent, loadTokenName } from "./lib/identity.js";
 import { Page } from "./lib/page.js";
 import { currentRoute, href, navigate, root } from "./lib/router.js";
 import { browserStorage } from "./lib/storage.js";
@@ -77,7 +77,8 @@ function showMessage(message) {
 
 /** Opens the datacenter that was chosen last, or else the agent's own. */
 async function chooseDatacenter() {
-  const names = await listDatacenters();
+  // Without servers, the agent's own datacenter still has an overview that says why.
+  const names = await listDatacenters().catch((error) => (identity.dc ? [identity.dc] : Promise.reject(error)));
   const last = browserStorage.get("datacenter");
   history.replaceState(null, "", href({ ...page.route, dc: page.dc || (names.includes(last) ? last : names[0]) }));
   await openRoute();

@@ -1,6 +1,6 @@
 /**
  * A list with a search box and a filter by status, worst first.
- * @typedef {{ key: string, status: import("../lib/health.js").Status, searchText: string }} StatusRow
+ * @typedef {{ key: string, status: import("../lib/health.js").Status, isOutage?: boolean, searchText: string }} StatusRow
  */
 
 import { h } from "../lib/dom.js";
@@ -8,10 +8,10 @@ import { matcher, number } from "../lib/format.js";
 import { STATUSES } from "../lib/health.js";
 import { noMatches, searchBox } from "./controls.js";
 import { StableList } from "./stable-list.js";
-import { badge } from "./status.js";
+import { badge, rowBadge } from "./status.js";
 
-/** @type {import("./table.js").Column<Pick<StatusRow, "status">>} */
-export const STATUS_COLUMN = { title: "Status", width: "104px", slot: "icon", cell: (row) => badge(row.status) };
+/** @type {import("./table.js").Column<Pick<StatusRow, "status" | "isOutage">>} */
+export const STATUS_COLUMN = { title: "Status", width: "104px", slot: "icon", cell: rowBadge };
 
 /**
  * @template {StatusRow} T

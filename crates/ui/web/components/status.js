@@ -8,8 +8,8 @@
  */
 
 import { h } from "../lib/dom.js";
-import { clock, duration } from "../lib/format.js";
-import { outputOf, reasonOf, splitAtServices, statusOf } from "../lib/health.js";
+import { clock, duration, pairs, splitAtUrls } from "../lib/format.js";
+import { endpoint, outputOf, reasonOf, splitAtServices, statusOf } from "../lib/health.js";
 import { codeBlock } from "./controls.js";
 
 const SHAPES = {
@@ -35,12 +35,49 @@ export const badge = (status, label = status) =>
     label && h("span", null, label),
   );
 
+/** The badge of a row; a filled one if a service has no healthy instance. @param {{ status: Status, isOutage?: boolean }} row */
+export const rowBadge = ({ status, isOutage }) =>
+  isOutage ? h("span", "outage", badge(status, "down")) : badge(status);
+
 /**
  * A card in the colour of a status, whose header begins with its badge.
- * @param {{ key: string, status: Status, isGone?: boolean }} row @param {Child} header @param {Child} body
+ * @param {{ key: string, status: Status, isOutage?: boolean, isGone?: boolean }} row @param {Child} header @param {Child} body
  */
-export const statusCard = ({ key, status, isGone }, header, body) =>
-  h("article", { key, class: isGone ? "card gone" : `card ${status}` }, h("header", null, badge(status), header), body);
+export const statusCard = (row, header, body) =>
+  h(
+    "article",
+    { key: row.key, class: `card ${row.isGone ? "gone" : row.status}` },
+    h("header", null, rowBadge(row), header),
+    body,
+  );
+
+/** A line of a card with labelled lists; empty ones are left out. @param {Record<string, string[]>} lists */
+export function factLine(lists) {
+  const shown = Object.entries(lists).filter(([, values]) => values.length);
+  return (
+    shown.length > 0 &&
+    h(
+      "div",
+      "line",
+      shown.map(([label, values]) => h("span", null, h("small", "source", label), tags(values))),
+    )
+  );
+}
+
+/** The metadata, weights and further addresses of an instance. @param {import("../lib/health.js").CatalogNode} node @param {import("../lib/health.js").Instance} instance */
+export const instanceFacts = (node, { Meta, Weights, TaggedAddresses = {} }) =>
+  factLine({
+    Meta: pairs(Meta),
+    Weights: Weights ? [`passing ${Weights.Passing}`, `warning ${Weights.Warning}`] : [],
+    Addresses: Object.entries(TaggedAddresses).map(([tag, address]) => `${tag}=${endpoint(node, address)}`),
+    "Node meta": pairs(node.Meta),
+  });
+
+/** Makes links of the web addresses in notes. Outputs get none, since other programs write them. @param {string} notes */
+const withLinks = (notes) =>
+  splitAtUrls(notes).map((part, at) =>
+    at % 2 ? h("a", { href: part, target: "_blank", rel: "noopener noreferrer" }, part) : part,
+  );
 
 /** @param {string[] | null} names */
 export const tags = (names) =>
@@ -67,18 +104,19 @@ export const reason = (check, source) =>
     h("code", { class: "quiet", title: outputOf(check) }, reasonOf(check)),
   ];
 
-/** A check's output, with links to the services that it names. @param {Page} page @param {Check} check @param {StatusLookup} [lookup] */
+/** A check's output, with links to the services that it names, and its notes. @param {Page} page @param {Check} check @param {StatusLookup} [lookup] */
 export function checkOutput(page, check, lookup) {
   if (statusOf(check) === "critical" && !check.Output && !check.Notes) {
     return codeBlock("No output. A new check is critical until it passes.");
   }
-  return codeBlock(
-    splitAtServices(outputOf(check)).map((part, at) => {
-      if (at % 2 === 0) return part;
-      const status = lookup?.(part);
-      return h("a", { href: page.href("services", part) }, status && badge(status, ""), part);
-    }),
-  );
+  const text = outputOf(check);
+  if (text !== check.Output) return codeBlock(withLinks(text));
+  const output = splitAtServices(text).map((part, at) => {
+    if (at % 2 === 0) return part;
+    const status = lookup?.(part);
+    return h("a", { href: page.href("services", part) }, status && badge(status, ""), part);
+  });
+  return [codeBlock(output), check.Notes && h("div", "line quiet", h("p", null, withLinks(check.Notes)))];
 }
 
 /** A check that is expanded while it fails. @param {Page} page @param {Check} check @param {StatusLookup} [lookup] */
@@ -97,6 +135,5 @@ export function checkDetails(page, check, lookup) {
       isFailing && h("small", "trailing", since(check.StatusSince)),
     ),
     checkOutput(page, check, lookup),
-    check.Output && check.Notes && h("p", "line quiet", check.Notes),
   );
 }

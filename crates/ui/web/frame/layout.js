@@ -18,7 +18,8 @@ const isRefusal = (error) => hasStatus(error, 401) || hasStatus(error, 403);
 
 /** @param {Page} page */
 export function topBar(page) {
-  const connection = page.failure && !isRefusal(page.failure.error) ? "Disconnected" : "Live";
+  const live = page.hasLeader ? "Live" : "No leader";
+  const connection = page.failure && !isRefusal(page.failure.error) ? "Disconnected" : live;
   const state = isPaused ? "Paused" : connection;
   return [
     button("Skip to content", () => find("#page")?.focus(), { class: "skip" }),
@@ -30,7 +31,12 @@ export function topBar(page) {
     ),
     h(
       "button",
-      { "aria-label": `Datacenter ${page.dc}`, "aria-haspopup": "dialog", onclick: () => openDatacenters(page) },
+      {
+        class: "datacenter",
+        "aria-label": `Datacenter ${page.dc}`,
+        "aria-haspopup": "dialog",
+        onclick: () => openDatacenters(page),
+      },
       h("span", null, page.dc),
       icon("M4 6l4 4 4-4"),
     ),
@@ -72,7 +78,7 @@ export function pageBody(page, view) {
   const { failure, route } = page;
   if (!page.isLoaded || isRefusal(failure?.error)) {
     const title = SECTIONS.find(({ id }) => id === route.section)?.title ?? "Consul";
-    return [heading(title), failure ? errorState(page, failure.error) : loading()];
+    return [heading(title), failure ? errorState(page, failure.error) : loading(), page.advice?.()];
   }
   return [
     failure &&
@@ -114,6 +120,7 @@ function noLeader(page) {
       h("b", null, "No leader: writes fail. "),
       h("span", { "aria-live": "off" }, `Showing data from ${server}, ${age}.`),
     ),
+    page.route.section !== "overview" && h("a", { href: page.href("overview") }, "Find out why"),
   );
 }
 

@@ -1,5 +1,5 @@
 /**
- * The command palette: finds sections, actions, services, nodes and keys by words in any order.
+ * The command palette: finds sections, actions, services, nodes, addresses and keys by words in any order.
  *
  * @import { Page } from "../lib/page.js"
  * @typedef {{ label: string, kind: string, run: () => unknown }} Item
@@ -7,6 +7,7 @@
 
 import { openDialog } from "../components/dialog.js";
 import { openSignIn } from "../components/sign-in.js";
+import { mayBeAddress, readAddresses } from "../lib/addresses.js";
 import { messageOf } from "../lib/api.js";
 import { find, h, redraw } from "../lib/dom.js";
 import { matcher } from "../lib/format.js";
@@ -49,6 +50,8 @@ class Palette {
   error = "";
   /** Services and nodes. @type {Item[]} */
   names = [];
+  /** Loaded for the first text that may be one. @type {Item[] | null} */
+  addresses = null;
   /** @type {Item[]} */
   keys = [];
   /** The running search; there is at most one. @type {Promise<void> | null} */
@@ -76,10 +79,20 @@ class Palette {
     ];
   }
 
-  /** Searches keys until the result is that of the current text. */
-  async searchKeys() {
+  async loadAddresses() {
+    const { page } = this;
+    this.addresses = (await readAddresses(page)).map(({ address, node, service }) => ({
+      label: `${address} ${service ? `${service} on ${node}` : node}`,
+      kind: service ? "Instance" : "Node",
+      run: () => navigate(service ? page.href("services", service, { filter: address }) : page.href("nodes", node)),
+    }));
+  }
+
+  /** Searches until the result is that of the current text. */
+  async searchServers() {
     for (let contains = ""; this.text && contains !== this.text; ) {
       contains = this.text;
+      if (!this.addresses && mayBeAddress(contains)) await this.loadAddresses();
       /** @type {{ Keys: { Key: string }[] }} */
       const { Keys } = await this.page.get("internal/ui/keys", { contains, limit: RESULTS_MAX });
       this.keys = Keys.map(({ Key }) => ({
@@ -95,7 +108,7 @@ class Palette {
   search(text) {
     [this.text, this.selected] = [text, 0];
     this.pending ??= this.namesLoaded
-      .then(() => this.searchKeys())
+      .then(() => this.searchServers())
       .catch((error) => {
         this.error = messageOf(error);
       })
@@ -103,12 +116,14 @@ class Palette {
     return this.pending;
   }
 
-  /** Names that begin with the text come first, then short ones. Keys arrive last, so they are appended. */
+  /** Names that begin with the text come first, then short ones. Addresses and keys arrive later, so they are appended. */
   results() {
     if (!this.text.trim()) return fixedItems(this.page);
     const matches = matcher(this.text);
     const isPrefix = (/** @type {Item} */ item) => +item.label.toLowerCase().startsWith(this.text.toLowerCase());
-    return [[...fixedItems(this.page), ...this.names], this.keys].flatMap((items) =>
+    const known = (mayBeAddress(this.text) && this.addresses) || [];
+    const addresses = known.filter(({ label }) => matches(label.split(" ", 1)[0].toLowerCase()));
+    return [[...fixedItems(this.page), ...this.names], addresses, this.keys].flatMap((items) =>
       items
         .filter(({ label }) => matches(label.toLowerCase()))
         .sort((a, b) => isPrefix(b) - isPrefix(a) || a.label.length - b.label.length)
@@ -140,7 +155,7 @@ class Palette {
     return [
       h("input", {
         role: "combobox",
-        placeholder: "Search services, nodes, keys and actions",
+        placeholder: "Search services, nodes, addresses, keys and actions",
         spellcheck: "false",
         "aria-label": "Search",
         "aria-controls": "results",

@@ -43,6 +43,16 @@ export function matcher(search = "") {
   return (/** @type {string} */ text) => words.every((word) => text.includes(word));
 }
 
+/**
+ * Splits a text so that the odd parts are its web addresses, without the punctuation of the sentence around them.
+ * @param {string} text
+ */
+export const splitAtUrls = (text) =>
+  text.split(/\b(https?:\/\/(?:[\w.,:;!?'/#@$%&*+=~[\]-]|\([\w.%-]*\)){0,2000}(?:[\w/#=-]|\([\w.%-]*\)))/i);
+
+/** Returns `name=value` for each entry. @param {Record<string, string>} [meta] */
+export const pairs = (meta = {}) => Object.entries(meta).map((pair) => pair.join("="));
+
 /** Returns a file name without paths, control characters or a leading dot or dash. @param {string} name */
 export const fileName = (name) =>
   name

@@ -5,8 +5,11 @@
  * @typedef {{ Time: string, Exact: boolean }} ChangeTime
  * @typedef {{ Node: string, CheckID: string, Name: string, Status: string, Notes: string, Output: string,
  *   ServiceID: string, ServiceName: string, StatusSince?: ChangeTime | null }} Check
- * @typedef {{ ID: string, Service: string, Tags: string[] | null, Address: string, Port: number }} Instance
- * @typedef {{ Node: string, Address: string, Services: Instance[], Checks: Check[] }} CatalogNode
+ * @typedef {{ ID: string, Service: string, Tags: string[] | null, Address: string, Port: number,
+ *   Meta?: Record<string, string>, Weights?: { Passing: number, Warning: number },
+ *   TaggedAddresses?: Record<string, { Address: string, Port: number }> }} Instance
+ * @typedef {{ Node: string, Address: string, TaggedAddresses: Record<string, string> | null,
+ *   Meta?: Record<string, string>, Services: Instance[], Checks: Check[] }} CatalogNode
  * @typedef {{ Name: string, Nodes: string[], Tags: string[], InstanceCount: number, InstancesWarning: number,
  *   InstancesCritical: number, FailingCheck?: Check, FailingNodes?: string[] }} ServiceSummary
  */
@@ -25,6 +28,12 @@ export const rank = (status) => STATUSES.indexOf(status);
 
 /** Returns whether a check says that gossip has lost its node. @param {Check} check */
 export const isUnreachable = (check) => check.CheckID === "serfHealth" && check.Status === "critical";
+
+/** Returns whether a check takes all services of its node out of use. @param {Check} check */
+export const failsNode = (check) => !check.ServiceID && statusOf(check) === "critical";
+
+/** Returns whether a service has no healthy instance. @param {ServiceSummary} [service] */
+export const isDown = (service) => !!service && service.InstancesCritical === service.InstanceCount;
 
 /** @param {Check[]} checks */
 export const worstFirst = (checks) =>

@@ -19,6 +19,8 @@ export class Page {
   lastContact = 0;
   /** If set, handles navigation within the section, and the page stays open. @type {(() => void) | null} */
   onNavigate = null;
+  /** If set, is drawn below the error of a page that has no data. @type {import("./dom.js").View | null} */
+  advice = null;
   /** @type {UpdateLoop[]} */
   #loops = [];
   /** The paths whose last result was filtered. @type {Set<string>} */

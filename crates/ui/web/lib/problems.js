@@ -2,11 +2,12 @@
  * Groups failing checks into the problems of the overview.
  *
  * @import { Check, ServiceSummary, Status } from "./health.js"
- * @typedef {{ key: string, status: Status, check: Check, nodes: string[], affected: string[] }} Problem
+ * @typedef {{ key: string, status: Status, check: Check, nodes: string[], affected: string[],
+ *   isOutage: boolean }} Problem
  */
 
 import { plural } from "./format.js";
-import { isUnreachable, outputOf, rank, splitAtServices, statusOf } from "./health.js";
+import { failsNode, isDown, isUnreachable, outputOf, rank, splitAtServices, statusOf } from "./health.js";
 
 /** Instances whose outputs differ only in numbers fail alike. @param {Check} check */
 function groupKey(check) {
@@ -15,27 +16,33 @@ function groupKey(check) {
 }
 
 /**
- * Returns unreachable nodes first, then by status, and likely causes before their effects.
+ * Returns first what leaves a service without a healthy instance, then unreachable nodes, then the others by status,
+ * and likely causes before their effects.
  * @param {Check[]} checks @param {ServiceSummary[]} services @returns {Problem[]}
  */
 export function groupProblems(checks, services) {
-  const lostNodes = new Map(checks.filter(isUnreachable).map((check) => [check.Node, new Set()]));
-  for (const service of services) for (const node of service.Nodes) lostNodes.get(node)?.add(service.Name);
+  const down = new Set(services.filter(isDown).map((service) => service.Name));
+  const failedNodes = new Map(checks.filter(failsNode).map((check) => [check.Node, new Set()]));
+  for (const service of services) for (const node of service.Nodes) failedNodes.get(node)?.add(service.Name);
+  const lostNodes = new Set(checks.filter(isUnreachable).map((check) => check.Node));
   const relevant = checks.filter((check) => isUnreachable(check) || !lostNodes.has(check.Node));
   const dependents = findDependents(relevant);
   const problems = Array.from(Map.groupBy(relevant, groupKey), ([key, group]) => {
     const check = group.reduce((a, b) => ((b.StatusSince?.Time ?? "") < (a.StatusSince?.Time ?? "") ? b : a));
-    const affected = lostNodes.get(check.Node) ?? dependents.get(check.ServiceName) ?? [];
+    const affected = [...((failsNode(check) ? failedNodes.get(check.Node) : dependents.get(check.ServiceName)) ?? [])];
+    const failed = check.ServiceID ? [check.ServiceName] : affected;
     return {
       key,
       status: statusOf(check),
       check,
       nodes: [...new Set(group.map(({ Node }) => Node))],
-      affected: [...affected],
+      affected: affected.sort((a, b) => +down.has(b) - +down.has(a)),
+      isOutage: statusOf(check) === "critical" && failed.some((name) => down.has(name)),
     };
   });
   return problems.sort(
     (a, b) =>
+      +b.isOutage - +a.isOutage ||
       +isUnreachable(b.check) - +isUnreachable(a.check) ||
       rank(a.status) - rank(b.status) ||
       b.affected.length - a.affected.length ||

@@ -50,6 +50,9 @@ function parseError(text) {
   }
 }
 
+/** Returns whether the key or the first line shows a text to be YAML. @param {string} key @param {string} text */
+export const isYaml = (key, text) => /\.ya?ml$/i.test(key) || (!key.endsWith(".json") && /^---\n/.test(text));
+
 /** Returns the syntax error of a text whose key, start or earlier version shows it to be JSON. @param {string} key @param {string} text */
 export function jsonError(key, text, earlier = "") {
   const isJson =

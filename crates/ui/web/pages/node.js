@@ -9,13 +9,13 @@
 import { addressButton, button, command, crumb, heading, notFound } from "../components/controls.js";
 import { confirmAction, openMessage } from "../components/dialog.js";
 import { maintenanceButton } from "../components/maintenance.js";
-import { badge, checkDetails, reason, tags } from "../components/status.js";
+import { badge, checkDetails, factLine, reason, tags } from "../components/status.js";
 import { STATUS_COLUMN } from "../components/status-list.js";
 import { table } from "../components/table.js";
 import { toast } from "../components/toast.js";
 import { segment } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { plural, shellQuote } from "../lib/format.js";
+import { pairs, plural, shellQuote } from "../lib/format.js";
 import { checksOf, endpoint, isServer, isUnreachable, rank, statusOf } from "../lib/health.js";
 import { identity, listDatacenters } from "../lib/identity.js";
 import { requires } from "../lib/permissions.js";
@@ -55,7 +55,9 @@ export function open(page) {
         checks.some(isUnreachable)
           ? button("Remove failed node…", () => removeNode(page, name), {
               class: "danger",
-              ...(identity.dc === page.dc && requires(page, "agent", identity.node)),
+              ...(identity.dc === page.dc &&
+                requires(page, "agent", identity.node).disabled &&
+                requires(page, "operator")),
             })
           : maintenanceButton(page, node),
       ),
@@ -63,6 +65,10 @@ export function open(page) {
         "article",
         { key: "checks", class: `card ${status}` },
         h("header", null, badge(status), addressButton(node.Address), isServer(node) && tags(["server"])),
+        factLine({
+          Meta: pairs(node.Meta),
+          Addresses: pairs(node.TaggedAddresses ?? {}).filter((pair) => !pair.endsWith(`=${node?.Address}`)),
+        }),
         checks.map((check) => checkDetails(page, check)),
       ),
       h("h2", null, "Services"),
@@ -95,7 +101,7 @@ function serviceTable(page, node) {
     STATUS_COLUMN,
     { title: "Service", width: "18%", slot: "name", cell: (row) => page.rowLink("services", row.Service) },
     { title: "Address", width: "19%", slot: "aside", cell: (row) => addressButton(endpoint(node, row)) },
-    { title: "Tags", width: "15%", cell: (row) => tags(row.Tags) },
+    { title: "Tags and meta", width: "22%", cell: (row) => [tags(row.Tags), tags(pairs(row.Meta))] },
     { title: "Reason", slot: "detail", cell: (row) => reason(row.worst) },
   ];
   return table({ label: "Services", rows, columns, key: (row) => row.ID });

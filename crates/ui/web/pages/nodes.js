@@ -10,8 +10,9 @@ import { tokenNeeded } from "../components/sign-in.js";
 import { reason, tags } from "../components/status.js";
 import { STATUS_COLUMN, statusList } from "../components/status-list.js";
 import { table } from "../components/table.js";
+import { addressesOf } from "../lib/addresses.js";
 import { h } from "../lib/dom.js";
-import { plural } from "../lib/format.js";
+import { pairs, plural } from "../lib/format.js";
 import { checksOf, isServer, rank, statusOf, worstFirst } from "../lib/health.js";
 
 /** @param {import("../lib/page.js").Page} page */
@@ -35,7 +36,7 @@ export function open(page) {
     { title: "Reason", slot: "detail", cell: ({ worst }) => reason(worst, worst?.ServiceName || worst?.Name) },
   ];
   const draw = (/** @type {Row[]} */ rows) => table({ label: "Nodes", rows, columns, key: (row) => row.key });
-  const list = statusList(page, { things: "nodes", placeholder: "Search by name, address or service" }, draw);
+  const list = statusList(page, { things: "nodes", placeholder: "Search by name, address, service or meta" }, draw);
   return () => [
     heading("Nodes", plural(all.length, "node")),
     !all.length && page.isFiltered ? tokenNeeded() : list(all),
@@ -50,7 +51,9 @@ function toRow(node) {
     key: node.Node,
     status,
     node,
-    searchText: `${node.Node} ${node.Address} ${node.Services.map((instance) => instance.Service)}`.toLowerCase(),
+    searchText: [node.Node, addressesOf(node).map((it) => [it.address, it.service]), pairs(node.Meta)]
+      .join(" ")
+      .toLowerCase(),
     worst: worstFirst(node.Checks).at(0),
     critical: status === "critical" ? node.Services.length : failed.size,
   };

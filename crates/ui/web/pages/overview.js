@@ -11,15 +11,17 @@
 import { button, command, emptyState, heading } from "../components/controls.js";
 import { tokenNeeded } from "../components/sign-in.js";
 import { StableList } from "../components/stable-list.js";
-import { checkOutput, since, statusCard } from "../components/status.js";
+import { checkOutput, rowBadge, since, statusCard } from "../components/status.js";
 import { currentToken, hasStatus } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { abridge, ago, number, plural } from "../lib/format.js";
-import { healthyShare, isUnreachable, statusOf } from "../lib/health.js";
+import { failsNode, healthyShare, isDown, isUnreachable, statusOf } from "../lib/health.js";
 import { describeQuorum, groupProblems, isPeerAlive } from "../lib/problems.js";
 import { assess, parseStatus, statusPath } from "../lib/snapshot-status.js";
+import { Doctor } from "./overview/doctor.js";
 
 const PAGE_SIZE = 30;
+const AFFECTED_MAX = 12;
 /** @type {Summary} */
 const LOADING = ["…", "Loading…"];
 
@@ -44,14 +46,17 @@ export function open(page) {
     leaderSummary(data.Servers, health.Checks),
   );
   const snapshot = pollSummary(page, statusPath(), "key:read", (data) => snapshotSummary(page, parseStatus(data)));
+  const doctor = new Doctor(page);
+  const diagnosis = () => doctor.view(health.Checks.filter(isUnreachable).length);
+  page.advice = diagnosis;
 
   return () => {
     const isEmpty = services.size === Number(services.has("consul"));
     const needsToken = isEmpty && page.isFiltered && !currentToken();
     if (needsToken && !problems.length) return [heading("Overview"), tokenNeeded()];
     const isComplete = services.has("consul") && !page.isFiltered;
-    const calmTitle = isComplete ? "No problems" : "No visible problems";
-    const isCalm = !problems.length && page.hasLeader && !page.failure;
+    const calmTitle = doctor.findings.length ? "No failing checks" : isComplete ? "No problems" : "No visible problems";
+    const isCalm = !problems.length && page.hasLeader && !page.failure && !doctor.isUrgent;
     return [
       heading(
         isCalm ? calmTitle : "Problems",
@@ -68,8 +73,10 @@ export function open(page) {
         summaryCard("Services", page.href("services"), serviceSummary(page, [...services.values()])),
         summaryCard("Last snapshot", page.href("snapshots"), snapshot()),
       ),
+      doctor.isUrgent && diagnosis(),
       list.view(problems, (shown) => shown.slice(0, limit).map((problem) => problemCard(page, problem, services))),
       problems.length > limit && button(`Show more (${number(problems.length - limit)})`, () => (limit += PAGE_SIZE)),
+      !doctor.isUrgent && diagnosis(),
       needsToken && tokenNeeded(),
       isCalm &&
         isComplete &&
@@ -128,7 +135,7 @@ function leaderSummary(peers, checks) {
 
 /** @param {Page} page @param {{ NodeCount: number, Checks: Check[] }} health @returns {Summary} */
 function nodeSummary(page, { NodeCount, Checks }) {
-  const failed = Checks.filter(isUnreachable).length;
+  const failed = new Set(Checks.filter(failsNode).map((check) => check.Node)).size;
   // Only a leader records failures in the catalog.
   if (!page.hasLeader) return [number(NodeCount), "Status unknown"];
   return failed ? [number(NodeCount), `${number(failed)} failed`, "critical"] : [number(NodeCount), "All alive"];
@@ -136,11 +143,14 @@ function nodeSummary(page, { NodeCount, Checks }) {
 
 /** @param {Page} page @param {ServiceSummary[]} services @returns {Summary} */
 function serviceSummary(page, services) {
-  const failing = services.filter((service) => service.FailingCheck).map((service) => statusOf(service.FailingCheck));
+  if (!page.hasLeader) return [number(services.length), "Status unknown"];
+  const down = services.filter(isDown).length;
+  const failing = services.filter((it) => it.FailingCheck && !isDown(it)).map((it) => statusOf(it.FailingCheck));
+  const counts = [down && `${number(down)} down`, countFailing(failing, "warning")].filter(Boolean).join(", ");
   return [
     number(services.length),
-    countFailing(failing, "warning") || (page.isFiltered ? "Others may be hidden" : "All passing"),
-    failing.includes("critical") ? "critical" : failing[0],
+    counts || (page.isFiltered ? "Others may be hidden" : "All passing"),
+    down || failing.includes("critical") ? "critical" : failing[0],
   ];
 }
 
@@ -156,7 +166,8 @@ const summaryCard = (title, href, [value, detail, status]) =>
   h("a", { class: "summary", href }, h("small", null, title), h("b", null, value), h("small", status, detail));
 
 /** @param {Page} page @param {Problem & { isGone?: boolean }} problem @param {Map<string, ServiceSummary>} services */
-function problemCard(page, { key, status, check, nodes, affected, isGone }, services) {
+function problemCard(page, problem, services) {
+  const { check, nodes, affected } = problem;
   const service = services.get(check.ServiceName);
   const isLost = isUnreachable(check);
   const subject = check.ServiceID
@@ -167,11 +178,12 @@ function problemCard(page, { key, status, check, nodes, affected, isGone }, serv
       ]
     : [
         h("h2", null, "Node ", page.rowLink("nodes", check.Node), isLost && " is unreachable."),
-        h("span", "quiet", isLost ? `${plural(affected.length, "service")} affected.` : check.Name),
+        !isLost && h("span", "quiet", check.Name),
+        failsNode(check) && h("span", "quiet", `${plural(affected.length, "service")} affected.`),
       ];
   const lookup = (/** @type {string} */ name) => services.get(name) && statusOf(services.get(name)?.FailingCheck);
   return statusCard(
-    { key, status, isGone },
+    problem,
     [
       subject,
       h(
@@ -182,6 +194,23 @@ function problemCard(page, { key, status, check, nodes, affected, isGone }, serv
         since(check.StatusSince),
       ),
     ],
-    checkOutput(page, check, lookup),
+    [checkOutput(page, check, lookup), !check.ServiceID && affectedLine(page, affected, services)],
   );
+}
+
+/** The services of a failed node, with what is left of each. @param {Page} page @param {string[]} names @param {Map<string, ServiceSummary>} services */
+function affectedLine(page, names, services) {
+  const entries = names.slice(0, AFFECTED_MAX).flatMap((name) => services.get(name) ?? []);
+  const entry = (/** @type {ServiceSummary} */ service) =>
+    h(
+      "span",
+      null,
+      page.link("services", service.Name),
+      " ",
+      isDown(service)
+        ? rowBadge({ status: "critical", isOutage: true })
+        : h("small", null, `${healthyShare(service)} healthy`),
+    );
+  const more = names.length - entries.length;
+  return names.length > 0 && h("div", "line", entries.map(entry), more > 0 && `and ${number(more)} more`);
 }

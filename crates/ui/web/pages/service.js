@@ -6,12 +6,13 @@
  * @typedef {ReturnType<typeof toRow> & { isGone?: boolean }} Row
  */
 
-import { addressButton, button, crumb, emptyState, heading } from "../components/controls.js";
+import { addressButton, button, crumb, emptyState, heading, notice } from "../components/controls.js";
 import { maintenanceButton } from "../components/maintenance.js";
-import { checkDetails, statusCard, tags } from "../components/status.js";
+import { checkDetails, instanceFacts, statusCard, tags } from "../components/status.js";
 import { statusList } from "../components/status-list.js";
+import { addressesOf } from "../lib/addresses.js";
 import { h } from "../lib/dom.js";
-import { number, plural } from "../lib/format.js";
+import { number, pairs, plural } from "../lib/format.js";
 import { checksOf, endpoint, splitAtServices, statusOf, worstFirst } from "../lib/health.js";
 
 const PAGE_SIZE = 50;
@@ -35,9 +36,10 @@ export function open(page) {
     rows.slice(0, limit).map((row) => instanceCard(page, row, mentioned)),
     rows.length > limit && button(`Show more (${number(rows.length - limit)})`, () => (limit += PAGE_SIZE)),
   ];
-  const list = statusList(page, { things: "instances", placeholder: "Search by node, address or tag" }, draw);
+  const list = statusList(page, { things: "instances", placeholder: "Search by node, address, tag or meta" }, draw);
   return () => [
     heading([crumb("Services", page.href("services")), name], plural(all.length, "instance")),
+    all.length > 0 && all.every((row) => row.status === "critical") && notice("critical", "No instance is healthy."),
     all.length
       ? list(all)
       : emptyState("No instances registered", h("a", { href: page.href("services") }, "All services")),
@@ -47,11 +49,12 @@ export function open(page) {
 /** @param {CatalogNode} node @param {Instance} instance */
 function toRow(node, instance) {
   const checks = checksOf(node, instance.ID);
-  const searchText = `${node.Node} ${instance.ID} ${endpoint(node, instance)} ${instance.Tags ?? ""}`.toLowerCase();
+  const addresses = addressesOf({ ...node, Services: [instance] }).map((it) => it.address);
+  const words = [node.Node, instance.ID, addresses, instance.Tags, pairs(instance.Meta), pairs(node.Meta)];
   return {
     key: JSON.stringify([node.Node, instance.ID]),
     status: statusOf(checks[0]),
-    searchText,
+    searchText: words.join(" ").toLowerCase(),
     node,
     instance,
     checks,
@@ -83,6 +86,6 @@ function instanceCard(page, { key, status, node, instance, checks, isGone }, men
       h("span", { class: "trailing quiet", title: "Service ID" }, instance.ID),
       maintenanceButton(page, node, instance.ID),
     ],
-    checks.map((check) => checkDetails(page, check, (name) => mentioned.get(name))),
+    [instanceFacts(node, instance), checks.map((check) => checkDetails(page, check, (name) => mentioned.get(name)))],
   );
 }

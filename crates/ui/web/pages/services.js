@@ -10,21 +10,43 @@ import { tokenNeeded } from "../components/sign-in.js";
 import { reason, tags } from "../components/status.js";
 import { STATUS_COLUMN, statusList } from "../components/status-list.js";
 import { table } from "../components/table.js";
+import { mayBeAddress, readAddresses } from "../lib/addresses.js";
 import { abridge, plural } from "../lib/format.js";
-import { healthyShare, statusOf } from "../lib/health.js";
+import { healthyShare, isDown, statusOf } from "../lib/health.js";
+
+const ADDRESSES_INTERVAL_MS = 30_000;
 
 /** @param {import("../lib/page.js").Page} page */
 export function open(page) {
+  /** @type {ServiceSummary[]} */
+  let services = [];
+  /** @type {Map<string | undefined, import("../lib/addresses.js").Address[]>} */
+  let addresses = new Map();
   /** @type {Row[]} */
   let all = [];
-  page.watch("internal/ui/services", (/** @type {ServiceSummary[]} */ services) => {
-    all = services.map((service) => ({
-      key: service.Name,
-      status: statusOf(service.FailingCheck),
-      searchText: `${service.Name} ${service.Tags} ${service.Nodes}`.toLowerCase(),
-      service,
-    }));
+  const update = () => {
+    all = services
+      .map((service) => ({
+        key: service.Name,
+        status: statusOf(service.FailingCheck),
+        isOutage: isDown(service),
+        searchText: [service.Name, service.Tags, service.Nodes, addresses.get(service.Name)?.map((it) => it.address)]
+          .join(" ")
+          .toLowerCase(),
+        service,
+      }))
+      .sort((a, b) => +b.isOutage - +a.isOutage);
+  };
+  page.watch("internal/ui/services", (data) => {
+    services = data;
+    update();
   });
+  let wantsAddresses = false;
+  const addressLoop = page.poll(async () => {
+    if (!wantsAddresses) return;
+    addresses = Map.groupBy(await readAddresses(page), (it) => it.service);
+    update();
+  }, ADDRESSES_INTERVAL_MS);
   /** @type {import("../components/table.js").Column<Row>[]} */
   const columns = [
     STATUS_COLUMN,
@@ -38,9 +60,14 @@ export function open(page) {
     },
   ];
   const draw = (/** @type {Row[]} */ rows) => table({ label: "Services", rows, columns, key: (row) => row.key });
-  const list = statusList(page, { things: "services", placeholder: "Search by name, tag or node" }, draw);
-  return () => [
-    heading("Services", plural(all.length, "service")),
-    !all.length && page.isFiltered ? tokenNeeded() : list(all),
-  ];
+  const list = statusList(page, { things: "services", placeholder: "Search by name, tag, node or address" }, draw);
+  return () => {
+    const wanted = wantsAddresses;
+    wantsAddresses = mayBeAddress(page.route.query.filter);
+    if (wantsAddresses && !wanted) addressLoop.refresh();
+    return [
+      heading("Services", plural(all.length, "service")),
+      !all.length && page.isFiltered ? tokenNeeded() : list(all),
+    ];
+  };
 }

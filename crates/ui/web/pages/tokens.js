@@ -25,6 +25,7 @@ import {
   rulesView,
 } from "./acl/objects.js";
 import { privilegeEditor, privilegeNames, privilegeProperties } from "./acl/privileges.js";
+import { openWhy } from "./acl/why.js";
 
 const EXAMPLE_RULES = 'key "app/" { policy = "write" }\nservice "" { policy = "read" }';
 const STANDARD = "standard";
@@ -56,6 +57,7 @@ const TOKEN = {
 export function open(page) {
   if (!page.route.name) return openList(page, TOKEN);
   let isRevealed = false;
+  const why = openWhy(page);
   /** @param {AclObject} token */
   const secret = ({ SecretID = "" }) =>
     SecretID === HIDDEN
@@ -77,6 +79,7 @@ export function open(page) {
       Permissions: !token.Rules && !privilegeNames(token).length && "Only the default policy applies.",
     }),
     rulesView(token),
+    why(token.ModifyIndex),
   ]);
 }
 

@@ -1,31 +1,35 @@
 /** The dialogs that create a key and delete a folder. @import { Page } from "../../lib/page.js" */
 
-import { download, field, notice } from "../../components/controls.js";
+import { download, field } from "../../components/controls.js";
 import { openForm } from "../../components/dialog.js";
 import { clearUndo, offerUndo, toast } from "../../components/toast.js";
 import { h } from "../../lib/dom.js";
 import { plural } from "../../lib/format.js";
 import { baseName, ConflictError, deleteKey, deleteTree, exportTree, folderOf, writeKey } from "../../lib/kv.js";
 import { navigate } from "../../lib/router.js";
-import { encodeText, jsonError, toBase64 } from "../../lib/value.js";
+import { encodeText, toBase64 } from "../../lib/value.js";
+import { ValueInput } from "./input.js";
 
 /** @param {Page} page @param {string} folder */
 export function openNewKey(page, folder) {
   const form = { key: folder, text: "" };
+  const input = new ValueInput(page);
   clearUndo();
   openForm({
     title: "New key",
     submit: "Create key",
     isReady: () => form.key !== "" && form.key !== folder,
-    body() {
-      const warning = form.text && jsonError(form.key, form.text);
-      return [
-        field("Key", form, "key"),
-        h("small", null, "Slashes in the name create folders."),
-        field("Value", form, "text", { rows: 8 }),
-        warning && notice("warning", warning),
-      ];
-    },
+    body: () => [
+      field("Key", form, "key"),
+      h("small", null, "Slashes in the name create folders."),
+      h(
+        "div",
+        "field",
+        h("span", null, "Value"),
+        input.view(form.text, { rows: 8, oninput: ({ target }) => (form.text = target.value) }),
+      ),
+      form.text && input.warning(form.key, form.text),
+    ],
     async action() {
       const { key, text } = form;
       const entry = await writeKey(page, {

@@ -7,8 +7,9 @@ import { diff, excerpt, merge } from "../../lib/diff.js";
 import { focus, h } from "../../lib/dom.js";
 import { plural } from "../../lib/format.js";
 import { ConflictError } from "../../lib/kv.js";
-import { decodeText, encodeText, fromBase64, jsonError } from "../../lib/value.js";
+import { decodeText, encodeText, fromBase64 } from "../../lib/value.js";
 import { storeDraft } from "./drafts.js";
+import { ValueInput } from "./input.js";
 
 const DIFF_LINES_MAX = 2000;
 const SIGNS = { same: " ", skipped: " ", added: "+", removed: "-" };
@@ -35,6 +36,7 @@ export class Editor {
   constructor(panel, base, draft) {
     this.panel = panel;
     this.base = base;
+    this.input = new ValueInput(panel.page);
     this.original = decodeText(fromBase64(base.Value)) ?? { text: "", newline: "\n" };
     this.text = draft ?? this.original.text;
   }
@@ -118,22 +120,13 @@ export class Editor {
   }
 
   #syntaxWarning() {
-    const error = jsonError(this.panel.key, this.text, this.original.text);
-    return error && h("div", "syntax", notice("warning", error));
+    return this.input.warning(this.panel.key, this.text, this.original.text);
   }
 
   #input() {
     const rows = Math.max(6, this.text.split("\n", 24).length + 1);
     return [
-      h("textarea", {
-        "aria-label": "Value",
-        value: this.text,
-        rows,
-        spellcheck: "false",
-        autocapitalize: "off",
-        created: focus,
-        oninput: ({ target }) => this.setText(target.value),
-      }),
+      this.input.view(this.text, { rows, created: focus, oninput: ({ target }) => this.setText(target.value) }),
       actions(
         button("Review changes", () => (this.isReviewing = true), { class: "primary", hint: "Ctrl ↵" }),
         button("Cancel", () => this.discard()),

@@ -1,0 +1,26 @@
+/**
+ * The addresses of nodes and instances, for searches.
+ *
+ * @import { CatalogNode } from "./health.js"
+ * @typedef {{ address: string, node: string, service?: string }} Address
+ */
+
+import { endpoint } from "./health.js";
+
+/** Only such a search is worth loading the whole catalog. @param {string} search */
+export const mayBeAddress = (search = "") => /[.:]|\d\d/.test(search);
+
+/** Returns the distinct addresses of a node, tagged ones included, and of its instances. @param {CatalogNode} node @returns {Address[]} */
+export function addressesOf(node) {
+  const own = new Set([node.Address, ...Object.values(node.TaggedAddresses ?? {})]);
+  return [
+    ...Array.from(own, (address) => ({ address, node: node.Node })),
+    ...node.Services.flatMap((instance) => {
+      const all = [instance, ...Object.values(instance.TaggedAddresses ?? {})].map((it) => endpoint(node, it));
+      return Array.from(new Set(all), (address) => ({ address, node: node.Node, service: instance.Service }));
+    }),
+  ];
+}
+
+/** @param {import("./page.js").Page} page @returns {Promise<Address[]>} */
+export const readAddresses = async (page) => (await page.get("internal/ui/nodes")).flatMap(addressesOf);
