@@ -34,7 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use model::Text;
+use model::{BehaviorVersion, Text};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -80,6 +80,14 @@ pub struct Config {
     pub user_agent: String,
     /// The number of bytes of a check's output that is stored.
     pub output_max: usize,
+    /// Whether no output is stored. Default: no.
+    pub discards_output: bool,
+    /// The agent's TLS files, if checks trust its authorities and present its certificate. Default: no.
+    pub agent_tls: Option<::tls::Tls>,
+    /// Whether the timeout of a network check is at most its interval, as in the original. Default: no.
+    pub has_legacy_timeouts: bool,
+    /// The release of Consul to follow.
+    pub behavior: BehaviorVersion,
     shared: Arc<Shared>,
 }
 
@@ -101,6 +109,10 @@ impl Config {
             follow_redirects: false,
             user_agent: "Consul Health Check".to_owned(),
             output_max: OUTPUT_BYTES_DEFAULT,
+            discards_output: false,
+            agent_tls: None,
+            has_legacy_timeouts: false,
+            behavior: BehaviorVersion::default(),
             shared: Arc::default(),
         }
     }
@@ -243,14 +255,14 @@ fn exit_status(code: Option<i64>) -> Status {
     }
 }
 
-/// The timeout of a network check. A configured one applies only if it is shorter than the
-/// interval.
-fn network_timeout(timing: &Timing) -> Duration {
-    let interval = timing.interval.max(INTERVAL_MIN);
-    if timing.timeout > Duration::ZERO && timing.timeout < interval {
+/// The timeout of a network check.
+fn network_timeout(timing: &Timing, config: &Config) -> Duration {
+    let limit =
+        if config.has_legacy_timeouts { timing.interval.max(INTERVAL_MIN) } else { Duration::MAX };
+    if timing.timeout > Duration::ZERO && timing.timeout < limit {
         timing.timeout
     } else {
-        interval.min(NETWORK_TIMEOUT)
+        limit.min(NETWORK_TIMEOUT)
     }
 }
 

@@ -68,6 +68,8 @@ pub struct LocalConfig {
     pub data_dir: Option<PathBuf>,
     /// The agent's own service: `consul` on servers. It cannot be deregistered.
     pub own_service: Option<Service>,
+    /// Whether clients of the agent don't see `own_service`. It is kept current in the catalog anyway.
+    pub hides_own_service: bool,
     /// Whether script checks registered over the API are run.
     pub api_scripts: ApiScripts,
     /// Whether script checks in configuration files stay critical instead of being run.
@@ -157,7 +159,7 @@ pub enum LocalError {
     Denied(#[from] model::Error),
     /// The registration contains a script, and scripts from the API are disabled.
     #[error(
-        "script checks registered over the HTTP API are disabled; set enable_script_checks, or leave it unset and send an ACL token with the request while acl_default_policy is deny and acl_enforce_version_8 is set"
+        "script checks registered over the HTTP API are disabled; set enable_script_checks or, with behavior_version 0.7, leave it unset and send an ACL token with the request while acl_default_policy is deny and acl_enforce_version_8 is set"
     )]
     ScriptsDisabled,
     /// The change is active, but could not be written to disk and is lost when the agent stops.
@@ -324,7 +326,8 @@ impl LocalState {
         self.request(Change::DeregisterService(id)).await
     }
 
-    /// Registers or updates a check on behalf of an API client. The registration is persisted.
+    /// Registers or updates a check on behalf of an API client. The registration is persisted, and an existing check
+    /// keeps its status.
     ///
     /// # Errors
     /// If the check cannot be registered. Nothing has changed in that case, except after

@@ -153,6 +153,8 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("enable_link_local_checks", json!(true)),
         alone("check_output_max_size", json!(100)),
         alone("follow_redirects", json!(true)),
+        alone("enable_agent_tls_for_checks", json!(true)),
+        alone("discard_check_output", json!(true)),
         alone("enable_syslog", json!(true)),
         ("syslog_facility", json!({"enable_syslog": true}), json!("daemon")),
         alone("telemetry.statsite_address", json!("h:8125")),

@@ -476,13 +476,13 @@ declare! {
         /// once. The first output of a failing check never waits
         check_update_interval: Duration = "5m" => restart!(local.check_update_interval), replaces;
         /// accept script checks over HTTP on all addresses, or with `false` on none; default: only if HTTP is served on
-        /// loopback addresses and Unix sockets alone; not in 0.7.1
+        /// loopback addresses and Unix sockets alone, and never with [`behavior_version`](behavior.md) 1.22; not in 0.7.1
         enable_script_checks: Bool => restart!(local.enable_script_checks), replaces;
         /// with `false`, script checks in files stay critical without running, and `enable_script_checks` defaults to
         /// `false`. With `true` or `acl.enabled`, [a token isn't enough](../guides/acl.md#script-checks) to register one
-        /// over HTTP
+        /// over HTTP. Default: scripts in files run, but with `behavior_version` 1.22 only if `enable_script_checks` is set
         enable_local_script_checks: Bool
-            => restart!(local.acls_enable_scripts, local.runs_file_scripts; unless "acl_datacenter"), replaces;
+            => restart!(local.acls_enable_scripts, local.enable_local_script_checks; unless "acl_datacenter"), replaces;
         /// let HTTP checks connect to link-local addresses and to the metadata services of clouds; not in 0.7.1
         enable_link_local_checks: Bool = "false" => restart!(local.enable_link_local_checks), replaces;
         /// bytes of a check's output that are kept, at most 524288
@@ -490,6 +490,11 @@ declare! {
         /// let HTTP checks follow redirects to other hosts, as 0.7.1 does, and not only to other names and addresses of the
         /// same machine; not in 0.7.1
         follow_redirects: Bool = "false" => restart!(local.follow_redirects), replaces;
+        /// let checks that use TLS trust the authorities of calls between members instead of the system's, and present the
+        /// agent's certificate
+        enable_agent_tls_for_checks: Bool = "false" => restart!(local.enable_agent_tls_for_checks), replaces;
+        /// store no output of checks, so that only a new status is written to the catalog
+        discard_check_output: Bool = "false" => restart!(local.discard_check_output), replaces;
         /// see [watches.md](../guides/watches.md); every reload restarts them
         watches: Definitions => Live(Watches);
     } [
@@ -563,7 +568,6 @@ declare! {
         refused("audit", is_enabled, "requests are not audited"),
         refused("auto_config", is_enabled, "use local configuration files"),
         refused("auto_encrypt", is_set, "give each agent its certificate with ca_file, cert_file and key_file"),
-        refused("enable_agent_tls_for_checks", is_true, "checks present no certificate"),
         refused("encrypt_verify_incoming", is_false, GOSSIP),
         refused("encrypt_verify_outgoing", is_false, GOSSIP),
         refused("non_voting_server", is_true, "every server votes"),
@@ -588,7 +592,6 @@ declare! {
         ignored("default_intention_policy", NO_MESH),
         ignored("disable_host_node_id", "ids don't depend on the machine"),
         ignored("disable_http_unprintable_char_filter", ""),
-        ignored("discard_check_output", "output is kept"),
         ignored("dns_config.cache_max_age", "agents don't cache responses"),
         ignored("dns_config.enable_additional_node_meta_txt", "there are no TXT records"),
         ignored("dns_config.prefer_namespace", "there are no namespaces"),

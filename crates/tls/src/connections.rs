@@ -18,13 +18,13 @@ use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use rustls::client::Resumption;
+use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::CryptoProvider;
 use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion, version};
 use rustls_pki_types::{ServerName, UnixTime};
 
-use crate::{ClientVerifier, ExpectedName, ServerVerifier, provider};
+use crate::{Authorities, ClientVerifier, ExpectedName, ServerVerifier, provider};
 
 pub use config::{Config, MinVersion, UnknownVersion};
 pub use handshake::{Acceptor, Connector, HANDSHAKE_TIMEOUT, HandshakeError, Stream};
@@ -53,6 +53,8 @@ struct TlsConfigs {
     rpc_server: Option<Arc<ServerConfig>>,
     https_server: Option<Arc<ServerConfig>>,
     client: Option<Arc<ClientConfig>>,
+    authorities: Option<Authorities>,
+    certificate: Option<Arc<dyn ResolvesClientCert>>,
 }
 
 /// Validated configurations that are not in use yet.
@@ -143,6 +145,12 @@ impl Tls {
         Some(Connector::new(self.clone()))
     }
 
+    /// Returns the current authorities and certificate of calls between members, for connections to other programs.
+    pub fn credentials(&self) -> (Option<Authorities>, Option<Arc<dyn ResolvesClientCert>>) {
+        let current = self.0.current.load();
+        (current.authorities.clone(), current.certificate.clone())
+    }
+
     /// Whether members may call this agent without TLS. If not, listeners close unencrypted
     /// connections.
     pub fn accepts_plaintext(&self) -> bool {
@@ -201,6 +209,8 @@ impl TlsConfigs {
         let https_versions = versions(https.min_version);
         let versions = versions(config.min_version);
         Ok(Self {
+            authorities: material.roots.clone(),
+            certificate: material.identity.as_ref().map(|own| Arc::clone(&own.client_resolver)),
             rpc_server: (config.server)
                 .then(|| server_config(&material, ClientAuth::rpc(config), &provider, versions))
                 .transpose()?

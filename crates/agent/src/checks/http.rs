@@ -1,10 +1,9 @@
 //! HTTP checks: send a request. A 2xx status is passing, 429 is warning, every other status and
 //! a missing response are critical.
 //!
-//! The body is read up to the size of the stored output. If it is incomplete, or the timeout
+//! The output has the end of what is read of the body. If the body is incomplete, or the timeout
 //! elapses after the response's head has arrived, then the status code still decides. The timeout
-//! covers the whole run with all redirects: the configured one if it is shorter than the interval,
-//! else the interval, at most 10 s.
+//! covers the whole run with all redirects.
 //!
 //! Up to ten redirects are followed, and only to the same host (on any port), unless the
 //! configuration allows others. A redirect that is not followed counts as the final response. All
@@ -31,6 +30,7 @@ use http::header::LOCATION;
 use http::{HeaderValue, Response};
 use hyper::body::Incoming;
 use hyper::ext::ReasonPhrase;
+use model::BehaviorChange;
 use tokio::time::timeout;
 
 use super::exchange::Connection;
@@ -41,6 +41,9 @@ use crate::definition::{HttpRequest, InvalidCheck, Status, Timing, TlsOptions};
 
 /// The number of redirects that are followed.
 const REDIRECTS_MAX: usize = 10;
+
+/// How much of a body is read to find its end. Consul has no limit.
+const BODY_BYTES_MAX: usize = 4 << 20;
 
 /// The length of the reason phrase that is shown.
 const REASON_MAX: usize = 256;
@@ -89,6 +92,8 @@ pub(super) struct Http {
     timeout: Duration,
     user_agent: HeaderValue,
     output_max: usize,
+    /// How much of a body is read.
+    read_max: usize,
     allow_link_local: bool,
     follow_redirects: bool,
     shared: Arc<Shared>,
@@ -115,14 +120,19 @@ impl Http {
             url: Url::parse(url),
             redacted_url: url::redacted(url).into_owned(),
             request: request.clone(),
-            timeout: network_timeout(timing),
+            timeout: network_timeout(timing, config),
             user_agent: HeaderValue::from_str(&config.user_agent)
                 .unwrap_or_else(|_| HeaderValue::from_static("Consul Health Check")),
             output_max: config.output_max,
+            read_max: if config.behavior.has(BehaviorChange::Checks) {
+                BODY_BYTES_MAX
+            } else {
+                config.output_max
+            },
             allow_link_local: config.allow_link_local,
             follow_redirects: config.follow_redirects,
             shared: Arc::clone(&config.shared),
-            tls: tls::Client::new(tls),
+            tls: tls::Client::new(tls, config),
         }
     }
 
@@ -238,11 +248,13 @@ impl Http {
             return None;
         }
         let body = &mut page.body;
-        let max = self.output_max;
+        let mut remaining = self.read_max;
         let read = exchange::read_body(response.body_mut(), |chunk| {
-            let remaining = max - body.len();
-            body.extend_from_slice(&chunk[..chunk.len().min(remaining)]);
-            if body.len() < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            let chunk = &chunk[..chunk.len().min(remaining)];
+            remaining -= chunk.len();
+            body.extend_from_slice(chunk);
+            body.drain(..body.len().saturating_sub(self.output_max));
+            if remaining > 0 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         if let Err(error) = read.await {
             // The status has been received, and it decides.

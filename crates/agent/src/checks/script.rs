@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use gocompat::GoDuration;
+use model::{BehaviorChange, BehaviorVersion};
 use tokio::time::sleep;
 
 use super::{Config, Probe, ProbeResult, exit_status, script_timeout};
@@ -26,6 +28,7 @@ pub(super) struct Script {
     arguments: Vec<String>,
     timeout: Duration,
     output_max: usize,
+    behavior: BehaviorVersion,
 }
 
 impl Script {
@@ -41,7 +44,8 @@ impl Script {
                 None => (String::new(), Vec::new()),
             },
         };
-        Self { program, arguments, timeout: script_timeout(timing), output_max: config.output_max }
+        let Config { output_max, behavior, .. } = *config;
+        Self { program, arguments, timeout: script_timeout(timing), output_max, behavior }
     }
 
     async fn run(&self) -> ProbeResult {
@@ -54,6 +58,13 @@ impl Script {
         let (exit, mut text) = group.capture(output, self.output_max, sleep(self.timeout)).await;
         let status = match exit {
             Exit::Code(code) => exit_status(code.map(i64::from)),
+            Exit::Killed if self.behavior.has(BehaviorChange::Checks) => {
+                let gap = if text.is_empty() { "" } else { "\n\n" };
+                let note =
+                    format!("Timed out ({}) running check{gap}", GoDuration::from(self.timeout));
+                text = [note.into_bytes(), text].concat();
+                Status::Critical
+            }
             Exit::Killed => {
                 if text.last().is_some_and(|last| *last != b'\n') {
                     text.push(b'\n');

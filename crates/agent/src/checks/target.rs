@@ -46,8 +46,8 @@ impl Target {
     ) -> Self {
         Self {
             address: address.to_owned(),
-            timeout: network_timeout(timing),
-            tls: tls.map(tls::Client::new),
+            timeout: network_timeout(timing, config),
+            tls: tls.map(|options| tls::Client::new(options, config)),
             shared: Arc::clone(&config.shared),
         }
     }

@@ -1,8 +1,7 @@
 //! TCP checks: open a connection and close it. The status is passing if it succeeds, else critical,
 //! and never warning. With TLS, the handshake must succeed too.
 //!
-//! Both IPv4 and IPv6 addresses are tried. Without a configured timeout it is the interval, at most
-//! 10 s.
+//! Both IPv4 and IPv6 addresses are tried. The default timeout is 10 s.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;

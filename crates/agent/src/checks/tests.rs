@@ -131,16 +131,18 @@ async fn ttl_checks_do_not_probe() {
 #[test]
 fn probe_timeouts() {
     let second = Duration::from_secs(1);
-    for (interval, timeout, probe_timeout, script) in [
-        (30, 0, 10, 30),
-        (5, 0, 5, 30),
-        (0, 0, 1, 30),
-        (30, 20, 20, 20),
-        (30, 30, 10, 30),
-        (5, 6, 5, 6),
+    let legacy = Config { has_legacy_timeouts: true, ..Config::default() };
+    for (interval, timeout, network, legacy_network, script) in [
+        (30, 0, 10, 10, 30),
+        (5, 0, 10, 5, 30),
+        (0, 0, 10, 1, 30),
+        (30, 20, 20, 20, 20),
+        (30, 30, 30, 10, 30),
+        (5, 6, 6, 5, 6),
     ] {
         let timing = Timing { interval: interval * second, timeout: timeout * second };
-        assert_eq!(network_timeout(&timing), probe_timeout * second, "{timing:?}");
+        assert_eq!(network_timeout(&timing, &Config::default()), network * second, "{timing:?}");
+        assert_eq!(network_timeout(&timing, &legacy), legacy_network * second, "{timing:?}");
         assert_eq!(script_timeout(&timing), script * second, "{timing:?}");
     }
 }

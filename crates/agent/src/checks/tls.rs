@@ -10,12 +10,12 @@ use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::ServerName;
-use tls::{ExpectedName, InsecureServerVerifier, ServerVerifier};
+use tls::{ExpectedName, InsecureServerVerifier, ServerVerifier, Tls};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::dial;
+use super::{Config, dial};
 use crate::definition::TlsOptions;
 
 /// The largest certificate file that is read.
@@ -80,23 +80,35 @@ impl TlsConfigs {
 #[derive(Debug)]
 pub(super) struct Client {
     options: TlsOptions,
+    /// See [`Config::agent_tls`].
+    agent: Option<Tls>,
     /// Created when first needed.
     config: OnceLock<Arc<ClientConfig>>,
 }
 
 impl Client {
-    pub(super) fn new(options: &TlsOptions) -> Self {
-        Self { options: options.clone(), config: OnceLock::new() }
+    pub(super) fn new(options: &TlsOptions, config: &Config) -> Self {
+        Self { options: options.clone(), agent: config.agent_tls.clone(), config: OnceLock::new() }
     }
 
     pub(super) fn config(&self, shared: &TlsConfigs) -> Result<Arc<ClientConfig>, TlsError> {
         let skips = self.options.skip_verify;
-        let config = shared.config(if skips {
-            Verification::Disabled
+        // Read for each connection, since a reload may have replaced the files.
+        let (authorities, certificate) =
+            self.agent.as_ref().map(Tls::credentials).unwrap_or_default();
+        let mut config = if let Some(authorities) = authorities.filter(|_| !skips) {
+            let verifier = Arc::new(ServerVerifier::new(authorities, ExpectedName::Dialled));
+            let builder = builder()?.dangerous().with_custom_certificate_verifier(verifier);
+            Arc::new(without_resumption(builder.with_no_client_auth()))
         } else {
-            Verification::SystemRoots
-        })?;
-        Ok(Arc::clone(self.config.get_or_init(|| config)))
+            let trust = if skips { Verification::Disabled } else { Verification::SystemRoots };
+            let config = shared.config(trust)?;
+            Arc::clone(self.config.get_or_init(|| config))
+        };
+        if let Some(certificate) = certificate {
+            Arc::make_mut(&mut config).client_auth_cert_resolver = certificate;
+        }
+        Ok(config)
     }
 
     /// The configured server name.

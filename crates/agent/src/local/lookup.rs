@@ -45,8 +45,9 @@ impl LocalState {
             let denial = permissions.unresolved_error();
             return Err(denial.unwrap_or(Error::PermissionDeniedBecause(reason)));
         }
-        let found = state.services.get(&id.to_lowercase()).map(|it| &it.service);
+        let found = state.services.get(&id.to_lowercase()).filter(|it| state.is_listed(it));
         Ok(found
+            .map(|it| &it.service)
             .filter(|it| permissions.allows(Resource::Service, &it.name, Access::Read))
             .cloned())
     }
@@ -63,8 +64,7 @@ impl LocalState {
     pub fn services_named(&self, name: &Text) -> Result<Vec<Arc<Service>>, Error> {
         self.authorization.require(Resource::Service, name, Access::Read)?;
         let state = self.shared.state();
-        let services = state.services.values().map(|local_service| &local_service.service);
-        Ok(services.filter(|service| service.name == *name).cloned().collect())
+        Ok(state.listed_services().filter(|service| service.name == *name).cloned().collect())
     }
 
     /// Waits until this service is changed or deregistered.

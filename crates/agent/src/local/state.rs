@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Check, NODE_MAINTENANCE, Node, SERVICE_MAINTENANCE, Service, Text};
+use model::{BehaviorVersion, Check, NODE_MAINTENANCE, Node, SERVICE_MAINTENANCE, Service, Text};
 use tokio::time::Instant;
 
 use crate::definition::{CheckKind, Status};
@@ -79,12 +79,15 @@ pub(super) struct State {
     is_persistent: bool,
     /// See [`LocalConfig::is_legacy`].
     is_legacy: bool,
+    behavior: BehaviorVersion,
+    discards_output: bool,
     /// The limit of all checks' outputs, in bytes.
     output_max: usize,
     /// Whether the state has been compared with the catalog since the start.
     pub(super) was_compared: bool,
     /// The agent's own service.
     own_service: Option<Service>,
+    hides_own_service: bool,
     pub(super) services: BTreeMap<Text, LocalService>,
     pub(super) checks: BTreeMap<Text, LocalCheck>,
     /// The checks by service: the keys of both. Checks of the node have an empty service key.
@@ -101,7 +104,7 @@ pub(super) struct State {
     output_deadlines: BTreeSet<(Instant, Text)>,
     /// When critical checks deregister their services.
     reap_deadlines: BTreeSet<(Instant, Text)>,
-    /// Critical checks whose timer has not started. The next registration of a service starts it.
+    /// Critical checks whose timer has not started. As in 0.7, the next registration of a service starts it.
     untimed: BTreeSet<Text>,
     /// The last reported states of TTL checks, as persisted.
     ttl_states: BTreeMap<Text, TtlState>,
@@ -145,6 +148,7 @@ pub(super) struct LocalCheck {
     pub(super) output_max: usize,
     /// Distinguishes reports of its runner from those of earlier ones.
     generation: u64,
+    /// The results in a row. Both begin above every threshold, so that the first result sets the status.
     successes: u32,
     failures: u32,
     /// The last reported output, which is repeated when the TTL expires.
@@ -236,9 +240,12 @@ impl State {
             disables_file_scripts: config.disables_file_scripts,
             is_persistent: config.data_dir.is_some(),
             is_legacy: config.is_legacy,
+            behavior: config.checks.behavior,
+            discards_output: config.checks.discards_output,
             output_max: config.checks.output_max,
             was_compared: false,
             own_service: config.own_service.clone(),
+            hides_own_service: config.hides_own_service,
             services: BTreeMap::new(),
             checks: BTreeMap::new(),
             checks_of: BTreeSet::new(),
@@ -259,10 +266,19 @@ impl State {
         state
     }
 
+    /// Whether clients of the agent see this service.
+    pub(super) fn is_listed(&self, service: &LocalService) -> bool {
+        !self.hides_own_service || service.origin != Origin::Own
+    }
+
+    /// The services that clients of the agent see.
+    pub(super) fn listed_services(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.services.values().filter(|it| self.is_listed(it)).map(|it| &it.service)
+    }
+
     /// The services by id.
     pub(super) fn services(&self) -> BTreeMap<Text, Arc<Service>> {
-        let services = self.services.values().map(|local_service| &local_service.service);
-        services.map(|service| (service.id.clone(), Arc::clone(service))).collect()
+        self.listed_services().map(|service| (service.id.clone(), Arc::clone(service))).collect()
     }
 
     /// The checks by id.
@@ -281,7 +297,7 @@ impl State {
             check_monitors: count(|kind| matches!(kind, CheckKind::Script { .. })),
             check_ttls: count(|kind| matches!(kind, CheckKind::Ttl(_))),
             checks: self.checks.len(),
-            services: self.services.len(),
+            services: self.listed_services().count(),
         }
     }
 
@@ -323,25 +339,18 @@ impl LocalCheck {
 
     /// Counts a result, and returns whether it changes the status.
     ///
-    /// That depends on the number of equal results in a row. A warning always does, and counts
-    /// neither as success nor as failure.
+    /// That depends on the number of successes or failures in a row. A warning is a success.
     fn count_result(&mut self, status: Status) -> bool {
-        match status {
-            Status::Passing => {
-                self.failures = 0;
-                self.successes = self.successes.saturating_add(1);
-                self.successes >= self.success_before_passing || self.check.is_passing()
-            }
-            Status::Warning => {
-                (self.successes, self.failures) = (0, 0);
-                true
+        let (count, other, threshold) = match status {
+            Status::Passing | Status::Warning => {
+                (&mut self.successes, &mut self.failures, self.success_before_passing)
             }
             Status::Critical => {
-                self.successes = 0;
-                self.failures = self.failures.saturating_add(1);
-                self.failures >= self.failures_before_critical || self.check.is_critical()
+                (&mut self.failures, &mut self.successes, self.failures_before_critical)
             }
-        }
+        };
+        (*count, *other) = (count.saturating_add(1), 0);
+        *count >= threshold || self.check.status == status.name()
     }
 }
 

@@ -22,8 +22,8 @@ pub struct LocalConfig {
     pub check_output_max_size: usize,
     /// Whether script checks may be registered over HTTP. Default: it depends on who can reach the API.
     pub enable_script_checks: Option<bool>,
-    /// Whether the scripts of checks in configuration files are run. Default: yes.
-    pub runs_file_scripts: bool,
+    /// Whether the scripts of checks in configuration files are run. Default: it depends on the behaviour version.
+    pub enable_local_script_checks: Option<bool>,
     /// Whether ACLs that deny by default may stand in for `enable_script_checks`. They never do in later releases,
     /// so `acl.enabled` and `enable_local_script_checks` turn this off.
     pub acls_enable_scripts: bool,
@@ -33,6 +33,10 @@ pub struct LocalConfig {
     pub enable_link_local_checks: bool,
     /// Whether HTTP checks follow redirects to other hosts. Default: only to other names and addresses of the same machine.
     pub follow_redirects: bool,
+    /// Whether checks trust the agent's authorities and present its certificate. Default: no.
+    pub enable_agent_tls_for_checks: bool,
+    /// Whether the output of checks is dropped. Default: no.
+    pub discard_check_output: bool,
 }
 
 pub(super) fn read(
@@ -43,7 +47,7 @@ pub(super) fn read(
         services: definitions::services(values.services.get(), warnings)?,
         checks: definitions::checks(values.checks.get())?,
     };
-    let runs_file_scripts = values.enable_local_script_checks.given().unwrap_or(true);
+    let enable_local_script_checks = values.enable_local_script_checks.given();
     Ok(LocalConfig {
         definitions,
         check_output_max_size: values
@@ -53,12 +57,14 @@ pub(super) fn read(
         enable_script_checks: values
             .enable_script_checks
             .given()
-            .or((!runs_file_scripts).then_some(false)),
-        runs_file_scripts,
+            .or(enable_local_script_checks.filter(|is_enabled| !is_enabled)),
+        enable_local_script_checks,
         acls_enable_scripts: !values.acl_enabled.get() && !values.enable_local_script_checks.get(),
         // The original enables this by default, which has been exploited to take over hosts.
         remote_exec: !values.disable_remote_exec.get(),
         enable_link_local_checks: values.enable_link_local_checks.get(),
         follow_redirects: values.follow_redirects.get(),
+        enable_agent_tls_for_checks: values.enable_agent_tls_for_checks.get(),
+        discard_check_output: values.discard_check_output.get(),
     })
 }

@@ -59,7 +59,7 @@ impl Components {
         let Some(node) = interruptible(process, Box::pin(starting)).await.transpose()? else {
             return Ok(None);
         };
-        let (local, state_task) = LocalState::new(local::config(settings, &identity, &tokens));
+        let (local, state_task) = LocalState::new(local::config(settings, &identity, &tokens, tls));
         let mut local_tasks = match LocalTasks::start(settings, &node, &local, state_task).await {
             Ok(local_tasks) => local_tasks,
             Err(error) => {

@@ -7,8 +7,9 @@ use agent::{
     RemoteExecConfig, TokenKind, acl,
 };
 use config::{Listener, Settings};
-use model::{Service, Text, TextMap};
+use model::{BehaviorChange, Service, Text, TextMap};
 use rpc::Cluster;
+use tls::Tls;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
@@ -113,12 +114,21 @@ pub(super) fn registration_error(settings: &Settings, reason: &LocalError) -> Lo
 }
 
 /// Builds the configuration of the local state.
-pub(super) fn config(settings: &Settings, identity: &Identity, tokens: &TokenStore) -> LocalConfig {
+pub(super) fn config(
+    settings: &Settings,
+    identity: &Identity,
+    tokens: &TokenStore,
+    tls: &Tls,
+) -> LocalConfig {
     let tagged = [("lan", identity.address), ("wan", identity.address_wan)];
     let mut checks = agent::checks::Config::new(|name| std::env::var(name).ok());
     checks.allow_link_local = settings.local.enable_link_local_checks;
     checks.output_max = settings.local.check_output_max_size;
     checks.follow_redirects = settings.local.follow_redirects;
+    checks.discards_output = settings.local.discard_check_output;
+    checks.agent_tls = settings.local.enable_agent_tls_for_checks.then(|| tls.clone());
+    checks.has_legacy_timeouts = settings.api.legacy_responses;
+    checks.behavior = settings.behavior;
     LocalConfig {
         node: identity.node.as_str().into(),
         address: identity.address.to_string().into(),
@@ -144,8 +154,9 @@ pub(super) fn config(settings: &Settings, identity: &Identity, tokens: &TokenSto
             meta: model::server_meta(&identity.version),
             ..Service::default()
         }),
+        hides_own_service: settings.behavior.has(BehaviorChange::OwnService),
         api_scripts: api_scripts(settings),
-        disables_file_scripts: !settings.local.runs_file_scripts,
+        disables_file_scripts: !runs_file_scripts(settings),
         checks,
         is_legacy: settings.api.legacy_responses,
         seed: rand::random(),
@@ -188,17 +199,27 @@ pub(super) fn node_meta(settings: &Settings) -> TextMap {
     pairs.map(|(name, value)| (name.as_str().into(), value.as_str().into())).collect()
 }
 
+/// Decides whether the scripts of checks in configuration files are run.
+fn runs_file_scripts(settings: &Settings) -> bool {
+    let local = &settings.local;
+    local.enable_local_script_checks.unwrap_or(
+        local.enable_script_checks == Some(true)
+            || !settings.behavior.has(BehaviorChange::ScriptChecks),
+    )
+}
+
 /// Decides whether HTTP clients may register script checks.
 ///
-/// That amounts to shell access. Unless the operator has decided, it is allowed only if all listeners are local or
-/// ACLs deny by default.
+/// That amounts to shell access. Unless the operator has decided, it is allowed only with the behaviour of 0.7, and
+/// only if all listeners are local or ACLs deny by default.
 fn api_scripts(settings: &Settings) -> ApiScripts {
     let is_local = |listener: &Listener| match listener {
         Listener::Tcp(address) => is_loopback(address),
         Listener::Unix(_) => true,
     };
     let mut listeners = settings.network.http.iter().chain(&settings.network.https);
-    let enabled = settings.local.enable_script_checks;
+    let is_opt_in = settings.behavior.has(BehaviorChange::ScriptChecks);
+    let enabled = settings.local.enable_script_checks.or(is_opt_in.then_some(false));
     if enabled.unwrap_or_else(|| listeners.all(is_local)) {
         ApiScripts::Allowed
     } else if enabled.is_none()
@@ -236,6 +257,24 @@ mod tests {
         );
         let other = unknown("web");
         assert_eq!(registration_error(&settings, &other), other);
+    }
+
+    #[test]
+    fn scripts_are_opt_in_with_1_22() {
+        for (keys, expected) in [
+            ("", (ApiScripts::Refused, false)),
+            (r#","enable_local_script_checks": true"#, (ApiScripts::Refused, true)),
+            (r#","enable_script_checks": true"#, (ApiScripts::Allowed, true)),
+            (
+                r#","enable_script_checks": true, "enable_local_script_checks": false"#,
+                (ApiScripts::Allowed, false),
+            ),
+        ] {
+            let text = format!(r#"{{"behavior_version": "1.22"{keys}}}"#);
+            let host = Host { name: "host".to_owned(), ..Host::default() };
+            let settings = validate(&decode(text.as_bytes()).unwrap(), true, &host).unwrap();
+            assert_eq!((api_scripts(&settings), runs_file_scripts(&settings)), expected, "{text}");
+        }
     }
 
     #[test]

@@ -385,6 +385,60 @@ fn acceptor(certificate: CertificateDer<'static>, key: &KeyPair) -> TlsAcceptor 
 }
 
 #[tokio::test]
+async fn with_1_22_the_output_has_the_end_of_a_page() {
+    let target = TestServer::new(page).await;
+    let config = Config { behavior: BehaviorVersion::V1_22, ..Config::default() };
+    for (path, letter) in [("large", "b"), ("flood", "z")] {
+        let url = format!("http://{}/{path}", target.address);
+        let expected = format!("HTTP GET {url}: 200 OK Output: {}", letter.repeat(4096));
+        assert_eq!(
+            run_check(&http(&url, 2 * DEADLINE), &config).await,
+            ProbeResult::passing(expected)
+        );
+    }
+}
+
+#[tokio::test]
+async fn checks_can_use_the_authorities_and_the_certificate_of_the_agent() {
+    let authority = testkit::Authority::new();
+    let files = authority.sign("agent", &["localhost"]);
+    let agent = ::tls::Tls::load(::tls::Config {
+        ca_file: Some(authority.ca_file()),
+        cert_file: Some(files.certificate.clone()),
+        key_file: Some(files.key.clone()),
+        verify_outgoing: true,
+        ..::tls::Config::default()
+    })
+    .unwrap();
+    let verifier = ::tls::ClientVerifier::new(agent.credentials().0.unwrap(), true).unwrap();
+    let chain = wire::pem::certificates(&std::fs::read(&files.certificate).unwrap()).unwrap();
+    let key = wire::pem::private_key(&std::fs::read(&files.key).unwrap()).unwrap();
+    let server = rustls::ServerConfig::builder_with_provider(::tls::provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_client_cert_verifier(Arc::new(verifier))
+        .with_single_cert(chain, key)
+        .unwrap();
+    let target = TestServer::encrypted(TlsAcceptor::from(Arc::new(server)), page).await;
+    for (agent_tls, skip_verify, server_name, expected) in [
+        (Some(&agent), false, "localhost", Status::Passing),
+        (Some(&agent), false, "other", Status::Critical),
+        (Some(&agent), true, "other", Status::Passing),
+        (None, true, "localhost", Status::Critical),
+    ] {
+        let check = CheckKind::Http {
+            url: format!("https://{}/ok", target.address),
+            request: Box::default(),
+            tls: TlsOptions { skip_verify, server_name: server_name.into() },
+            timing: timing(Duration::ZERO),
+        };
+        let config = Config { agent_tls: agent_tls.cloned(), ..Config::default() };
+        let result = run_check(&check, &config).await;
+        assert_eq!(result.status, expected, "{result:?}");
+    }
+}
+
+#[tokio::test]
 async fn certificates_are_verified_unless_skipped() {
     let target = TestServer::encrypted(self_signed(), page).await;
     let config = Config::default();

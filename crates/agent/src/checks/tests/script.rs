@@ -65,6 +65,14 @@ async fn missing_shell_is_critical() {
 }
 
 #[tokio::test]
+async fn with_1_22_a_timeout_has_the_text_of_consul() {
+    let config = Config { behavior: BehaviorVersion::V1_22, ..config() };
+    let result =
+        run_check(&script(list(&["sleep", "600"]), Duration::from_millis(50)), &config).await;
+    assert_eq!(result, ProbeResult::critical("Timed out (50ms) running check"));
+}
+
+#[tokio::test]
 async fn long_output_keeps_its_tail() {
     let flood = "head -c 5000000 /dev/zero | tr '\\0' a; echo end";
     let result = run_check(&script(line(flood), Duration::ZERO), &config()).await;

@@ -4,7 +4,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Check, CheckType, SERF_HEALTH, Text};
+use model::{BehaviorChange, Check, CheckType, SERF_HEALTH, Text};
 use tokio::time::Instant;
 
 use super::validate::{deregister_after, invalid_check_type, too_many, validate_check};
@@ -29,8 +29,20 @@ impl State {
         if definition.kind.is_none() {
             return Err(invalid_check_type());
         }
-        let key = self.put_check(definition, Origin::Api, PreviousResult::Discarded, now)?;
+        let previous = self.previous_result(&definition);
+        let key = self.put_check(definition, Origin::Api, previous, now)?;
         Ok(self.queue.enqueue(Item::Check(key)))
+    }
+
+    /// Decides what happens to the status of a check that a client registers again.
+    fn previous_result(&self, definition: &CheckDefinition) -> PreviousResult {
+        let id = if definition.id.is_empty() { &definition.name } else { &definition.id };
+        let old = self.checks.get(&id.to_lowercase());
+        // Programs for 0.7 may revive an expired TTL check by registering it with a status.
+        let revives = definition.status.is_some()
+            && old.is_some_and(|old| old.ttl().is_some() && old.expires.is_none())
+            && !self.behavior.has(BehaviorChange::Checks);
+        if self.is_legacy || revives { PreviousResult::Discarded } else { PreviousResult::Kept }
     }
 
     /// Deregisters a check. An unknown id is also removed from the catalog.
@@ -95,7 +107,7 @@ impl State {
         now: Instant,
     ) -> Text {
         if origin == Origin::File && self.disables_file_scripts && definition.runs_scripts() {
-            const REASON: &str = "scripts are disabled by enable_local_script_checks = false";
+            const REASON: &str = "scripts are disabled; set enable_local_script_checks = true";
             tracing::warn!("check '{}' is not run: {REASON}", definition.id);
             // Without the check, its service would look healthy. So the check remains, and cannot pass.
             (definition.kind, definition.status) = (None, None);
@@ -106,30 +118,13 @@ impl State {
         }
         let key = definition.id.to_lowercase();
         let old = self.take_check(&key);
+        // The status of a check that was not run is no result.
+        let was_not_run =
+            definition.kind.is_some() && old.as_ref().is_some_and(|it| it.kind.is_none());
+        let previous = if was_not_run { PreviousResult::Discarded } else { previous };
         self.discard_expired_ttl_state(&key, &definition, now);
         let check = Arc::new(self.initial_check(&definition, old.as_ref(), previous));
-        if let Some(old) = &old
-            && old.origin == Origin::Api
-            && self.is_persistent
-            && (origin != Origin::Api || old.check.check_id != check.check_id)
-        {
-            let id = old.check.check_id.clone();
-            self.effects.push(Effect::Persist(FileChange::RemoveCheck(id)));
-        }
-        if let Some(old) = &old
-            && old.check.check_id != check.check_id
-            && self.ttl_states.contains_key(&key)
-        {
-            // The next update writes a file of another name. This one would be restored at a start.
-            let id = old.check.check_id.clone();
-            self.effects.push(Effect::Persist(FileChange::RemoveState(id)));
-        }
-        if origin == Origin::Api && self.is_persistent {
-            self.effects.push(Effect::Persist(FileChange::Check {
-                check: Arc::clone(&check),
-                definition: Box::new(definition.clone()),
-            }));
-        }
+        self.persist_check(&check, &definition, origin, old.as_ref());
         let is_same = old.as_ref().is_some_and(|old| {
             // A definition repeated by a reload is no change.
             origin == Origin::File && old.token == definition.token && old.check == check
@@ -141,7 +136,7 @@ impl State {
             .filter(|old| old.output_max == output_max);
         let (generation, passed, failed) = match unchanged {
             Some(old) => (old.generation, old.successes, old.failures),
-            None => (self.start_check(&key, &definition), 0, 0),
+            None => (self.start_check(&key, &definition), u32::MAX, u32::MAX),
         };
         let is_bound = !check.service_id.is_empty();
         let local_check = LocalCheck {
@@ -173,11 +168,46 @@ impl State {
             check,
         };
         self.index_check(key.clone(), local_check, now);
+        if previous == PreviousResult::Kept && old.is_some_and(|it| it.critical_since.is_some()) {
+            self.start_reap_timer(&key, now);
+        }
         self.removals.remove(&Item::Check(key.clone()));
         if !is_same {
             self.queue.enqueue(Item::Check(key.clone()));
         }
         key
+    }
+
+    /// Writes a check from the API, and removes the files of the one that it replaces.
+    fn persist_check(
+        &mut self,
+        check: &Arc<Check>,
+        definition: &CheckDefinition,
+        origin: Origin,
+        old: Option<&LocalCheck>,
+    ) {
+        if let Some(old) = old
+            && old.origin == Origin::Api
+            && self.is_persistent
+            && (origin != Origin::Api || old.check.check_id != check.check_id)
+        {
+            let id = old.check.check_id.clone();
+            self.effects.push(Effect::Persist(FileChange::RemoveCheck(id)));
+        }
+        if let Some(old) = old
+            && old.check.check_id != check.check_id
+            && self.ttl_states.contains_key(&check.check_id.to_lowercase())
+        {
+            // The next update writes a file of another name. This one would be restored at a start.
+            let id = old.check.check_id.clone();
+            self.effects.push(Effect::Persist(FileChange::RemoveState(id)));
+        }
+        if origin == Origin::Api && self.is_persistent {
+            self.effects.push(Effect::Persist(FileChange::Check {
+                check: Arc::clone(check),
+                definition: Box::new(definition.clone()),
+            }));
+        }
     }
 
     fn output_max_of(&self, definition: &CheckDefinition) -> usize {
@@ -197,7 +227,10 @@ impl State {
         if let Some(due) = local_check.output_due {
             self.output_deadlines.insert((due, key.clone()));
         }
-        if local_check.deregister_after.is_some() && local_check.check.is_critical() {
+        if local_check.deregister_after.is_some()
+            && local_check.check.is_critical()
+            && !self.behavior.has(BehaviorChange::Checks)
+        {
             self.untimed.insert(key.clone());
         }
         let service = local_check.check.service_id.to_lowercase();
@@ -239,6 +272,9 @@ impl State {
         } else if let Some(ttl_state) = ttl_state {
             check.status = Text::from(ttl_state.status.name());
             check.output = ttl_state.output.clone();
+        }
+        if self.discards_output {
+            check.output = Text::default();
         }
         check
     }

@@ -128,7 +128,7 @@ impl State {
         for check in checks {
             let before = self.checks.contains_key(&check.id.to_lowercase());
             let put = self.insert_check(check, origin, PreviousResult::Kept, now);
-            if before {
+            if before && self.untimed.contains(&put) {
                 self.start_reap_timer(&put, now);
             }
             keys.push(put);

@@ -104,6 +104,7 @@ impl State {
         let Some(local_check) = self.checks.get_mut(key) else {
             return;
         };
+        let output = if self.discards_output { Text::default() } else { output };
         let has_new_status = local_check.check.status != status.name();
         let has_new_output = local_check.check.output != output;
         // A check starts critical, so the reason of its first failure comes without a new status.

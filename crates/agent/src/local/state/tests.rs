@@ -232,23 +232,23 @@ fn reregistered_service_keeps_its_check_results() {
 }
 
 #[test]
-fn reregistered_check_has_its_initial_status() {
-    let mut fixture = Fixture::new();
-    fixture.check(tcp("c"));
-    fixture.report("c", Status::Passing);
-    assert_eq!(fixture.status("c"), "passing");
-    fixture.check(tcp("c"));
-    assert_eq!(fixture.status_and_output("c"), critical());
-    let definition = CheckDefinition { status: Some(Status::Warning), ..tcp("c") };
-    fixture.check(definition);
-    assert_eq!(fixture.status("c"), "warning");
+fn reregistered_check_keeps_its_status_and_its_runner() {
+    for (is_legacy, expected, runs) in [(false, "passing", 0), (true, "warning", 1)] {
+        let mut fixture = Fixture::with(&LocalConfig { is_legacy, ..config() });
+        let definition = CheckDefinition { status: Some(Status::Warning), ..tcp("c") };
+        fixture.check(definition.clone());
+        fixture.report("c", Status::Passing);
+        fixture.runs();
+        fixture.check(definition);
+        assert_eq!((&*fixture.status("c"), fixture.runs().len()), (expected, runs));
+    }
 }
 
 #[test]
 fn persisted_ttl_state_is_valid_for_its_ttl() {
     for (keeps, status) in [(true, "passing"), (false, "critical")] {
-        let mut fixture =
-            Fixture::with(&LocalConfig { data_dir: keeps.then(|| "unused".into()), ..config() });
+        let data_dir = keeps.then(|| "unused".into());
+        let mut fixture = Fixture::with(&LocalConfig { data_dir, is_legacy: true, ..config() });
         fixture.check(ttl("c"));
         fixture.update_ttl("c", Status::Passing, "fine");
         fixture.advance(9 * SECOND);
@@ -398,6 +398,7 @@ fn thresholds_require_consecutive_results() {
         ..tcp("c")
     });
     let results = [
+        (Critical, "critical"),
         (Passing, "critical"),
         (Critical, "critical"),
         (Passing, "critical"),
@@ -408,10 +409,10 @@ fn thresholds_require_consecutive_results() {
         (Critical, "passing"),
         (Critical, "passing"),
         (Critical, "critical"),
-        (Warning, "warning"),
-        (Passing, "warning"),
+        (Warning, "critical"),
         (Passing, "passing"),
         (Critical, "passing"),
+        (Warning, "passing"),
         (Warning, "warning"),
         (Critical, "warning"),
     ];
@@ -431,7 +432,7 @@ fn reports_of_earlier_runners_are_ignored() {
     let mut fixture = Fixture::new();
     fixture.check(tcp("c"));
     let before = fixture.state.checks[&Text::from("c")].generation;
-    fixture.check(tcp("c"));
+    fixture.check(script("c"));
     let report = |fixture: &mut Fixture, generation| {
         let now = fixture.now;
         let output = "".into();
@@ -930,6 +931,7 @@ fn a_status_that_was_given_counts_like_a_result() {
     fixture.check(given(Status::Passing));
     let next = restarted(&fixture, Definitions::default(), &[tcp("c")]);
     assert_eq!(next.status("c"), "passing");
+    let mut fixture = Fixture::new();
     fixture.check(given(Status::Critical));
     assert_eq!(fixture.state.results(fixture.now), []);
 }

@@ -2,6 +2,79 @@
 
 use super::*;
 
+fn with_behavior(behavior: BehaviorVersion) -> Fixture {
+    let mut config = config();
+    config.checks.behavior = behavior;
+    Fixture::with(&config)
+}
+
+#[test]
+fn the_first_result_sets_the_status_whatever_the_thresholds() {
+    use Status::{Critical, Passing, Warning};
+    for (initial, result) in [(Critical, Passing), (Critical, Warning), (Passing, Critical)] {
+        let mut fixture = Fixture::new();
+        fixture.check(CheckDefinition {
+            status: Some(initial),
+            success_before_passing: 3,
+            failures_before_warning: 2,
+            failures_before_critical: 3,
+            ..tcp("c")
+        });
+        fixture.report("c", result);
+        assert_eq!(fixture.status("c"), result.name());
+    }
+}
+
+#[test]
+fn only_0_7_revives_an_expired_check_by_its_registration() {
+    for (behavior, expected) in
+        [(BehaviorVersion::V0_7, "passing"), (BehaviorVersion::V1_22, "critical")]
+    {
+        let mut fixture = with_behavior(behavior);
+        let definition = CheckDefinition { status: Some(Status::Passing), ..ttl("c") };
+        fixture.check(definition.clone());
+        fixture.advance(11 * SECOND);
+        fixture.check(definition);
+        assert_eq!(fixture.status("c"), expected);
+    }
+}
+
+#[test]
+fn with_1_22_only_a_result_starts_the_time_until_deregistration() {
+    let mut fixture = with_behavior(BehaviorVersion::V1_22);
+    let definition = CheckDefinition { deregister_after: 60 * SECOND, ..of("a", tcp("c")) };
+    fixture.service("a", vec![definition.clone()]);
+    fixture.service("a", vec![definition.clone()]);
+    fixture.service("b", Vec::new());
+    fixture.advance(600 * SECOND);
+    fixture.report("c", Status::Critical);
+    fixture.advance(59 * SECOND);
+    fixture.check(definition);
+    fixture.advance(59 * SECOND);
+    assert_eq!(fixture.ids(), ["a", "b", "c"]);
+    fixture.advance(31 * SECOND);
+    assert_eq!(fixture.ids(), ["b"]);
+}
+
+#[test]
+fn discarded_output_causes_no_update() {
+    let mut config = config();
+    config.checks.discards_output = true;
+    let mut fixture = Fixture::with(&config);
+    fixture.check(ttl("c"));
+    fixture.drain_queue();
+    fixture.update_ttl("c", Status::Critical, "down");
+    assert_eq!((fixture.status_and_output("c"), fixture.drain_queue().len()), (critical(), 0));
+}
+
+#[test]
+fn a_hidden_own_service_is_still_synced() {
+    let own_service = Some(service("consul", Vec::new()).service);
+    let state = State::new(&LocalConfig { own_service, hides_own_service: true, ..config() });
+    assert_eq!((state.services().len(), state.counts().services), (0, 0));
+    assert!(state.queue.contains(&Item::Service("consul".into())));
+}
+
 #[test]
 fn failures_warn_before_they_are_critical() {
     let mut fixture = Fixture::new();
