@@ -283,10 +283,11 @@ fn plan(subject: &CatalogMember, view: &View) -> Option<Command> {
         }
         State::Alive => {
             // The original matches the service by id only. The server's own agent keeps the port
-            // current.
-            let has_service = row
-                .as_ref()
-                .is_some_and(|row| row.services.iter().any(|service| service.id == CONSUL));
+            // current. A row from a snapshot of HashiCorp's Consul is replaced here, because agents
+            // need no permission for the service there.
+            let has_service = row.iter().flat_map(|row| &row.services).any(|service| {
+                service.id == CONSUL && !service.meta.iter().any(|(key, _)| *key == "raft_version")
+            });
             if has_address
                 && health.is_some_and(|check| check.is_passing())
                 && (has_service || subject.server_port.is_none())
@@ -544,6 +545,25 @@ mod tests {
             };
             command.into_iter().for_each(|command| self.write(command));
             word
+        }
+    }
+
+    #[test]
+    fn the_service_of_a_server_of_hashicorp_is_replaced() {
+        let mut catalog = Catalog::new();
+        let at = "10.0.0.1:8301";
+        catalog.reconcile_member("a", at, Status::Alive, SERVER_TAGS);
+        let node = Node { name: "a".into(), address: "10.0.0.1".into(), ..Node::default() };
+        let meta = [("raft_version".into(), "3".into())].into();
+        let service =
+            Some(Service { id: CONSUL.into(), name: CONSUL.into(), meta, ..Service::default() });
+        catalog.write(Command::Register(Box::new(Registration {
+            node,
+            service,
+            ..Default::default()
+        })));
+        for expected in ["passing server", "nothing"] {
+            assert_eq!(catalog.reconcile_member("a", at, Status::Alive, SERVER_TAGS), expected);
         }
     }
 
