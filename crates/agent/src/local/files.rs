@@ -1,4 +1,4 @@
-//! Persists registrations made over the API, in the original's file format.
+//! Persists registrations made over the API, in the file format of Consul.
 //!
 //! | file in the data directory | content | synced |
 //! | --- | --- | --- |
@@ -7,15 +7,14 @@
 //! | `checks/state/<md5 of the id>` | the last status of a TTL check, and when it expires | no |
 //!
 //! A synced file is replaced atomically. The others are overwritten in place, which a crash of this
-//! process does not tear. `results.rs` writes one more file. Unreadable files are moved to
-//! `damaged/` and logged, and the agent starts without them.
+//! process does not tear. `results.rs` writes one more file.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -26,11 +25,15 @@ use platform::file::{Readers, create_parents, replace_in_batch};
 use serde::{Deserialize, Serialize};
 
 use super::results::{self, LastResult};
-use super::state::ITEMS_MAX;
 use crate::definition::{CheckDefinition, CheckKind, ServiceDefinition, Status};
 
+mod check_file;
+mod load;
 mod shape;
 
+pub(super) use check_file::unusable;
+use check_file::{check_json, parse_check};
+pub(super) use load::load;
 use shape::{KindShape, ServiceShape};
 
 /// The largest file that is read. The agent writes no file of this size.
@@ -45,6 +48,9 @@ const CHECKS: &str = "checks";
 const STATES: &str = "checks/state";
 const DAMAGED: &str = "damaged";
 
+/// The `Source` of each file. Without it, Consul would apply its settings for configuration files to scripts and tokens.
+const FROM_THE_API: &str = "remote";
+
 /// Why a file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FileError {
@@ -54,12 +60,12 @@ pub(super) enum FileError {
     TooLarge(u64),
     #[error(transparent)]
     Json(#[from] serde_json::Error),
-    #[error("it contains {0:?}, which does not match the file name")]
-    WrongName(Text),
+    #[error("a later file contains {0:?} too")]
+    Superseded(Text),
+    #[error("its {0} is {1:?}, and there is only the default one")]
+    Tenancy(&'static str, String),
     #[error("its Kind is {0:?}, and there is no service mesh")]
     Mesh(String),
-    #[error("incomplete check definition")]
-    IncompleteCheck,
     #[error("invalid status {0:?}")]
     Status(String),
 }
@@ -120,6 +126,8 @@ pub(super) struct PersistedState {
     pub(super) defined_checks: Vec<(Text, Vec<Text>)>,
     /// Checks. One without a kind has a fixed status.
     pub(super) checks: Vec<CheckDefinition>,
+    /// By check id, why a check can't be run.
+    pub(super) reasons: BTreeMap<Text, Text>,
     /// The states of TTL checks, including expired ones.
     pub(super) states: Vec<PersistedCheckState>,
     /// The latest results of other checks, from a clean shutdown.
@@ -172,6 +180,10 @@ impl Batch {
             FileChange::RemoveCheck(id) => (CHECKS, id, None, true),
             FileChange::RemoveState(id) => (STATES, id, None, false),
         };
+        self.insert(directory, id, bytes, is_synced);
+    }
+
+    fn insert(&mut self, directory: &str, id: &Text, bytes: Option<Vec<u8>>, is_synced: bool) {
         let relative_path = Path::new(directory).join(file_name(id));
         self.0.insert(relative_path, FileContent { bytes, is_synced });
     }
@@ -267,83 +279,6 @@ pub(super) fn create(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Reads all persisted registrations.
-///
-/// Unreadable files are logged, and moved aside where possible.
-pub(super) fn load(data_dir: &Path) -> PersistedState {
-    load_at(data_dir, unix_now())
-}
-
-fn load_at(data_dir: &Path, now: u64) -> PersistedState {
-    let services = load_directory(data_dir, SERVICES, parse_service).into_iter();
-    let (defined_checks, services) =
-        services.map(|(it, checks)| ((it.service.id.clone(), checks), it)).unzip();
-    PersistedState {
-        services,
-        defined_checks,
-        checks: load_directory(data_dir, CHECKS, parse_check),
-        states: load_directory(data_dir, STATES, |bytes| parse_state(bytes, now)),
-        results: results::read(data_dir),
-    }
-}
-
-/// Reads the files of a directory, sorted by name.
-fn load_directory<T>(
-    data_dir: &Path,
-    directory: &str,
-    read: impl Fn(&[u8]) -> Result<(Text, T), FileError>,
-) -> Vec<T> {
-    let path = data_dir.join(directory);
-    let names = match file_names(&path) {
-        Ok(names) => names,
-        Err(error) => {
-            tracing::error!("cannot read {}: {error}", path.display());
-            return Vec::new();
-        }
-    };
-    let mut found = Vec::new();
-    for name in names {
-        let file = path.join(&name);
-        let outcome = read_limited(&file, FILE_BYTES_MAX).and_then(|bytes| read(&bytes));
-        let problem = match outcome {
-            // A copy under another name would return after the original file is removed.
-            Ok((id, _)) if file_name(&id) != name => FileError::WrongName(id),
-            Ok((_, value)) => {
-                found.push(value);
-                continue;
-            }
-            Err(problem) => problem,
-        };
-        quarantine(data_dir, directory, &name, &problem);
-    }
-    found
-}
-
-/// Returns the sorted names of the files that this program has written.
-fn file_names(path: &Path) -> io::Result<Vec<String>> {
-    let entries = match fs::read_dir(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?,
-    };
-    let mut names = Vec::new();
-    for entry in entries {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            continue;
-        }
-        let name = entry.file_name().to_string_lossy().into_owned();
-        let is_ours = name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
-        if is_ours && names.len() < ITEMS_MAX {
-            names.push(name);
-        } else {
-            // For example a temporary file left by a crash.
-            tracing::warn!("ignoring unknown file {}", entry.path().display());
-        }
-    }
-    names.sort_unstable();
-    Ok(names)
-}
-
 /// Reads a file of at most `max` bytes.
 pub(super) fn read_limited(path: &Path, max: u64) -> Result<Vec<u8>, FileError> {
     let mut bytes = Vec::new();
@@ -354,32 +289,7 @@ pub(super) fn read_limited(path: &Path, max: u64) -> Result<Vec<u8>, FileError> 
     Ok(bytes)
 }
 
-/// Moves an unreadable file to `damaged/` for inspection.
-fn quarantine(data_dir: &Path, directory: &str, name: &str, problem: &FileError) {
-    let from = data_dir.join(directory).join(name);
-    let quarantine = data_dir.join(DAMAGED);
-    let to = quarantine.join(format!("{}-{name}", directory.replace('/', "-")));
-    let moved = DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(&quarantine)
-        .and_then(|()| fs::rename(&from, &to));
-    match moved {
-        Ok(()) => {
-            tracing::error!(
-                "cannot read {}: {problem}; moved it to {}",
-                from.display(),
-                to.display()
-            )
-        }
-        Err(error) => tracing::error!(
-            "cannot read {}: {problem}; cannot move it to damaged/: {error}",
-            from.display()
-        ),
-    }
-}
-
-/// The file name for an id, as in the original.
+/// The file name for an id, as in the original. All later releases of Consul accept it.
 fn file_name(id: &Text) -> String {
     md5(id.as_bytes())
 }
@@ -387,12 +297,16 @@ fn file_name(id: &Text) -> String {
 /// A digest of a check's definition, to detect changes. It does not reveal the text, which may
 /// contain secrets.
 pub(super) fn digest(kind: &CheckKind) -> String {
-    md5(&json(&KindShape::from(kind)))
+    md5(&json(&KindShape::for_digest(kind)))
 }
 
 pub(super) fn md5(bytes: &[u8]) -> String {
-    let mut digits = String::with_capacity(32);
-    for byte in Md5::digest(bytes) {
+    hex(&Md5::digest(bytes))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    let mut digits = String::with_capacity(2 * bytes.len());
+    for byte in bytes {
         let _ = write!(digits, "{byte:02x}");
     }
     digits
@@ -411,45 +325,11 @@ struct ServiceFile<'a> {
     #[serde(default, borrow)]
     token: Cow<'a, str>,
     service: ServiceShape,
+    #[serde(skip_deserializing)]
+    source: Cow<'a, str>,
     /// Releases before 0.4.0 ignore it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     defined_checks: Vec<String>,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct CheckFile<'a> {
-    #[serde(borrow)]
-    check: CheckShape<'a>,
-    #[serde(default)]
-    chk_type: Option<KindShape>,
-    #[serde(default, borrow)]
-    token: Cow<'a, str>,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct CheckShape<'a> {
-    #[serde(default, borrow)]
-    node: Cow<'a, str>,
-    #[serde(rename = "CheckID", borrow)]
-    check_id: Cow<'a, str>,
-    #[serde(default, borrow)]
-    name: Cow<'a, str>,
-    #[serde(default, borrow)]
-    status: Cow<'a, str>,
-    #[serde(default, borrow)]
-    notes: Cow<'a, str>,
-    #[serde(default, borrow)]
-    output: Cow<'a, str>,
-    #[serde(rename = "ServiceID", default, borrow)]
-    service_id: Cow<'a, str>,
-    #[serde(default, borrow)]
-    service_name: Cow<'a, str>,
-    #[serde(default)]
-    create_index: u64,
-    #[serde(default)]
-    modify_index: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -479,6 +359,7 @@ pub(super) fn service_json(service: &Service, token: &Text, defined_checks: &[Te
         defined_checks: defined_checks.iter().map(Text::to_string).collect(),
         token: token.to_str_lossy(),
         service: ServiceShape { fields: service.into(), kind: String::new() },
+        source: FROM_THE_API.into(),
     })
 }
 
@@ -495,42 +376,6 @@ fn parse_service(bytes: &[u8]) -> Result<(Text, (ServiceDefinition, Vec<Text>)),
     let id = service.id.clone();
     let definition = ServiceDefinition { service, checks: Vec::new(), token: text(&file.token) };
     Ok((id, (definition, file.defined_checks.into_iter().map(Text::from).collect())))
-}
-
-fn check_json(check: &Check, definition: &CheckDefinition) -> Vec<u8> {
-    json(&CheckFile {
-        check: CheckShape {
-            node: check.node.to_str_lossy(),
-            check_id: check.check_id.to_str_lossy(),
-            name: check.name.to_str_lossy(),
-            status: check.status.to_str_lossy(),
-            notes: check.notes.to_str_lossy(),
-            output: check.output.to_str_lossy(),
-            service_id: check.service_id.to_str_lossy(),
-            service_name: check.service_name.to_str_lossy(),
-            create_index: 0,
-            modify_index: 0,
-        },
-        chk_type: KindShape::of(definition),
-        token: definition.token.to_str_lossy(),
-    })
-}
-
-fn parse_check(bytes: &[u8]) -> Result<(Text, CheckDefinition), FileError> {
-    let file: CheckFile<'_> = serde_json::from_slice(bytes)?;
-    let id = text(&file.check.check_id);
-    let mut definition = CheckDefinition {
-        id: id.clone(),
-        name: text(&file.check.name),
-        notes: text(&file.check.notes),
-        service_id: text(&file.check.service_id),
-        token: text(&file.token),
-        ..CheckDefinition::default()
-    };
-    if let Some(shape) = file.chk_type {
-        definition = shape.complete(definition).ok_or(FileError::IncompleteCheck)?;
-    }
-    Ok((id, definition))
 }
 
 fn state_json(id: &Text, status: Status, output: &Text, expires: u64) -> Vec<u8> {
@@ -563,17 +408,13 @@ pub(crate) fn fuzz(bytes: &[u8]) {
         let written = service_json(&read.0.service, &read.0.token, &read.1);
         assert_eq!(parse_service(&written).ok(), Some((id, read)));
     }
-    if let Ok((id, read)) = parse_check(bytes) {
-        let check = Check {
-            check_id: id.clone(),
-            name: read.name.clone(),
-            notes: read.notes.clone(),
-            service_id: read.service_id.clone(),
-            ..Check::default()
-        };
-        let written = check_json(&check, &read);
-        assert_eq!(parse_check(&written).ok(), Some((id, read)));
+    if let Ok((_, read)) = parse_check(bytes)
+        && let Some(written) = read.rewritten
+    {
+        let again = parse_check(&written).ok().map(|(_, it)| (it.definition.id, it.reason));
+        assert_eq!(again, Some((read.definition.id, read.reason)));
     }
+    check_file::salvage(bytes, "CheckID");
     results::fuzz(bytes);
     let now = 1_480_000_000;
     if let Ok((id, read)) = parse_state(bytes, now) {

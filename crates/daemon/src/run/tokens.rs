@@ -139,7 +139,11 @@ fn read(path: &Path) -> anyhow::Result<Tokens> {
 /// Replaces the file atomically and durably.
 fn write(dir: &Path, tokens: &Tokens) -> io::Result<()> {
     let set = tokens.iter().filter(|(_, token)| !token.is_empty());
-    let by_name: BTreeMap<_, _> = set.map(|(kind, token)| (kind.as_str(), token)).collect();
+    let mut by_name: BTreeMap<_, _> = set.map(|(kind, token)| (kind.as_str(), token)).collect();
+    if let Some(token) = by_name.get(TokenKind::AgentRecovery.as_str()).copied() {
+        // Consul before 1.11 knows only this name.
+        by_name.insert("agent_master", token);
+    }
     replace(&dir.join(FILE), &serde_json::to_vec(&by_name)?, Readers::Owner)
 }
 
@@ -178,6 +182,8 @@ mod tests {
         fs::write(dir.path().join(FILE), r#"{"agent_master":"m"}"#).unwrap();
         open().set(TokenKind::Default, "b".into()).await.unwrap();
         assert_eq!(dir.path().join(FILE).metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        let file = fs::read_to_string(dir.path().join(FILE)).unwrap();
+        assert_eq!(file, r#"{"agent_master":"m","agent_recovery":"m","default":"b"}"#);
         let mut store = open();
         store.reconfigure(&config("c", true));
         assert_eq!(in_effect(&store), "b,b,m,,b,b");

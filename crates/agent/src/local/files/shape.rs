@@ -8,23 +8,25 @@ use std::fmt;
 
 use gocompat::GoDuration;
 use model::{ServiceAddress, Text, Weights};
+use serde::de::value::MapDeserializer;
 use serde::de::{self, IgnoredAny, MapAccess, Visitor};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::Value;
 
 use crate::definition::{
     CheckDefinition, CheckFields, CheckKind, CommonFields, Field, KindFields, Script,
-    ServiceFields, Slot,
+    ServiceFields, Slot, unsupported_field_error,
 };
 
 /// The TTL of the kinds that releases before 0.2.0 lack. After a downgrade such a check is an expired
 /// TTL check. Without it the file would be invalid, and the service healthy for lack of a check.
-const EXPIRED_TTL: GoDuration = GoDuration(-1);
+pub(super) const EXPIRED_TTL: GoDuration = GoDuration(-1);
 
 /// The fields of a service in the original.
 const SERVICE_ORDER: &[&str] = &["ID", "Service", "Tags", "Address", "Port", "EnableTagOverride"];
 
-/// The fields of a check in the original, and [`ARGS`].
+/// The fields of a check in the original, and [`ARGS`]. Only digests have the first one.
 const CHECK_ORDER: &[&str] = &[
     "Script",
     ARGS,
@@ -44,6 +46,12 @@ const CHECK_ORDER: &[&str] = &[
 /// The one later field that stands among those of the original.
 const ARGS: &str = "Args";
 
+/// The name of [`ARGS`] in the files of Consul.
+const SCRIPT_ARGS: &str = "ScriptArgs";
+
+/// The arguments that pass the next one to the shell of the environment, as a script that is a command line is run.
+const WITH_SHELL: [&str; 3] = ["/bin/sh", "-c", r#"exec "${SHELL:-/bin/sh}" -c "$0""#];
+
 /// The fields that are read from the file's `Check`. Their copies in `ChkType` are skipped, whatever their type.
 const OF_THE_CHECK: &[&str] = &["ID", "CheckID", "Name", "ServiceID"];
 
@@ -56,35 +64,90 @@ pub(super) struct ServiceShape {
 }
 
 /// The field `ChkType` in the file of a check.
-#[derive(Default)]
-pub(super) struct KindShape(CheckFields);
-
-impl From<&CheckKind> for KindShape {
-    fn from(kind: &CheckKind) -> Self {
-        let mut fields = KindFields::from(kind.clone());
-        if !kind.is_in_original() {
-            fields.ttl = EXPIRED_TTL;
-        }
-        Self(CheckFields { common: CommonFields::default(), kind: fields })
-    }
+pub(super) struct KindShape {
+    fields: CheckFields,
+    is_for_digest: bool,
 }
 
 impl KindShape {
-    /// Converts a definition; `None` for a check with a fixed status.
-    pub(super) fn of(definition: &CheckDefinition) -> Option<Self> {
-        let Self(fields) = Self::from(definition.kind.as_ref()?);
-        // The field `Check` has these.
-        let (id, name, service_id) = Default::default();
-        let common = CommonFields { id, name, service_id, ..definition.into() };
-        Some(Self(CheckFields { common, ..fields }))
+    /// Converts a kind as earlier releases stored it, so that their results remain valid.
+    pub(super) fn for_digest(kind: &CheckKind) -> Self {
+        let mut fields = CheckFields { kind: kind.clone().into(), ..CheckFields::default() };
+        if !kind.is_in_original() {
+            fields.kind.ttl = EXPIRED_TTL;
+        }
+        Self { fields, is_for_digest: true }
     }
 
-    /// Completes a definition that has its ids, name, notes and token; `None` if the kind is incomplete.
-    pub(super) fn complete(self, definition: CheckDefinition) -> Option<CheckDefinition> {
-        let CheckDefinition { id, name, notes, service_id, token, .. } = definition;
+    /// Converts a definition into one that Consul considers valid; `None` for a check with a fixed status.
+    pub(super) fn of(definition: &CheckDefinition) -> Option<Self> {
+        let check_kind = definition.kind.as_ref()?;
+        let mut kind = Self::for_digest(check_kind).fields.kind;
+        let period = if matches!(check_kind, CheckKind::Ttl(_)) {
+            &mut kind.ttl
+        } else {
+            &mut kind.interval
+        };
+        period.0 = period.0.abs();
+        if let Some(Script::Shell(line)) = kind.script.take() {
+            let shell = shell_arguments(&kind).into_iter().map(str::to_owned);
+            kind.args = Some(shell.chain([line]).collect());
+        }
+        // The field `Check` has these.
+        let (id, name, service_id) = Default::default();
+        let mut common = CommonFields { id, name, service_id, ..definition.into() };
+        if common.failures_before_warning >= common.failures_before_critical {
+            // It has no effect, and Consul before 1.11 doesn't know it.
+            common.failures_before_warning = 0;
+        }
+        Some(Self { fields: CheckFields { common, kind }, is_for_digest: false })
+    }
+
+    /// Completes a definition that has its ids, name, notes and token.
+    ///
+    /// # Errors
+    /// Why the check can't be run. The text quotes no value, since that may be secret.
+    pub(super) fn complete(
+        chk_type: Value,
+        definition: &CheckDefinition,
+    ) -> Result<CheckDefinition, String> {
+        let Value::Object(stored) = chk_type else { return Err("ChkType is no object".into()) };
+        if stored.get("OSService").and_then(Value::as_str).is_some_and(|it| !it.is_empty()) {
+            return Err(unsupported_field_error("OSService"));
+        }
+        let mut fields = CheckFields::default();
+        let is_own = |name: &str| !OF_THE_CHECK.contains(&name);
+        for (name, value) in stored.into_iter().filter(|(name, it)| is_own(name) && !it.is_null()) {
+            let key = if name == SCRIPT_ARGS { ARGS } else { &name };
+            let mut map = MapDeserializer::<_, serde_json::Error>::new([(key, value)].into_iter());
+            let read = map
+                .next_key::<IgnoredAny>()
+                .and_then(|_| read_value(&mut map, key, fields.slots()));
+            read.map_err(|_| format!("{name} has an invalid value"))?;
+        }
+        let kind = &mut fields.kind;
+        if let Some((line, shell)) = kind.args.as_ref().and_then(|args| args.split_last())
+            && *shell == shell_arguments(kind)
+        {
+            (kind.script, kind.args) = (Some(Script::Shell(line.clone())), None);
+        }
+        if !kind.http.is_empty() || !kind.tcp.is_empty() {
+            // Consul accepts several targets, and prefers these.
+            (kind.grpc, kind.h2ping, kind.udp) = Default::default();
+        }
+        let CheckDefinition { id, name, notes, service_id, token, .. } = definition.clone();
         let check =
-            CheckDefinition { id, name, notes, service_id, ..self.0.into_definition(token) };
-        check.kind.is_some().then_some(check)
+            CheckDefinition { id, name, notes, service_id, ..fields.into_definition(token) };
+        if check.kind.is_some() { Ok(check) } else { Err("it has no known type".into()) }
+    }
+}
+
+/// The arguments before the command line of a script, for programs that run only lists.
+fn shell_arguments(kind: &KindFields) -> Vec<&str> {
+    if kind.docker_container_id.is_empty() || kind.shell.is_empty() {
+        WITH_SHELL.to_vec()
+    } else {
+        vec![&kind.shell, "-c"]
     }
 }
 
@@ -101,7 +164,11 @@ impl Serialize for ServiceShape {
 impl Serialize for KindShape {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         let mut map = out.serialize_map(None)?;
-        write_fields(&mut map, self.0.clone().slots(), CHECK_ORDER)?;
+        let order = &CHECK_ORDER[usize::from(!self.is_for_digest)..];
+        write_fields(&mut map, self.fields.clone().slots(), order)?;
+        if let Some(args) = self.fields.kind.args.as_ref().filter(|_| !self.is_for_digest) {
+            map.serialize_entry(SCRIPT_ARGS, args)?;
+        }
         map.end()
     }
 }
@@ -176,29 +243,6 @@ impl<'de> Visitor<'de> for ServiceShape {
     }
 }
 
-impl<'de> Deserialize<'de> for KindShape {
-    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
-        input.deserialize_map(Self::default())
-    }
-}
-
-impl<'de> Visitor<'de> for KindShape {
-    type Value = Self;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("struct KindShape")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
-        while let Some(name) = map.next_key::<String>()? {
-            let own =
-                self.0.slots().filter(|(field, _)| !OF_THE_CHECK.contains(&field.stored_name));
-            read_value(&mut map, &name, own)?;
-        }
-        Ok(self)
-    }
-}
-
 /// Reads the next value into the field with this name, or skips it.
 fn read_value<'a, 'de, A: MapAccess<'de>>(
     map: &mut A,
@@ -213,10 +257,16 @@ fn read_value<'a, 'de, A: MapAccess<'de>>(
         Slot::Script(script) => *script = Some(Script::Shell(map.next_value()?)),
         Slot::Flag(flag) => *flag = map.next_value()?,
         Slot::OptionalFlag(flag) => *flag = map.next_value()?,
-        Slot::Count(count) => *count = map.next_value()?,
+        // Consul stores negative counts, which act like zero.
+        Slot::Count(count) => {
+            *count = map.next_value::<i64>()?.max(0).try_into().unwrap_or(u32::MAX)
+        }
         Slot::Integer(number) | Slot::Duration(GoDuration(number)) => *number = map.next_value()?,
         Slot::List(list) => *list = map.next_value()?,
-        Slot::Header(header) => *header = nullable(map)?,
+        Slot::Header(header) => {
+            let pairs: BTreeMap<String, Option<Vec<String>>> = nullable(map)?;
+            *header = pairs.into_iter().map(|(name, it)| (name, it.unwrap_or_default())).collect();
+        }
         Slot::Meta(meta) => {
             let pairs: BTreeMap<String, String> = nullable(map)?;
             *meta = pairs.into_iter().map(|(key, it)| (Text::from(key), Text::from(it))).collect();

@@ -3,6 +3,8 @@ use std::fs;
 use super::*;
 use crate::definition::{Alias, HttpRequest, Script, Timing, TlsOptions};
 
+mod exchange;
+
 fn written(batch: Batch) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     batch.write(dir.path()).unwrap();
@@ -75,7 +77,7 @@ fn kinds() -> Vec<CheckKind> {
 }
 
 #[test]
-fn file_format_matches_the_original() {
+fn file_format_is_that_of_consul() {
     let mut batch = Batch::default();
     batch.add(&FileChange::Service {
         service: Arc::new(service("web")),
@@ -94,11 +96,11 @@ fn file_format_matches_the_original() {
     let read = |name: &str| fs::read_to_string(dir.path().join(name)).unwrap();
     assert_eq!(
         read("services/2567a5ec9705eb7ac2c984033e06189d"),
-        r#"{"Token":"secret","Service":{"ID":"web","Service":"web","Tags":["a","b"],"Address":"10.0.0.9","Port":80,"EnableTagOverride":true,"CreateIndex":0,"ModifyIndex":0}}"#
+        r#"{"Token":"secret","Service":{"ID":"web","Service":"web","Tags":["a","b"],"Address":"10.0.0.9","Port":80,"EnableTagOverride":true,"CreateIndex":0,"ModifyIndex":0},"Source":"remote"}"#
     );
     assert_eq!(
         read(&format!("checks/{}", file_name(&"service:web".into()))),
-        r#"{"Check":{"Node":"n1","CheckID":"service:web","Name":"a name","Status":"critical","Notes":"a note","Output":"an output","ServiceID":"web","ServiceName":"web","CreateIndex":0,"ModifyIndex":0},"ChkType":{"Script":"","HTTP":"","TCP":"","Interval":0,"DockerContainerID":"","Shell":"","TLSSkipVerify":false,"Timeout":0,"TTL":10000000000,"DeregisterCriticalServiceAfter":90000000000,"Status":"","Notes":"a note"},"Token":"secret"}"#
+        r#"{"Check":{"Node":"n1","CheckID":"service:web","Name":"a name","Status":"critical","Notes":"a note","Output":"","ServiceID":"web","ServiceName":"web","Type":"ttl"},"ChkType":{"HTTP":"","TCP":"","Interval":0,"DockerContainerID":"","Shell":"","TLSSkipVerify":false,"Timeout":0,"TTL":10000000000,"DeregisterCriticalServiceAfter":90000000000,"Status":"","Notes":"a note"},"Token":"secret","Source":"remote"}"#
     );
     let state = state_json(&"c".into(), Status::Warning, &"hm".into(), 1_479_000_000);
     assert_eq!(
@@ -169,17 +171,6 @@ fn persisted_state_round_trips() {
 }
 
 #[test]
-fn check_with_a_negative_interval_round_trips() {
-    let timing = Timing { interval: Duration::ZERO, timeout: Duration::ZERO };
-    let address = "localhost:22".to_owned();
-    for kind in [CheckKind::Ttl(Duration::ZERO), CheckKind::Tcp { address, tls: None, timing }] {
-        let definition = definition("c", Some(kind));
-        let file = check_json(&check("c"), &definition);
-        assert_eq!(parse_check(&file).ok(), Some(("c".into(), definition)));
-    }
-}
-
-#[test]
 fn ttl_state_is_valid_until_it_expires() {
     let state = state_json(&"c".into(), Status::Warning, &"hm".into(), 100);
     let left = |now| {
@@ -227,7 +218,6 @@ fn damaged_files_are_moved_aside() {
     fs::create_dir_all(at("checks/state")).unwrap();
     let name = |id: &str| file_name(&id.into());
     let good = fs::read(at("services").join(name("good"))).unwrap();
-    fs::write(at("services").join(name("a copy")), &good).unwrap();
     fs::write(at("services").join(name("torn")), &good[..good.len() / 2]).unwrap();
     fs::write(at("services/notes"), "not ours").unwrap();
     fs::write(at("services").join(name("x")).with_extension("tmp"), "left").unwrap();
@@ -239,17 +229,15 @@ fn damaged_files_are_moved_aside() {
 
     let persisted = load(dir.path());
     assert_eq!(persisted.services.len(), 1);
-    assert_eq!((persisted.checks.len(), persisted.states.len()), (0, 0));
+    assert_eq!((persisted.reasons.len(), persisted.states.len()), (2, 0));
     let mut quarantine: Vec<String> = fs::read_dir(at(DAMAGED))
         .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect();
     quarantine.sort();
     let mut expected = [
-        format!("services-{}", name("a copy")),
         format!("services-{}", name("torn")),
         format!("checks-{}", name("empty")),
-        format!("checks-{}", name("odd")),
         format!("checks-state-{}", name("s")),
     ];
     expected.sort();
@@ -289,7 +277,7 @@ fn documented_examples_match() {
     let (_, (service, _)) = parse_service(example("service").as_bytes()).unwrap();
     let again = service_json(&service.service, &service.token, &[]);
     assert_eq!(String::from_utf8(again).unwrap(), example("service"));
-    let (_, definition) = parse_check(example("check").as_bytes()).unwrap();
+    let definition = parse_check(example("check").as_bytes()).unwrap().1.definition;
     let of_web = Check {
         name: "Service 'web' check".into(),
         notes: "".into(),
@@ -350,7 +338,7 @@ fn later_fields_round_trip_and_later_kinds_expire_in_older_releases() {
         let mut expected = definition("c", Some(kind));
         (expected.failures_before_warning, expected.output_max_size) = (1, 9);
         let bytes = check_json(&check("c"), &expected);
-        assert_eq!(parse_check(&bytes).unwrap().1, expected);
+        assert_eq!(parse_check(&bytes).unwrap().1.definition, expected);
         let file: serde_json::Value = serde_json::from_slice(&bytes).unwrap();
         assert_eq!(file["ChkType"]["TTL"], ttl);
     }

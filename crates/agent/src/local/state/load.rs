@@ -58,7 +58,8 @@ impl State {
             self.put_defined_check(definition, now)?;
         }
         for definition in persisted.checks {
-            self.restore_check(definition, now);
+            let reason = persisted.reasons.get(&definition.id).cloned();
+            self.restore_check(definition, reason, now);
         }
         for id in ids {
             let key = id.to_lowercase();
@@ -70,6 +71,8 @@ impl State {
         for result in persisted.results {
             self.restore_result(result, now);
         }
+        // If the first comparison fails, updates begin without it. Their tokens may not change the node.
+        self.queue.enqueue(Item::Node);
         // Tags in the catalog are newer than what has just been loaded.
         for local_service in self.services.values_mut() {
             local_service.has_new_tags = false;
@@ -236,7 +239,13 @@ impl State {
         self.effects.extend(new);
     }
 
-    fn restore_check(&mut self, mut definition: CheckDefinition, now: Instant) {
+    /// Registers a persisted check. With a reason why it can't be run, it stays critical.
+    fn restore_check(
+        &mut self,
+        mut definition: CheckDefinition,
+        reason: Option<Text>,
+        now: Instant,
+    ) {
         let id = definition.id.clone();
         let known = self.checks.get(&id.to_lowercase());
         if known.is_some_and(|known| known.origin == Origin::File) {
@@ -252,27 +261,45 @@ impl State {
                 ApiScripts::Authorized => definition.token.is_empty(),
                 ApiScripts::Refused => true,
             };
-        if is_disabled {
-            // Without the check, its service would look healthy. So the check remains, and cannot
-            // pass. Its file remains, too, in case scripts are enabled later.
-            definition.kind = None;
-            definition.deregister_after = Duration::ZERO;
-        }
+        let reason =
+            reason.or_else(|| is_disabled.then(|| LocalError::ScriptsDisabled.to_string().into()));
         let known = self.effects.len();
-        let put = self.put_check(definition, Origin::Api, PreviousResult::Discarded, now);
-        self.drop_file_changes(&id, known);
-        match put {
-            Ok(key) if is_disabled => {
-                tracing::warn!("check '{id}' is not run: {}", LocalError::ScriptsDisabled);
-                let error = Text::from(LocalError::ScriptsDisabled.to_string());
-                self.update(&key, Status::Critical, error, now);
-            }
-            Ok(_) => {}
-            Err(error) => {
-                tracing::warn!("cannot restore check '{id}': {error}");
-                self.effects.push(Effect::Persist(FileChange::RemoveState(id.clone())));
-                self.effects.push(Effect::Persist(FileChange::RemoveCheck(id)));
-            }
+        let mut put = self.put_restored_check(definition.clone(), reason, now);
+        if let Err(error @ LocalError::Refused(_)) = &put {
+            let reason = Some(files::unusable(error));
+            let bare = CheckDefinition { name: id.clone(), notes: Text::default(), ..definition };
+            put = self.put_restored_check(bare, reason, now);
         }
+        self.drop_file_changes(&id, known);
+        if let Err(error) = put {
+            tracing::warn!("cannot restore check '{id}': {error}");
+            self.effects.push(Effect::Persist(FileChange::RemoveState(id.clone())));
+            self.effects.push(Effect::Persist(FileChange::RemoveCheck(id)));
+        }
+    }
+
+    fn put_restored_check(
+        &mut self,
+        mut definition: CheckDefinition,
+        reason: Option<Text>,
+        now: Instant,
+    ) -> Result<Text, LocalError> {
+        let Some(reason) = reason else {
+            return self.put_check(definition, Origin::Api, PreviousResult::Discarded, now);
+        };
+        // Without the check, its service would look healthy. So the check remains, and cannot pass.
+        // Its file remains, too, for other settings or another program.
+        (definition.kind, definition.deregister_after) = (None, Duration::ZERO);
+        if definition.token.is_empty() {
+            // Its own token may be lost, and the status must reach the catalog.
+            let service = self.services.get(&definition.service_id.to_lowercase());
+            definition.token =
+                service.map_or_else(|| self.agent_token.get(), |it| it.token.clone());
+        }
+        let id = definition.id.clone();
+        let key = self.put_check(definition, Origin::Api, PreviousResult::Discarded, now)?;
+        tracing::warn!("check '{id}' is not run: {reason}");
+        self.update(&key, Status::Critical, reason, now);
+        Ok(key)
     }
 }

@@ -790,6 +790,7 @@ fn persisted_state_is_restored() {
     let persisted = PersistedState {
         services: vec![service("file", Vec::new()), service("api", Vec::new())],
         defined_checks: Vec::new(),
+        reasons: BTreeMap::new(),
         checks: vec![
             of("file", ttl("service:file")),
             of("gone", ttl("lost")),

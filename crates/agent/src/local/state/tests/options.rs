@@ -68,11 +68,40 @@ fn discarded_output_causes_no_update() {
 }
 
 #[test]
+fn the_node_is_sent_before_restored_services_without_a_comparison() {
+    let Fixture { mut state, now } = Fixture::new();
+    let persisted =
+        PersistedState { services: vec![service("web", Vec::new())], ..PersistedState::default() };
+    state.load(Definitions::default(), persisted, now).unwrap();
+    let tokens: Vec<_> = std::iter::from_fn(|| state.next_push()).map(|it| it.token).collect();
+    assert_eq!(tokens, ["agent", "of web"]);
+}
+
+#[test]
 fn a_hidden_own_service_is_still_synced() {
     let own_service = Some(service("consul", Vec::new()).service);
     let state = State::new(&LocalConfig { own_service, hides_own_service: true, ..config() });
     assert_eq!((state.services().len(), state.counts().services), (0, 0));
     assert!(state.queue.contains(&Item::Service("consul".into())));
+}
+
+#[test]
+fn a_check_that_cannot_be_restored_is_critical_until_it_is_registered_again() {
+    let large = CheckDefinition { notes: "x".repeat(1 << 20).into(), ..of("web", ttl("large")) };
+    let persisted = PersistedState {
+        services: vec![service("web", Vec::new())],
+        checks: vec![CheckDefinition { kind: None, ..of("web", ttl("c")) }, large],
+        reasons: [("c".into(), "torn".into())].into(),
+        ..PersistedState::default()
+    };
+    let mut fixture = Fixture::new();
+    fixture.state.load(Definitions::default(), persisted, fixture.now).unwrap();
+    assert_eq!(fixture.status_and_output("c"), ("critical".into(), "torn".into()));
+    assert!(fixture.status_and_output("large").1.contains("larger than"));
+    assert_eq!(fixture.state.token_of_check(&"c".into()), "of web");
+    assert_eq!(fixture.file_changes(), []);
+    fixture.check(CheckDefinition { status: Some(Status::Passing), ..of("web", ttl("c")) });
+    assert_eq!(fixture.status_and_output("c"), ("passing".into(), String::new()));
 }
 
 #[test]
