@@ -152,10 +152,10 @@ fn merge(members: &mut Members, name: String, Node { offset, content }: Node) {
 }
 
 fn scalar(word: &[u8]) -> Option<Value> {
-    match gocompat::strconv::parse_int(std::str::from_utf8(word).ok()?) {
-        Ok(integer) => Some(integer.into()),
-        Err(_) => serde_json::from_slice(word).ok(),
-    }
+    let word = std::str::from_utf8(word).ok()?;
+    let integer = gocompat::strconv::parse_int(word).ok().map(Value::from);
+    let float = || serde_json::Number::from_f64(word.parse().ok()?).map(Value::Number);
+    integer.or_else(float).or_else(|| word.parse().ok().map(Value::Bool))
 }
 
 fn utf8(text: &[u8], bytes: Vec<u8>, offset: Offset) -> Result<String, Malformed> {
@@ -181,6 +181,11 @@ mod tests {
             (r#"tls "https" { a = 1 }"#, json!({"tls": {"https": {"a": 1}}})),
             ("a = [1]\r\na = [2]", json!({"a": [1, 2]})),
             ("a = <<-END\n   x\n  y\n  END\n", json!({"a": " x\ny\n"})),
+            ("a = <<END\n  x\n  END", json!({"a": "  x\n  "})),
+            ("a = <<-END\n  x\n\n  END\n", json!({"a": "  x\n\n"})),
+            ("a = [.5, 1., 01.5, 1e3, 010, -0x1f]", json!({"a": [0.5, 1.0, 1.5, 1000.0, 8, -31]})),
+            ("a = [, 1,, [2] [3] 4]", json!({"a": [1, [2], [3], 4]})),
+            (r#"a = "\x41\101\u00e4${b("\n")}$$""#, json!({"a": "AAä${b(\"\\n\")}$$"})),
             (r#"watches { service = "a" } watches {}"#, json!({"watches": [{"service": "a"}, {}]})),
             (
                 "service { a = 1 } service { a = 2 } service { a = 3 }",

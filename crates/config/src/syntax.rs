@@ -74,17 +74,24 @@ impl Parsed {
         let text = wire::text::decode(bytes).map_err(syntax_error)?;
         // A script in a heredoc would fail with CRLF.
         let text = wire::text::with_line_feeds(&text).replace("\r\n", "\n");
+        let as_hcl = |text: &str| {
+            let tree = hcl::parse(text).map_err(syntax_error)?;
+            Ok(Self { root: tree.to_json(), text: text.to_owned(), hcl: Some(tree) })
+        };
         if format == Format::Hcl && !text.trim_start().starts_with('{') {
-            let tree = hcl::parse(&text).map_err(syntax_error)?;
-            return Ok(Self { root: tree.to_json(), text, hcl: Some(tree) });
+            return as_hcl(&text);
         }
         if let Some(excess) = wire::json::excess(&text) {
             return Err(DecodeError::Syntax(excess));
         }
-        let root = read_json(&text)
-            .ok_or(DecodeError::Empty)?
-            .map_err(|error| DecodeError::Syntax(wire::json::describe_error(&text, &error)))?;
-        Ok(Self { root, text, hcl: None })
+        match read_json(&text).ok_or(DecodeError::Empty)? {
+            Ok(root) => Ok(Self { root, text, hcl: None }),
+            // The JSON that HCL includes may have a comma after the last element.
+            Err(error) => (format == Format::Hcl)
+                .then(|| as_hcl(&text).ok())
+                .flatten()
+                .ok_or_else(|| DecodeError::Syntax(wire::json::describe_error(&text, &error))),
+        }
     }
 
     pub(super) fn is_hcl(&self) -> bool {

@@ -293,7 +293,7 @@ impl<'a> Reader<'a> {
                 self.list(depth + 1)
             }
             Some(b'<') => self.heredoc(),
-            Some(byte) if byte.is_ascii_digit() || byte == b'-' => Ok(self.number()),
+            Some(b'0'..=b'9' | b'-' | b'.') => Ok(self.number()),
             _ if self.rest().starts_with(b"true") || self.rest().starts_with(b"false") => {
                 Ok(Value::Bare(self.identifier().to_vec()))
             }
@@ -309,9 +309,14 @@ impl<'a> Reader<'a> {
             if self.take(b']') {
                 return Ok(Value::List(values));
             }
+            // HCL 1 takes any number of commas, and needs none after an inner list.
+            if self.take(b',') {
+                continue;
+            }
+            let needs_comma = self.peek() != Some(b'[');
             values.push(self.value(depth)?);
             self.skip()?;
-            if !self.take(b',') && self.peek() != Some(b']') {
+            if needs_comma && !matches!(self.peek(), Some(b',' | b']')) {
                 return Err(self.unexpected("a comma or the end of the list"));
             }
         }
@@ -339,6 +344,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses a heredoc, up to the line that holds only its delimiter.
+    ///
+    /// That line may be indented. With `<<-` its indentation is removed from all lines; with `<<` it ends the text.
     fn heredoc(&mut self) -> Result<Value, Malformed> {
         let Some(rest) = self.rest().strip_prefix(b"<<") else {
             return Err(self.unexpected("a value"));
@@ -357,12 +364,16 @@ impl<'a> Reader<'a> {
         let mut at = (self.text.len() - rest.len() + header + 1).min(self.text.len());
         for line in self.text[at..].split_inclusive(|byte| *byte == b'\n') {
             let bare = line.trim_ascii_end();
-            let ending = if is_indented { bare.trim_ascii_start() } else { bare };
+            let ending = bare.trim_ascii_start();
             if ending == word {
                 // Leave the newline unconsumed, as after any other value.
                 self.at = at + bare.len();
                 let indent = &bare[..bare.len() - ending.len()];
-                return Ok(Value::Literal(unindent(content, indent)));
+                if is_indented {
+                    return Ok(Value::Literal(unindent(content, indent)));
+                }
+                content.extend_from_slice(indent);
+                return Ok(Value::Literal(content));
             }
             content.extend_from_slice(line);
             at += line.len();
