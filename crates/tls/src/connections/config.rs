@@ -163,12 +163,6 @@ impl Config {
                 "{outgoing_flag} is set on a server without cert_file and key_file: calls to this server would be unencrypted"
             ));
         }
-        if ca && !self.verify_incoming && !https.verify_incoming && !outgoing {
-            return inconsistent(
-                "ca_file is set without verify_incoming or verify_outgoing: it would have no effect, and calls between members would be unencrypted"
-                    .to_owned(),
-            );
-        }
 
         let mut warnings = Vec::new();
         // Together with verify_outgoing it is the recommended setting for all agents.
@@ -178,7 +172,12 @@ impl Config {
                     .to_owned(),
             );
         }
-        if pair && !self.verify_incoming && !outgoing {
+        if ca && !self.verify_incoming && !https.verify_incoming && !outgoing {
+            warnings.push(
+                "ca_file has no effect without verify_incoming or verify_outgoing: calls between members are unencrypted"
+                    .to_owned(),
+            );
+        } else if pair && !self.verify_incoming && !outgoing {
             let accepted = if self.server { ", although TLS is accepted" } else { "" };
             warnings.push(format!(
                 "neither verify_incoming nor verify_outgoing is set: calls between members are unencrypted{accepted}"

@@ -155,15 +155,15 @@ fn incomplete_tls_settings_are_rejected() {
         // An unused CA.
         (
             "a",
-            Err(
-                "ca_file is set without verify_incoming or verify_outgoing: it would have no effect, and calls between members would be unencrypted",
-            ),
+            Ok(&[
+                "ca_file has no effect without verify_incoming or verify_outgoing: calls between members are unencrypted",
+            ]),
         ),
         (
             "ack S",
-            Err(
-                "ca_file is set without verify_incoming or verify_outgoing: it would have no effect, and calls between members would be unencrypted",
-            ),
+            Ok(&[
+                "ca_file has no effect without verify_incoming or verify_outgoing: calls between members are unencrypted",
+            ]),
         ),
         // HTTPS, and the first step of a cluster that moves to TLS.
         (
