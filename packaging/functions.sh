@@ -23,6 +23,17 @@ create_users_and_directories() {
   [ -d /var/backups/consul ] || install -d -m 0750 -o consul-snapshot -g consul-snapshot /var/backups/consul
 }
 
+# For a first installation. Data of an earlier one means that programs may rely on the older behaviour.
+select_current_behavior() {
+  file=/etc/consul.d/00-behavior.hcl
+  if [ ! -e "$file" ] && [ -z "$(ls -A /var/lib/consul)" ] &&
+    ! grep -Rqsi -e behavior_version -e compatible_version /etc/consul.d; then
+    printf '%s\n' '# Follow Consul 1.22 where it differs from 0.7. Later files may override this.' \
+      'behavior_version = "1.22"' >"$file"
+    chmod 0644 "$file"
+  fi
+}
+
 # Nothing is restarted: servers that are upgraded at the same time would lose their quorum.
 print_restart_commands() {
   systemd_runs || return 0

@@ -28,6 +28,9 @@ cp -a "%{_topdir}/usr" "%{buildroot}/"
 %post
 @FUNCTIONS@
 after_install
+if [ "$1" = 1 ]; then
+  select_current_behavior
+fi
 
 %preun
 @FUNCTIONS@

@@ -27,6 +27,7 @@ start_server
 step "deb: upgrade without a restart"
 before=$(agent_pid)
 prints "systemctl restart consul.service" apt-get -y install /test/new.deb
+test ! -e /etc/consul.d/00-behavior.hcl
 test "$(agent_pid)" = "$before"
 rm -r /run/systemd/system/consul.service.d
 systemctl daemon-reload
@@ -62,5 +63,6 @@ prints .snap ls /var/backups/consul
 
 step "deb: install again on the old data"
 prints "Setting up" apt-get -y install /test/new.deb
+test ! -e /etc/consul.d/00-behavior.hcl
 start_server
 prints goodbye consul kv get farewell

@@ -6,6 +6,7 @@ source /test/prelude.sh
 step "rpm: install and start"
 rpm --install --nodeps --force-debian /test/new.rpm
 prints consul rpm --query --conflicts consul-rs
+prints 'behavior_version = "1.22"' cat /etc/consul.d/00-behavior.hcl
 start_server
 check_files /usr
 
