@@ -11,14 +11,16 @@ use gocompat::GoDuration;
 use model::{Service, Text};
 use serde_json::{Map, Value};
 
-use super::document::{self, Document};
+use super::document::{self, Document, unwrapped};
 use super::keys::known;
 use super::location::{Problem, Step};
 use super::unsupported;
 
+mod effect;
 mod keys;
 mod objects;
 
+pub(super) use effect::fields_without_effect;
 pub(super) use keys::{mesh_fields, unknown_keys, unusable_fields};
 
 const SERVICES_KEY: &str = known("services");
@@ -212,8 +214,13 @@ impl<'a> Definition<'a> {
         found.map(|(_, value)| value).filter(|value| !value.is_null())
     }
 
+    /// Returns a member that should be no list.
+    fn single(self, name: &str) -> Option<&'a Value> {
+        self.member(name).map(unwrapped).filter(|value| !value.is_null())
+    }
+
     fn text(self, name: &str) -> Result<&'a str, Problem> {
-        match self.member(name) {
+        match self.single(name) {
             None => Ok(""),
             Some(Value::String(text)) => Ok(text),
             Some(other) => Err(type_error(name, other)),
@@ -221,7 +228,7 @@ impl<'a> Definition<'a> {
     }
 
     fn boolean(self, name: &str) -> Result<bool, Problem> {
-        match self.member(name) {
+        match self.single(name) {
             None => Ok(false),
             Some(Value::Bool(boolean)) => Ok(*boolean),
             Some(other) => Err(type_error(name, other)),
@@ -229,7 +236,7 @@ impl<'a> Definition<'a> {
     }
 
     fn int(self, name: &str) -> Result<i64, Problem> {
-        match self.member(name) {
+        match self.single(name) {
             None => Ok(0),
             Some(value) => integer(value).ok_or_else(|| type_error(name, value)),
         }
@@ -250,7 +257,7 @@ impl<'a> Definition<'a> {
 
     /// Decodes a Go duration string or a number of nanoseconds.
     fn duration(self, name: &str) -> Result<GoDuration, Problem> {
-        match self.member(name) {
+        match self.single(name) {
             None => Ok(GoDuration(0)),
             Some(Value::String(text)) if text.is_empty() => Ok(GoDuration(0)),
             Some(Value::String(text)) => GoDuration::parse(text)
@@ -271,7 +278,7 @@ impl<'a> Definition<'a> {
         let Some(list) = self.member(name) else {
             return Ok(None);
         };
-        let text = |item: &Value| item.as_str().map(str::to_owned);
+        let text = |item: &Value| item.as_str().or(item.is_null().then_some("")).map(str::to_owned);
         let strings: Option<Vec<String>> = self.list(name)?.iter().map(text).collect();
         strings.map(Some).ok_or_else(|| type_error(name, list))
     }

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use gocompat::GoDuration;
+use model::BehaviorVersion;
 use serde_json::{Value, json};
 
-use self::decoder::Decoder;
+use self::decoder::{Accepted, Decoder};
 pub use self::messages::DecodeError;
 use super::key::{Shape, Table};
 use super::keys::{self, KEYS};
@@ -77,11 +78,14 @@ pub(super) fn check(parsed: &Parsed) -> Result<Document, DecodeError> {
     messages::error(&decoder, parsed).map_or_else(|| Ok(decoder.into_document()), Err)
 }
 
-/// Returns the valid keys of a parsed file, and a finding for every key.
-pub(super) fn inspect(parsed: &Parsed) -> Result<(Document, Vec<Finding>), DecodeError> {
-    let decoder = read(parsed)?;
+/// Returns the document of the valid keys of a parsed file, those keys, and a finding for every other key.
+pub(super) fn inspect(
+    parsed: &Parsed,
+) -> Result<(Document, Vec<Accepted>, Vec<Finding>), DecodeError> {
+    let mut decoder = read(parsed)?;
     let findings = messages::findings(&decoder, parsed);
-    Ok((decoder.into_document(), findings))
+    let accepted = std::mem::take(&mut decoder.accepted);
+    Ok((decoder.into_document(), accepted, findings))
 }
 
 fn read(parsed: &Parsed) -> Result<Decoder, DecodeError> {
@@ -164,6 +168,11 @@ impl Document {
         self.values.get(path)
     }
 
+    /// The value of `behavior_version`, if it is set and valid.
+    pub(crate) fn behavior(&self) -> Option<BehaviorVersion> {
+        BehaviorVersion::parse(self.get(const { keys::known("behavior_version") })?.as_str()?)
+    }
+
     /// Every key that has a value, in alphabetical order.
     pub fn entries(&self) -> impl Iterator<Item = (&'static str, &Value)> {
         self.values.iter().map(|(path, value)| (*path, value))
@@ -187,12 +196,20 @@ impl Document {
     }
 }
 
-/// Converts a JSON number to an integer. Accepts `8500.0` and `8.5e3`, as the original does.
+/// Converts a JSON number to an integer. Accepts `8.5e3` and drops a fraction, as the original does.
 pub(super) fn integer(number: &serde_json::Number) -> Option<i64> {
-    number.as_i64().or_else(|| {
-        let float = number.as_f64().filter(|float| float.fract() == 0.0)?;
-        format!("{float:.0}").parse().ok()
-    })
+    number.as_i64().or_else(|| format!("{:.0}", number.as_f64()?.trunc()).parse().ok())
+}
+
+/// Returns the element of a list that has only one, null for an empty list, and any other value as it is.
+///
+/// A current Consul reads every value that should be no list in this way, since HCL turns each block into a list.
+pub(super) fn unwrapped(value: &Value) -> &Value {
+    match value.as_array().map(Vec::as_slice) {
+        Some([]) => &Value::Null,
+        Some([only]) => only,
+        _ => value,
+    }
 }
 
 fn check_duration(text: &str) -> Result<(), InvalidDuration> {
@@ -256,7 +273,7 @@ mod tests {
                 "2 error(s) decoding:\n\n* 'Ports.http' expected type 'int', got unconvertible type 'string' (line 1)\n* 'bootstrap' expected type 'bool', got unconvertible type 'float64' (line 1)",
             ),
             (
-                r#"{"ports": {"http": 1.5}}"#,
+                r#"{"ports": {"http": 1e99}}"#,
                 "1 error(s) decoding:\n\n* 'Ports.http' expected type 'int', got unconvertible type 'float64' (line 1)",
             ),
             (

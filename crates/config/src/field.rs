@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use gocompat::GoDuration;
+use model::BehaviorVersion;
 use serde_json::Value;
 
 use crate::key::Table;
@@ -88,17 +89,23 @@ fn parse_duration(text: &str) -> Option<std::time::Duration> {
 }
 
 impl<T: Copy> Field<T> {
-    pub(crate) fn new<'a>(table: &Table, path: &'static str, layers: &[&'a Document]) -> Self
+    pub(crate) fn new<'a>(
+        table: &Table,
+        path: &'static str,
+        layers: &[&'a Document],
+        behavior: BehaviorVersion,
+    ) -> Self
     where
         T: FromValue<'a>,
     {
-        let default = table.find(path).map(|key| key.default).filter(|text| !text.is_empty());
-        Self {
-            path,
-            given: layers.iter().find_map(|layer| layer.get(path)).and_then(T::from_value),
-            default: default
-                .map(|text| T::from_default(text).expect("a default has its key's type")),
-        }
+        let key = table.find(path).expect("a field has its key");
+        let parse = |text| T::from_default(text).expect("a default has its key's type");
+        let given = match layers.iter().find_map(|layer| layer.get(path)) {
+            Some(value) if key.is_disabled_by(value, behavior) => Some(parse("-1")),
+            value => value.and_then(T::from_value),
+        };
+        let default = Some(key.default_in(behavior)).filter(|text| !text.is_empty());
+        Self { path, given, default: default.map(parse) }
     }
 
     /// Returns the value, or else the declared default, or else the empty value of the type.

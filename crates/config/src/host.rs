@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-use if_addrs::IfAddr;
+use model::{BehaviorChange, BehaviorVersion};
 use nix::net::if_::InterfaceFlags;
+use nix::sys::socket::SockaddrStorage;
 
 use super::template;
 pub use super::template::TemplateError;
@@ -15,14 +16,14 @@ pub use super::template::TemplateError;
 pub struct Host {
     /// The host's name; empty when it has none.
     pub name: String,
-    /// The addresses of the network interfaces, in their order.
+    /// The addresses of the network interfaces, in the order of the interfaces, and for each IPv4 first.
     pub interfaces: Vec<Interface>,
 }
 
 /// One address of one network interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interface {
-    /// The interface's name, such as `eth0`.
+    /// The interface's name, such as `eth0`, or the label of the address, such as `eth0:1`.
     pub name: String,
     /// The address.
     pub address: IpAddr,
@@ -30,8 +31,17 @@ pub struct Interface {
     pub prefix_length: u8,
     /// The interface's flags.
     pub flags: InterfaceFlags,
-    /// Whether the IPv4 default route uses this interface.
-    pub has_default_route: bool,
+    /// The IPv4 default route, if it uses this interface.
+    pub default_route: Option<DefaultRoute>,
+}
+
+/// The kind of a default route.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DefaultRoute {
+    /// It leads to a gateway. Templates prefer only the interface of such a route.
+    Gateway,
+    /// It only names an interface, such as a tunnel.
+    Direct,
 }
 
 /// Why this host has no address for a setting.
@@ -68,51 +78,69 @@ impl Interface {
             address,
             prefix_length: if address.is_ipv4() { 32 } else { 128 },
             flags: InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING,
-            has_default_route: false,
+            default_route: None,
         }
+    }
+
+    /// Returns the interface's name without the label of the address.
+    pub(super) fn device(&self) -> &str {
+        self.name.split_once(':').map_or(&self.name, |(device, _)| device)
     }
 }
 
 impl Host {
     /// Reads the name and the network interfaces of this machine.
     pub fn detect() -> Self {
-        let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
-        let entries = nix::ifaddrs::getifaddrs().into_iter().flatten();
-        let flags: BTreeMap<_, _> =
-            entries.map(|entry| (entry.interface_name, entry.flags)).collect();
         let default = platform::default_interface();
-        let describe = |interface: if_addrs::Interface| Interface {
-            address: interface.ip(),
-            prefix_length: match &interface.addr {
-                IfAddr::V4(address) => address.prefixlen,
-                IfAddr::V6(address) => address.prefixlen,
-            },
-            flags: flags.get(&interface.name).copied().unwrap_or(InterfaceFlags::empty()),
-            has_default_route: default.as_ref() == Some(&interface.name),
-            name: interface.name,
-        };
-        Self {
-            name: rustix::system::uname().nodename().to_string_lossy().into_owned(),
-            interfaces: interfaces.into_iter().map(describe).collect(),
+        let (mut positions, mut interfaces) = (BTreeMap::new(), Vec::new());
+        for entry in nix::ifaddrs::getifaddrs().into_iter().flatten() {
+            // The system lists each interface once before the addresses.
+            let position = positions.len();
+            positions.entry(entry.interface_name.clone()).or_insert(position);
+            let Some(address) = entry.address.as_ref().and_then(ip) else { continue };
+            let mut interface =
+                Interface { flags: entry.flags, ..Interface::new(&entry.interface_name, address) };
+            let mask = entry.netmask.as_ref().and_then(ip);
+            if let Some(length) = mask.and_then(|mask| ipnet::ip_mask_to_prefix(mask).ok()) {
+                interface.prefix_length = length;
+            }
+            interface.default_route = match &default {
+                Some((name, true)) if name == interface.device() => Some(DefaultRoute::Gateway),
+                Some((name, false)) if name == interface.device() => Some(DefaultRoute::Direct),
+                _ => None,
+            };
+            interfaces.push(interface);
         }
+        interfaces.sort_by_key(|it| (positions.get(it.device()).copied(), it.address.is_ipv6()));
+        Self { name: rustix::system::uname().nodename().to_string_lossy().into_owned(), interfaces }
     }
 
-    /// Returns the default advertise address: the only private IPv4 address, or loopback if there
-    /// is none.
+    /// Returns the default advertise address: the only private IPv4 address, or loopback if there is none.
+    ///
+    /// Interfaces with a link precede the others, and the loopback interface comes last.
     ///
     /// # Errors
     /// If there is no candidate, or more than one.
-    pub fn private_ipv4(&self) -> Result<IpAddr, AddressError> {
-        let mut candidates: Vec<Ipv4Addr> =
-            self.ipv4().filter(|ip| is_private(*ip) && !ip.is_loopback()).collect();
-        if candidates.is_empty() {
-            candidates = self.ipv4().filter(Ipv4Addr::is_loopback).collect();
+    pub fn private_ipv4(&self, behavior: BehaviorVersion) -> Result<IpAddr, AddressError> {
+        let up = || self.interfaces.iter().filter(|it| it.flags.contains(InterfaceFlags::IFF_UP));
+        let is_loopback = |it: &Interface| {
+            it.flags.contains(InterfaceFlags::IFF_LOOPBACK) || it.address.is_loopback()
+        };
+        // A current Consul takes the loopback interface only if there is no other.
+        let takes_loopback = !behavior.has(BehaviorChange::Defaults) || up().all(is_loopback);
+        let rank = |it: &&Interface| {
+            let has_link = it.flags.contains(InterfaceFlags::IFF_RUNNING);
+            (it.address.is_loopback(), !has_link, is_loopback(it), is_reserved(it.address))
+        };
+        let candidates = || {
+            up().filter(|it| is_private(it.address) || is_reserved(it.address))
+                .filter(|it| takes_loopback || !is_loopback(it))
+        };
+        let best = candidates().min_by_key(rank).ok_or(AddressError::NoPrivate)?;
+        if candidates().filter(|it| rank(it) == rank(&best)).count() > 1 {
+            return Err(AddressError::SeveralPrivate);
         }
-        match candidates[..] {
-            [] => Err(AddressError::NoPrivate),
-            [only] => Ok(IpAddr::V4(only)),
-            _ => Err(AddressError::SeveralPrivate),
-        }
+        Ok(best.address)
     }
 
     /// Returns the default advertise address for the bind address `[::]`: the only public IPv6
@@ -132,62 +160,49 @@ impl Host {
         }
     }
 
-    /// Expands an address template such as `{{ GetPrivateIP }}` or `{{ GetInterfaceIP "eth0" }}`.
-    /// Other text is returned unchanged.
+    /// Expands the templates in a text, such as `{{ GetPrivateIP }}`, to any number of addresses between spaces.
     ///
     /// # Errors
-    /// If the template is unsupported or does not yield exactly one address.
-    pub fn resolve(&self, text: &str) -> Result<String, AddressError> {
-        let addresses = self.resolve_all(text)?;
-        if addresses != text && addresses.contains(char::is_whitespace) {
-            return Err(AddressError::SeveralMatches(addresses));
-        }
-        Ok(addresses)
-    }
-
-    /// Like [`Self::resolve`], but may yield several addresses, separated by white space.
-    pub(super) fn resolve_all(&self, text: &str) -> Result<String, AddressError> {
+    /// If a template is invalid.
+    pub(super) fn resolve(
+        &self,
+        text: &str,
+        behavior: BehaviorVersion,
+    ) -> Result<String, AddressError> {
         if !text.contains("{{") {
-            return Ok(text.to_owned());
+            return Ok(text.trim().to_owned());
         }
-        match template::expand(text, self).as_deref().map(str::trim) {
-            Ok("") => Err(AddressError::NoMatch(text.to_owned())),
-            Ok(addresses) => Ok(addresses.to_owned()),
-            Err(reason) => Err(AddressError::Template(text.to_owned(), reason.clone())),
-        }
+        let expanded = template::expand(text, self, behavior)
+            .map_err(|reason| AddressError::Template(text.to_owned(), reason))?;
+        // A link-local IPv6 address can't be used without its zone, and every interface has one.
+        let is_usable = |word: &&str| {
+            !word.parse().is_ok_and(|ip: std::net::Ipv6Addr| ip.is_unicast_link_local())
+        };
+        Ok(Vec::from_iter(expanded.split_whitespace().filter(is_usable)).join(" "))
     }
 
     /// Returns the addresses of the interfaces that have a link.
-    pub(super) fn running(&self) -> impl Iterator<Item = IpAddr> {
+    fn running(&self) -> impl Iterator<Item = IpAddr> {
         let running =
             self.interfaces.iter().filter(|it| it.flags.contains(InterfaceFlags::IFF_RUNNING));
         running.map(|interface| interface.address)
     }
-
-    fn ipv4(&self) -> impl Iterator<Item = Ipv4Addr> {
-        self.running().filter_map(|address| match address {
-            IpAddr::V4(ip) => Some(ip),
-            IpAddr::V6(_) => None,
-        })
-    }
 }
 
-/// Whether `ip` is a private IPv4 address other than loopback.
-pub(super) fn is_private_v4(ip: IpAddr) -> bool {
-    matches!(ip, IpAddr::V4(ip) if is_private(ip) && !ip.is_loopback())
-}
-
-pub(super) fn is_public(ip: IpAddr) -> bool {
-    match ip {
-        IpAddr::V4(ip) => !is_private(ip),
-        IpAddr::V6(ip) => is_public_v6(&ip),
-    }
+fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
+    let v4 = address.as_sockaddr_in().map(|it| it.ip().into());
+    v4.or_else(|| address.as_sockaddr_in6().map(|it| it.ip().into()))
 }
 
 /// Whether the original treats `ip` as private: RFC 1918, loopback, link-local or 100.64.0.0/10.
-fn is_private(ip: Ipv4Addr) -> bool {
-    let [a, b, ..] = ip.octets();
-    ip.is_private() || ip.is_loopback() || ip.is_link_local() || (a == 100 && b & 0xc0 == 64)
+fn is_private(ip: IpAddr) -> bool {
+    let is_shared = |ip: Ipv4Addr| matches!(ip.octets(), [100, 64..=127, ..]);
+    matches!(ip, IpAddr::V4(ip) if ip.is_private() || ip.is_loopback() || ip.is_link_local() || is_shared(ip))
+}
+
+/// Whether `ip` is in the two further networks that a current Consul treats as private.
+fn is_reserved(ip: IpAddr) -> bool {
+    matches!(ip, IpAddr::V4(ip) if matches!(ip.octets(), [192, 0, 0 | 2, _]))
 }
 
 fn is_public_v6(ip: &std::net::Ipv6Addr) -> bool {
@@ -232,7 +247,7 @@ mod tests {
         ];
         for (addresses, expected) in cases {
             let found = host(addresses)
-                .private_ipv4()
+                .private_ipv4(BehaviorVersion::V0_7)
                 .map(|ip| ip.to_string())
                 .map_err(|it| it.to_string());
             assert_eq!(found.as_deref().map_err(String::as_str), *expected, "{addresses:?}");
@@ -244,31 +259,20 @@ mod tests {
     }
 
     #[test]
-    fn resolves_address_templates() {
-        let machine = host(&["127.0.0.1", "10.1.2.3", "192.168.0.1", "8.8.8.8"]);
-        let cases = [
-            ("10.0.0.9", Ok("10.0.0.9")),
-            ("{{ GetPrivateIP }}", Ok("10.1.2.3")),
-            ("{{GetPublicIP}}", Ok("8.8.8.8")),
-            ("{{ GetPublicIPs }}", Ok("8.8.8.8")),
-            ("{{ GetInterfaceIP \"eth0\" }}", Ok("127.0.0.1")),
-            (
-                "{{ GetPrivateIPs }}",
-                Err("Multiple addresses found (\"10.1.2.3 192.168.0.1\"), please configure one."),
-            ),
-            (
-                "{{ GetInterfaceIP \"eth9\" }}",
-                Err("No addresses found for {{ GetInterfaceIP \"eth9\" }}, please configure one."),
-            ),
-            ("{{ GetAll }}", Err("address template {{ GetAll }}: 'GetAll' is not supported")),
-        ];
-        for (text, expected) in cases {
-            let resolved = machine.resolve(text);
-            assert_eq!(
-                resolved.map_err(|it| it.to_string()).as_deref().map_err(String::as_str),
-                expected
-            );
-        }
+    fn the_loopback_interface_comes_last() {
+        let mut machine = host(&["10.200.0.1", "8.8.8.8"]);
+        machine.interfaces[0].flags |= InterfaceFlags::IFF_LOOPBACK;
+        assert_eq!(machine.private_ipv4(BehaviorVersion::V0_7), Ok([10, 200, 0, 1].into()));
+        assert_eq!(machine.private_ipv4(BehaviorVersion::V1_22), Err(AddressError::NoPrivate));
+        machine.interfaces.push(Interface::new("eth1", [10, 1, 2, 3].into()));
+        assert_eq!(machine.private_ipv4(BehaviorVersion::V0_7), Ok([10, 1, 2, 3].into()));
+    }
+
+    #[test]
+    fn templates_yield_no_address_that_needs_a_zone() {
+        let machine = host(&["10.1.2.3", "fe80::1", "fd00::1"]);
+        let resolved = machine.resolve(" {{ GetInterfaceIPs `eth0` }}\n", BehaviorVersion::V1_22);
+        assert_eq!(resolved.unwrap(), "10.1.2.3 fd00::1");
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::ops::Deref;
 
+use model::{BehaviorChange, BehaviorVersion};
 use serde_json::Value;
 
 use crate::reload::Reload;
@@ -15,7 +16,8 @@ use crate::reload::Reload;
 /// field "path.if.it.differs": Shape = "default" => reload, option, option(argument);
 /// ```
 ///
-/// The options are methods of [`Key`]. The list in brackets has the keys that need no field, such as aliases.
+/// The options are methods of [`Key`]; `since_1_22(change, "default")` declares the default of that behaviour version.
+/// The list in brackets has the keys that need no field, such as aliases.
 macro_rules! declare {
     (@path $field:ident) => { stringify!($field) };
     (@path $field:ident $path:literal) => { $path };
@@ -61,8 +63,9 @@ macro_rules! declare {
         impl<'a> $values<'a> {
             /// Fills each field from the first of `layers` that has its key.
             $visibility fn new(layers: &[&'a $crate::Document]) -> Self {
+                let behavior = layers.iter().find_map(|layer| layer.behavior()).unwrap_or_default();
                 Self {$($(
-                    $field: $crate::Field::new(&$table, declare!(@path $field $($path)?), layers),
+                    $field: $crate::Field::new(&$table, declare!(@path $field $($path)?), layers, behavior),
                 )*)*}
             }
         }
@@ -125,6 +128,12 @@ pub struct Key {
     pub effect: Effect,
     /// The default, written as the value of a flag; empty if there is none or it depends on other keys.
     pub default: &'static str,
+    /// The default that replaces it in the behaviour versions that have this change.
+    pub later_default: Option<(BehaviorChange, &'static str)>,
+    /// Whether zero means what a negative number does, with [`BehaviorChange::Defaults`]. Otherwise it means the default.
+    pub(crate) zero_disables: bool,
+    /// Whether a number is accepted in place of its text.
+    pub(crate) takes_number: bool,
     /// What the key does.
     pub text: &'static str,
     /// What the manual adds to a text that is also the help of a flag.
@@ -159,6 +168,9 @@ impl Key {
             shape,
             effect,
             default: "",
+            later_default: None,
+            zero_disables: false,
+            takes_number: false,
             text: text.trim_ascii_start(),
             note: "",
             section: "",
@@ -184,6 +196,29 @@ impl Key {
 
     pub(crate) const fn with_default(self, default: &'static str) -> Self {
         Self { default, ..self }
+    }
+
+    pub(crate) const fn since_1_22(self, change: BehaviorChange, default: &'static str) -> Self {
+        Self { later_default: Some((change, default)), ..self }
+    }
+
+    /// Returns the default in a behaviour version.
+    pub fn default_in(&self, behavior: BehaviorVersion) -> &'static str {
+        let later = self.later_default.filter(|(change, _)| behavior.has(*change));
+        later.map_or(self.default, |(_, default)| default)
+    }
+
+    pub(crate) const fn zero_disables(self) -> Self {
+        Self { zero_disables: true, ..self }
+    }
+
+    /// Whether this value is a zero that disables something, instead of meaning the default.
+    pub(crate) fn is_disabled_by(&self, value: &Value, behavior: BehaviorVersion) -> bool {
+        self.zero_disables && behavior.has(BehaviorChange::Defaults) && value.as_i64() == Some(0)
+    }
+
+    pub(crate) const fn or_number(self) -> Self {
+        Self { takes_number: true, ..self }
     }
 
     pub(crate) const fn in_section(self, section: &'static str) -> Self {

@@ -2,6 +2,7 @@
 //!
 //! `UPDATE_DOCS=1 cargo test -p config reference` writes the texts into `docs/reference/configuration.md`.
 
+use model::BehaviorChange::Defaults;
 use serde_json::Value;
 
 use crate::COMPATIBLE_VERSION;
@@ -15,7 +16,7 @@ use crate::reload::Live::{
 use crate::reload::Reload::{self, Like, Live, Restart};
 use crate::reload::restart;
 use crate::settings::{dns_group_differs, https_policy_differs};
-use crate::unsupported::{is_enabled, is_false, is_not_default, is_set, is_true};
+use crate::unsupported::{is_enabled, is_not_default, is_set, is_true};
 
 declare! {
     /// The keys of the agent.
@@ -54,7 +55,7 @@ declare! {
         /// release
         compatible_version: Text = COMPATIBLE_VERSION => restart!(api.compatible_version);
         /// `0.7` or `1.22`: the release of Consul to follow where [they differ](behavior.md)
-        behavior_version: Text = "0.7" => restart!(behavior);
+        behavior_version: Text = "0.7" => restart!(behavior), or_number;
         /// see [autopilot](../guides/cluster.md#autopilot)
         autopilot_cleanup_dead_servers "autopilot.cleanup_dead_servers": Bool => AUTOPILOT, replaces;
         /// see [autopilot](../guides/cluster.md#autopilot)
@@ -147,16 +148,16 @@ declare! {
         /// their mode in octal, such as `0600`
         unix_sockets_mode "unix_sockets.mode": Text => UNIX_SOCKETS;
         /// port of DNS; a negative number disables it
-        ports_dns "ports.dns": Int = "8600" => restart!(network.ports.dns);
+        ports_dns "ports.dns": Int = "8600" => restart!(network.ports.dns), zero_disables;
         /// port of HTTP; a negative number disables it
-        ports_http "ports.http": Int = "8500" => restart!(network.ports.http);
+        ports_http "ports.http": Int = "8500" => restart!(network.ports.http), zero_disables;
         /// port of HTTPS; a negative number disables it; without `cert_file` and `key_file` HTTPS isn't served, with a
         /// warning
         ports_https "ports.https": Int = "-1" => restart!(network.ports.https);
         /// port of gossip in the datacenter
         ports_serf_lan "ports.serf_lan": Int = "8301" => restart!(network.ports.serf_lan);
         /// port of gossip between datacenters, servers only; a negative number disables the WAN pool
-        ports_serf_wan "ports.serf_wan": Int = "8302" => restart!(network.ports.serf_wan);
+        ports_serf_wan "ports.serf_wan": Int = "8302" => restart!(network.ports.serf_wan), zero_disables;
         /// port of calls between members
         ports_server "ports.server": Int = "8300" => restart!(network.ports.server);
         /// return the WAN addresses of nodes in other datacenters
@@ -182,9 +183,10 @@ declare! {
         /// networks that may write; other clients and unix sockets get 403, also where a `GET` would write; default all
         http_config_allow_write_http_from "http_config.allow_write_http_from": List
             => restart!(api.limits.restrictions.allow_write_from);
-        /// connections from one address; further ones get 429, or with HTTPS are closed; default no limit
+        /// connections from one address; further ones get 429, or with HTTPS are closed; a negative number is no limit
         limits_http_max_conns_per_client "limits.http_max_conns_per_client": Int
-            => restart!(api.limits.client_connections_max);
+            => restart!(api.limits.client_connections_max; unless "behavior_version"),
+                since_1_22(Defaults, "200"), zero_disables;
         /// bytes of a value that is written through this agent, at most 2 MiB
         limits_kv_max_value_size "limits.kv_max_value_size": Int = "524288" => restart!(api.limits.value_bytes_max);
         /// bytes of a transaction's body, at most 4 MiB; by default its values together count as one value
@@ -234,7 +236,8 @@ declare! {
         /// token for this agent's own endpoints that works without a server
         acl_agent_master_token: Text => Live(AclTokens), secret;
         /// enforce rules for nodes, sessions and agents
-        acl_enforce_version_8: Bool = "false" => restart!(acl.server.enforce_version_8), replaces;
+        acl_enforce_version_8: Bool = "false"
+            => restart!(acl.server.enforce_version_8), replaces, since_1_22(Defaults, "true");
         /// enable access control, with `acl_enforce_version_8`; `acl_datacenter` enables it regardless
         acl_enabled "acl.enabled": Bool => Like("acl_datacenter"), replaces;
         /// with `acl.enabled`, the datacenter that manages tokens; default: `acl_datacenter`, else `datacenter`
@@ -268,11 +271,14 @@ declare! {
         alias("acl_enable_key_list_policy", Bool, "acl.enable_key_list_policy"),
         ignored("acl.enable_token_replication", "tokens are replicated whenever a replication token is set"),
         ignored("acl.disabled_ttl", "built in"),
+        ignored("acl_disabled_ttl", "built in"),
+        refused("acl.msp_disable_bootstrap", is_true, "bootstrap ACLs, or set acl.tokens.initial_management"),
         refused("acl.tokens.managed_service_provider", is_set, "create a token with a policy"),
     ]
 
     "Joining" {
-        /// agents to join at the start; the agent exits if none responds
+        /// agents to join at the start; the agent exits if none responds. With `behavior_version` 1.22 they are added to
+        /// `retry_join` instead
         start_join: List => restart!(gossip.lan.start_join);
         /// servers whose WAN pool to join at the start; if none responds, the server logs an error and retries like
         /// `retry_join_wan`. Client agents ignore it
@@ -289,7 +295,7 @@ declare! {
         retry_interval_wan: Duration = "30s" => restart!(gossip.wan.retry.interval);
         /// number of retries before the agent exits; default 0, unlimited
         retry_max: Int => restart!(gossip.lan.retry.retries_max);
-        /// validated like `retry_max`, but a WAN join is retried until it succeeds
+        /// causes a warning: a WAN join is retried until it succeeds
         retry_max_wan: Int => restart!(gossip.wan.retry.retries_max);
         /// default: this instance's region, else `AWS_REGION` or the profile's
         retry_join_ec2_region "retry_join_ec2.region": Text => DISCOVERY;
@@ -317,7 +323,7 @@ declare! {
         retry_join_gce_credentials_file "retry_join_gce.credentials_file": Text => DISCOVERY;
         /// join the cluster again after a restart, even if the agent had left
         rejoin_after_leave: Bool = "false" => restart!(gossip.rejoin_after_leave);
-        /// how long a failed member is remembered; at least `8h`
+        /// how long a failed member is remembered; less than `8h` causes a warning
         reconnect_timeout: Duration = "72h" => restart!(gossip.lan.reconnect_timeout);
         /// like `reconnect_timeout`, for the WAN pool
         reconnect_timeout_wan: Duration = "72h" => restart!(gossip.wan.reconnect_timeout);
@@ -336,19 +342,22 @@ declare! {
         /// factor for the repetitions of a broadcast
         gossip_lan_retransmit_mult "gossip_lan.retransmit_mult": Int = "4" => GOSSIP_LAN;
         /// factor for the time until a suspect member counts as failed
-        gossip_lan_suspicion_mult "gossip_lan.suspicion_mult": Int = "5" => GOSSIP_LAN;
+        gossip_lan_suspicion_mult "gossip_lan.suspicion_mult": Int = "5" => GOSSIP_LAN, since_1_22(Defaults, "4");
         /// the same for the WAN pool
-        gossip_wan_gossip_interval "gossip_wan.gossip_interval": Duration = "250ms" => GOSSIP_WAN;
+        gossip_wan_gossip_interval "gossip_wan.gossip_interval": Duration = "250ms"
+            => GOSSIP_WAN, since_1_22(Defaults, "500ms");
         /// the same for the WAN pool
-        gossip_wan_gossip_nodes "gossip_wan.gossip_nodes": Int = "4" => GOSSIP_WAN;
+        gossip_wan_gossip_nodes "gossip_wan.gossip_nodes": Int = "4" => GOSSIP_WAN, since_1_22(Defaults, "3");
         /// the same for the WAN pool
-        gossip_wan_probe_interval "gossip_wan.probe_interval": Duration = "1.5s" => GOSSIP_WAN;
+        gossip_wan_probe_interval "gossip_wan.probe_interval": Duration = "1.5s"
+            => GOSSIP_WAN, since_1_22(Defaults, "5s");
         /// the same for the WAN pool
-        gossip_wan_probe_timeout "gossip_wan.probe_timeout": Duration = "750ms" => GOSSIP_WAN;
+        gossip_wan_probe_timeout "gossip_wan.probe_timeout": Duration = "750ms"
+            => GOSSIP_WAN, since_1_22(Defaults, "3s");
         /// the same for the WAN pool
         gossip_wan_retransmit_mult "gossip_wan.retransmit_mult": Int = "4" => GOSSIP_WAN;
         /// the same for the WAN pool
-        gossip_wan_suspicion_mult "gossip_wan.suspicion_mult": Int = "3" => GOSSIP_WAN;
+        gossip_wan_suspicion_mult "gossip_wan.suspicion_mult": Int = "3" => GOSSIP_WAN, since_1_22(Defaults, "6");
     }
 
     "TLS" {
@@ -421,15 +430,19 @@ declare! {
         /// `verify_incoming` for HTTPS
         tls_https_verify_incoming "tls.https.verify_incoming": Bool => HTTPS, replaces;
     } [
-        refused("tls.defaults.tls_cipher_suites", is_set, "cipher suites are not configurable"),
-        refused("tls.internal_rpc.tls_cipher_suites", is_set, "cipher suites are not configurable"),
+        ignored("tls.defaults.tls_cipher_suites", CIPHERS),
+        ignored("tls.defaults.use_auto_cert", "there is no gRPC"),
+        ignored("tls.internal_rpc.tls_cipher_suites", CIPHERS),
+        ignored("tls.internal_rpc.use_auto_cert", "there is no gRPC"),
         ignored("tls.https.verify_outgoing", "the agent calls no other agent over HTTPS"),
-        refused("tls.https.tls_cipher_suites", is_set, "cipher suites are not configurable"),
+        ignored("tls.https.verify_server_hostname", "the agent calls no other agent over HTTPS"),
+        ignored("tls.https.tls_cipher_suites", CIPHERS),
+        ignored("tls.https.use_auto_cert", "there is no gRPC"),
         ignored("tls.grpc", "there is no gRPC"),
     ]
 
     "DNS" {
-        /// name servers for other domains, in this order: `ip` or `ip:port`
+        /// name servers for other domains, in this order: `ip` or `ip:port`; a host name is looked up when the file is read
         recursors: List => restart!(dns.recursors);
         /// let any server answer from its own state
         dns_config_allow_stale "dns_config.allow_stale": Bool = "true" => DNS_CONFIG, replaces;
@@ -568,8 +581,6 @@ declare! {
         refused("audit", is_enabled, "requests are not audited"),
         refused("auto_config", is_enabled, "use local configuration files"),
         refused("auto_encrypt", is_set, "give each agent its certificate with ca_file, cert_file and key_file"),
-        refused("encrypt_verify_incoming", is_false, GOSSIP),
-        refused("encrypt_verify_outgoing", is_false, GOSSIP),
         refused("non_voting_server", is_true, "every server votes"),
         refused("partition", is_not_default, "there is only the default partition"),
         refused("read_replica", is_true, "every server votes"),
@@ -577,7 +588,6 @@ declare! {
         refused("segments", is_set, "there are no network segments"),
         refused("serf_lan_allowed_cidrs", is_set, "restrict gossip with a firewall and a gossip key"),
         refused("serf_wan_allowed_cidrs", is_set, "restrict gossip with a firewall and a gossip key"),
-        refused("tls_cipher_suites", is_set, "cipher suites are not configurable"),
         ignored("addresses.grpc", "there is no gRPC"),
         ignored("addresses.grpc_tls", "there is no gRPC"),
         ignored("advertise_reconnect_timeout", "see `reconnect_timeout`"),
@@ -590,6 +600,7 @@ declare! {
         ignored("config_entries", NO_MESH),
         ignored("connect", NO_MESH),
         ignored("default_intention_policy", NO_MESH),
+        ignored("disable_kv_key_validation", "a key may have any characters"),
         ignored("disable_host_node_id", "ids don't depend on the machine"),
         ignored("disable_http_unprintable_char_filter", ""),
         ignored("dns_config.cache_max_age", "agents don't cache responses"),
@@ -598,7 +609,14 @@ declare! {
         ignored("dns_config.use_cache", "agents don't cache responses"),
         ignored("enable_acl_replication", "see `acl_replication_token`"),
         ignored("enable_central_service_config", NO_MESH),
+        ignored("enable_xds_load_balancing", NO_MESH),
+        ignored("encrypt_verify_incoming", GOSSIP),
+        ignored("encrypt_verify_outgoing", GOSSIP),
         ignored("experiments", ""),
+        ignored("http_config.idle_timeout", "this [limit](limits.md) is not configurable"),
+        ignored("http_config.read_header_timeout", "this [limit](limits.md) is not configurable"),
+        ignored("http_config.read_timeout", "this [limit](limits.md) is not configurable"),
+        ignored("http_config.write_timeout", "this [limit](limits.md) is not configurable"),
         ignored("http_config.max_header_bytes", "the limit is fixed"),
         ignored("http_config.use_cache", "agents don't cache responses"),
         ignored("license_path", "no licence is needed"),
@@ -611,6 +629,7 @@ declare! {
         ignored("limits.rpc_rate", "writes have [budgets](../concepts/overload.md#budgets) for the whole datacenter; reads have no rate limit"),
         ignored("locality", ""),
         ignored("peering", "there is no peering"),
+        ignored("performance.enable_xds_load_balancing", NO_MESH),
         ignored("performance.grpc_keepalive_interval", "there is no gRPC"),
         ignored("performance.grpc_keepalive_timeout", "there is no gRPC"),
         ignored("performance.leave_drain_time", "built in"),
@@ -634,12 +653,14 @@ declare! {
         ignored("raft_trailing_logs", "built in"),
         ignored("reporting", "there are no usage reports"),
         ignored("rpc", "built in"),
+        ignored("telemetry.certificate", "`consul doctor` reports certificates that expire"),
         ignored("server_rejoin_age_max", "a server may return after any time"),
         ignored("telemetry.disable_compat_1.9", ""),
         ignored("telemetry.disable_per_tenancy_usage_metrics", ""),
         ignored("telemetry.enable_host_metrics", ""),
         ignored("telemetry.prometheus_retention_time", "`/v1/agent/metrics?format=prometheus` is always available"),
         ignored("telemetry.retry_failed_connection", "built in"),
+        ignored("tls_cipher_suites", CIPHERS),
         ignored("tls_prefer_server_cipher_suites", ""),
         ignored("ui_config.content_path", ""),
         ignored("ui_config.dashboard_url_templates", ""),
@@ -651,6 +672,26 @@ declare! {
         ignored("use_streaming_backend", "built in"),
         ignored("xds", NO_MESH),
     ]
+
+    "Internal keys of later releases" {} [
+        ignored("ae_interval", INTERNAL),
+        ignored("build_date", INTERNAL),
+        ignored("check_deregister_interval_min", INTERNAL),
+        ignored("check_reap_interval", INTERNAL),
+        ignored("consul", INTERNAL),
+        ignored("license_poll_base_time", "no licence is needed"),
+        ignored("license_poll_max_time", "no licence is needed"),
+        ignored("license_update_base_time", "no licence is needed"),
+        ignored("license_update_max_time", "no licence is needed"),
+        ignored("revision", INTERNAL),
+        ignored("segment_limit", "there are no network segments"),
+        ignored("segment_name_limit", "there are no network segments"),
+        ignored("sync_coordinate_interval_min", INTERNAL),
+        ignored("sync_coordinate_rate_target", INTERNAL),
+        ignored("version", "see `compatible_version`"),
+        ignored("version_metadata", "see `compatible_version`"),
+        ignored("version_prerelease", "see `compatible_version`"),
+    ]
 }
 
 // Keys that a reload compares and reports together.
@@ -658,8 +699,8 @@ const AUTOPILOT: Reload = restart!("autopilot": server.autopilot, server.replace
 const DISCOVERY: Reload = restart!("retry_join_ec2 or retry_join_gce": gossip.discovery);
 const DNS_CONFIG: Reload =
     Restart { name: Some("dns_config"), differs: dns_group_differs, unless: &[] };
-const GOSSIP_LAN: Reload = restart!("gossip_lan": gossip.lan.timing);
-const GOSSIP_WAN: Reload = restart!("gossip_wan": gossip.wan.timing);
+const GOSSIP_LAN: Reload = restart!("gossip_lan": gossip.lan.timing; unless "behavior_version");
+const GOSSIP_WAN: Reload = restart!("gossip_wan": gossip.wan.timing; unless "behavior_version");
 const HTTPS: Reload = Restart {
     name: Some("tls.https"),
     differs: https_policy_differs,
@@ -672,8 +713,11 @@ const SYSLOG: Reload = restart!("enable_syslog or syslog_facility": process.sysl
 const TELEMETRY: Reload = restart!("telemetry": telemetry);
 const UNIX_SOCKETS: Reload = restart!("unix_sockets": network.unix_sockets);
 
+const CIPHERS: &str =
+    "only suites with forward secrecy and AES-GCM or ChaCha20-Poly1305 are offered";
 const GONE: &str = "the service is gone";
 const GOSSIP: &str = "with a key, gossip is always encrypted and verified";
+const INTERNAL: &str = "built in, as in a current Consul";
 const NO_MESH: &str = "there is no service mesh";
 
 const fn alias(path: &'static str, shape: Shape, into: &'static str) -> Key {

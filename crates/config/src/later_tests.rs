@@ -65,10 +65,7 @@ fn errors_name_key_line_and_nearest_key() {
             "service { name = \"a\"\n port = \"80\" }\nservice { name = \"b\" }",
             "(services[0].port in -hcl, line 2)",
         ),
-        (
-            r#"tls { https { tls_cipher_suites = "x" } }"#,
-            "cipher suites are not configurable (line 1)",
-        ),
+        (r#"serf_lan_allowed_cidrs = ["10.0.0.0/8"]"#, "with a firewall and a gossip key (line 1)"),
         (
             r#"tls { defaults { tls_min_version = "x" } }"#,
             "(tls.defaults.tls_min_version in -hcl, line 1)",
@@ -189,7 +186,6 @@ fn unknown_keys_of_definitions_are_warnings_in_json_and_errors_in_hcl() {
         format!("'comment' in a definition; remove it (check.comment in {file}, line 3)"),
     ]
     .map(|text| format!("ignoring unknown key {text}"));
-    assert_eq!(review(&sources, &host()).warnings, expected);
     let settings = load(Arguments { sources, ..Arguments::default() }, &host()).unwrap();
     assert_eq!(settings.diagnostics.warnings, expected);
 
@@ -208,4 +204,82 @@ fn an_incomplete_check_of_a_service_is_an_error_in_hcl() {
     assert!(error.contains("(service.check in "), "{error}");
     from_hcl(&format!(r#"{text} compatible_version = "0.7.1""#)).unwrap();
     from_hcl(r#"service { name = "a" check {} }"#).unwrap();
+}
+
+#[test]
+fn harmless_settings_cause_a_warning_that_names_them() {
+    for (text, key) in [
+        (r#"version = "1.22.0""#, "version"),
+        (r#"http_config { read_timeout = "15m" }"#, "http_config.read_timeout"),
+        ("disable_kv_key_validation = true", "disable_kv_key_validation"),
+        ("encrypt_verify_incoming = false", "encrypt_verify_incoming"),
+        (r#"tls_cipher_suites = "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384""#, "tls_cipher_suites"),
+        (r#"reconnect_timeout = "10m""#, "reconnect_timeout"),
+        ("retry_max_wan = 3", "retry_max_wan"),
+        (r#"unix_sockets { group = "consul" }"#, "unix_sockets"),
+        (r#"advertise_addr_wan = "{{ GetPublicIP }}""#, "advertise_addr_wan"),
+        (r#"retry_join = ["{{ GetPublicIP }}"]"#, "retry_join"),
+        (r#"behavior_version = 1.22 compatible_version = "0.7.1""#, "compatible_version"),
+    ] {
+        let settings::Diagnostics { warnings, ignored, .. } = from_hcl(text).unwrap().diagnostics;
+        assert!(
+            matches!(&[warnings, ignored].concat()[..], [only] if only.contains(key)),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn values_are_as_weakly_typed_as_in_a_current_consul() {
+    for (weak, plain) in [
+        (
+            r#"{"datacenter": ["a"], "node_meta": [{"b": null}],}"#,
+            r#"datacenter = "a" node_meta { b = "" }"#,
+        ),
+        (
+            r#"{"node_meta": [], "retry_join": [null], "retry_max": -1, "ports": {"http": 80.5}}"#,
+            "ports { http = 80 }",
+        ),
+        (
+            r#"recursors = ["10.0.0.2 10.0.0.3", "10.0.0.2"]"#,
+            r#"recursors = ["10.0.0.2", "10.0.0.3"]"#,
+        ),
+        (r#"bind_addr = " 10.0.0.2 ""#, r#"bind_addr = "10.0.0.2""#),
+        (
+            r#"{"service": [{"name": ["a"], "meta": [{"b": "c"}], "weights": [{"passing": 2}], "check": [{"ttl": "1s"}]}]}"#,
+            r#"service { name = "a" meta { b = "c" } weights { passing = 2 } check { ttl = "1s" } }"#,
+        ),
+    ] {
+        let (mut weak, plain) = (from_hcl(weak).unwrap(), from_hcl(plain).unwrap());
+        weak.diagnostics.redacted.clone_from(&plain.diagnostics.redacted);
+        assert_eq!(weak, plain);
+    }
+}
+
+#[test]
+fn the_behavior_version_selects_defaults_and_meanings() {
+    let with = |version: &str| {
+        let (_dir, sources) = directory(&[
+            (
+                "a.json",
+                r#"{"data_dir": "/d", "server": true, "acl_datacenter": "dc1", "start_join": ["a"],
+                "ports": {"dns": 0, "https": 8501}, "cert_file": "/c", "verify_incoming": true,
+                "verify_incoming_https": false}"#,
+            ),
+            ("b.json", &format!(r#"{{"server": false, "behavior_version": {version}}}"#)),
+        ]);
+        let it = load(Arguments { sources, ..Arguments::default() }, &host()).unwrap();
+        [
+            !it.server.enabled,
+            it.acl.server.enforce_version_8,
+            it.gossip.lan.start_join.is_empty() && it.gossip.lan.retry_join.len() == 1,
+            it.network.dns.is_empty(),
+            !it.tls.for_https().verify_incoming,
+            it.api.limits.client_connections_max == Some(200),
+            it.gossip.wan.timing.probe_timeout == Duration::from_secs(3),
+        ]
+    };
+    assert_eq!((with("0.7"), with("1.22")), ([false; 7], [true; 7]));
+    let it = from_hcl("behavior_version = 1.22 limits { http_max_conns_per_client = 0 }").unwrap();
+    assert!(it.api.limits.client_connections_max.is_none() && !it.acl.server.enforce_version_8);
 }

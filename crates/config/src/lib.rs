@@ -106,7 +106,8 @@ pub struct Arguments {
 /// # Errors
 /// The first problem, with a text for the user.
 pub fn load(arguments: Arguments, host: &Host) -> Result<Settings, ConfigError> {
-    let Loaded { document, files, warnings, .. } = sources::read(&arguments)?;
+    let Loaded { mut document, files, warnings, .. } = sources::read(&arguments)?;
+    settings::look_up_recursors(&mut document);
     let mut settings = settings::validate(&document, arguments.dev, host)
         .map_err(|problem| ConfigError::Invalid(files.explain(&problem, &arguments.flags)))?;
     settings.diagnostics.undefined_services = undefined_services(&document, &settings, &files);
@@ -255,12 +256,19 @@ mod tests {
     }
 
     #[test]
+    fn an_empty_file_is_skipped_with_a_warning() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let arguments = Arguments { dev: true, ..arguments(&[file.path().to_owned()]) };
+        let warnings = load(arguments, &host()).unwrap().diagnostics.warnings;
+        assert!(warnings[0].ends_with("because it is empty"), "{warnings:?}");
+    }
+
+    #[test]
     fn names_the_file_in_errors() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("bad.json");
         let shown = file.display();
         let cases = [
-            ("", format!("Error decoding '{shown}': EOF")),
             (
                 r#"{"x": 1}"#,
                 format!("Error decoding '{shown}': Config has invalid keys: x (line 1)"),

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::document::Document;
+use super::document::{Document, unwrapped};
 use super::keys::KEYS;
 use super::merge;
 use super::syntax::Parsed;
@@ -69,6 +69,11 @@ impl Files {
         self.0.push((path.to_owned(), parsed));
     }
 
+    /// Returns the files in the order in which they were added.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Parsed> {
+        self.0.iter().map(|(_, parsed)| parsed)
+    }
+
     /// Formats an error. Adds key, file and line if the value came from a file and not from a flag.
     pub(super) fn explain(&self, problem: &Problem, flags: &Document) -> String {
         let Problem { why, key, element, .. } = problem;
@@ -94,13 +99,13 @@ impl Files {
 }
 
 /// Returns the path of the invalid value in this file, and the line on which it begins.
-fn locate(parsed: &Parsed, problem: &Problem) -> Option<(String, usize)> {
+pub(super) fn locate(parsed: &Parsed, problem: &Problem) -> Option<(String, usize)> {
     let key = problem.key?;
     let aliases = KEYS.iter().filter(|other| other.into == Some(key));
     let mut found = KEYS.find(key).into_iter().chain(aliases).filter_map(|key| {
         let names = key.path.split('.').map(|name| Step::Member(name.to_owned()));
         let mut steps: Vec<Step> = names.collect();
-        let value = lookup(&parsed.root, &steps)?;
+        let (_, value) = lookup(&parsed.root, &steps)?;
         match (&problem.element, value) {
             (None, value) if merge::is_silent(key.path, value) => return None,
             (None, _) => {}
@@ -112,7 +117,7 @@ fn locate(parsed: &Parsed, problem: &Problem) -> Option<(String, usize)> {
             (Some(_), _) => return None,
         }
         steps.extend(problem.path.iter().cloned());
-        lookup(&parsed.root, &steps)?;
+        let (steps, _) = lookup(&parsed.root, &steps)?;
         Some((format_path(&steps), parsed.line(&steps)?))
     });
     found.next()
@@ -130,15 +135,24 @@ pub(super) fn format_path(steps: &[Step]) -> String {
     path
 }
 
-fn lookup<'a>(root: &'a Value, steps: &[Step]) -> Option<&'a Value> {
-    steps.iter().try_fold(root, |value, step| match step {
-        Step::Member(name) => {
-            let members = value.as_object()?;
-            let other = || members.iter().find(|(written, _)| names_match(written, name));
-            members.get(name).or_else(|| other().map(|(_, value)| value))
-        }
-        Step::Element(index) => value.as_array()?.get(*index),
-    })
+/// Returns a value and its path, which also has the steps into lists around single blocks.
+fn lookup<'a>(root: &'a Value, steps: &[Step]) -> Option<(Vec<Step>, &'a Value)> {
+    let (mut path, mut value) = (Vec::new(), root);
+    for step in steps {
+        value = match step {
+            Step::Member(name) => {
+                if value.is_array() {
+                    path.push(Step::Element(0));
+                }
+                let members = unwrapped(value).as_object()?;
+                let other = || members.iter().find(|(written, _)| names_match(written, name));
+                members.get(name).or_else(|| other().map(|(_, value)| value))?
+            }
+            Step::Element(index) => value.as_array()?.get(*index)?,
+        };
+        path.push(step.clone());
+    }
+    Some((path, value))
 }
 
 /// Whether two names differ in case and underscores only.

@@ -33,6 +33,11 @@ fn rule(path: &str) -> Rule {
     }
 }
 
+/// Whether a later value of a key replaces an earlier one, instead of adding to it.
+pub(super) fn replaces(path: &str) -> bool {
+    matches!(rule(path), Rule::Replace | Rule::ReplaceUnlessEmpty)
+}
+
 /// Merges `later` over `earlier`.
 pub(super) fn merge(earlier: &mut Document, later: Document) {
     for (path, new) in later.into_entries() {
@@ -50,7 +55,7 @@ pub(super) fn merge(earlier: &mut Document, later: Document) {
 /// Like [`merge`], but `false`, zero and empty strings override too, as in the releases that read HCL.
 pub(super) fn overwrite(earlier: &mut Document, later: Document) {
     for (path, value) in later.entries() {
-        if matches!(rule(path), Rule::Replace | Rule::ReplaceUnlessEmpty) {
+        if replaces(path) {
             earlier.insert(path, value.clone());
         }
     }

@@ -1,11 +1,22 @@
 //! Reports on every key of a configuration, without stopping at the first error.
 
-use std::path::{Path, PathBuf};
+mod defaults;
+mod effect;
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
 
 use serde_json::Value;
 
+use super::document::decoder::Accepted;
+use super::location::{self, Step};
 use super::sources::{self, Loaded};
-use super::{ConfigError, Document, Host, Problem, document, keys, settings};
+use super::syntax::Parsed;
+use super::{
+    ConfigError, DecodeError, Document, Host, Problem, Settings, definitions, document, keys,
+    settings,
+};
 
 /// The most invalid values that are reported. Each costs a validation of the whole configuration.
 const PROBLEMS_MAX: usize = 200;
@@ -22,6 +33,8 @@ pub struct Review {
     pub errors: Vec<String>,
     /// Warnings about the merged configuration.
     pub warnings: Vec<String>,
+    /// How an agent with this configuration differs from a current Consul, where no key says otherwise.
+    pub defaults: Vec<String>,
 }
 
 /// The findings about one file.
@@ -46,7 +59,8 @@ pub struct Finding {
     pub message: String,
 }
 
-/// How an agent treats a key. It does not start with one of the last three.
+/// How an agent treats a key. It does not start with one of the last three, unless they are fields of a
+/// definition in JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// The agent behaves as the key says.
@@ -61,55 +75,121 @@ pub enum Verdict {
     Invalid,
 }
 
+impl Finding {
+    /// Creates the finding about the value at the end of `steps`.
+    pub(crate) fn at(parsed: &Parsed, steps: &[Step], verdict: Verdict, message: String) -> Self {
+        let line = parsed.line(steps).unwrap_or(1);
+        Self { key: location::format_path(steps), line, verdict, message }
+    }
+
+    /// Whether this is a fault of the key, or of a value inside it.
+    fn is_fault_within(&self, key: &str) -> bool {
+        let rest = self.key.strip_prefix(key);
+        !matches!(self.verdict, Verdict::Supported | Verdict::NoEffect)
+            && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+    }
+}
+
 /// Reviews files and directories as the configuration of one agent on `host`.
 pub fn review(sources: &[PathBuf], host: &Host) -> Review {
     let (mut review, mut loaded) = (Review::default(), Loaded::default());
+    let mut contents = Vec::new();
     for source in sources {
         let listed = sources::list(source, None, &mut review.warnings);
         for path in
             listed.map_err(|error| review.errors.push(error.to_string())).unwrap_or_default()
         {
-            match read(&path, &mut loaded) {
-                Ok(findings) => review.files.push(FileReview { path, findings }),
+            match review.read(path, &mut loaded) {
+                Ok(content) => contents.push(content),
+                Err(ConfigError::Decode { path, why: DecodeError::Empty }) => {
+                    review
+                        .warnings
+                        .push(format!("skipped {}, because it is empty", path.display()));
+                }
                 Err(error) => review.errors.push(error.to_string()),
             }
         }
     }
-    for problem in loaded.settle_unknown_keys().iter().take(PROBLEMS_MAX) {
-        review.record(problem, &loaded);
-    }
-    review.warnings.append(&mut loaded.warnings);
-    review.validate(loaded, host);
-    for file in &mut review.files {
-        file.findings.sort_by_key(|finding| finding.line);
+    loaded.merge();
+    review.warnings.append(&mut loaded.ignored_keys);
+    let (written, is_legacy) = (loaded.document.clone(), loaded.is_legacy());
+    let settings = review.validate(&mut loaded, host);
+    let reasons = effect::reasons(&loaded.document, settings.as_ref());
+    review.defaults = defaults::differences(&written, settings.as_ref());
+    for (index, (parsed, (document, accepted))) in loaded.files.iter().zip(contents).enumerate() {
+        let findings = &mut review.files[index].findings;
+        findings.extend(definition_findings(parsed, &document, parsed.is_hcl() && !is_legacy));
+        for accepted in accepted {
+            let reason = effect::reason(&accepted, &written, &reasons);
+            let (verdict, message) = reason
+                .map_or((Verdict::Supported, String::new()), |reason| (Verdict::NoEffect, reason));
+            let finding = Finding::at(parsed, &accepted.location, verdict, message);
+            if !findings.iter().any(|other| other.is_fault_within(&finding.key)) {
+                findings.push(finding);
+            }
+        }
+        findings.sort_by_key(|finding| finding.line);
     }
     review
 }
 
-/// Merges the valid keys of a file into `loaded`.
-fn read(path: &Path, loaded: &mut Loaded) -> Result<Vec<Finding>, ConfigError> {
-    let parsed = sources::parse(path, None)?;
-    let (document, findings) = document::inspect(&parsed).map_err(sources::in_file(path))?;
-    loaded.add(path, parsed, document);
-    Ok(findings)
+/// Returns the findings about the fields of a file's services and checks. With `is_strict`, unknown keys are errors.
+fn definition_findings(parsed: &Parsed, document: &Document, is_strict: bool) -> Vec<Finding> {
+    let unknown = if is_strict { Verdict::Invalid } else { Verdict::NoEffect };
+    let classes = [
+        (definitions::unknown_keys(document), unknown, ""),
+        (definitions::unusable_fields(document), Verdict::Invalid, ""),
+        (
+            definitions::incomplete_checks(document).take(PROBLEMS_MAX).collect(),
+            Verdict::Invalid,
+            "",
+        ),
+        (definitions::mesh_fields(document), Verdict::NoEffect, "the agent ignores "),
+        (definitions::fields_without_effect(document), Verdict::NoEffect, ""),
+    ];
+    let mut findings = Vec::new();
+    for (problems, verdict, prefix) in classes {
+        for problem in problems {
+            let (key, line) =
+                location::locate(parsed, &problem).unwrap_or(("definition".to_owned(), 1));
+            findings.push(Finding { key, line, verdict, message: format!("{prefix}{problem}") });
+        }
+    }
+    findings
 }
 
 impl Review {
+    /// Records the faults of a file, adds it to `loaded`, and returns its valid keys.
+    fn read(
+        &mut self,
+        path: PathBuf,
+        loaded: &mut Loaded,
+    ) -> Result<(Document, Vec<Accepted>), ConfigError> {
+        let parsed = sources::parse(&path, None)?;
+        let (document, accepted, findings) =
+            document::inspect(&parsed).map_err(sources::in_file(&path))?;
+        loaded.add(&path, parsed, document.clone());
+        self.files.push(FileReview { path, findings });
+        Ok((document, accepted))
+    }
+
     /// Validates the merged configuration, and again without each value that was invalid.
-    fn validate(&mut self, mut loaded: Loaded, host: &Host) {
+    fn validate(&mut self, loaded: &mut Loaded, host: &Host) -> Option<Settings> {
         if loaded.document.get(DATA_DIR).is_none() {
             self.warnings.push("no file sets data_dir, so the agent needs -data-dir".to_owned());
             loaded.document.insert(DATA_DIR, Value::from("."));
         }
+        settings::look_up_recursors(&mut loaded.document);
         for _ in 0..PROBLEMS_MAX {
             match settings::validate(&loaded.document, false, host) {
-                Ok(settings) => {
-                    self.warnings.extend(settings.diagnostics.warnings);
-                    let error = tls::Tls::load(settings.tls).err();
-                    return self.errors.extend(error.map(|error| error.to_string()));
+                Ok(mut settings) => {
+                    self.warnings.append(&mut settings.diagnostics.warnings);
+                    let error = tls::Tls::load(settings.tls.clone()).err();
+                    self.errors.extend(error.map(|error| error.to_string()));
+                    return Some(settings);
                 }
                 Err(problem) => {
-                    self.record(&problem, &loaded);
+                    self.record(&problem, loaded);
                     if !set_aside(&problem, &mut loaded.document) {
                         break;
                     }
@@ -118,6 +198,7 @@ impl Review {
         }
         self.warnings
             .push("not all values were checked; correct the errors and check again".to_owned());
+        None
     }
 
     fn record(&mut self, problem: &Problem, loaded: &Loaded) {
@@ -125,11 +206,6 @@ impl Review {
         if let Some((path, key, line)) = loaded.files.locate(problem)
             && let Some(file) = self.files.iter_mut().rfind(|file| file.path == path)
         {
-            let is_around = |other: &Finding| {
-                let rest = key.strip_prefix(&other.key);
-                rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
-            };
-            file.findings.retain(|other| other.verdict != Verdict::Supported || !is_around(other));
             file.findings.push(Finding { key, line, verdict: Verdict::Invalid, message });
         } else if !self.errors.contains(&message) {
             self.errors.push(message);

@@ -18,6 +18,7 @@ mod overruled;
 mod process;
 mod server;
 mod telemetry;
+mod templates;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -38,6 +39,8 @@ pub use self::process::ProcessConfig;
 pub use self::server::ServerConfig;
 
 pub(crate) use self::dns::group_differs as dns_group_differs;
+pub(crate) use self::overruled::switches as overruled_switches;
+pub(crate) use self::templates::look_up_recursors;
 pub(crate) use self::tls::{files_differ as tls_files_differ, https_policy_differs};
 
 use super::key::Effect;
@@ -101,19 +104,21 @@ pub struct Diagnostics {
 /// # Errors
 /// The first problem.
 pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings, Problem> {
-    let document = network::resolve_templates(document, host)?;
-    let values = &Values::new(&[&document]);
     let mut warnings = Vec::new();
+    let behavior = behavior::read(&Values::new(&[document]))?;
+    let document = templates::resolve(document, host, behavior, &mut warnings)?;
+    let values = &Values::new(&[&document]);
+    warnings.extend(behavior::conflict(values, behavior));
 
-    let behavior = behavior::read(values)?;
     let node = node::read(values, dev, host)?;
     let server = server::read(values, dev, &node.datacenter, &mut warnings)?;
-    let network = network::read(values, dev, host, &mut warnings)?;
+    let network = network::read(values, dev, host, behavior, &mut warnings)?;
     let process = process::read(values, dev, server.enabled)?;
     let acl = acl::read(values, &node.datacenter, server.enabled, &mut warnings)?;
     let dns = dns::read(values, &node, &acl.token, &mut warnings)?;
     let has_https = !network.https.is_empty();
-    let tls = tls::read(values, &node.datacenter, &dns.domain, server.enabled, has_https)?;
+    let tls =
+        tls::read(values, &node.datacenter, &dns.domain, server.enabled, has_https, behavior)?;
     let watches = watches::watches(values.watches.get())?;
     if !watches.is_empty() && network.http.is_empty() && !has_https {
         return Err(values
@@ -121,10 +126,10 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
             .problem("watches need this agent's HTTP API, which is disabled"));
     }
     let local = local::read(values, &mut warnings)?;
-    let gossip = gossip::read(values, &network)?;
+    let gossip = gossip::read(values, &network, behavior, &mut warnings)?;
     let api = api::read(values, dev, &mut warnings)?;
     let telemetry = telemetry::read(values, host, &mut warnings)?;
-    overruled::warn(values, dev, &mut warnings);
+    overruled::warn(values, dev, behavior, &mut warnings);
     let diagnostics = Diagnostics {
         undefined_services: Vec::new(),
         warnings,
@@ -153,8 +158,11 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
 
 /// Returns the keys that are set and have one of these effects.
 fn keys_with(document: &Document, effects: &[Effect]) -> Vec<String> {
-    let set = document.entries().filter(|(path, value)| !merge::is_silent(path, value));
-    set.filter(|(path, _)| KEYS.find(path).is_some_and(|key| effects.contains(&key.effect)))
-        .map(|(path, _)| path.to_owned())
-        .collect()
+    let is_reported = |(path, value): &(&str, &serde_json::Value)| {
+        KEYS.find(path).filter(|key| effects.contains(&key.effect)).is_some_and(|key| {
+            // `false` may turn off what a current Consul does by default.
+            !merge::is_silent(path, value) || (key.effect == Effect::Ignored && value.is_boolean())
+        })
+    };
+    document.entries().filter(is_reported).map(|(path, _)| path.to_owned()).collect()
 }

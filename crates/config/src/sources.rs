@@ -6,6 +6,8 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
+use model::BehaviorChange;
+
 use super::keys::Values;
 use super::location::Files;
 use super::syntax::{Format, Parsed};
@@ -22,57 +24,62 @@ const DIRECTORY_FILES_MAX: usize = 10_000;
 /// The contents of the configuration files.
 #[derive(Debug, Default)]
 pub(super) struct Loaded {
-    /// All files, merged.
+    /// All files, once they are merged.
     pub(super) document: Document,
     pub(super) files: Files,
     /// Warnings about skipped files and keys.
     pub(super) warnings: Vec<String>,
+    /// The files and flags that are not merged yet, each with whether it is HCL.
+    layers: Vec<(Document, bool)>,
     /// Unknown keys and incomplete checks of definitions in HCL.
     refused_keys: Vec<Problem>,
     /// Warnings about unknown keys and other ignored parts of files, which releases before 0.2.0 accepted.
-    ignored_keys: Vec<String>,
+    pub(super) ignored_keys: Vec<String>,
 }
 
 impl Loaded {
-    /// Merges the keys of a file over what was read before.
+    /// Adds a file after those that were read before.
     pub(super) fn add(&mut self, path: &Path, parsed: Parsed, document: Document) {
-        let unknown = definitions::unknown_keys(&document);
-        let unusable = definitions::unusable_fields(&document);
-        let is_hcl = parsed.is_hcl();
         if let Some(part) = parsed.ignored_part() {
             self.ignored_keys.push(format!("{}: ignoring {part}", path.display()));
         }
+        self.layers.push((document, parsed.is_hcl()));
         self.files.add(path, parsed);
-        for field in definitions::mesh_fields(&document) {
-            self.warnings
-                .push(format!("ignoring {}", self.files.explain(&field, &Document::new())));
-        }
-        if is_hcl {
-            self.refused_keys.extend(unknown.into_iter().chain(unusable));
-            self.refused_keys.extend(definitions::incomplete_checks(&document));
-            merge::overwrite(&mut self.document, document);
-        } else {
-            merge::merge(&mut self.document, document);
-            for (problems, what) in [(unknown, "ignoring"), (unusable, "ignoring a field:")] {
-                let located = problems.iter().map(|it| self.files.explain(it, &Document::new()));
-                self.ignored_keys.extend(located.map(|text| format!("{what} {text}")));
-            }
+    }
+
+    /// Merges what was added. The last file may select the behaviour version, and with it the rules for all of them.
+    pub(super) fn merge(&mut self) {
+        let behavior = self.layers.iter().rev().find_map(|(layer, _)| layer.behavior());
+        let overwrites = behavior.unwrap_or_default().has(BehaviorChange::Defaults);
+        for (layer, is_hcl) in self.layers.drain(..) {
+            let merge = if is_hcl || overwrites { merge::overwrite } else { merge::merge };
+            merge(&mut self.document, layer);
         }
     }
 
-    /// Returns the problems of definitions that are errors, and warns about the others.
-    /// Call it after the last file, which may select the behaviour of Consul 0.7.1: to ignore all.
-    pub(super) fn settle_unknown_keys(&mut self) -> Vec<Problem> {
-        if Values::new(&[&self.document]).compatible_version.get() == model::LEGACY_VERSION {
-            return Vec::new();
-        }
-        self.warnings.append(&mut self.ignored_keys);
-        std::mem::take(&mut self.refused_keys)
+    /// Whether the merged files select the responses of Consul 0.7.1, which also ignores unknown keys of definitions.
+    pub(super) fn is_legacy(&self) -> bool {
+        Values::new(&[&self.document]).compatible_version.get() == model::LEGACY_VERSION
     }
 
     fn check_and_add(&mut self, path: &Path, parsed: Parsed) -> Result<(), ConfigError> {
         let document = document::check(&parsed).map_err(in_file(path))?;
+        let unknown = definitions::unknown_keys(&document);
+        let unusable = definitions::unusable_fields(&document);
+        let mesh = definitions::mesh_fields(&document);
+        let is_hcl = parsed.is_hcl();
+        let incomplete = is_hcl.then(|| Vec::from_iter(definitions::incomplete_checks(&document)));
         self.add(path, parsed, document);
+        let explain = |problem: &Problem| self.files.explain(problem, &Document::new());
+        self.warnings.extend(mesh.iter().map(|it| format!("ignoring {}", explain(it))));
+        if let Some(incomplete) = incomplete {
+            self.refused_keys.extend([unknown, unusable, incomplete].concat());
+        } else {
+            for (problems, what) in [(unknown, "ignoring"), (unusable, "ignoring a field:")] {
+                self.ignored_keys
+                    .extend(problems.iter().map(|it| format!("{what} {}", explain(it))));
+            }
+        }
         Ok(())
     }
 }
@@ -82,10 +89,17 @@ pub(super) fn read(arguments: &Arguments) -> Result<Loaded, ConfigError> {
     let mut loaded = Loaded::default();
     for source in &arguments.sources {
         for path in list(source, arguments.format, &mut loaded.warnings)? {
-            loaded.check_and_add(&path, parse(&path, arguments.format)?)?;
+            match parse(&path, arguments.format) {
+                Err(ConfigError::Decode { why: DecodeError::Empty, .. }) => {
+                    loaded
+                        .warnings
+                        .push(format!("skipped {}, because it is empty", path.display()));
+                }
+                parsed => loaded.check_and_add(&path, parsed?)?,
+            }
         }
     }
-    merge::merge(&mut loaded.document, arguments.flags.clone());
+    loaded.layers.push((arguments.flags.clone(), false));
     let flag = Path::new("-hcl");
     for text in &arguments.hcl {
         loaded.check_and_add(
@@ -93,7 +107,12 @@ pub(super) fn read(arguments: &Arguments) -> Result<Loaded, ConfigError> {
             Parsed::new(text.as_bytes(), Format::Hcl).map_err(in_file(flag))?,
         )?;
     }
-    match loaded.settle_unknown_keys().first() {
+    loaded.merge();
+    if loaded.is_legacy() {
+        return Ok(loaded);
+    }
+    loaded.warnings.append(&mut loaded.ignored_keys);
+    match loaded.refused_keys.first() {
         Some(problem) => Err(ConfigError::Invalid(loaded.files.explain(problem, &arguments.flags))),
         None => Ok(loaded),
     }

@@ -1,197 +1,246 @@
-//! Address templates in the language of go-sockaddr: text with pipelines between `{{` and `}}`.
+//! Address templates: Go's text templates with the functions of go-sockaddr 1.0.
 //!
-//! Variables and control structures of Go's templates are not supported.
+//! The language is small enough here to bound its work and output, and its values are the interfaces of a [`Host`].
 
+mod addresses;
+mod functions;
+mod networks;
 mod selectors;
+mod syntax;
 #[cfg(test)]
 mod tests;
 
-use std::net::IpAddr;
+use model::{BehaviorChange, BehaviorVersion};
 
-use super::host::{self, Host, Interface};
+use self::functions::Value;
+use self::syntax::{Control, Node, Operand, Pipeline};
+use super::host::Host;
+
+/// The most calls and repetitions of one template.
+const STEPS_MAX: usize = 20_000;
+
+/// The most bytes of a text, and the most elements of a list.
+const SIZE_MAX: usize = 64 << 10;
 
 /// Why a template cannot be expanded.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
-    /// A pipeline is not closed.
-    #[error("missing }}}}")]
-    Unclosed,
-    /// A string is not closed.
-    #[error("unterminated string")]
-    UnterminatedString,
+    /// The template is malformed in this way.
+    #[error("{0}")]
+    Syntax(&'static str),
     /// The result of a pipeline is not text.
     #[error(r#"the pipeline must end in attr "address" or join "address" " ""#)]
     NoText,
-    /// This call is not implemented.
+    /// This function, keyword or name is not known.
     #[error("'{0}' is not supported")]
     Unsupported(String),
-    /// An argument is not a number.
-    #[error("{0:?} is not a number")]
-    Number(String),
-    /// An argument is not a network.
-    #[error("{0:?} is not a network")]
-    Network(String),
+    /// This function got too few or too many arguments, or one of the wrong type.
+    #[error("wrong arguments for '{0}'")]
+    Arguments(String),
+    /// An argument is not what the second field describes.
+    #[error("{0:?} is not {1}")]
+    Invalid(String, &'static str),
     /// An argument is not a regular expression, for this reason.
     #[error("{0}")]
     Pattern(String),
+    /// The template exceeds a limit on work or size.
+    #[error("the template takes too many steps, or its result is too large")]
+    TooLarge,
 }
 
-/// The result of a function, and the input of the next one.
-enum Piped<'a> {
-    Nothing,
-    Interfaces(Vec<&'a Interface>),
-    Text(String),
+/// Where the functions deviate from go-sockaddr, so that templates written for releases before 0.4.0 keep working.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Dialect {
+    /// Nowhere.
+    Exact,
+    /// `exclude` removes what any of its alternatives matches.
+    Compatible,
+    /// As `Compatible`, for the second attempt at a pipeline that has found nothing: an address counts without its
+    /// network, and `GetInterfaceIP` also takes addresses that routers don't forward.
+    Lenient,
 }
 
-/// Replaces each pipeline in `text` by its result.
-pub(super) fn expand(text: &str, host: &Host) -> Result<String, TemplateError> {
-    let (mut expanded, mut rest) = (String::new(), text);
-    while let Some((before, after)) = rest.split_once("{{") {
-        let (action, after) = after.split_once("}}").ok_or(TemplateError::Unclosed)?;
-        // `{{- ` and ` -}}` remove the white space beside them.
-        let (before, action) = action
-            .strip_prefix("- ")
-            .map_or((before, action), |action| (before.trim_end(), action));
-        let (action, after) = action
-            .strip_suffix(" -")
-            .map_or((action, after), |action| (action, after.trim_start()));
-        expanded.push_str(before);
-        expanded.push_str(&evaluate(action, host)?);
-        rest = after;
-    }
-    Ok(expanded + rest)
-}
-
-fn evaluate(action: &str, host: &Host) -> Result<String, TemplateError> {
-    let mut piped = Piped::Nothing;
-    for call in calls(action)? {
-        let words: Vec<&str> = call.iter().map(String::as_str).collect();
-        piped = match piped {
-            Piped::Nothing => source(&words, host)?,
-            Piped::Interfaces(interfaces) => transform(&words, interfaces)?,
-            Piped::Text(_) => return Err(unsupported(&words)),
-        };
-    }
-    match piped {
-        Piped::Text(text) => Ok(text),
-        Piped::Nothing | Piped::Interfaces(_) => Err(TemplateError::NoText),
-    }
-}
-
-/// Splits a pipeline into its calls, each a function and its arguments.
-fn calls(action: &str) -> Result<Vec<Vec<String>>, TemplateError> {
-    let (mut calls, mut call) = (Vec::new(), Vec::new());
-    let mut chars = action.chars().peekable();
-    while let Some(first) = chars.next() {
-        match first {
-            '|' => calls.push(std::mem::take(&mut call)),
-            '"' | '`' | '\'' => {
-                let mut word = String::new();
-                loop {
-                    match chars.next().ok_or(TemplateError::UnterminatedString)? {
-                        '\\' if first == '"' => {
-                            word.push(chars.next_if(|c| "\\\"".contains(*c)).unwrap_or('\\'))
-                        }
-                        last if last == first => break,
-                        other => word.push(other),
-                    }
-                }
-                call.push(word);
-            }
-            _ if first.is_whitespace() => {}
-            _ => {
-                let rest =
-                    std::iter::from_fn(|| chars.next_if(|c| !c.is_whitespace() && *c != '|'));
-                call.push([first].into_iter().chain(rest).collect());
-            }
-        }
-    }
-    calls.push(call);
-    Ok(calls)
-}
-
-/// Evaluates the first call of a pipeline.
-fn source<'a>(words: &[&str], host: &'a Host) -> Result<Piped<'a>, TemplateError> {
-    let all = host.interfaces.iter();
-    let running = |keep: fn(IpAddr) -> bool| host.running().filter(|ip| keep(*ip)).collect();
-    let (function, mut addresses): (&str, Vec<IpAddr>) = match *words {
-        ["GetAllInterfaces"] => return Ok(Piped::Interfaces(all.collect())),
-        ["GetDefaultInterfaces"] => {
-            return Ok(Piped::Interfaces(all.filter(|it| it.has_default_route).collect()));
-        }
-        ["GetPrivateInterfaces"] => return routable(host, true),
-        ["GetPublicInterfaces"] => return routable(host, false),
-        [function @ ("GetPrivateIP" | "GetPrivateIPs")] => (function, running(host::is_private_v4)),
-        [function @ ("GetPublicIP" | "GetPublicIPs")] => (function, running(host::is_public)),
-        [function @ ("GetInterfaceIP" | "GetInterfaceIPs"), name] => {
-            let mut found: Vec<_> = all.clone().filter(|it| it.name == name).collect();
-            if found.is_empty() {
-                found = all.collect();
-                selectors::retain(&mut found, "name", name, true)?;
-                selectors::sort(&mut found, "type,size")?;
-            }
-            (function, found.iter().map(|it| it.address).collect())
-        }
-        _ => return Err(unsupported(words)),
+/// Replaces each action in `text` by its result.
+pub(super) fn expand(
+    text: &str,
+    host: &Host,
+    behavior: BehaviorVersion,
+) -> Result<String, TemplateError> {
+    let dot = Value::Interfaces(host.interfaces.clone());
+    let is_exact = behavior.has(BehaviorChange::Defaults);
+    let mut expansion = Expansion {
+        host,
+        dialect: if is_exact { Dialect::Exact } else { Dialect::Compatible },
+        variables: vec![("$".to_owned(), dot.clone())],
+        steps: 0,
+        output: String::new(),
     };
-    if !function.ends_with("IPs") {
-        addresses.truncate(1);
+    expansion.nodes(&syntax::parse(text)?, &dot)?;
+    Ok(expansion.output)
+}
+
+/// The state of expanding one template.
+struct Expansion<'a> {
+    host: &'a Host,
+    dialect: Dialect,
+    /// The variables in scope, the innermost last.
+    variables: Vec<(String, Value)>,
+    steps: usize,
+    output: String,
+}
+
+impl Expansion<'_> {
+    fn step(&mut self) -> Result<(), TemplateError> {
+        self.steps += 1;
+        let is_within = self.steps <= STEPS_MAX && self.output.len() <= SIZE_MAX;
+        is_within.then_some(()).ok_or(TemplateError::TooLarge)
     }
-    Ok(Piped::Text(addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")))
-}
 
-/// Returns the private or public interfaces that other hosts can reach, the preferred one first.
-fn routable(host: &Host, is_private: bool) -> Result<Piped<'_>, TemplateError> {
-    let mut interfaces: Vec<_> = host.interfaces.iter().collect();
-    selectors::retain(&mut interfaces, "flags", "up", true)?;
-    selectors::retain(&mut interfaces, "flags", "forwardable", true)?;
-    selectors::retain(&mut interfaces, "rfc", "6890", is_private)?;
-    selectors::sort(&mut interfaces, "default,type,size")?;
-    Ok(Piped::Interfaces(interfaces))
-}
-
-/// Evaluates a call after a `|`.
-fn transform<'a>(words: &[&str], mut list: Vec<&'a Interface>) -> Result<Piped<'a>, TemplateError> {
-    match *words {
-        ["include", selector, value] => selectors::retain(&mut list, selector, value, true)?,
-        ["exclude", selector, value] => selectors::retain(&mut list, selector, value, false)?,
-        ["sort", order] => selectors::sort(&mut list, order)?,
-        ["unique", name] => {
-            let attribute = attribute(name)?;
-            list.dedup_by_key(|interface| attribute(interface));
+    fn nodes(&mut self, nodes: &[Node], dot: &Value) -> Result<(), TemplateError> {
+        let scope = self.variables.len();
+        for node in nodes {
+            match node {
+                Node::Text(text) => self.output.push_str(text),
+                Node::Action(pipeline) if pipeline.variables.is_empty() => {
+                    self.print(pipeline, dot)?;
+                }
+                Node::Action(pipeline) => {
+                    let value = self.pipeline(pipeline, dot)?;
+                    self.bind(pipeline, [value])?;
+                }
+                Node::Control { control, pipeline, body, otherwise } => {
+                    let outer = self.variables.len();
+                    if !self.control(*control, pipeline, body, dot)? {
+                        self.nodes(otherwise, dot)?;
+                    }
+                    self.variables.truncate(outer);
+                }
+            }
+            self.step()?;
         }
-        ["limit", count] => list.truncate(number(count)?),
-        ["offset", count] => {
-            let skipped = match count.strip_prefix('-') {
-                Some(from_end) => list.len().saturating_sub(number(from_end)?),
-                None => list.len().min(number(count)?),
-            };
-            list.drain(..skipped);
-        }
-        ["attr", name] => {
-            return Ok(Piped::Text(list.into_iter().take(1).map(attribute(name)?).collect()));
-        }
-        ["join", name, separator] => {
-            let texts: Vec<String> = list.into_iter().map(attribute(name)?).collect();
-            return Ok(Piped::Text(texts.join(separator)));
-        }
-        _ => return Err(unsupported(words)),
+        self.variables.truncate(scope);
+        Ok(())
     }
-    Ok(Piped::Interfaces(list))
-}
 
-fn attribute(name: &str) -> Result<fn(&Interface) -> String, TemplateError> {
-    match name.to_ascii_lowercase().as_str() {
-        "address" => Ok(|interface| interface.address.to_string()),
-        "name" => Ok(|interface| interface.name.clone()),
-        _ => Err(unsupported(&["attribute", name])),
+    fn print(&mut self, pipeline: &Pipeline, dot: &Value) -> Result<(), TemplateError> {
+        let mut text = self.pipeline(pipeline, dot)?.to_text()?;
+        if text.is_empty() && self.dialect == Dialect::Compatible {
+            self.dialect = Dialect::Lenient;
+            text = self.pipeline(pipeline, dot)?.to_text()?;
+            self.dialect = Dialect::Compatible;
+        }
+        self.output.push_str(&text);
+        Ok(())
+    }
+
+    /// Expands the body of `if`, `with` or `range`. Returns whether the value was true, or had an element.
+    fn control(
+        &mut self,
+        control: Control,
+        pipeline: &Pipeline,
+        body: &[Node],
+        dot: &Value,
+    ) -> Result<bool, TemplateError> {
+        let value = self.pipeline(pipeline, dot)?;
+        let is_true = value.is_true();
+        match (control, value) {
+            (Control::Range, Value::Interfaces(interfaces)) => {
+                for (index, interface) in (0..).zip(interfaces) {
+                    self.step()?;
+                    let element = Value::Interface(interface);
+                    self.bind(pipeline, [element.clone(), Value::Number(index)])?;
+                    self.nodes(body, &element)?;
+                }
+            }
+            (Control::Range, _) => return Err(TemplateError::Arguments("range".to_owned())),
+            (Control::If | Control::With, value) => {
+                self.bind(pipeline, [value.clone()])?;
+                if is_true {
+                    self.nodes(body, if control == Control::With { &value } else { dot })?;
+                }
+            }
+        }
+        Ok(is_true)
+    }
+
+    /// Declares or assigns the variables of a pipeline. The last variable gets the first value.
+    fn bind(
+        &mut self,
+        pipeline: &Pipeline,
+        values: impl IntoIterator<Item = Value>,
+    ) -> Result<(), TemplateError> {
+        for (name, value) in pipeline.variables.iter().rev().zip(values) {
+            if pipeline.is_assignment {
+                *self.variable(name)? = value;
+            } else {
+                self.variables.push((name.clone(), value));
+            }
+        }
+        Ok(())
+    }
+
+    fn variable(&mut self, name: &str) -> Result<&mut Value, TemplateError> {
+        let found = self.variables.iter_mut().rfind(|(other, _)| other == name);
+        found
+            .map(|(_, value)| value)
+            .ok_or_else(|| TemplateError::Invalid(name.to_owned(), "a declared variable"))
+    }
+
+    fn pipeline(&mut self, pipeline: &Pipeline, dot: &Value) -> Result<Value, TemplateError> {
+        let mut piped = None;
+        for command in &pipeline.commands {
+            piped = Some(match command.as_slice() {
+                [Operand::Word(function), arguments @ ..] => {
+                    self.call(function, arguments, piped, dot)?
+                }
+                [only] if piped.is_none() => self.operand(only, dot)?,
+                _ => return Err(TemplateError::Syntax("expected a function")),
+            });
+        }
+        piped.ok_or(TemplateError::Syntax("expected a function"))
+    }
+
+    /// Calls a function. The result of the command before it is its last argument.
+    fn call(
+        &mut self,
+        function: &str,
+        operands: &[Operand],
+        piped: Option<Value>,
+        dot: &Value,
+    ) -> Result<Value, TemplateError> {
+        self.step()?;
+        let mut arguments = Vec::new();
+        for operand in operands {
+            let value = self.operand(operand, dot)?;
+            // These two evaluate no more than they need.
+            if function == if value.is_true() { "or" } else { "and" } {
+                return Ok(value);
+            }
+            arguments.push(value);
+        }
+        arguments.extend(piped);
+        let result = functions::call(function, &arguments, self.host, self.dialect)?;
+        (result.size() <= SIZE_MAX).then_some(result).ok_or(TemplateError::TooLarge)
+    }
+
+    fn operand(&mut self, operand: &Operand, dot: &Value) -> Result<Value, TemplateError> {
+        self.step()?;
+        match operand {
+            Operand::Constant(value) => Ok(value.clone()),
+            Operand::Dot => Ok(dot.clone()),
+            Operand::Variable(name) => self.variable(name).cloned(),
+            Operand::Word(word) if word.starts_with("Get") => self.call(word, &[], None, dot),
+            // Go refuses this; shells tend to remove the quotes of an argument.
+            Operand::Word(word) => Ok(Value::Text(word.clone())),
+            Operand::Pipeline(pipeline) => self.pipeline(pipeline, dot),
+            Operand::Field(operand, name) => match (self.operand(operand, dot)?, name.as_str()) {
+                (Value::Interface(interface), "Name") => Ok(interface.device().to_owned().into()),
+                _ => Err(unsupported("field", name)),
+            },
+        }
     }
 }
 
-fn number(text: &str) -> Result<usize, TemplateError> {
-    text.parse().map_err(|_| TemplateError::Number(text.to_owned()))
-}
-
-fn unsupported(words: &[&str]) -> TemplateError {
-    TemplateError::Unsupported(words.join(" "))
+fn unsupported(what: &str, name: &str) -> TemplateError {
+    TemplateError::Unsupported(format!("{what} {name}"))
 }

@@ -6,10 +6,6 @@ pub(super) fn is_true(value: &Value) -> bool {
     *value == Value::Bool(true)
 }
 
-pub(super) fn is_false(value: &Value) -> bool {
-    *value == Value::Bool(false)
-}
-
 /// Whether a block has `enabled: true`. HCL that was converted to JSON wraps blocks in a list.
 pub(super) fn is_enabled(value: &Value) -> bool {
     match value {
@@ -49,7 +45,7 @@ mod tests {
             (r#"{"audit": [{"enabled": true}]}"#, "audit"),
             (r#"{"audit": {"enabled": false, "sink": "a"}}"#, ""),
             (r#"{"encrypt_verify_incoming": true}"#, ""),
-            (r#"{"encrypt_verify_outgoing": false}"#, "encrypt_verify_outgoing"),
+            (r#"{"encrypt_verify_outgoing": false}"#, ""),
             (r#"{"partition": "default", "segment": ""}"#, ""),
             (r#"{"partition": "a"}"#, "partition"),
             (r#"{"limits": {"rpc_rate": 10}}"#, ""),

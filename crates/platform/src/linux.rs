@@ -22,16 +22,22 @@ pub fn boot_id() -> io::Result<String> {
     Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
 }
 
-/// Returns the name of the interface of the IPv4 default route.
-pub fn default_interface() -> Option<String> {
+/// Returns the name of the interface of the IPv4 default route, and whether the route has a gateway.
+///
+/// A route with a gateway precedes those without, whatever their metrics.
+pub fn default_interface() -> Option<(String, bool)> {
     // The kernel lists default routes first, by metric.
     const SIZE_MAX: u64 = 64 << 10;
+    const ZERO: &str = "00000000";
     let routes = io::read_to_string(File::open("/proc/net/route").ok()?.take(SIZE_MAX)).ok()?;
-    routes.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        // The destination and the mask are zero.
-        [name, "00000000", _, _, _, _, _, "00000000", ..] => Some(name.to_owned()),
-        _ => None,
-    })
+    let defaults = routes.lines().filter_map(|line| {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            // The destination and the mask are zero.
+            [name, ZERO, gateway, _, _, _, _, ZERO, ..] => Some((name.to_owned(), gateway != ZERO)),
+            _ => None,
+        }
+    });
+    defaults.min_by_key(|(_, has_gateway)| !has_gateway)
 }
 
 /// Returns the ID of the user with this name.

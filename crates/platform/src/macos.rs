@@ -38,10 +38,11 @@ fn sysctl(name: &str) -> io::Result<String> {
     programs::output(Command::new("/usr/sbin/sysctl").args(["-n", name]))
 }
 
-/// Returns the name of the interface of the IPv4 default route.
-pub fn default_interface() -> Option<String> {
+/// Returns the name of the interface of the IPv4 default route, and `true`: here every such route counts as one with a
+/// gateway.
+pub fn default_interface() -> Option<(String, bool)> {
     let route = programs::output(Command::new("/sbin/route").args(["-n", "get", "default"]));
-    programs::route_interface(&route.ok()?).map(str::to_owned)
+    programs::route_interface(&route.ok()?).map(|name| (name.to_owned(), true))
 }
 
 /// Returns the ID of the user with this name. `/etc/passwd` has only the system's own accounts.

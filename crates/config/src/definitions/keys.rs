@@ -9,6 +9,7 @@ use serde_json::{Map, Value};
 
 use super::{CHECKS_KEY, Definition, SERVICES_KEY, list, problem};
 use crate::Document;
+use crate::document::unwrapped;
 use crate::location::{Problem, Step};
 use crate::spelling::nearest;
 use crate::unsupported::is_set;
@@ -37,6 +38,14 @@ static CHECK: LazyLock<Vec<&str>> = LazyLock::new(|| {
 /// The keys that an object may have.
 type Known = &'static [&'static str];
 
+/// What a definition defines, and where.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Place {
+    Service,
+    EmbeddedCheck,
+    Check,
+}
+
 /// The most unknown keys of one file that are reported.
 const UNKNOWN_MAX: usize = 20;
 
@@ -59,22 +68,35 @@ pub(crate) fn unknown_keys(document: &Document) -> Vec<Problem> {
 
 /// Returns the fields of later releases that can't be used. Release 0.0.0 ignored them, like unknown keys.
 pub(crate) fn unusable_fields(document: &Document) -> Vec<Problem> {
-    in_definitions(document, |it| it.unusable_fields().collect()).take(UNKNOWN_MAX).collect()
+    in_definitions(document, |it, _| it.unusable_fields().collect()).take(UNKNOWN_MAX).collect()
 }
 
 /// Returns the fields of the service mesh, without which definitions are registered.
 pub(crate) fn mesh_fields(document: &Document) -> Vec<Problem> {
-    in_definitions(document, |it| it.mesh_fields().collect()).take(UNKNOWN_MAX).collect()
+    in_definitions(document, |it, _| it.mesh_fields().collect()).take(UNKNOWN_MAX).collect()
 }
 
-/// Returns the located problems of all services and checks.
-fn in_definitions(
+/// Returns the located problems of all services and checks, including the checks inside services.
+pub(super) fn in_definitions(
     document: &Document,
-    find: fn(Definition<'_>) -> Vec<Problem>,
+    find: fn(Definition<'_>, Place) -> Vec<Problem>,
 ) -> impl Iterator<Item = Problem> {
     [SERVICES_KEY, CHECKS_KEY].into_iter().flat_map(move |key| {
         list(document, key).iter().flat_map(move |value| {
-            let problems = value.as_object().map(|it| find(Definition(it))).unwrap_or_default();
+            let mut problems = Vec::new();
+            match value.as_object().map(Definition) {
+                Some(service) if key == SERVICES_KEY => {
+                    problems = find(service, Place::Service);
+                    for (steps, check) in service.embedded_checks().unwrap_or_default() {
+                        let found =
+                            check.as_object().map(|it| find(Definition(it), Place::EmbeddedCheck));
+                        problems
+                            .extend(found.into_iter().flatten().map(|it| it.below(steps.clone())));
+                    }
+                }
+                Some(check) => problems = find(check, Place::Check),
+                None => {}
+            }
             problems.into_iter().map(move |it| it.in_element(key, value))
         })
     })
@@ -83,7 +105,7 @@ fn in_definitions(
 /// Returns a problem for each key of the object but the known ones.
 fn unknown_in(object: &Value, known: Known) -> impl Iterator<Item = Problem> {
     let is_known = move |key: &str| known.iter().any(|name| letters(name).eq(letters(key)));
-    let keys = object.as_object().into_iter().flat_map(Map::keys);
+    let keys = unwrapped(object).as_object().into_iter().flat_map(Map::keys);
     keys.filter(move |key| !is_known(key)).map(move |key| {
         let remedy = nearest(&key.to_ascii_lowercase(), known.iter().copied())
             .map_or_else(|| "remove it".to_owned(), |name| format!("did you mean {name}?"));
@@ -101,9 +123,9 @@ impl<'a> Definition<'a> {
         let checks = self.embedded_checks().into_iter().flatten();
         let checks = checks.map(|(steps, check)| (steps, check, CHECK.as_slice()));
         let weights = self
-            .member("weights")
+            .single("weights")
             .map(|it| (vec![member("weights")], it, &["passing", "warning"][..]));
-        let addresses = self.member("taggedaddresses").and_then(Value::as_object).into_iter();
+        let addresses = self.single("taggedaddresses").and_then(Value::as_object).into_iter();
         let addresses = addresses.flatten().map(|(tag, it)| {
             (vec![member("tagged_addresses"), member(tag)], it, &["address", "port"][..])
         });
@@ -122,7 +144,8 @@ impl<'a> Definition<'a> {
     fn mesh_fields(self) -> impl Iterator<Item = Problem> {
         self.0.iter().filter_map(|(key, value)| {
             // Even an empty block asks for a sidecar.
-            let sidecar = value.as_object().and_then(|it| Definition(it).member("sidecarservice"));
+            let sidecar =
+                unwrapped(value).as_object().and_then(|it| Definition(it).member("sidecarservice"));
             let is_mesh = MESH_KEYS.iter().any(|name| letters(name).eq(letters(key)));
             (is_mesh && value != "typical" && (is_set(value) || sidecar.is_some())).then(|| {
                 problem(
@@ -153,9 +176,17 @@ impl<'a> Definition<'a> {
 
     /// The checks of a service with their locations, in the original's order: `checks`, then `check`.
     pub(super) fn embedded_checks(self) -> Result<Vec<(Vec<Step>, &'a Value)>, Problem> {
-        let list = self.list("checks")?.iter().enumerate();
-        let list = list.map(|(index, check)| (vec![member("checks"), Step::Element(index)], check));
-        Ok(list.chain(self.member("check").map(|check| (vec![member("check")], check))).collect())
+        let listed = |name: &str| {
+            let checks = self.list(name)?.iter().enumerate();
+            Ok(checks
+                .map(|(index, check)| (vec![member(name), Step::Element(index)], check))
+                .collect())
+        };
+        let single: Result<Vec<_>, Problem> = match self.member("check") {
+            Some(check) if !check.is_array() => Ok(vec![(vec![member("check")], check)]),
+            _ => listed("check"),
+        };
+        Ok([listed("checks")?, single?].concat())
     }
 }
 

@@ -6,6 +6,7 @@ use model::{ServiceAddress, ServiceAddresses, TextMap, Weights, node_meta};
 use serde_json::Value;
 
 use super::{Definition, problem, type_error};
+use crate::document::unwrapped;
 use crate::location::{Problem, Step};
 
 impl Definition<'_> {
@@ -22,7 +23,7 @@ impl Definition<'_> {
 
     /// Decodes `weights`. Unlike over HTTP, a missing weight is 1.
     pub(super) fn weights(self, name: &str) -> Result<Weights, Problem> {
-        let Some(value) = self.member(name) else { return Ok(Weights::default()) };
+        let Some(value) = self.single(name) else { return Ok(Weights::default()) };
         nested(name, value, |weights| {
             let weight = |name| weights.member(name).map_or(Ok(1), |_| weights.lenient_int(name));
             Weights::new(weight("passing")?, weight("warning")?)
@@ -54,7 +55,7 @@ impl Definition<'_> {
         name: &str,
         decode: impl Fn(&str, &Value) -> Result<V, Problem>,
     ) -> Result<BTreeMap<K, V>, Problem> {
-        let Some(value) = self.member(name) else { return Ok(BTreeMap::new()) };
+        let Some(value) = self.single(name) else { return Ok(BTreeMap::new()) };
         nested(name, value, |Definition(members)| {
             members.iter().map(|(key, it)| Ok((K::from(key.clone()), decode(key, it)?))).collect()
         })
@@ -67,7 +68,7 @@ fn nested<T>(
     value: &Value,
     decode: impl FnOnce(Definition<'_>) -> Result<T, Problem>,
 ) -> Result<T, Problem> {
-    let Value::Object(fields) = value else {
+    let Value::Object(fields) = unwrapped(value) else {
         return Err(problem(name, format!("a definition's '{name}' must be an object")));
     };
     decode(Definition(fields)).map_err(|problem| problem.below([Step::Member(name.to_owned())]))

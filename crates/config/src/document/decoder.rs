@@ -5,9 +5,10 @@ use std::mem::{Discriminant, discriminant};
 
 use serde_json::{Map, Value};
 
-use super::{Document, InvalidDuration, check_duration, integer};
+use super::{Document, InvalidDuration, check_duration, integer, unwrapped};
 use crate::key::{Key, Shape, Table};
 use crate::location::Step;
+use crate::merge;
 
 /// The most faults of one class that are reported. Finding the line of each reads the whole file.
 const FAULTS_MAX: usize = 100;
@@ -25,6 +26,16 @@ pub(crate) enum Fault {
     Duration(&'static Key, InvalidDuration),
 }
 
+/// A valid key in a file.
+#[derive(Debug)]
+pub(crate) struct Accepted {
+    pub(crate) key: &'static Key,
+    /// Its path in the file.
+    pub(crate) location: Vec<Step>,
+    /// Its value, if another would replace it instead of adding to it.
+    pub(crate) value: Option<Value>,
+}
+
 /// The state of decoding one file. It collects faults, so that the user sees them all at once.
 #[derive(Debug)]
 pub(crate) struct Decoder {
@@ -35,8 +46,8 @@ pub(crate) struct Decoder {
     location: Vec<Step>,
     /// The number of recorded faults of each class.
     counts: HashMap<Discriminant<Fault>, usize>,
-    /// The valid keys, each with its path in the file.
-    pub(crate) accepted: Vec<(&'static Key, Vec<Step>)>,
+    /// The valid keys.
+    pub(crate) accepted: Vec<Accepted>,
     /// The faults, each with the path of its value in the file.
     pub(crate) faults: Vec<(Fault, Vec<Step>)>,
 }
@@ -118,7 +129,16 @@ impl Decoder {
     }
 
     fn value(&mut self, key: &'static Key, mut value: Value) {
+        let is_list = matches!(key.shape, Shape::List | Shape::Definitions | Shape::Any);
+        if !is_list && value.is_array() {
+            value = unwrapped(&value).clone();
+        }
+        empty_null_elements(&mut value, key.shape);
         match (key.shape, &value) {
+            (_, Value::Null) => return,
+            (Shape::Text, Value::Number(number)) if key.takes_number => {
+                value = number.to_string().into();
+            }
             (Shape::Any, _)
             | (Shape::Text, Value::String(_))
             | (Shape::Bool, Value::Bool(_))
@@ -133,7 +153,7 @@ impl Decoder {
                     return self.fault(Fault::Duration(key, why), None);
                 }
             }
-            (Shape::List | Shape::Definitions, Value::Array(items)) => {
+            (Shape::List | Shape::Definitions | Shape::Definition, Value::Array(items)) => {
                 for (index, item) in items.iter().enumerate() {
                     self.element(key, Step::Element(index), item);
                 }
@@ -148,7 +168,8 @@ impl Decoder {
         if key.requests_feature.is_some_and(|requests| requests(&value)) {
             return self.fault(Fault::Refused(key), None);
         }
-        self.accepted.push((key, self.location.clone()));
+        let replaceable = merge::replaces(key.into.unwrap_or(key.path)).then(|| value.clone());
+        self.accepted.push(Accepted { key, location: self.location.clone(), value: replaceable });
         match key.into {
             None => self.document.insert(key.path, value),
             Some(_) => self.aliased.push((key, value)),
@@ -157,8 +178,8 @@ impl Decoder {
 
     /// Checks an element of a list or a member of an object.
     fn element(&mut self, key: &'static Key, step: Step, element: &Value) {
-        let expected =
-            if key.shape == Shape::Definitions { Shape::Definition } else { Shape::Text };
+        let has_objects = matches!(key.shape, Shape::Definitions | Shape::Definition);
+        let expected = if has_objects { Shape::Definition } else { Shape::Text };
         match (expected, element) {
             (Shape::Text, Value::String(text)) if key.shape == Shape::DurationMap => {
                 if let Err(why) = check_duration(text) {
@@ -176,8 +197,7 @@ impl Decoder {
             let Some(path) = key.into else { continue };
             let shape = self.document.table.find(path).map(|target| target.shape);
             match (shape, self.document.get_mut(path)) {
-                (Some(Shape::Definitions), Some(Value::Array(list))) => list.push(value),
-                (Some(Shape::List), Some(Value::Array(list))) => match value {
+                (Some(Shape::Definitions | Shape::List), Some(Value::Array(list))) => match value {
                     Value::Array(more) => list.extend(more),
                     single => list.push(single),
                 },
@@ -193,4 +213,14 @@ impl Decoder {
         }
         self.document
     }
+}
+
+/// Replaces null by the empty string in a list or map of strings, as Go's decoder does.
+fn empty_null_elements(value: &mut Value, shape: Shape) {
+    let elements: Vec<&mut Value> = match (shape, value) {
+        (Shape::List, Value::Array(items)) => items.iter_mut().collect(),
+        (Shape::Map | Shape::DurationMap, Value::Object(members)) => members.values_mut().collect(),
+        _ => return,
+    };
+    elements.into_iter().filter(|it| it.is_null()).for_each(|it| *it = "".into());
 }

@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use super::decoder::{Decoder, Fault};
-use crate::key::{Effect, Shape};
-use crate::location::{self, Step};
+use crate::key::Shape;
+use crate::location::Step;
 use crate::review::{Finding, Verdict};
 use crate::syntax::Parsed;
 use crate::{keys, spelling};
@@ -78,21 +78,9 @@ pub(super) fn error(decoder: &Decoder, parsed: &Parsed) -> Option<DecodeError> {
     Some(DecodeError::Duration { name: keys::shown_duration(key.path), why })
 }
 
-/// Returns a finding for every key of a file.
+/// Returns a finding for every fault of a file.
 pub(super) fn findings(decoder: &Decoder, parsed: &Parsed) -> Vec<Finding> {
-    let finding = |verdict, message, steps: &[Step]| {
-        let line = parsed.line(steps).unwrap_or(1);
-        Finding { key: location::format_path(steps), line, verdict, message }
-    };
-    let accepted = decoder.accepted.iter().map(|(key, steps)| match key.effect {
-        // A refused key is accepted only with a value that describes this program.
-        Effect::Supported | Effect::NoOp | Effect::Refused => {
-            finding(Verdict::Supported, String::new(), steps)
-        }
-        Effect::Unimplemented | Effect::Ignored => {
-            finding(Verdict::NoEffect, "accepted, but has no effect".to_owned(), steps)
-        }
-    });
+    let finding = |verdict, message, steps: &[Step]| Finding::at(parsed, steps, verdict, message);
     let mut faults = Vec::from_iter(&decoder.faults);
     faults.sort_by_key(|(fault, _)| match fault {
         Fault::Unknown { .. } => 0,
@@ -110,7 +98,7 @@ pub(super) fn findings(decoder: &Decoder, parsed: &Parsed) -> Vec<Finding> {
             finding(Verdict::Invalid, message, steps)
         }
     });
-    accepted.chain(faults).collect()
+    faults.collect()
 }
 
 /// Returns the message of a fault; for an unknown key, only its name.

@@ -79,8 +79,12 @@ pub(super) fn read(
         policy => DownPolicy::parse(policy)
             .ok_or_else(|| down.problem(format!("Unsupported down ACL policy: {policy}")))?,
     };
+    let datacenter = datacenter(values, own_datacenter)?;
+    let version_8 = values.acl_enforce_version_8;
+    // Its default applies only where access control is enabled.
+    let version_8 = version_8.get() && (version_8.is_set() || !datacenter.is_empty());
     let config = server::Acl {
-        datacenter: datacenter(values, own_datacenter)?,
+        datacenter,
         default_policy,
         down_policy,
         // One cache holds a token with its policies and roles.
@@ -90,7 +94,7 @@ pub(super) fn read(
             .fold(values.acl_ttl.get(), Ord::min),
         master_token: values.acl_master_token.get().to_owned(),
         replication_token: values.acl_replication_token.get().to_owned(),
-        enforce_version_8: values.acl_enforce_version_8.get() || values.acl_enabled.get(),
+        enforce_version_8: version_8 || values.acl_enabled.get(),
         enable_key_list_policy: values.acl_enable_key_list_policy.get(),
         bootstrap_reset_file: None,
     };

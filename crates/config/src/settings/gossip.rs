@@ -7,6 +7,7 @@ use std::time::Duration;
 use agent::discover;
 use agent::join::{JoinAddress, Retry};
 use gossip::Timing;
+use model::{BehaviorChange, BehaviorVersion};
 use serde_json::Value;
 
 use super::gossip_timing::{self, TimingKeys};
@@ -54,7 +55,7 @@ pub struct Pool {
     pub timing: Timing,
     /// The retry policy of `retry_join`. Default: every 30 s, without limit.
     pub retry: Retry,
-    /// How long to try reconnecting to a failed member before it is reaped, at least 8 h. Default: 72 h.
+    /// How long to try reconnecting to a failed member before it is reaped. Default: 72 h.
     pub reconnect_timeout: Duration,
 }
 
@@ -94,7 +95,12 @@ impl fmt::Debug for EncryptKey {
     }
 }
 
-pub(super) fn read(values: &Values<'_>, network: &NetworkConfig) -> Result<GossipConfig, Problem> {
+pub(super) fn read(
+    values: &Values<'_>,
+    network: &NetworkConfig,
+    behavior: BehaviorVersion,
+    warnings: &mut Vec<String>,
+) -> Result<GossipConfig, Problem> {
     let NetworkConfig { bind_addr, advertise_addr, advertise_addr_wan, ports, .. } = *network;
     let (lan, wan) = (PoolKeys::lan(values), PoolKeys::wan(values));
     let joins_wan = wan.start_join.strings().chain(wan.retry_join.strings()).next().is_some();
@@ -102,9 +108,22 @@ pub(super) fn read(values: &Values<'_>, network: &NetworkConfig) -> Result<Gossi
         let why = "ports.serf_wan cannot be disabled with start_join_wan or retry_join_wan";
         return Err(values.ports_serf_wan.problem(why));
     }
+    for timeout in [lan.reconnect_timeout, wan.reconnect_timeout] {
+        if timeout.non_zero().get() < Duration::from_secs(8 * 3600) {
+            warnings.push(format!(
+                "{} is less than 8h: members that are cut off for longer are forgotten, and must be joined again",
+                timeout.path
+            ));
+        }
+    }
+    if wan.retry_max.get() > 0 {
+        warnings.push(
+            "retry_max_wan has no effect: a WAN join is retried until it succeeds".to_owned(),
+        );
+    }
     Ok(GossipConfig {
-        lan: pool(&lan, bind_addr, advertise_addr, ports.serf_lan)?,
-        wan: pool(&wan, bind_addr, advertise_addr_wan, ports.serf_wan)?,
+        lan: pool(&lan, bind_addr, advertise_addr, ports.serf_lan, behavior)?,
+        wan: pool(&wan, bind_addr, advertise_addr_wan, ports.serf_wan, behavior)?,
         requires_wan: joins_wan
             || values.ports_serf_wan.is_set()
             || wan.bind.or(wan.advertise).or(values.advertise_addr_wan).is_set(),
@@ -126,8 +145,6 @@ struct PoolKeys<'a> {
     retry_interval: field::Duration<'a>,
     retry_max: Int<'a>,
     reconnect_timeout: field::Duration<'a>,
-    /// The name of `reconnect_timeout` in the original's error message.
-    reconnect_timeout_label: &'static str,
 }
 
 impl<'a> PoolKeys<'a> {
@@ -141,7 +158,6 @@ impl<'a> PoolKeys<'a> {
             retry_interval: values.retry_interval,
             retry_max: values.retry_max,
             reconnect_timeout: values.reconnect_timeout,
-            reconnect_timeout_label: "ReconnectTimeoutLan",
         }
     }
 
@@ -155,42 +171,50 @@ impl<'a> PoolKeys<'a> {
             retry_interval: values.retry_interval_wan,
             retry_max: values.retry_max_wan,
             reconnect_timeout: values.reconnect_timeout_wan,
-            reconnect_timeout_label: "ReconnectTimeoutWan",
         }
     }
 }
 
-fn pool(keys: &PoolKeys<'_>, bind: IpAddr, advertise: IpAddr, port: u16) -> Result<Pool, Problem> {
+fn pool(
+    keys: &PoolKeys<'_>,
+    bind: IpAddr,
+    advertise: IpAddr,
+    port: u16,
+    behavior: BehaviorVersion,
+) -> Result<Pool, Problem> {
     let bind = ip(keys.bind, keys.bind.path)?.unwrap_or(bind);
     let advertise = host_port(keys.advertise)?.unwrap_or(SocketAddr::new(advertise, port));
-    let start_join = keys.start_join.strings().map(|it| join_address(keys.start_join, it, port));
-    let start_join = start_join.collect::<Result<Vec<_>, _>>()?;
+    let (mut start_join, mut retry_join, mut found) = (Vec::new(), Vec::new(), Vec::new());
+    // Since 1.15, `start_join` is another name of `retry_join`.
+    let retries_all = behavior.has(BehaviorChange::Defaults);
+    for (list, is_retried) in [(keys.start_join, retries_all), (keys.retry_join, true)] {
+        for text in list.strings() {
+            if !is_retried {
+                start_join.push(join_address(list, text, port)?);
+            } else if !discover::Config::is_provider_string(text) {
+                retry_join.push(join_address(list, text, port)?);
+            }
+        }
+        if is_retried {
+            found.extend(providers(list)?);
+        }
+    }
     // The original exits if it can join none of these. A list of only blank addresses is therefore an error; otherwise
     // the agent could start a cluster of its own.
-    if start_join.is_empty() && !keys.start_join.get().is_empty() {
+    if !retries_all && start_join.is_empty() && !keys.start_join.get().is_empty() {
         join_address(keys.start_join, "", port)?;
     }
-    let reconnect_timeout = keys.reconnect_timeout.non_zero().get();
-    if reconnect_timeout < Duration::from_secs(8 * 3600) {
-        let why = format!("{} must be >= 8h0m0s", keys.reconnect_timeout_label);
-        return Err(keys.reconnect_timeout.problem(why));
-    }
-    let retries_max = keys.retry_max.given().map(u32::try_from).transpose().map_err(|_| {
-        let (path, count) = (keys.retry_max.path, keys.retry_max.get());
-        keys.retry_max.problem(format!("{path}: {count} is not a valid number of retries"))
-    })?;
-    let retry_join =
-        keys.retry_join.strings().filter(|it| !discover::Config::is_provider_string(it));
-    let retry_join = retry_join.map(|text| join_address(keys.retry_join, text, port));
+    // A negative number means no limit, like zero.
+    let retries_max = keys.retry_max.given().and_then(|count| u32::try_from(count).ok());
     Ok(Pool {
         bind: SocketAddr::new(bind, port),
         advertise,
         start_join,
-        retry_join: retry_join.collect::<Result<_, _>>()?,
-        providers: providers(keys.retry_join)?,
+        retry_join,
+        providers: found,
         timing: gossip_timing::read(&keys.timing)?,
         retry: Retry { interval: keys.retry_interval.non_zero().get(), retries_max },
-        reconnect_timeout,
+        reconnect_timeout: keys.reconnect_timeout.non_zero().get(),
     })
 }
 

@@ -49,11 +49,10 @@ impl HttpLimits {
 
 pub(super) fn read(values: &Values<'_>, warnings: &mut Vec<String>) -> Result<HttpLimits, Problem> {
     Ok(HttpLimits {
-        // A negative number means no limit, like zero.
-        client_connections_max: values
-            .limits_http_max_conns_per_client
-            .given()
-            .and_then(|it| usize::try_from(it).ok()),
+        // A negative number means no limit.
+        client_connections_max: usize::try_from(values.limits_http_max_conns_per_client.get())
+            .ok()
+            .filter(|limit| *limit != 0),
         restrictions: restrictions(values)?,
         value_bytes_max: values.limits_kv_max_value_size.size_limit(VALUE_BYTES_MAX, warnings)?,
         txn_bytes_max: Some(values.limits_txn_max_req_len.size_limit(TXN_BYTES_MAX, warnings)?)

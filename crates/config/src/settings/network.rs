@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use serde_json::Value;
+use model::BehaviorVersion;
 
 use super::client_addresses::{self, ClientAddr, Listener};
 use super::tls;
 use crate::field::{Int, Text};
 use crate::keys::Values;
 use crate::location::Problem;
-use crate::{Document, Host, host, keys};
+use crate::{Host, host, keys};
 
 /// The addresses that the agent listens on and advertises.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,10 +71,11 @@ pub(super) fn read(
     values: &Values<'_>,
     dev: bool,
     host: &Host,
+    behavior: BehaviorVersion,
     warnings: &mut Vec<String>,
 ) -> Result<NetworkConfig, Problem> {
     let mut ports = ports(values)?;
-    let (bind_addr, advertise_addr, advertise_addr_wan) = addresses(values, dev, host)?;
+    let (bind_addr, advertise_addr, advertise_addr_wan) = addresses(values, dev, host, behavior)?;
     let client_addr = client_addresses::parse_list(values.client_addr.get())
         .map_err(|error| values.client_addr.problem(format!("Invalid client address: {error}")))?;
     let listeners = |field, port| client_addresses::listeners(field, &client_addr, port);
@@ -88,7 +89,7 @@ pub(super) fn read(
         ));
     }
     // Without a certificate the original listens but fails every handshake. With `verify_incoming` it exits, as we do.
-    if !https.is_empty() && !tls::is_set_for_https(values)? {
+    if !https.is_empty() && !tls::is_set_for_https(values, behavior)? {
         warnings.push(
             "HTTPS is disabled: ports.https is set without a certificate; set cert_file and key_file"
                 .to_owned(),
@@ -96,6 +97,14 @@ pub(super) fn read(
         https.clear();
         ports.https = None;
     }
+    let has_socket = http.iter().chain(&https).any(|it| matches!(it, Listener::Unix(_)));
+    let unix_sockets = match unix_sockets(values) {
+        Err(problem) if !has_socket => {
+            warnings.push(format!("ignoring unix_sockets, since there is no socket: {problem}"));
+            UnixSockets::default()
+        }
+        read => read?,
+    };
     Ok(NetworkConfig {
         tagged_addresses: tagged_addresses(values)?,
         dns: client_addresses::dns_listeners(values, &client_addr, ports.dns)?,
@@ -108,54 +117,8 @@ pub(super) fn read(
         http,
         https,
         ports,
-        unix_sockets: unix_sockets(values)?,
+        unix_sockets,
     })
-}
-
-/// Returns a copy of the document with address templates, such as `{{ GetPrivateIP }}`, resolved for this host.
-pub(super) fn resolve_templates(document: &Document, host: &Host) -> Result<Document, Problem> {
-    let (values, mut resolved) = (Values::new(&[document]), document.clone());
-    let single = [
-        values.advertise_addr,
-        values.advertise_addr_wan,
-        values.bind_addr,
-        values.serf_lan_bind,
-        values.serf_wan_bind,
-    ];
-    let several =
-        [values.addresses_dns, values.addresses_http, values.addresses_https, values.client_addr];
-    for field in single.into_iter().chain(several).chain(tagged(&values).map(|(field, ..)| field)) {
-        let has_several = several.iter().any(|it| it.path == field.path);
-        let resolve = if has_several { Host::resolve_all } else { Host::resolve };
-        if let Some(text) = field.parse(|text| resolve(host, text))? {
-            resolved.insert(field.path, Value::from(text));
-        }
-    }
-    let lists = [
-        values.recursors,
-        values.retry_join,
-        values.retry_join_wan,
-        values.start_join,
-        values.start_join_wan,
-    ];
-    for field in lists {
-        let mut list = Vec::new();
-        for element in field.get() {
-            // An error would quote the secrets of a provider string.
-            match element.as_str().filter(|text| text.contains("{{") && !text.contains("provider="))
-            {
-                Some(text) => list.extend(
-                    host.resolve_all(text)
-                        .map_err(|why| field.problem(why))?
-                        .split_whitespace()
-                        .map(Value::from),
-                ),
-                None => list.push(element.clone()),
-            }
-        }
-        resolved.insert(field.path, Value::Array(list));
-    }
-    Ok(resolved)
 }
 
 fn ports(values: &Values<'_>) -> Result<Ports, Problem> {
@@ -188,6 +151,7 @@ fn addresses(
     values: &Values<'_>,
     dev: bool,
     host: &Host,
+    behavior: BehaviorVersion,
 ) -> Result<(IpAddr, IpAddr, IpAddr), Problem> {
     let bind = match ip(values.bind_addr, "bind address")? {
         Some(bind) => bind,
@@ -198,7 +162,7 @@ fn addresses(
         Some(advertise) => advertise,
         None if !bind.is_unspecified() => bind,
         None if bind.is_ipv4() => host
-            .private_ipv4()
+            .private_ipv4(behavior)
             .map_err(|error| format!("Failed to get advertise address: {error}"))?,
         None => host
             .public_ipv6()
@@ -269,7 +233,7 @@ fn endpoints_unique(values: &Values<'_>, ports: Ports) -> Result<(), Problem> {
 }
 
 /// Returns the keys that set a tagged address, each with its tag and IP version.
-fn tagged<'a>(values: &Values<'a>) -> [(Text<'a>, &'static str, u8); 4] {
+pub(super) fn tagged<'a>(values: &Values<'a>) -> [(Text<'a>, &'static str, u8); 4] {
     [
         (values.advertise_addr_ipv4, "lan_ipv4", 4),
         (values.advertise_addr_ipv6, "lan_ipv6", 6),

@@ -2,20 +2,39 @@
 //!
 //! The protection stays on in these cases: following the `false` would open an agent at its upgrade.
 
+use model::{BehaviorChange, BehaviorVersion};
+
 use crate::field::Bool;
 use crate::keys::Values;
 
-pub(super) fn warn(values: &Values<'_>, dev: bool, warnings: &mut Vec<String>) {
+pub(super) fn warn(
+    values: &Values<'_>,
+    dev: bool,
+    behavior: BehaviorVersion,
+    warnings: &mut Vec<String>,
+) {
+    for (switch, other) in switches(values, dev, behavior) {
+        warnings.push(format!("{switch} = false has no effect, because {other} is set"));
+    }
+}
+
+/// Returns each switch whose `false` has no effect, and the setting that overrules it.
+pub(crate) fn switches(
+    values: &Values<'_>,
+    dev: bool,
+    behavior: BehaviorVersion,
+) -> Vec<(&'static str, &'static str)> {
     let on = |other: Bool<'_>| other.get().then_some(other.path);
+    let on_in_0_7 = |other| on(other).filter(|_| !behavior.has(BehaviorChange::Defaults));
     // Each switch, and what overrules its `false`.
     let switches = [
         (values.acl_enabled, values.acl_datacenter.given().map(|_| values.acl_datacenter.path)),
         (values.acl_enforce_version_8, on(values.acl_enabled)),
         (values.verify_outgoing, on(values.verify_server_hostname)),
-        (values.verify_incoming_rpc, on(values.verify_incoming)),
-        (values.verify_incoming_https, on(values.verify_incoming)),
-        (values.tls_internal_rpc_verify_incoming, on(values.verify_incoming_rpc)),
-        (values.tls_https_verify_incoming, on(values.verify_incoming_https)),
+        (values.verify_incoming_rpc, on_in_0_7(values.verify_incoming)),
+        (values.verify_incoming_https, on_in_0_7(values.verify_incoming)),
+        (values.tls_internal_rpc_verify_incoming, on_in_0_7(values.verify_incoming_rpc)),
+        (values.tls_https_verify_incoming, on_in_0_7(values.verify_incoming_https)),
         (values.tls_defaults_verify_outgoing, on(values.tls_defaults_verify_server_hostname)),
         (
             values.tls_internal_rpc_verify_outgoing,
@@ -23,12 +42,8 @@ pub(super) fn warn(values: &Values<'_>, dev: bool, warnings: &mut Vec<String>) {
         ),
         (values.server, dev.then_some("-dev")),
     ];
-    for (switch, other) in switches {
-        if let (Some(false), Some(other)) = (switch.given(), other) {
-            let switch = switch.path;
-            warnings.push(format!("{switch} = false has no effect, because {other} is set"));
-        }
-    }
+    let overruled = switches.into_iter().filter(|(switch, _)| switch.given() == Some(false));
+    overruled.filter_map(|(switch, other)| Some((switch.path, other?))).collect()
 }
 
 #[cfg(test)]
@@ -41,7 +56,7 @@ mod tests {
         let text =
             br#"{"acl": {"enabled": false}, "acl_datacenter": "a", "verify_outgoing": false}"#;
         let mut warnings = Vec::new();
-        warn(&Values::new(&[&decode(text).unwrap()]), true, &mut warnings);
+        warn(&Values::new(&[&decode(text).unwrap()]), true, BehaviorVersion::V0_7, &mut warnings);
         assert_eq!(warnings, ["acl.enabled = false has no effect, because acl_datacenter is set"]);
     }
 }

@@ -447,16 +447,32 @@ fn rejects_invalid_values() {
             r#"{"ports": {"http": 8600}}"#,
             "All listening endpoints must be unique: HTTP address already configured for DNS",
         ),
-        (r#"{"unix_sockets": {"user": "no such user"}}"#, "invalid user specified: no such user"),
-        (r#"{"unix_sockets": {"group": "wheel"}}"#, "invalid group specified: wheel"),
-        (r#"{"unix_sockets": {"mode": "0888"}}"#, "invalid mode specified: 0888"),
+        (
+            r#"{"addresses": {"http": "unix:///s"}, "unix_sockets": {"user": "no such user"}}"#,
+            "invalid user specified: no such user",
+        ),
+        (
+            r#"{"addresses": {"http": "unix:///s"}, "unix_sockets": {"group": "wheel"}}"#,
+            "invalid group specified: wheel",
+        ),
+        (
+            r#"{"addresses": {"http": "unix:///s"}, "unix_sockets": {"mode": "0888"}}"#,
+            "invalid mode specified: 0888",
+        ),
         (r#"{"acl_default_policy": "maybe"}"#, "Unsupported default ACL policy: maybe"),
         (r#"{"acl_down_policy": "maybe"}"#, "Unsupported down ACL policy: maybe"),
         (r#"{"domain": "a..b"}"#, "Invalid domain: a..b"),
         (r#"{"recursors": ["x"]}"#, "Invalid recursor address: x"),
         (r#"{"recursor": "10.0.0.1:0"}"#, "Invalid recursor address: 10.0.0.1:0"),
         (r#"{"addresses": {"dns": "x"}}"#, "Invalid DNS bind address: Failed to parse IP: x"),
-        (r#"{"reconnect_timeout": "1h"}"#, "ReconnectTimeoutLan must be >= 8h0m0s"),
+        (
+            r#"{"bind_addr": "{{ GetPublicIP }}"}"#,
+            "No addresses found for {{ GetPublicIP }}, please configure one.",
+        ),
+        (
+            r#"{"bind_addr": "::1 {{ GetPrivateIP }}"}"#,
+            "Multiple addresses found (\"::1 10.0.0.1\"), please configure one.",
+        ),
         (
             r#"{"encrypt": "c2hvcnQ="}"#,
             "Failed to configure keyring: Invalid key: key size must be 16, 24 or 32 bytes",
@@ -469,7 +485,6 @@ fn rejects_invalid_values() {
             r#"{"retry_join_ec2": {"tag_key": "a", "tag_value": "b"}, "retry_join_gce": {"tag_value": "b"}}"#,
             "EC2 and GCE discovery are mutually exclusive. Please provide one or the other.",
         ),
-        (r#"{"reconnect_timeout_wan": "7h59m"}"#, "ReconnectTimeoutWan must be >= 8h0m0s"),
         (r#"{"encrypt": "no base64"}"#, "Invalid encryption key: it is not base64"),
         (r#"{"start_join": ["10.0.0.1", "a b"]}"#, "start_join: invalid join address \"a b\""),
         (
@@ -478,7 +493,6 @@ fn rejects_invalid_values() {
         ),
         // The original exits too, because the join fails.
         (r#"{"start_join": ["", " "]}"#, "start_join: invalid join address \"\""),
-        (r#"{"retry_max": -1}"#, "retry_max: -1 is not a valid number of retries"),
         (r#"{"serf_lan_bind": "lan"}"#, "Failed to parse serf_lan_bind: lan"),
         (
             r#"{"advertise_addrs": {"rpc": "10.0.0.1"}}"#,

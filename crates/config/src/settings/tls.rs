@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use model::{BehaviorChange, BehaviorVersion};
+
 use super::Settings;
 use crate::field::{Bool, Text};
 use crate::keys::Values;
@@ -14,8 +16,9 @@ pub(super) fn read(
     domain: &str,
     server: bool,
     https: bool,
+    behavior: BehaviorVersion,
 ) -> Result<tls::Config, Problem> {
-    let (rpc, https_port) = (rpc_port(values)?, https_port(values)?);
+    let (rpc, https_port) = (rpc_port(values, behavior)?, https_port(values, behavior)?);
     let is_separate =
         https && (files(&rpc), policy(&rpc)) != (files(&https_port), policy(&https_port));
     Ok(tls::Config {
@@ -40,12 +43,15 @@ pub(super) fn read(
 }
 
 /// Whether HTTPS has a certificate or requires one of clients.
-pub(super) fn is_set_for_https(values: &Values<'_>) -> Result<bool, Problem> {
-    let https = https_port(values)?;
+pub(super) fn is_set_for_https(
+    values: &Values<'_>,
+    behavior: BehaviorVersion,
+) -> Result<bool, Problem> {
+    let https = https_port(values, behavior)?;
     Ok(https.cert_file.is_some() || https.key_file.is_some() || https.verify_incoming)
 }
 
-fn rpc_port(values: &Values<'_>) -> Result<tls::Config, Problem> {
+fn rpc_port(values: &Values<'_>, behavior: BehaviorVersion) -> Result<tls::Config, Problem> {
     let texts = [
         values.tls_internal_rpc_ca_file,
         values.tls_internal_rpc_ca_path,
@@ -53,10 +59,16 @@ fn rpc_port(values: &Values<'_>) -> Result<tls::Config, Problem> {
         values.tls_internal_rpc_key_file,
         values.tls_internal_rpc_tls_min_version,
     ];
-    port(values, texts, values.tls_internal_rpc_verify_incoming, values.verify_incoming_rpc)
+    port(
+        values,
+        texts,
+        values.tls_internal_rpc_verify_incoming,
+        values.verify_incoming_rpc,
+        behavior,
+    )
 }
 
-fn https_port(values: &Values<'_>) -> Result<tls::Config, Problem> {
+fn https_port(values: &Values<'_>, behavior: BehaviorVersion) -> Result<tls::Config, Problem> {
     let texts = [
         values.tls_https_ca_file,
         values.tls_https_ca_path,
@@ -64,7 +76,7 @@ fn https_port(values: &Values<'_>) -> Result<tls::Config, Problem> {
         values.tls_https_key_file,
         values.tls_https_tls_min_version,
     ];
-    port(values, texts, values.tls_https_verify_incoming, values.verify_incoming_https)
+    port(values, texts, values.tls_https_verify_incoming, values.verify_incoming_https, behavior)
 }
 
 /// Reads the settings that each port has for itself. A key of its group overrides that of `tls.defaults` and the flat one.
@@ -73,16 +85,23 @@ fn port<'a>(
     [ca_file, ca_path, cert_file, key_file, min_version]: [Text<'a>; 5],
     verify: Bool<'a>,
     flat_verify: Bool<'a>,
+    behavior: BehaviorVersion,
 ) -> Result<tls::Config, Problem> {
     let min_version =
         min_version.or(values.tls_defaults_tls_min_version).or(values.tls_min_version);
-    let verify = verify.or(values.tls_defaults_verify_incoming).or(values.verify_incoming);
+    let general = values.tls_defaults_verify_incoming.or(values.verify_incoming);
+    // Since 1.12, the flat key of a port is another name of the one in its group, so its `false` counts too.
+    let verify_incoming = if behavior.has(BehaviorChange::Defaults) {
+        verify.or(flat_verify).or(general).get()
+    } else {
+        verify.or(general).get() || flat_verify.get()
+    };
     Ok(tls::Config {
         ca_file: ca_file.or(values.tls_defaults_ca_file).or(values.ca_file).to_path(),
         ca_path: ca_path.or(values.tls_defaults_ca_path).or(values.ca_path).to_path(),
         cert_file: cert_file.or(values.tls_defaults_cert_file).or(values.cert_file).to_path(),
         key_file: key_file.or(values.tls_defaults_key_file).or(values.key_file).to_path(),
-        verify_incoming: verify.get() || flat_verify.get(),
+        verify_incoming,
         min_version: min_version.parse(str::parse::<tls::MinVersion>)?.unwrap_or_default(),
         ..tls::Config::default()
     })

@@ -23,7 +23,7 @@ pub(super) const CHECK: Syntax = Syntax {
     arguments: "[FILE OR DIRECTORY...]",
     summary: "Check an installation of HashiCorp's Consul before a migration",
     about: "Read the configuration of one agent and print, file by file, what works here, what changes and what is \
-            missing. With -http-addr, also check the state of that agent's datacenter; this reads a snapshot, and needs \
+            missing, and then the defaults that differ. With -http-addr, also check the state of that agent's datacenter; this reads a snapshot, and needs \
             a management token. Nothing is changed or stored.\n\nThe exit status is 0 if nothing is missing, 2 if \
             something is, and 1 if the check failed.",
     example: "consul migrate check /etc/consul.d\n\
@@ -73,7 +73,8 @@ fn review(parsed: &Parsed, console: &mut Console<'_>) -> Result<Vec<Section>, St
 }
 
 fn review_files(sources: &[PathBuf]) -> Result<Vec<Section>, String> {
-    let config::Review { files, errors, warnings } = config::review(sources, &Host::detect());
+    let config::Review { files, errors, warnings, defaults } =
+        config::review(sources, &Host::detect());
     if files.is_empty() {
         let heading = "Found no readable .hcl or .json file".to_owned();
         return Err([vec![heading], errors].concat().join("\n"));
@@ -84,13 +85,22 @@ fn review_files(sources: &[PathBuf]) -> Result<Vec<Section>, String> {
         changes: warnings,
         missing: errors,
     });
-    Ok(files.into_iter().map(file_section).chain(merged).collect())
+    let defaults = (!defaults.is_empty()).then(|| Section {
+        source: "Defaults that differ from those of HashiCorp's agent".to_owned(),
+        changes: defaults,
+        ..Section::default()
+    });
+    Ok(files.into_iter().map(file_section).chain(merged).chain(defaults).collect())
 }
 
 fn file_section(file: FileReview) -> Section {
     let mut section = Section { source: file.path.display().to_string(), ..Section::default() };
     for Finding { key, line, verdict, message } in file.findings {
-        let subject = if message.contains(&key) { String::new() } else { format!("{key}: ") };
+        let subject = if message.starts_with(&key) || message.contains(&format!("'{key}'")) {
+            String::new()
+        } else {
+            format!("{key}: ")
+        };
         let text = format!("line {line}: {subject}{message}");
         match verdict {
             Verdict::Supported => section.works.push(key),

@@ -86,7 +86,7 @@ pub(super) fn log_unused_keys(no_effect: &[String], ignored: &[String]) {
         tracing::warn!("these settings have no effect in this version: {}", no_effect.join(", "));
     }
     if !ignored.is_empty() {
-        tracing::info!(
+        tracing::warn!(
             "these settings belong to other programs or releases and are ignored: {}",
             ignored.join(", ")
         );

@@ -1,0 +1,95 @@
+//! What differs from a current Consul although no key asks for it.
+//!
+//! The values of that Consul are those of `agent/config/default.go` in release 1.21.4.
+
+use model::{BehaviorChange, BehaviorVersion};
+
+use crate::keys::{KEYS, known};
+use crate::{Document, Settings};
+
+/// The agents to which a difference matters.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Scope {
+    All,
+    Servers,
+    /// Servers outside of the ACL datacenter.
+    SecondaryServers,
+}
+
+/// The defaults that differ on purpose, in every behaviour version. `docs/reference/differences.md` has the reasons.
+pub(super) const DELIBERATE: &[(&str, Scope, &str)] = &[
+    (known("follow_redirects"), Scope::All, "HTTP checks follow no redirect to another host"),
+    (
+        known("enable_link_local_checks"),
+        Scope::All,
+        "HTTP checks don't connect to link-local addresses or metadata services",
+    ),
+    (
+        known("limits.txn_max_req_len"),
+        Scope::All,
+        "the values of a transaction may have 512 KiB together, instead of its body",
+    ),
+    (
+        known("http_config.max_header_bytes"),
+        Scope::All,
+        "the head of a request may have 64 KiB instead of 1 MiB",
+    ),
+    (
+        known("gossip_lan.probe_interval"),
+        Scope::All,
+        "with fewer than 16 members, failures are detected at double speed",
+    ),
+    (
+        known("server_rejoin_age_max"),
+        Scope::Servers,
+        "a server may return after any time, instead of 7 days",
+    ),
+    (
+        known("limits.rpc_max_conns_per_client"),
+        Scope::Servers,
+        "connections to a server are not limited to 100 for each address",
+    ),
+    (
+        known("acl.enable_token_replication"),
+        Scope::SecondaryServers,
+        "a replication token also replicates tokens, not only policies and roles",
+    ),
+];
+
+/// Describes the differences. `settings` is missing if the configuration is invalid.
+pub(super) fn differences(document: &Document, settings: Option<&Settings>) -> Vec<String> {
+    let behavior = document.behavior().unwrap_or_default();
+    let is_unset = |path: &str| document.get(path).is_none();
+    let mut lines = Vec::new();
+    let missing = BehaviorChange::ALL.iter().filter(|change| !behavior.has(**change));
+    let subjects = Vec::from_iter(missing.map(|change| change.subject().replace('`', "")));
+    if !subjects.is_empty() {
+        lines.push(format!(
+            "set behavior_version = \"{}\" in a file of its own, which HashiCorp's agent must not read; otherwise \
+             these follow Consul {behavior}: {}",
+            BehaviorVersion::V1_22,
+            subjects.join("; ")
+        ));
+    }
+    for key in KEYS.iter().filter(|key| is_unset(key.path)) {
+        let (ours, theirs) = (key.default_in(behavior), key.default_in(BehaviorVersion::V1_22));
+        if ours != theirs {
+            let ours = if ours.is_empty() { "unset" } else { ours };
+            lines.push(format!(
+                "{}: {ours} instead of {theirs}, until behavior_version is set",
+                key.path
+            ));
+        }
+    }
+    let applies = |scope| match (scope, settings) {
+        (Scope::All, _) | (_, None) => true,
+        (Scope::Servers, Some(it)) => it.server.enabled,
+        (Scope::SecondaryServers, Some(it)) => {
+            let acl = &it.acl.server;
+            it.server.enabled && acl.is_enabled() && acl.datacenter != it.node.datacenter
+        }
+    };
+    let deliberate = DELIBERATE.iter().filter(|(path, scope, _)| is_unset(path) && applies(*scope));
+    lines.extend(deliberate.map(|(path, _, text)| format!("{path}: {text}")));
+    lines
+}
