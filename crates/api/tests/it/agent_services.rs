@@ -444,5 +444,5 @@ async fn reregistration() {
     node.put("check/register", check).await;
     node.put("check/pass/c", "").await;
     node.put("check/register", check).await;
-    assert_eq!(node.check("c", "Status").await, "critical");
+    assert_eq!(node.check("c", "Status").await, "passing");
 }

@@ -87,7 +87,11 @@ impl Oracle {
     }
 
     pub(crate) fn register_check(&mut self, definition: CheckDefinition, now: Instant) {
-        self.put_check(definition, Source::Api, OldStatus::Reset, now);
+        let old = self.checks.get(&definition.id);
+        let is_expired = old.is_some_and(|old| old.ttl.is_some() && old.expires.is_none());
+        let revives = is_expired && definition.status.is_some();
+        let old_status = if revives { OldStatus::Reset } else { OldStatus::Keep };
+        self.put_check(definition, Source::Api, old_status, now);
     }
 
     fn put_service(
