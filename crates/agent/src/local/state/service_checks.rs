@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{Check, CheckRole, DERIVED_CHECK, Service, Text};
+use model::{BehaviorChange, Check, CheckRole, DERIVED_CHECK, Service, Text};
 use tokio::time::Instant;
 
 use super::validate::validate_check;
@@ -41,11 +41,11 @@ impl State {
 
     /// Returns the check that `service:ID` or `service:ID:N` stands for if its definition gives it another id.
     ///
-    /// Releases before 0.2.0 ignored that id, so applications use the derived one.
+    /// Releases before 0.2.0 ignored that id, so applications use the derived one. A current Consul knows only the given id.
     pub(in crate::local) fn renamed_check(&self, derived_id: &Text) -> Option<Text> {
         let Some(CheckRole::Derived(services)) = CheckRole::of(derived_id) else { return None };
         let key = derived_id.to_lowercase();
-        if self.checks.contains_key(&key) {
+        if self.behavior.has(BehaviorChange::Checks) || self.checks.contains_key(&key) {
             return None;
         }
         services.iter().find_map(|service| {
@@ -63,6 +63,9 @@ impl State {
         service: &Text,
         checks: &mut [CheckDefinition],
     ) {
+        if self.behavior.has(BehaviorChange::Checks) {
+            return;
+        }
         let ids: BTreeSet<Text> = checks.iter().map(|check| check.id.to_lowercase()).collect();
         for (key, check) in derived_ids(service, checks.len()).zip(checks) {
             let old = self.checks.get(&key).filter(|old| {

@@ -57,6 +57,16 @@ fn with_1_22_only_a_result_starts_the_time_until_deregistration() {
 }
 
 #[test]
+fn with_1_22_a_named_check_has_nothing_to_do_with_the_derived_id() {
+    let mut fixture = with_behavior(BehaviorVersion::V1_22);
+    fixture.service("api", vec![ttl("")]);
+    fixture.service("api", vec![ttl("alive")]);
+    assert_eq!(fixture.ids(), ["api", "alive", "service:api"]);
+    fixture.state.deregister_check(&"service:api".into()).unwrap();
+    assert_eq!(fixture.state.renamed_check(&"service:api".into()), None);
+}
+
+#[test]
 fn discarded_output_causes_no_update() {
     let mut config = config();
     config.checks.discards_output = true;
