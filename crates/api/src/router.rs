@@ -22,6 +22,8 @@ mod bearer;
 pub(crate) mod cross_site;
 mod headers;
 mod latency;
+mod methods;
+mod missing;
 pub(crate) mod routes;
 pub(crate) mod trace;
 
@@ -100,13 +102,16 @@ impl Router {
         {
             return redirect(&request, &clean).into();
         }
+        if let Some(response) = methods::answer(&self.api.config, request.method(), &path) {
+            return with_headers(response, &self.headers()).into();
+        }
         let began = Instant::now();
         let (index, path_param) = match find_route(request.method(), &path) {
             RouteMatch::Route(index, path_param) => (index, path_param),
             RouteMatch::MethodNotAllowed => {
                 let status = match disabled_message(&self.api.config, &path) {
                     Some(text) => Response::text(StatusCode::UNAUTHORIZED, text),
-                    None => Response::new(StatusCode::METHOD_NOT_ALLOWED),
+                    None => methods::not_allowed(&self.api.config, request.method(), &path),
                 };
                 return with_headers(status, &self.headers()).into();
             }
@@ -114,7 +119,7 @@ impl Router {
             RouteMatch::NotFound if *path == *b"/" => {
                 return Response::text(StatusCode::OK, "Consul Agent").into();
             }
-            RouteMatch::NotFound => return Response::new(StatusCode::NOT_FOUND).into(),
+            RouteMatch::NotFound => return missing::response(&self.api.config, &path).into(),
         };
         let route = &ROUTES[index];
         let timer = self.latencies.timer(index, request.method(), began);

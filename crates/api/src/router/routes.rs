@@ -29,7 +29,7 @@ pub(super) struct Route {
 /// The method of a route.
 #[derive(Clone, Copy)]
 pub(super) enum Verb {
-    /// Any method: most handlers of the original don't check it.
+    /// Any method: most handlers of the original don't check it. Its documented one is `GET` for a read, else `PUT`.
     Any,
     Get,
     Put,

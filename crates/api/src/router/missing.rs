@@ -1,0 +1,90 @@
+//! Paths without a route, and the reasons for those that a current Consul has (`agent/http_register.go` of 1.21).
+
+use http_server::{Response, StatusCode};
+
+use crate::config::Config;
+use crate::error::not_found;
+
+/// Each reason with its paths. A path stands for all below it.
+const UNSUPPORTED: &[(&str, &[&str])] = &[
+    (
+        "there is no service mesh",
+        &[
+            "/v1/agent/connect",
+            "/v1/catalog/connect",
+            "/v1/catalog/gateway-services",
+            "/v1/connect",
+            "/v1/discovery-chain",
+            "/v1/health/connect",
+            "/v1/health/ingress",
+            "/v1/internal/federation-state",
+            "/v1/internal/federation-states",
+            "/v1/internal/service-virtual-ip",
+            "/v1/internal/ui/gateway-intentions",
+            "/v1/internal/ui/gateway-services-nodes",
+            "/v1/internal/ui/metrics-proxy",
+            "/v1/internal/ui/service-topology",
+        ],
+    ),
+    ("there are no configuration entries, which belong to the service mesh", &["/v1/config"]),
+    (
+        "there is no cluster peering; use ?dc for another datacenter",
+        &[
+            "/v1/exported-services",
+            "/v1/internal/ui/exported-services",
+            "/v1/peering",
+            "/v1/peerings",
+        ],
+    ),
+    (
+        "there are no auth methods; create a token with /v1/acl/token",
+        &[
+            "/v1/acl/auth-method",
+            "/v1/acl/auth-methods",
+            "/v1/acl/binding-rule",
+            "/v1/acl/binding-rules",
+            "/v1/acl/login",
+            "/v1/acl/logout",
+            "/v1/acl/oidc",
+        ],
+    ),
+    (
+        "the templates of policies can't be listed or previewed",
+        &["/v1/acl/templated-policies", "/v1/acl/templated-policy"],
+    ),
+    ("metrics are not streamed; poll /v1/agent/metrics", &["/v1/agent/metrics/stream"]),
+    (
+        "it belongs to HashiCorp's web interface; /v1/internal/ui/services has the counts",
+        &["/v1/internal/ui/catalog-overview"],
+    ),
+    (
+        "it belongs to Consul Enterprise",
+        &[
+            "/v1/namespace",
+            "/v1/namespaces",
+            "/v1/operator/area",
+            "/v1/operator/audit-hash",
+            "/v1/operator/license",
+            "/v1/operator/segment",
+            "/v1/operator/utilization",
+            "/v1/partition",
+            "/v1/partitions",
+        ],
+    ),
+    ("this is no Go program; use /v1/agent/profile", &["/debug/pprof"]),
+];
+
+/// The response to a path without a route. It is 404 for unsupported features too, since clients probe for them.
+pub(super) fn response(config: &Config, path: &[u8]) -> Response {
+    if config.legacy_responses {
+        return Response::new(StatusCode::NOT_FOUND);
+    }
+    let covers =
+        |known: &&&str| matches!(path.strip_prefix(known.as_bytes()), Some([] | [b'/', ..]));
+    let known =
+        UNSUPPORTED.iter().find_map(|(reason, paths)| Some((paths.iter().find(covers)?, reason)));
+    not_found(match known {
+        Some((path, reason)) => format!("Unsupported endpoint {path}: {reason}"),
+        None => "Invalid URL path: no such endpoint; /v1/openapi.json lists them".to_owned(),
+    })
+}
