@@ -31,7 +31,7 @@ mod sync;
 mod task;
 
 pub(crate) use files::fuzz as fuzz_files;
-pub use lookup::{ServiceHealth, content_hash};
+pub use lookup::ServiceHealth;
 pub use rejections::Rejection;
 pub use task::LocalStateTask;
 
@@ -146,7 +146,7 @@ pub enum LocalError {
     /// The request is invalid.
     #[error("{0}")]
     Refused(String),
-    /// The id is unknown, and ACLs are enforced.
+    /// The id is unknown, and ACLs are enforced or the caller requires it.
     #[error("Unknown {kind} \"{id}\"")]
     Unknown {
         /// `service` or `check`.

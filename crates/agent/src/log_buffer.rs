@@ -48,6 +48,7 @@ impl Severity {
 
     /// Parses a name, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
+        let name = if name.eq_ignore_ascii_case("ERROR") { Self::Err.name() } else { name };
         Self::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(name))
     }
 }

@@ -20,6 +20,8 @@ pub const PROTOCOL_DEFAULT: u8 = 2;
 pub struct Settings {
     /// Metadata of this node that queries can filter by. Default: none.
     pub node_meta: BTreeMap<String, String>,
+    /// The tagged addresses of this node. Default: none.
+    pub tagged_addresses: BTreeMap<String, String>,
     /// The DNS zone, with its final dot. Default: `consul.`.
     pub domain: String,
     /// Whether this is a development agent, which stores nothing on disk. Default: no.
@@ -95,6 +97,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             node_meta: BTreeMap::new(),
+            tagged_addresses: BTreeMap::new(),
             domain: "consul.".to_owned(),
             dev: false,
             data_dir: String::new(),

@@ -205,6 +205,8 @@ impl<'a> Definition<'a> {
             Slot::Meta(meta) => **meta = self.meta(name).unwrap_or_default(),
             Slot::Weights(weights) => **weights = self.weights(name).unwrap_or_default(),
             Slot::Addresses(addresses) => **addresses = self.addresses(name).unwrap_or_default(),
+            Slot::Ports(ports) => **ports = self.ports(name).unwrap_or_default(),
+            Slot::Locality(locality) => **locality = self.locality(name).unwrap_or_default(),
         }
         Ok(())
     }

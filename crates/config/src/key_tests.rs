@@ -20,6 +20,8 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("node_name", json!("other")),
         alone("node_id", json!("01234567-89ab-CDEF-0123-456789abcdef")),
         alone("node_meta", json!({"rack": "7"})),
+        alone("locality.region", json!("eu")),
+        alone("locality.zone", json!("eu-a")),
         alone("domain", json!("example")),
         alone("protocol", json!(3)),
         alone("pid_file", json!("/run/consul.pid")),

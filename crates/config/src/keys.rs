@@ -43,6 +43,10 @@ declare! {
         /// metadata of this node: at most 64 pairs, names of 1 to 128 letters, digits, `_`, `-`, not starting with
         /// `consul-`, values of at most 512 bytes
         node_meta: Map => Live(NodeMeta);
+        /// the region in the node's `Locality` in the catalog
+        locality_region "locality.region": Text => restart!(node.region);
+        /// the zone in the node's `Locality`
+        locality_zone "locality.zone": Text => restart!(node.zone);
         /// DNS zone of the cluster, also used in servers' certificates ([tls.md](../guides/tls.md))
         domain: Text = "consul." => restart!(dns.domain);
         /// protocol version to announce, 2 or 3
@@ -627,7 +631,6 @@ declare! {
         ignored("limits.rpc_max_burst", "this [limit](limits.md) is not configurable"),
         ignored("limits.rpc_max_conns_per_client", "this [limit](limits.md) is not configurable"),
         ignored("limits.rpc_rate", "writes have [budgets](../concepts/overload.md#budgets) for the whole datacenter; reads have no rate limit"),
-        ignored("locality", ""),
         ignored("peering", "there is no peering"),
         ignored("performance.enable_xds_load_balancing", NO_MESH),
         ignored("performance.grpc_keepalive_interval", "there is no gRPC"),

@@ -2,18 +2,20 @@
 //!
 //! Fields of the service mesh and of cluster peering are empty, so that filters which exclude proxies work.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use gocompat::GoDuration;
 use model::{
-    Check, DEFINITION_FIELDS, DefinitionType, DefinitionValue, Instance, Node, Service,
-    ServiceAddress, ServiceAddresses, StoredDefinition, Text, TextMap, Weights, node_meta,
+    Check, DEFINITION_FIELDS, DefinitionType, DefinitionValue, Instance, Locality, Node, Service,
+    ServiceAddress, ServiceAddresses, ServicePort, StoredDefinition, Text, TextMap, Weights,
+    node_meta,
 };
 
 use crate::budget::steps_for;
 use crate::condition::Operator;
-use crate::values::{boolean, integer, map, scalar, text, text_map, texts};
-use crate::{Compiled, Condition, Predicate, fields};
+use crate::values::{boolean, integer, map, objects, scalar, text, text_map, texts};
+use crate::{Budget, Compiled, Condition, Predicate, fields};
 
 static NO_ADDRESSES: TextMap = TextMap::new();
 static NO_HEADER: BTreeMap<Text, Vec<Text>> = BTreeMap::new();
@@ -26,7 +28,8 @@ pub fn node(condition: Condition<'_>) -> Compiled<Node> {
         "Address" => field(text, &node.address),
         "Datacenter" => computed(datacenter, ()),
         "TaggedAddresses" => field(text_map, node_addresses(node)),
-        "Meta" => field(text_map, &node.meta),
+        "Meta" => field(shown_meta, node),
+        "Locality" => computed(locality, node.locality()),
         "PeerName" => field(text, b""),
     })
 }
@@ -39,6 +42,9 @@ pub fn service(condition: Condition<'_>) -> Compiled<Service> {
         "Tags" => field(texts, tags(service)),
         "Address" => field(text, &service.address),
         "Port" => field(integer, &service.port),
+        "Ports" => field(ports, service.ports()),
+        "SocketPath" => field(text, service.socket_path()),
+        "Locality" => computed(locality, service.locality().cloned().unwrap_or_default()),
         "Meta" => field(text_map, &service.meta),
         "Weights" => computed(weights, service.weights()),
         "TaggedAddresses" => field(service_addresses, service.tagged_addresses()),
@@ -72,7 +78,7 @@ pub fn check(condition: Condition<'_>) -> Compiled<Check> {
 pub fn instance(condition: Condition<'_>) -> Compiled<Instance> {
     fields!(condition, |row: &Instance| {
         "Node" => field(node, &row.node),
-        "Service" => field(service, &row.service),
+        "Service" => field(service_of_instance, row),
         "Checks" => field(checks, row),
     })
 }
@@ -85,15 +91,18 @@ pub fn service_node(condition: Condition<'_>) -> Compiled<Instance> {
         "Address" => field(text, &row.node.address),
         "Datacenter" => computed(datacenter, ()),
         "TaggedAddresses" => field(text_map, node_addresses(&row.node)),
-        "NodeMeta" => field(text_map, &row.node.meta),
+        "NodeMeta" => field(shown_meta, &row.node),
         "ServiceID" => field(text, &row.service.id),
         "ServiceName" => field(text, &row.service.name),
         "ServiceTags" => field(texts, tags(&row.service)),
         "ServiceAddress" => field(text, &row.service.address),
         "ServicePort" => field(integer, &row.service.port),
+        "ServicePorts" => field(ports, row.service.ports()),
+        "ServiceSocketPath" => field(text, row.service.socket_path()),
+        "ServiceLocality" => computed(locality, row.service.locality().cloned().unwrap_or_default()),
         "ServiceMeta" => field(text_map, &row.service.meta),
         "ServiceWeights" => computed(weights, row.service.weights()),
-        "ServiceTaggedAddresses" => field(service_addresses, row.service.tagged_addresses()),
+        "ServiceTaggedAddresses" => field(shown_addresses, row),
         "ServiceEnableTagOverride" => field(boolean, &row.service.enable_tag_override),
         "ServiceKind" => field(text, b""),
         "ServiceConnect" => computed(connect, ()),
@@ -124,6 +133,52 @@ fn tags(service: &Service) -> &[Text] {
 
 fn node_addresses(node: &Node) -> &TextMap {
     node.tagged_addresses.as_ref().unwrap_or(&NO_ADDRESSES)
+}
+
+fn shown_meta(condition: Condition<'_>) -> Compiled<Node> {
+    let test = text_map(condition)?;
+    Ok(Box::new(move |node, budget| test_shown(&test, node.shown_meta(), budget)))
+}
+
+fn shown_addresses(condition: Condition<'_>) -> Compiled<Instance> {
+    let test = service_addresses(condition)?;
+    Ok(Box::new(move |row, budget| test_shown(&test, row.shown_addresses(), budget)))
+}
+
+/// Tests a map that may be a copy, which has taken a step for each entry.
+fn test_shown<V: Clone>(
+    test: &Predicate<BTreeMap<Text, V>>,
+    shown: Cow<'_, BTreeMap<Text, V>>,
+    budget: &Budget,
+) -> bool {
+    match shown {
+        Cow::Borrowed(map) => test(map, budget),
+        Cow::Owned(map) => budget.spend(map.len()) && test(&map, budget),
+    }
+}
+
+fn service_of_instance(condition: Condition<'_>) -> Compiled<Instance> {
+    match condition.descend() {
+        Some((b"TaggedAddresses", inner)) => shown_addresses(inner),
+        _ => condition.field(service, |row: &Instance| &row.service),
+    }
+}
+
+fn ports(condition: Condition<'_>) -> Compiled<[ServicePort]> {
+    objects(condition, |condition| {
+        fields!(condition, |port: &ServicePort| {
+            "Name" => field(text, &port.name),
+            "Port" => field(integer, &port.port),
+            "Default" => field(boolean, &port.is_default),
+        })
+    })
+}
+
+fn locality(condition: Condition<'_>) -> Compiled<Locality> {
+    fields!(condition, |locality: &Locality| {
+        "Region" => field(text, &locality.region),
+        "Zone" => field(text, &locality.zone),
+    })
 }
 
 fn datacenter(condition: Condition<'_>) -> Compiled<()> {

@@ -71,6 +71,19 @@ impl<'a> Lexer<'a> {
         }
     }
 
+    /// Returns the first word outside of strings that begins with a letter and has a hyphen.
+    pub(crate) fn hyphenated_word(mut self) -> Option<Text> {
+        loop {
+            self.rest = self.rest.trim_start_matches(|c| !is_word(c) && c != '"' && c != '`');
+            if self.string().ok()?.is_none() {
+                let word = self.word(is_word, "a word").ok()?;
+                if word[0].is_ascii_alphabetic() && word.contains(&b'-') {
+                    return Some(word);
+                }
+            }
+        }
+    }
+
     fn word(&mut self, belongs: fn(char) -> bool, what: &str) -> Result<Text, Error> {
         let text = self.rest.trim_ascii_start();
         let (word, rest) = text.split_at(text.find(|c| !belongs(c)).unwrap_or(text.len()));

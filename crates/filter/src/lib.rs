@@ -15,7 +15,7 @@ pub mod values;
 
 pub use budget::Budget;
 pub use condition::Condition;
-pub use parser::{compile, is_slow_to_compile};
+pub use parser::{compile, is_slow_to_compile, require_quotes};
 
 /// A test of a value. Its result is meaningless once the budget is exceeded.
 pub type Predicate<T> = Box<dyn Fn(&T, &Budget) -> bool + Send + Sync>;

@@ -46,6 +46,19 @@ pub fn compile<T: 'static>(expression: &[u8], schema: Schema<T>, datacenter: &[u
     Ok(predicate)
 }
 
+/// Refuses a bare word with a hyphen, as go-bexpr does. [`compile`] accepts it.
+///
+/// # Errors
+/// With the first such word. The text begins like that of Consul.
+pub fn require_quotes(expression: &[u8]) -> Result<(), Error> {
+    match Lexer::new(&String::from_utf8_lossy(expression)).hyphenated_word() {
+        Some(word) => Err(Error(format!(
+            "Failed to create boolean expression evaluator: {word} needs quotes"
+        ))),
+        None => Ok(()),
+    }
+}
+
 pub(crate) fn check_limit(count: usize, limit: usize, what: &str) -> Result<(), Error> {
     if count > limit { Err(Error(format!("it has more than {limit} {what}"))) } else { Ok(()) }
 }

@@ -1,11 +1,14 @@
 //! The catalog: nodes and the services on them.
 
 pub(crate) mod check_details;
+pub(crate) mod family_tags;
 pub(crate) mod filter;
 pub(crate) mod health;
+pub(crate) mod locality;
 pub(crate) mod lookup;
 pub mod node_meta;
 pub(crate) mod service_details;
+pub(crate) mod service_ports;
 pub(crate) mod service_tags;
 pub(crate) mod stored_definition;
 pub(crate) mod summary;
@@ -40,7 +43,7 @@ pub struct Node {
     /// The node's id; empty if not set (0.7.1 has no node ids).
     #[serde(rename = "4")]
     pub id: Text,
-    /// Metadata (since 0.7.3); empty if not set.
+    /// Metadata (since 0.7.3) with the [locality](Self::locality); empty if not set. See [`Self::shown_meta`].
     #[serde(rename = "5")]
     pub meta: TextMap,
     /// The index at which it was created.
@@ -81,7 +84,7 @@ pub struct Service {
     /// The index at which it was last modified.
     #[serde(rename = "9")]
     pub modify_index: Index,
-    /// Weights and tagged addresses; `None` if they have their defaults.
+    /// Weights, tagged addresses and other rare fields; `None` if they have their defaults.
     #[serde(rename = "10", default, skip_serializing_if = "Option::is_none")]
     pub details: Option<Arc<ServiceDetails>>,
 }

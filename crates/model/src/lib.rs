@@ -51,17 +51,20 @@ pub use acl::{
 };
 pub use behavior::{BehaviorChange, BehaviorVersion};
 pub use catalog::check_details::{CheckDetails, CheckType};
+pub use catalog::family_tags::family_tags;
 pub use catalog::filter::{CheckList, MatchedServices, MatchingChecks, MatchingServices};
 pub use catalog::health::{
     CRITICAL, Check, CheckRole, DERIVED_CHECK, HealthChecks, HealthNode, HealthService,
     HealthState, NODE_MAINTENANCE, PASSING, SERF_HEALTH, SERVICE_MAINTENANCE,
 };
+pub use catalog::locality::Locality;
 pub use catalog::lookup::{
     AddressLookup, Endpoint, NodeLookup, RecordType, ServiceEndpoints, ServiceLookup, WAN,
     parse_address,
 };
 pub use catalog::node_meta;
 pub use catalog::service_details::{ServiceAddress, ServiceAddresses, ServiceDetails, Weights};
+pub use catalog::service_ports::ServicePort;
 pub use catalog::service_tags::ServiceTags;
 pub use catalog::stored_definition::{
     DEFINITION_FIELDS, DefinitionType, DefinitionValue, StoredDefinition,

@@ -76,6 +76,9 @@ impl Leveled for Service {
             details,
         } = self;
         details.as_ref()?;
+        if self.has_placement() {
+            return FeatureLevel::Five.has("services with SocketPath, Ports or Locality");
+        }
         let has_weights = self.weights() != Weights::default();
         FeatureLevel::Three.has(if has_weights {
             "service weights"

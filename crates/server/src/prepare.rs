@@ -143,7 +143,8 @@ fn check_lock(op: &KvOp) -> Result<(), Error> {
 /// Validates a registration and fills in the original's defaults.
 fn prepare_registration(registration: &mut Registration) -> Result<(), Error> {
     let node = &registration.node;
-    if node.name.is_empty() || node.address.is_empty() {
+    let needs_address = registration.mode != model::RegistrationMode::KeepNode;
+    if node.name.is_empty() || (node.address.is_empty() && needs_address) {
         return Err(Error::invalid("Must provide node and address"));
     }
     if !node.id.is_empty() && parse_uuid(&node.id).is_none() {

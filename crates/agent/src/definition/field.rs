@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use gocompat::GoDuration;
-use model::{ServiceAddresses, TextMap, Weights};
+use model::{Locality, ServiceAddresses, ServicePort, TextMap, Weights};
 
 use super::Script;
 
@@ -11,7 +11,7 @@ use super::Script;
 pub type Header = BTreeMap<String, Vec<String>>;
 
 /// The keys of a service that belong to the service mesh, which is not supported.
-pub const MESH_KEYS: [&str; 5] = ["kind", "proxy", "proxy_destination", "connect", "locality"];
+pub const MESH_KEYS: [&str; 4] = ["kind", "proxy", "proxy_destination", "connect"];
 
 /// The names of a field.
 #[derive(Debug)]
@@ -90,6 +90,10 @@ slots! {
     Weights(Weights),
     /// The addresses of a service by tag.
     Addresses(ServiceAddresses),
+    /// The named ports of a service.
+    Ports(Vec<ServicePort>),
+    /// The region and zone of a service.
+    Locality(Locality),
 }
 
 /// Declares a struct whose fields are listed by its method `slots`.

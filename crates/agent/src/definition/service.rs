@@ -1,6 +1,6 @@
 //! The description of a service: its fields as they are written, and the definition that they result in.
 
-use model::{Service, ServiceAddresses, Text, TextMap, Weights};
+use model::{Locality, Service, ServiceAddresses, ServicePort, Text, TextMap, Weights};
 
 use super::CheckDefinition;
 use super::field::{Field, Slot, fields};
@@ -26,6 +26,12 @@ fields! {
         weights: Weights = "Weights",
         /// Further addresses, such as `wan`.
         tagged_addresses: ServiceAddresses = "TaggedAddresses",
+        /// The path of the Unix socket on which it listens.
+        socket_path: String = "SocketPath",
+        /// Several ports by name, instead of `port`.
+        ports: Vec<ServicePort> = "Ports",
+        /// The region and the zone.
+        locality: Locality = "Locality",
     }
 }
 
@@ -52,6 +58,9 @@ impl From<ServiceFields> for Service {
             meta,
             weights,
             tagged_addresses,
+            socket_path,
+            ports,
+            locality,
         } = fields;
         let mut service = Self {
             id: id.into(),
@@ -65,6 +74,9 @@ impl From<ServiceFields> for Service {
         };
         service.set_weights(weights);
         service.set_tagged_addresses(tagged_addresses);
+        service.set_socket_path(socket_path.into());
+        service.set_ports(ports);
+        service.set_locality(locality);
         service
     }
 }
@@ -81,6 +93,9 @@ impl From<&Service> for ServiceFields {
             meta: service.meta.clone(),
             weights: service.weights(),
             tagged_addresses: service.tagged_addresses().clone(),
+            socket_path: String::from_utf8_lossy(service.socket_path()).into_owned(),
+            ports: service.ports().to_vec(),
+            locality: service.locality().cloned().unwrap_or_default(),
         }
     }
 }

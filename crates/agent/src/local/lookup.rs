@@ -6,7 +6,8 @@ use gocompat::go_quoted;
 use model::{Access, Check, Error, Resource, Service, Text};
 
 use super::state::{State, is_maintenance};
-use super::{LocalState, files};
+use super::{LocalError, LocalState};
+use crate::acl::Authorization;
 use crate::definition::Status;
 
 /// The health of a service on this node.
@@ -20,11 +21,6 @@ pub struct ServiceHealth {
     pub status: Status,
     /// Whether the service or the node is in maintenance mode.
     pub is_in_maintenance: bool,
-}
-
-/// Returns a hash of the fields of a service, which is the same after a restart.
-pub fn content_hash(service: &Service) -> String {
-    files::md5(&files::service_json(service, &Text::default(), &[]))[..16].to_owned()
 }
 
 impl LocalState {
@@ -55,6 +51,39 @@ impl LocalState {
     /// Returns the id of the check that `id` names: itself, unless it is `service:ID` for a check with its own id.
     pub fn check_id(&self, id: Text) -> Text {
         self.shared.state().renamed_check(&id).unwrap_or(id)
+    }
+
+    /// Refuses the id of a service that is not registered.
+    ///
+    /// # Errors
+    /// [`LocalError::Unknown`], unless ACLs are enforced: a change then reports that itself, to those who may know it.
+    pub fn require_service(&self, id: &Text) -> Result<(), LocalError> {
+        let is_known = self.shared.state().services.contains_key(&id.to_lowercase());
+        self.require_known(is_known, "service", id)
+    }
+
+    /// Refuses the id of a check that is not registered.
+    ///
+    /// # Errors
+    /// As for [`require_service`](Self::require_service).
+    pub fn require_check(&self, id: &Text) -> Result<(), LocalError> {
+        let key = self.check_id(id.clone()).to_lowercase();
+        let is_known = self.shared.state().checks.contains_key(&key);
+        self.require_known(is_known, "check", id)
+    }
+
+    fn require_known(
+        &self,
+        is_known: bool,
+        kind: &'static str,
+        id: &Text,
+    ) -> Result<(), LocalError> {
+        match self.authorization {
+            Authorization::Unenforced if !is_known => {
+                Err(LocalError::Unknown { kind, id: id.clone() })
+            }
+            Authorization::Unenforced | Authorization::Enforced(_) => Ok(()),
+        }
     }
 
     /// Returns the services with exactly this name.

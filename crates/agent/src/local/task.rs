@@ -582,24 +582,29 @@ impl State {
     }
 }
 
-/// Writes a command. If an older server prevents a service's weights or tagged addresses, it writes
-/// the rest, so that the service and its health stay current. Each comparison tries them again.
+/// Writes a command. If an older server prevents some fields of a service, it writes the rest, so
+/// that the service and its health stay current. Each comparison tries them again.
 async fn write(
     cluster: &Cluster,
     command: &Command,
     options: WriteOptions,
 ) -> Result<CommandResponse, Error> {
-    match (cluster.write(command.clone(), options.clone()).await, command) {
-        (Err(error), Command::Register(registration)) if error.is_server_too_old() => {
-            let mut reduced = registration.clone();
-            if reduced.service.as_mut().and_then(|service| service.details.take()).is_none() {
-                return Err(error);
-            }
-            let subject = describe(command);
-            tracing::warn!("syncing {subject} without weights and tagged addresses: {error}");
-            cluster.write(Command::Register(reduced), options).await
-        }
-        (outcome, _) => outcome,
+    let mut command = command.clone();
+    loop {
+        let error = match cluster.write(command.clone(), options.clone()).await {
+            Err(error) if error.is_server_too_old() => error,
+            outcome => return outcome,
+        };
+        let Command::Register(registration) = &mut command else { return Err(error) };
+        let Some(service) = &mut registration.service else { return Err(error) };
+        let fields = if service.remove_placement() {
+            "socket path, named ports and locality"
+        } else if service.details.take().is_some() {
+            "weights and tagged addresses"
+        } else {
+            return Err(error);
+        };
+        tracing::warn!("syncing {} without {fields}: {error}", describe(&command));
     }
 }
 

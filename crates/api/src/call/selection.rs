@@ -122,7 +122,14 @@ impl<T: 'static> Selection<T> {
         }
         let Self { api, schema, expression, datacenter, mut predicates } = self;
         let is_slow = filter::is_slow_to_compile(&expression);
-        let compile = move || filter::compile(&expression, schema, &datacenter);
+        let needs_quotes = api.config.behavior.has(model::BehaviorChange::Parameters);
+        let compile = move || {
+            let predicate = filter::compile(&expression, schema, &datacenter)?;
+            if needs_quotes {
+                filter::require_quotes(&expression)?;
+            }
+            Ok(predicate)
+        };
         let compiled =
             if is_slow { Box::pin(in_background(&api, compile)).await } else { compile() };
         predicates.push(compiled.map_err(invalid)?);

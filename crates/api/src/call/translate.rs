@@ -29,14 +29,14 @@ pub(crate) fn service(service: &mut Arc<Service>) {
     }
 }
 
-/// Replaces the addresses of an instance's node and service.
-pub(crate) fn instance(instance: &mut Arc<Instance>) {
-    if wan(&instance.node).is_some() || has_wan_address(&instance.service) {
-        let mut translated = instance.copy();
+/// Returns an instance as responses show it, with the WAN addresses of node and service; `None` if it has none.
+pub(crate) fn instance(instance: &Instance) -> Option<Instance> {
+    (wan(&instance.node).is_some() || has_wan_address(&instance.service)).then(|| {
+        let mut translated = instance.shown();
         node(&mut translated.node);
         service(&mut translated.service);
-        *instance = Arc::new(translated);
-    }
+        translated
+    })
 }
 
 fn has_wan_address(service: &Service) -> bool {

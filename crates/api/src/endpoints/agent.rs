@@ -11,6 +11,8 @@ use model::Access;
 use crate::call::{Call, ResponseFuture};
 use crate::error::{bad_request, internal_error};
 
+mod content_hash;
+mod debug_config;
 pub(crate) mod definition;
 pub(crate) mod doctor;
 pub(crate) mod force_leave;

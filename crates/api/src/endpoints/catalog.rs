@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http_server::{Response, ResponseBody};
 use model::{
-    CatalogNodes, CatalogService, CatalogServices, Command, Instance, MatchingServices,
-    ServiceTags, Text,
+    BehaviorChange, CatalogNodes, CatalogService, CatalogServices, Command, CommandResponse, Error,
+    Instance, MatchingServices, Registration, ServiceTags, Text,
 };
 use rpc::{Cluster, ReadOptions, WithMeta, WriteOptions};
 use scheduler::Priority;
@@ -17,7 +17,7 @@ use crate::call::{
     Call, ResponseFuture, collect_json, decode_body, json, json_body, json_rows, read_error,
     with_meta,
 };
-use crate::error::{bad_request, cluster_error};
+use crate::error::{bad_request, cluster_error, internal_error};
 use crate::json::{Encode, Envelope, decode, object, render};
 use crate::state::Api;
 
@@ -25,6 +25,7 @@ mod body;
 pub(crate) mod fields;
 mod node_services;
 mod rows;
+pub(crate) mod validate;
 
 pub(crate) use body::{read_check, read_node, read_service};
 use body::{read_deregistration, read_registration};
@@ -116,11 +117,9 @@ pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     };
     let (pretty, format) = (call.pretty(), call.row_format());
     let translates = call.uses_wan_addresses();
-    let encode = move |mut instance, out: &mut Vec<u8>| {
-        if translates {
-            translate::instance(&mut instance);
-        }
-        format.show(&ServiceNode(&instance)).encode(out);
+    let encode = move |instance: Arc<Instance>, out: &mut Vec<u8>| {
+        let translated = translates.then(|| translate::instance(&instance)).flatten();
+        format.show(&ServiceNode(&translated.unwrap_or_else(|| instance.shown()))).encode(out);
     };
     let show = move |instances| json_rows(Envelope::array(), instances, encode, pretty);
     let selection = call.instance_selection(filter::catalog::service_node);
@@ -140,8 +139,13 @@ pub(crate) fn register(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let body = collect_json(&api, call.body).await?;
         let (registration, datacenter) = decode_body(&body, read_registration)?;
         drop(body);
-        let command = Command::Register(Box::new(registration));
-        write(&api, command, options, datacenter, pretty).await
+        if api.config.behavior.has(BehaviorChange::Registrations) {
+            validate::registration(&registration).map_err(internal_error)?;
+        }
+        respond(
+            write_registration(&api, registration, in_datacenter(options, datacenter)).await,
+            pretty,
+        )
     }))
 }
 
@@ -155,24 +159,38 @@ pub(crate) fn deregister(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let (deregistration, datacenter) = decode_body(&body, read_deregistration)?;
         drop(body);
         let command = Command::Deregister(deregistration);
-        write(&api, command, options, datacenter, pretty).await
+        respond(api.cluster.write(command, in_datacenter(options, datacenter)).await, pretty)
     }))
 }
 
-/// Applies a command in the `datacenter` of the request body, or else in that of `?dc`.
-async fn write(
+/// Writes a registration. While a server is older, the fields that release 0.0.0 ignored are still ignored.
+async fn write_registration(
     api: &Api,
-    command: Command,
-    mut options: WriteOptions,
-    datacenter: Text,
-    pretty: bool,
-) -> Result<Response, Response> {
-    if !datacenter.is_empty() {
-        options.datacenter = datacenter;
+    registration: Registration,
+    options: WriteOptions,
+) -> Result<CommandResponse, Error> {
+    let write = |it| api.cluster.write(Command::Register(Box::new(it)), options.clone());
+    let Some(mut reduced) = registration.service.clone().filter(model::Service::has_placement)
+    else {
+        return write(registration).await;
+    };
+    match write(registration.clone()).await {
+        Err(error) if error.is_server_too_old() => {
+            tracing::warn!("registering service {:?} without some fields: {error}", reduced.id);
+            reduced.remove_placement();
+            write(Registration { service: Some(reduced), ..registration }).await
+        }
+        result => result,
     }
-    let result = api.cluster.write(command, options).await;
-    result.map_err(|error| cluster_error(&error))?;
-    Ok(json(&true, pretty))
+}
+
+/// Lets the `datacenter` of a request body take precedence over `?dc`.
+fn in_datacenter(options: WriteOptions, datacenter: Text) -> WriteOptions {
+    if datacenter.is_empty() { options } else { WriteOptions { datacenter, ..options } }
+}
+
+fn respond(result: Result<CommandResponse, Error>, pretty: bool) -> Result<Response, Response> {
+    result.map(|_| json(&true, pretty)).map_err(|error| cluster_error(&error))
 }
 
 /// The tags of services by name, as an object that is sorted by name.

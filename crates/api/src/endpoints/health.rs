@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
+use gocompat::strconv::parse_bool;
 use http_server::Response;
 use model::{
-    Check, CheckList, HealthChecks, HealthNode, HealthService, HealthState, Instance,
-    MatchingChecks, Text, TypedRead,
+    BehaviorChange, Check, CheckList, HealthChecks, HealthNode, HealthService, HealthState,
+    Instance, MatchingChecks, Text, TypedRead,
 };
 use rpc::ReadOptions;
 
 use crate::call::translate;
-use crate::call::unsupported::is_false;
 use crate::call::{Call, ResponseFuture, json_rows};
 use crate::endpoints::catalog::RowFormat;
+use crate::error::bad_request;
 use crate::json::{Encode, Envelope};
 
 /// Returns the checks of a node.
@@ -64,11 +65,7 @@ pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let request = HealthService {
         service: Text::from(call.required_path_param("Missing service name")?),
         tag: call.query.get("tag").map(Text::from),
-        // In the original the value doesn't matter.
-        passing_only: call
-            .query
-            .get("passing")
-            .is_some_and(|value| call.api.config.legacy_responses || !is_false(value)),
+        passing_only: is_passing_only(&call)?,
     };
     let (pretty, format) = (call.pretty(), call.row_format());
     let translates = call.uses_wan_addresses();
@@ -76,6 +73,19 @@ pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     Ok(call.read_list(request, options, selection, node_name, move |instances| {
         json_rows(Envelope::array(), instances, instance_encoder(format, translates), pretty)
     }))
+}
+
+fn is_passing_only(call: &Call<'_>) -> Result<bool, Response> {
+    let (config, Some(value)) = (&call.api.config, call.query.get("passing")) else {
+        return Ok(false);
+    };
+    match str::from_utf8(value).ok().and_then(parse_bool) {
+        None if !value.is_empty() && config.behavior.has(BehaviorChange::Parameters) => {
+            Err(bad_request("Invalid value for ?passing"))
+        }
+        // In the original the value doesn't matter.
+        flag => Ok(config.legacy_responses || flag != Some(false)),
+    }
 }
 
 fn node_name(instance: &Arc<Instance>) -> &Text {
@@ -89,11 +99,10 @@ pub(crate) fn instance_encoder(
     format: RowFormat,
     uses_wan_addresses: bool,
 ) -> impl Fn(Arc<Instance>, &mut Vec<u8>) {
-    move |mut instance, out| {
-        if uses_wan_addresses {
-            translate::instance(&mut instance);
-        }
-        out.extend_from_slice(encoded_instance(&instance, &format));
+    move |instance, out| match uses_wan_addresses.then(|| translate::instance(&instance)).flatten()
+    {
+        Some(translated) => format.show(&translated).encode(out),
+        None => out.extend_from_slice(encoded_instance(&instance, &format)),
     }
 }
 
@@ -101,7 +110,7 @@ pub(crate) fn instance_encoder(
 fn encoded_instance<'a>(instance: &'a Instance, format: &RowFormat) -> &'a [u8] {
     instance.rendered.get_or_init(|| {
         let mut out = Vec::with_capacity(1024);
-        format.show(instance).encode(&mut out);
+        format.show(&instance.shown()).encode(&mut out);
         out.into_boxed_slice()
     })
 }

@@ -302,6 +302,10 @@ fn node(name: &str) -> Arc<Node> {
     };
     match name {
         "plain" => {}
+        "agent" => {
+            node.meta = model::node_meta::of_agent("1.8.0");
+            model::Locality { region: "eu".into(), zone: "eu-b".into() }.add_to(&mut node.meta);
+        }
         "later" => {
             node.id = Text::from("40e4a748-2192-161a-0510-9bf59fe950b5");
             node.meta = pairs(&[("rack", "r1")]);
@@ -322,6 +326,7 @@ fn service(id: &str) -> Arc<Service> {
     Arc::new(match id {
         "plain" => plain,
         "weighted" => testkit::catalog::weighted_service(plain),
+        "placed" => testkit::catalog::placed_service(plain),
         "later" => Service {
             meta: [(Text::from("version"), Text::from("2"))].into_iter().collect(),
             ..plain

@@ -150,6 +150,7 @@ fn set(config: &mut Config, meta: &mut Meta, peers: &mut Peers, rest: &str) {
         "acl_datacenter" => config.acl_datacenter = Text::from(value),
         "acl_token" => config.acl_token = value.into(),
         "legacy_responses" => config.legacy_responses = value == "on",
+        "behavior_version" => config.behavior = model::BehaviorVersion::parse(value).unwrap(),
         "pretty" => config.pretty = value == "on",
         "disable_coordinates" => config.disable_coordinates = value == "on",
         "translate_wan_addrs" => config.translate_wan_addrs = value == "on",

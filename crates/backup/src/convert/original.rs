@@ -13,7 +13,7 @@ use store::archive::Record;
 
 use super::Losses;
 
-/// Removes the fields that 0.7.1 doesn't have. Node ids and check types aren't counted, since agents set them.
+/// Removes the fields that 0.7.1 doesn't have. What agents set themselves, such as node ids, isn't counted.
 pub(super) fn registration(mut row: Registration, losses: &mut Losses) -> Registration {
     let mut count = |what, is_lost: bool| {
         if is_lost {
@@ -22,11 +22,15 @@ pub(super) fn registration(mut row: Registration, losses: &mut Losses) -> Regist
     };
     // The records of services and checks repeat their node.
     let is_node = row.service.is_none() && row.checks.is_empty();
-    count("Meta of nodes", !take(&mut row.node.meta).is_empty() && is_node);
+    let has_meta = row.node.shown_meta().keys().any(|key| !key.starts_with(b"consul-"));
+    count("Meta of nodes", has_meta && is_node);
+    count("Locality of nodes", !row.node.locality().is_empty() && is_node);
+    row.node.meta.clear();
     row.node.id = Text::default();
     if let Some(service) = &mut row.service {
         count("Weights of services", service.weights() != Weights::default());
         count("TaggedAddresses of services", !service.tagged_addresses().is_empty());
+        count("SocketPath, Ports and Locality of services", service.has_placement());
         let model::Service {
             id: _,
             name: _,

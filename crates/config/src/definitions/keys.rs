@@ -18,7 +18,7 @@ use crate::unsupported::is_set;
 static SERVICE: LazyLock<Vec<&str>> = LazyLock::new(|| {
     let mut fields = ServiceFields::default();
     let keys = fields.slots().flat_map(|(field, _)| field.keys).copied();
-    let others = ["socket_path", "ports", "namespace", "partition"];
+    let others = ["namespace", "partition"];
     ["tag"]
         .into_iter()
         .chain(keys)
@@ -129,7 +129,13 @@ impl<'a> Definition<'a> {
         let addresses = addresses.flatten().map(|(tag, it)| {
             (vec![member("tagged_addresses"), member(tag)], it, &["address", "port"][..])
         });
-        checks.chain(weights).chain(addresses).collect()
+        let ports = self.list("ports").unwrap_or_default().iter().enumerate().map(|(index, it)| {
+            (vec![member("ports"), Step::Element(index)], it, &["name", "port", "default"][..])
+        });
+        let locality = self
+            .member("locality")
+            .map(|it| (vec![member("locality")], it, &["region", "zone"][..]));
+        checks.chain(weights).chain(addresses).chain(ports).chain(locality).collect()
     }
 
     /// Refuses a kind of check that a current Consul would run.
@@ -160,7 +166,6 @@ impl<'a> Definition<'a> {
         let unsupported =
             self.0.iter().filter(|(_, value)| is_set(value)).filter_map(|(key, value)| {
                 let reason = match letters(key).collect::<String>().as_str() {
-                    "socketpath" | "ports" => "is not supported; use address and port",
                     "namespace" | "partition" if value != "default" => "can only be \"default\"",
                     _ => return None,
                 };
@@ -170,6 +175,8 @@ impl<'a> Definition<'a> {
             self.meta("meta").err(),
             self.weights("weights").err(),
             self.addresses("taggedaddresses").err(),
+            self.ports("ports").err(),
+            self.locality("locality").err(),
         ];
         unsupported.chain(invalid.into_iter().flatten())
     }

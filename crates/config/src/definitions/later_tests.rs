@@ -58,9 +58,26 @@ fn decodes_details_and_checks() {
 }
 
 #[test]
+fn decodes_socket_ports_and_locality() {
+    let text = r#"service {
+        name = "web" socket_path = "/s" locality { region = "eu" zone = "eu-a" }
+        ports = [{ name = "http", port = 80, default = true }]
+    }"#;
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("web.hcl"), text).unwrap();
+    let (_, read) = crate::read_services(&[dir.path().to_owned()], &mut Vec::new()).unwrap();
+    let service = &read[0].service;
+    assert_eq!((service.socket_path(), service.port), (&b"/s"[..], 80));
+    assert_eq!(service.ports()[0].name, "http");
+    assert_eq!(service.locality().unwrap().zone, "eu-a");
+}
+
+#[test]
 fn refuses_by_name() {
     for (service, expected) in [
-        (json!({"socket_path": "/s"}), "'socket_path' is not supported"),
+        (json!({"ports": [{"name": "a", "port": 1}]}), "exactly one of the Ports"),
+        (json!({"locality": {"zone": "a"}}), "zone cannot be set without region"),
+        (json!({"locality": {"regoin": "a"}}), "did you mean region?"),
         (json!({"namespace": "a"}), "'namespace' can only be"),
         (json!({"meta": {"a b": ""}}), "Key contains invalid characters"),
         (json!({"weights": {"passing": 0}}), "Passing must be from 1"),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{ServiceAddress, ServiceAddresses, TextMap, Weights, node_meta};
+use model::{Locality, ServiceAddress, ServiceAddresses, ServicePort, TextMap, Weights, node_meta};
 use serde_json::Value;
 
 use super::{Definition, problem, type_error};
@@ -37,6 +37,29 @@ impl Definition<'_> {
                 let address = entry.text("address")?.into();
                 Ok(ServiceAddress { address, port: entry.lenient_int("port")? })
             })
+        })
+    }
+
+    pub(super) fn ports(self, name: &str) -> Result<Vec<ServicePort>, Problem> {
+        let port = |value| {
+            nested(name, value, |entry| {
+                let (port, is_default) = (entry.lenient_int("port")?, entry.boolean("default")?);
+                Ok(ServicePort { name: entry.text("name")?.into(), port, is_default })
+            })
+        };
+        let ports: Vec<_> = self.list(name)?.iter().map(port).collect::<Result<_, _>>()?;
+        ServicePort::validate_all(&ports, self.int("port").unwrap_or(0))
+            .map_err(|reason| problem(name, format!("invalid ports: {reason}")))?;
+        Ok(ports)
+    }
+
+    pub(super) fn locality(self, name: &str) -> Result<Locality, Problem> {
+        let Some(value) = self.member(name) else { return Ok(Locality::default()) };
+        nested(name, value, |it| {
+            let locality =
+                Locality { region: it.text("region")?.into(), zone: it.text("zone")?.into() };
+            locality.validate().map_err(|reason| format!("invalid locality: {reason}"))?;
+            Ok(locality)
         })
     }
 

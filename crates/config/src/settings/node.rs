@@ -20,6 +20,10 @@ pub struct NodeConfig {
     pub id: Option<String>,
     /// Node metadata, within the limits of [`node_meta`].
     pub meta: BTreeMap<String, String>,
+    /// The region of the node; empty (the default) for none.
+    pub region: String,
+    /// The zone of the node; empty (the default) for none.
+    pub zone: String,
     /// The datacenter, in lower case, of letters, digits, `_` and `-`. Default: `dc1`.
     pub datacenter: String,
     /// Whether this is a development agent: one server in memory that writes nothing to disk.
@@ -43,6 +47,8 @@ pub(super) fn read(values: &Values<'_>, dev: bool, host: &Host) -> Result<NodeCo
             .map_err(|why| values.datacenter.problem(why))?,
         id: id(values.node_id)?,
         meta: meta(values)?,
+        region: values.locality_region.get().to_owned(),
+        zone: values.locality_zone.get().to_owned(),
         protocol: protocol(values)?,
     })
 }

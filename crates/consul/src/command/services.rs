@@ -186,6 +186,14 @@ fn from_definition((written, decoded): (&Map<String, Json>, &ServiceDefinition))
         (tag.to_string(), json!({"address": it.address.to_string(), "port": it.port}))
     });
     body.entry("taggedaddresses").and_modify(|it| *it = addresses.collect());
+    let ports = service.ports().iter();
+    let ports = ports
+        .map(|it| json!({"name": it.name.to_string(), "port": it.port, "default": it.is_default}));
+    body.entry("ports").and_modify(|it| *it = ports.collect());
+    let locality = service.locality();
+    let locality =
+        locality.map(|it| json!({"region": it.region.to_string(), "zone": it.zone.to_string()}));
+    body.entry("locality").and_modify(|it| *it = locality.into());
     body.entry("check").and_modify(convert_checks);
     body.entry("checks").and_modify(convert_checks);
     let id = if service.id.is_empty() { &service.name } else { &service.id };

@@ -1,10 +1,12 @@
 //! Converts [`Settings`] into the identity and configuration that the agent presents over gossip and HTTP.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use agent::{BootstrapMode, Identity, Role};
 use config::{ClientAddr, Settings};
 
+use super::local;
 use super::tokens::TokenStore;
 use crate::release;
 
@@ -32,7 +34,8 @@ pub(super) fn identity(settings: &Settings) -> Identity {
 /// Builds the settings that `/v1/agent/self` reports.
 pub(super) fn agent_settings(settings: &Settings) -> agent::Settings {
     agent::Settings {
-        node_meta: settings.node.meta.clone(),
+        node_meta: strings(&local::shown_node_meta(settings)),
+        tagged_addresses: strings(&local::tagged_addresses(settings)),
         domain: settings.dns.domain.clone(),
         dev: settings.node.dev,
         data_dir: display_path(settings.node.data_dir.as_deref()),
@@ -93,6 +96,10 @@ pub(super) fn response_headers(settings: &Settings) -> Vec<(String, String)> {
         headers.push((translates.to_owned(), "true".to_owned()));
     }
     headers
+}
+
+fn strings(pairs: &model::TextMap) -> BTreeMap<String, String> {
+    pairs.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
 }
 
 fn display_path(path: Option<&Path>) -> String {

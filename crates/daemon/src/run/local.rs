@@ -120,7 +120,6 @@ pub(super) fn config(
     tokens: &TokenStore,
     tls: &Tls,
 ) -> LocalConfig {
-    let tagged = [("lan", identity.address), ("wan", identity.address_wan)];
     let mut checks = agent::checks::Config::new(|name| std::env::var(name).ok());
     checks.allow_link_local = settings.local.enable_link_local_checks;
     checks.output_max = settings.local.check_output_max_size;
@@ -132,12 +131,7 @@ pub(super) fn config(
     LocalConfig {
         node: identity.node.as_str().into(),
         address: identity.address.to_string().into(),
-        tagged_addresses: tagged
-            .into_iter()
-            .map(|(tag, address)| (tag.to_owned(), address.to_string()))
-            .chain(settings.network.tagged_addresses.clone())
-            .map(|(tag, address)| (Text::from(tag), Text::from(address)))
-            .collect(),
+        tagged_addresses: tagged_addresses(settings),
         node_id: identity.id.as_str().into(),
         node_meta: node_meta(settings),
         token: tokens.shared(TokenKind::Default),
@@ -195,8 +189,34 @@ pub(super) fn remote_exec_config(settings: &Settings, tokens: &TokenStore) -> Re
 
 /// Converts the node metadata to the catalog's type.
 pub(super) fn node_meta(settings: &Settings) -> TextMap {
-    let pairs = settings.node.meta.iter();
-    pairs.map(|(name, value)| (name.as_str().into(), value.as_str().into())).collect()
+    let mut meta = shown_node_meta(settings);
+    let (region, zone) = (settings.node.region.as_str().into(), settings.node.zone.as_str().into());
+    model::Locality { region, zone }.add_to(&mut meta);
+    meta
+}
+
+/// Returns the configured metadata of the node, and the pairs that every agent adds.
+pub(super) fn shown_node_meta(settings: &Settings) -> TextMap {
+    let mut meta = model::node_meta::of_agent(&settings.api.compatible_version);
+    meta.extend(settings.node.meta.iter().map(text_pair));
+    meta
+}
+
+/// Returns the tagged addresses of the node. Configured ones replace those that follow from its addresses.
+pub(super) fn tagged_addresses(settings: &Settings) -> TextMap {
+    let (lan, wan) = (settings.gossip.lan.advertise.ip(), settings.network.advertise_addr_wan);
+    let mut all = TextMap::from(
+        [("lan", lan), ("wan", wan)].map(|(tag, it)| (tag.into(), it.to_string().into())),
+    );
+    if !settings.api.legacy_responses {
+        all.extend(model::family_tags(lan, wan));
+    }
+    all.extend(settings.network.tagged_addresses.iter().map(text_pair));
+    all
+}
+
+fn text_pair((name, value): (&String, &String)) -> (Text, Text) {
+    (name.as_str().into(), value.as_str().into())
 }
 
 /// Decides whether the scripts of checks in configuration files are run.

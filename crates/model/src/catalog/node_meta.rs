@@ -2,9 +2,23 @@
 
 use crate::TextMap;
 
+/// The key of a node's network segment. Every agent sets it, to the empty default.
+pub const SEGMENT_KEY: &str = "consul-network-segment";
+
+/// The key of the version that a node's agent announces.
+pub const VERSION_KEY: &str = "consul-version";
+
 const PAIRS_MAX: usize = 64;
 const KEY_LENGTH_MAX: usize = 128;
 const VALUE_LENGTH_MAX: usize = 512;
+
+/// Returns the pairs that an agent which announces this version adds to the metadata of its node.
+pub fn of_agent(version: &str) -> TextMap {
+    if version == crate::LEGACY_VERSION {
+        return TextMap::new();
+    }
+    [(SEGMENT_KEY.into(), "".into()), (VERSION_KEY.into(), version.into())].into()
+}
 
 /// Returns whether the metadata has all of the wanted pairs.
 pub fn has_all(meta: &TextMap, wanted: &TextMap) -> bool {

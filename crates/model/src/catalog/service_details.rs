@@ -1,11 +1,11 @@
-//! The fields of a service that few instances set: weights and tagged addresses.
+//! The fields of a service that few instances set: weights, tagged addresses, socket, named ports and locality.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Service, Text, WAN};
+use crate::{Locality, Service, ServicePort, Text, WAN};
 
 /// The weights of an instance in SRV records (RFC 2782), by its health.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +54,12 @@ pub type ServiceAddresses = BTreeMap<Text, ServiceAddress>;
 pub struct ServiceDetails {
     weights: Weights,
     tagged_addresses: ServiceAddresses,
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    socket_path: Text,
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    ports: Vec<ServicePort>,
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    locality: Locality,
 }
 
 impl Service {
@@ -86,6 +92,51 @@ impl Service {
         };
         let address = if wan.address.is_empty() { &self.address } else { &wan.address };
         (address, if wan.port == 0 { self.port } else { wan.port })
+    }
+
+    /// Returns the path of the Unix socket on which it listens; empty for none.
+    pub fn socket_path(&self) -> &[u8] {
+        self.details.as_ref().map(|details| details.socket_path.as_bytes()).unwrap_or_default()
+    }
+
+    /// Sets the path of the socket.
+    pub fn set_socket_path(&mut self, path: Text) {
+        self.edit_details(|details| details.socket_path = path);
+    }
+
+    /// Returns the named ports.
+    pub fn ports(&self) -> &[ServicePort] {
+        self.details.as_ref().map(|details| details.ports.as_slice()).unwrap_or_default()
+    }
+
+    /// Sets the named ports. Without another [`port`](Self::port) the default becomes that, for all who know only one.
+    pub fn set_ports(&mut self, ports: Vec<ServicePort>) {
+        if let Some(default) = ports.iter().find(|it| it.is_default && self.port == 0) {
+            self.port = default.port;
+        }
+        self.edit_details(|details| details.ports = ports);
+    }
+
+    /// Returns the locality, if it is set.
+    pub fn locality(&self) -> Option<&Locality> {
+        Some(&self.details.as_ref()?.locality).filter(|it| !it.is_empty())
+    }
+
+    /// Sets the locality.
+    pub fn set_locality(&mut self, locality: Locality) {
+        self.edit_details(|details| details.locality = locality);
+    }
+
+    /// Returns whether it has a socket path, named ports or a locality.
+    pub fn has_placement(&self) -> bool {
+        !self.socket_path().is_empty() || !self.ports().is_empty() || self.locality().is_some()
+    }
+
+    /// Removes socket path, named ports and locality, and returns whether one was set.
+    pub fn remove_placement(&mut self) -> bool {
+        let was_set = self.has_placement();
+        self.edit_details(|it| (it.socket_path, it.ports, it.locality) = Default::default());
+        was_set
     }
 
     fn edit_details(&mut self, edit: impl FnOnce(&mut ServiceDetails)) {

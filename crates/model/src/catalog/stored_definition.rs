@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Text;
+use crate::{CheckType, Text};
 
 /// The fields of a definition that are set, by their name in [`DEFINITION_FIELDS`].
 pub type StoredDefinition = BTreeMap<Text, DefinitionValue>;
@@ -37,6 +37,31 @@ impl DefinitionValue {
             Self::List(list) => !list.is_empty(),
             Self::Header(header) => !header.is_empty(),
         }
+    }
+}
+
+impl CheckType {
+    /// Returns the type that a definition describes. If it describes several, the precedence is that of Consul.
+    pub fn of_definition(definition: &StoredDefinition) -> Self {
+        let has = |name: &&str| match definition.get(name.as_bytes()) {
+            Some(DefinitionValue::Duration(nanos)) => *nanos > 0,
+            value => value.is_some_and(DefinitionValue::is_set),
+        };
+        let kinds: [(&str, &[&str]); 11] = [
+            ("grpc", &["GRPC", "Interval"]),
+            ("http", &["HTTP", "Interval"]),
+            ("ttl", &["TTL"]),
+            ("tcp", &["TCP", "Interval"]),
+            ("udp", &["UDP", "Interval"]),
+            ("alias", &["AliasNode"]),
+            ("alias", &["AliasService"]),
+            ("docker", &["ScriptArgs", "DockerContainerID", "Interval"]),
+            ("script", &["ScriptArgs"]),
+            ("h2ping", &["H2PING", "Interval"]),
+            ("os_service", &["OSService", "Interval"]),
+        ];
+        let found = kinds.into_iter().find(|(_, fields)| fields.iter().all(has));
+        found.map(|(name, _)| name.into()).unwrap_or_default()
     }
 }
 

@@ -114,6 +114,7 @@ fn service(row: &mut Arc<Service>, level: FeatureLevel) {
             details,
         } = Arc::make_mut(row);
         details.take_if(|_| level < Three);
+        Arc::make_mut(row).remove_placement();
     }
 }
 
@@ -172,6 +173,21 @@ mod tests {
 
     use super::*;
     use crate::{Meta, WithMeta};
+
+    #[test]
+    fn older_members_receive_a_service_without_its_placement() {
+        let weighted = testkit::catalog::weighted_service(Service::default());
+        let placed = testkit::catalog::placed_service(weighted.clone());
+        let reduced = |level| {
+            let mut row = Arc::new(placed.clone());
+            service(&mut row, level);
+            assert_eq!(row.port, 8080);
+            row.details.clone()
+        };
+        assert_eq!(reduced(FeatureLevel::Five), placed.details);
+        assert_eq!(reduced(Four), weighted.details);
+        assert_eq!(reduced(FeatureLevel::Two), None);
+    }
 
     #[test]
     fn only_level_four_receives_the_details_of_queries() {

@@ -311,12 +311,13 @@ fn plan(subject: &CatalogMember, view: &View) -> Option<Command> {
         Some(node) if subject.state == State::Failed => node.address.clone(),
         Some(_) | None => address,
     };
+    let mut tagged_addresses = before.and_then(|node| moved_addresses(node, &address));
+    if let Some(own) = &subject.tagged_addresses {
+        tagged_addresses.get_or_insert_default().extend(own.clone());
+    }
     let node = Node {
         name: name.clone(),
-        tagged_addresses: subject
-            .tagged_addresses
-            .clone()
-            .or_else(|| moved_addresses(before?, &address)),
+        tagged_addresses,
         address,
         id: before.map(|node| node.id.clone()).unwrap_or_default(),
         meta: before.map(|node| node.meta.clone()).unwrap_or_default(),

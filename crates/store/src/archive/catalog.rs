@@ -1,6 +1,6 @@
 //! Records of nodes, services and checks (type 0). The original writes one record for each, which also contains the node.
 
-use model::{Check, Node, Registration, Service, Weights};
+use model::{Check, Locality, Node, Registration, Service, Weights};
 use wire::msgpack::{Decoder, Encoder};
 
 use super::fields::{list, pairs, put_pairs, put_texts, text, texts};
@@ -8,7 +8,7 @@ use super::invalid_record::{InvalidRecord, RowError};
 use super::{catalog_details, health};
 
 /// The fields, in the order of the original's declaration, then those of newer releases.
-const FIELDS: [&str; 10] = [
+const FIELDS: [&str; 11] = [
     "Datacenter",
     "Node",
     "Address",
@@ -19,8 +19,9 @@ const FIELDS: [&str; 10] = [
     "Token",
     "ID",
     "NodeMeta",
+    "Locality",
 ];
-const SERVICE_FIELDS: [&str; 11] = [
+const SERVICE_FIELDS: [&str; 14] = [
     "ID",
     "Service",
     "Tags",
@@ -32,6 +33,9 @@ const SERVICE_FIELDS: [&str; 11] = [
     "Meta",
     "TaggedAddresses",
     "Weights",
+    "SocketPath",
+    "Ports",
+    "Locality",
 ];
 
 /// Encodes a node, alone or with a service or a check.
@@ -55,8 +59,10 @@ pub(super) fn encode_in(
     check: Option<&Check>,
 ) {
     let (id, meta) = (!node.id.is_empty(), !node.meta.is_empty());
+    // It stays in the metadata too, so that servers of all releases restore the same node.
+    let locality = Some(node.locality()).filter(|it| !it.is_empty());
     let mut out = Encoder::new(out);
-    out.map_len(8 + usize::from(id) + usize::from(meta));
+    out.map_len(8 + usize::from(id) + usize::from(meta) + usize::from(locality.is_some()));
     out.raw(b"Address").raw(&node.address);
     out.raw(b"Check");
     match check {
@@ -69,6 +75,9 @@ pub(super) fn encode_in(
     out.raw(b"Datacenter").raw(datacenter);
     if id {
         out.raw(b"ID").raw(&node.id);
+    }
+    if let Some(locality) = &locality {
+        catalog_details::put_locality(out.raw(b"Locality"), locality);
     }
     out.raw(b"Node").raw(&node.name);
     if meta {
@@ -103,18 +112,29 @@ fn put_service(out: &mut Encoder<'_>, service: &Service) {
     let has_meta = !meta.is_empty();
     let addresses = !service.tagged_addresses().is_empty();
     let weights = service.weights() != Weights::default();
-    out.map_len(8 + usize::from(has_meta) + usize::from(addresses) + usize::from(weights));
+    let (socket, ports) = (!service.socket_path().is_empty(), !service.ports().is_empty());
+    let later = [has_meta, addresses, weights, socket, ports, service.locality().is_some()];
+    out.map_len(8 + later.into_iter().filter(|is_set| *is_set).count());
     out.raw(b"Address").raw(address);
     out.raw(b"CreateIndex").uint(*create_index);
     out.raw(b"EnableTagOverride").bool(*enable_tag_override);
     out.raw(b"ID").raw(id);
+    if let Some(locality) = service.locality() {
+        catalog_details::put_locality(out.raw(b"Locality"), locality);
+    }
     if has_meta {
         out.raw(b"Meta");
         put_pairs(out, Some(meta));
     }
     out.raw(b"ModifyIndex").uint(*modify_index);
     out.raw(b"Port").int(*port);
+    if ports {
+        catalog_details::put_ports(out.raw(b"Ports"), service.ports());
+    }
     out.raw(b"Service").raw(name);
+    if socket {
+        out.raw(b"SocketPath").raw(service.socket_path());
+    }
     if addresses {
         catalog_details::put_addresses(out.raw(b"TaggedAddresses"), service.tagged_addresses());
     }
@@ -131,6 +151,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Registration, InvalidRecord> {
     let Registration { node, service, checks, .. } = &mut registration;
     // Like the original, put the single check first, independent of the order of the fields.
     let mut single = None;
+    let mut locality = Locality::default();
     let mut decoder = Decoder::new(bytes);
     decoder.fields(&FIELDS, |value, field| {
         match field {
@@ -147,12 +168,14 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Registration, InvalidRecord> {
             }
             8 => node.id = text(value)?,
             9 => node.meta = pairs(value, "NodeMeta")?.unwrap_or_default(),
+            10 => locality = catalog_details::locality(value)?,
             // The datacenter and the token of the request are not needed.
             _ => value.skip()?,
         }
         Ok::<_, InvalidRecord>(())
     })?;
     decoder.finish()?;
+    locality.add_to(&mut node.meta);
     if let Some(single) = single {
         checks.insert(0, single);
     }
@@ -168,6 +191,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Registration, InvalidRecord> {
 
 fn decode_service(value: &mut Decoder<'_>) -> Result<Option<Service>, InvalidRecord> {
     let mut service = Service::default();
+    let mut ports = Vec::new();
     let present = value.fields(&SERVICE_FIELDS, |value, field| {
         match field {
             0 => service.id = text(value)?,
@@ -181,9 +205,46 @@ fn decode_service(value: &mut Decoder<'_>) -> Result<Option<Service>, InvalidRec
             8 => service.meta = pairs(value, "Meta")?.unwrap_or_default(),
             9 => service.set_tagged_addresses(catalog_details::addresses(value)?),
             10 => service.set_weights(catalog_details::weights(value)?),
+            11 => service.set_socket_path(text(value)?),
+            12 => ports = catalog_details::ports(value)?,
+            13 => service.set_locality(catalog_details::locality(value)?),
             _ => unreachable!("each name in SERVICE_FIELDS has its arm"),
         }
         Ok::<_, InvalidRecord>(())
     })?;
+    service.set_ports(ports);
     Ok(present.then_some(service))
+}
+
+#[cfg(test)]
+mod tests {
+    use testkit::catalog::{placed_service, weighted_service};
+
+    use super::*;
+
+    #[test]
+    fn later_fields_survive_a_snapshot() {
+        let mut node = Node { name: "n".into(), ..Node::default() };
+        Locality { region: "eu".into(), zone: "eu-b".into() }.add_to(&mut node.meta);
+        let service = Service { id: "web".into(), ..Service::default() };
+        let service = placed_service(weighted_service(service));
+        let mut record = Vec::new();
+        encode(&mut record, &node, Some(&service), None);
+        let read = decode(&record).unwrap();
+        assert_eq!((read.node, read.service), (node, Some(service)));
+    }
+
+    #[test]
+    fn a_record_of_consul_1_22_keeps_its_locality_and_gets_the_default_port() {
+        let mut record = Vec::new();
+        let mut out = Encoder::new(&mut record);
+        out.map_len(3).raw(b"Node").raw(b"n");
+        out.raw(b"Locality").map_len(1).raw(b"Region").raw(b"eu");
+        out.raw(b"Service").map_len(4).raw(b"ID").raw(b"web").raw(b"Locality").nil();
+        out.raw(b"Ports").array_len(1).map_len(3).raw(b"Name").raw(b"http");
+        out.raw(b"Port").int(80).raw(b"Default").bool(true);
+        out.raw(b"Port").int(0);
+        let read = decode(&record).unwrap();
+        assert_eq!((read.node.locality().region, read.service.unwrap().port), ("eu".into(), 80));
+    }
 }

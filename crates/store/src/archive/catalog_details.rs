@@ -1,12 +1,12 @@
-//! Weights, tagged addresses and check definitions, in the form of a current Consul. Older releases skip these fields.
+//! The later fields of nodes, services and checks, in the form of a current Consul. Older releases skip these fields.
 
 use model::{
-    DEFINITION_FIELDS, DefinitionType, DefinitionValue, ServiceAddress, ServiceAddresses,
-    StoredDefinition, Weights,
+    DEFINITION_FIELDS, DefinitionType, DefinitionValue, Locality, ServiceAddress, ServiceAddresses,
+    ServicePort, StoredDefinition, Weights,
 };
 use wire::msgpack::{Decoder, Encoder};
 
-use super::fields::{map, put_texts, text, texts};
+use super::fields::{list, map, put_texts, text, texts};
 use super::invalid_record::InvalidRecord;
 
 pub(super) fn put_weights(out: &mut Encoder<'_>, weights: Weights) {
@@ -44,6 +44,43 @@ pub(super) fn addresses(value: &mut Decoder<'_>) -> Result<ServiceAddresses, Inv
         Ok(tagged)
     })?;
     Ok(addresses.unwrap_or_default())
+}
+
+pub(super) fn put_locality(out: &mut Encoder<'_>, locality: &Locality) {
+    out.map_len(2).raw(b"Region").raw(&locality.region).raw(b"Zone").raw(&locality.zone);
+}
+
+pub(super) fn locality(value: &mut Decoder<'_>) -> Result<Locality, InvalidRecord> {
+    let mut locality = Locality::default();
+    value.fields(&["Region", "Zone"], |value, field| {
+        let part = if field == 0 { &mut locality.region } else { &mut locality.zone };
+        text(value).map(|it| *part = it)
+    })?;
+    Ok(locality)
+}
+
+pub(super) fn put_ports(out: &mut Encoder<'_>, ports: &[ServicePort]) {
+    out.array_len(ports.len());
+    for ServicePort { name, port, is_default } in ports {
+        out.map_len(3).raw(b"Default").bool(*is_default);
+        out.raw(b"Name").raw(name).raw(b"Port").int(*port);
+    }
+}
+
+pub(super) fn ports(value: &mut Decoder<'_>) -> Result<Vec<ServicePort>, InvalidRecord> {
+    let ports = list(value, "Ports", |value| {
+        let mut port = ServicePort::default();
+        value.fields(&["Name", "Port", "Default"], |value, field| {
+            match field {
+                0 => port.name = text(value)?,
+                1 => port.port = value.int()?,
+                _ => port.is_default = value.bool()?,
+            }
+            Ok::<_, InvalidRecord>(())
+        })?;
+        Ok(port)
+    })?;
+    Ok(ports.unwrap_or_default())
 }
 
 pub(super) fn put_definition(out: &mut Encoder<'_>, definition: &StoredDefinition) {

@@ -108,10 +108,8 @@ impl RecordFilter {
                 .add(&format!("service {name:?} of kind {kind:?} is left out, with its checks"));
             return false;
         }
-        for path in ["Service.Ports", "Service.SocketPath", "Service.Connect.Native"] {
-            if is_set(object, path) {
-                self.warnings.add(&format!("service {name:?} loses {path}"));
-            }
+        if is_set(object, "Service.Connect.Native") {
+            self.warnings.add(&format!("service {name:?} loses Service.Connect.Native"));
         }
         if text(object, "Check.Type") == "os_service" {
             let id = text(object, "Check.CheckID");

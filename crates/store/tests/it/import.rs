@@ -43,7 +43,7 @@ fn what_is_not_supported_is_named() {
     for (kind, record, is_kept, warning) in [
         (0, json!({"Node": "n", "PeerName": "", "Partition": "default"}), true, None),
         (0, json!({"Node": "n", "PeerName": "eu"}), false, Some("peer \"eu\"")),
-        (0, json!({"Node": "n", "Service": {"ID": "s", "Ports": [{}]}}), true, Some("Ports")),
+        (0, json!({"Node": "n", "Service": {"ID": "s", "Ports": [{}]}}), true, None),
         (0, json!({"Node": "n", "Check": check}), true, Some("OSService")),
         (7, json!({"ID": ID, "Service": {"Connect": false, "ServiceMeta": {}}}), true, None),
         (7, json!({"ID": ID, "Service": {"Peer": "eu"}}), false, Some("it uses Peer")),

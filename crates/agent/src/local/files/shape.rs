@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use gocompat::GoDuration;
-use model::{ServiceAddress, Text, Weights};
+use model::{Locality, ServiceAddress, ServicePort, Text, Weights};
 use serde::de::value::MapDeserializer;
 use serde::de::{self, IgnoredAny, MapAccess, Visitor};
 use serde::ser::SerializeMap;
@@ -213,6 +213,18 @@ fn write_value<M: SerializeMap>(map: &mut M, name: &str, slot: Slot<'_>) -> Resu
             });
             map.serialize_entry(name, &BTreeMap::from_iter(pairs))
         }
+        Slot::Ports(ports) => {
+            let ports = ports.iter().map(|it| PortShape {
+                name: it.name.to_string(),
+                port: it.port,
+                default: it.is_default,
+            });
+            map.serialize_entry(name, &Vec::from_iter(ports))
+        }
+        Slot::Locality(locality) => {
+            let (region, zone) = (locality.region.to_string(), locality.zone.to_string());
+            map.serialize_entry(name, &LocalityShape { region, zone })
+        }
     }
 }
 
@@ -282,6 +294,18 @@ fn read_value<'a, 'de, A: MapAccess<'de>>(
             });
             *addresses = pairs.collect();
         }
+        Slot::Ports(ports) => {
+            let shapes: Vec<PortShape> = nullable(map)?;
+            *ports = Vec::from_iter(shapes.into_iter().map(|it| ServicePort {
+                name: it.name.into(),
+                port: it.port,
+                is_default: it.default,
+            }));
+        }
+        Slot::Locality(locality) => {
+            let LocalityShape { region, zone } = nullable(map)?;
+            *locality = Locality { region: region.into(), zone: zone.into() };
+        }
     }
     Ok(())
 }
@@ -298,6 +322,21 @@ fn nullable<'de, A: MapAccess<'de>, T: Deserialize<'de> + Default>(
 struct WeightsShape {
     passing: i64,
     warning: i64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct PortShape {
+    name: String,
+    port: i64,
+    default: bool,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct LocalityShape {
+    region: String,
+    zone: String,
 }
 
 #[derive(Default, Serialize, Deserialize)]

@@ -93,6 +93,9 @@ impl State {
             service.id = service.name.clone();
         }
         (service.create_index, service.modify_index) = (0, 0);
+        if self.node.adds_family_tags() {
+            service.remove_family_tags();
+        }
         validate_service(&service)?;
         let (mut checks, invalid): (Vec<_>, Vec<_>) =
             checks.into_iter().partition(|check| check.kind.is_some());

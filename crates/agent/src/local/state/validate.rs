@@ -38,9 +38,12 @@ pub(super) fn validate_service(service: &Service) -> Result<(), LocalError> {
     let tags = tags.iter().flatten();
     let meta = meta.iter().flat_map(|(name, value)| [name, value]);
     let tagged = service.tagged_addresses().iter().flat_map(|(tag, it)| [tag, &it.address]);
+    let ports = service.ports().iter().map(|it| &it.name);
+    let locality = service.locality().into_iter().flat_map(|it| [&it.region, &it.zone]);
+    let texts = tags.chain(meta).chain(tagged).chain(ports).chain(locality);
     // Each item has some overhead.
-    let size = tags.chain(meta).chain(tagged).map(|text| text.len() + 8).sum();
-    validate_sizes("service", &service.id, &names, size)
+    let size: usize = texts.map(|text| text.len() + 8).sum();
+    validate_sizes("service", &service.id, &names, size + service.socket_path().len())
 }
 
 /// Validates the id and the size of a check.

@@ -7,12 +7,14 @@ use agent::definition::{
     Slot, unsupported_field, unsupported_field_error,
 };
 use http_server::Response;
-use model::{Service, Text};
+use model::{Service, ServicePort, Text};
 
 use crate::endpoints::catalog::fields::{
-    read_addresses, read_header, read_meta, read_weights, skip_or_refuse, skip_or_refuse_in_service,
+    read_addresses, read_header, read_meta, read_ports, read_service_locality, read_weights,
+    skip_or_refuse, skip_or_refuse_in_service,
 };
-use crate::error::bad_request;
+use crate::endpoints::catalog::validate;
+use crate::error::{bad_request, internal_error};
 use crate::json::{DecodeError, Reader, decode};
 
 /// Maximum number of checks of a service.
@@ -49,6 +51,19 @@ impl CheckBody {
             ));
         }
         Ok(check)
+    }
+
+    /// Rejects the combinations of fields that only a current Consul refuses, with its texts.
+    pub(crate) fn reject_contradictions(&self) -> Result<(), Response> {
+        let CheckFields { common, kind } = &self.fields;
+        let reason = if kind.interval.0 > 0 && kind.ttl.0 > 0 {
+            "Interval and TTL cannot both be specified"
+        } else if common.failures_before_warning > common.failures_before_critical {
+            "FailuresBeforeWarning can't be higher than FailuresBeforeCritical"
+        } else {
+            return Ok(());
+        };
+        Err(bad_request(format!("Invalid check: {reason}")))
     }
 
     /// Rejects a check with an unsupported or invalid field. Without it the check could test something else than intended.
@@ -88,6 +103,13 @@ impl CheckBody {
 }
 
 impl ServiceBody {
+    /// Rejects what only a current Consul refuses, with its statuses.
+    pub(crate) fn reject_contradictions(&self) -> Result<(), Response> {
+        validate::service_address(&self.service).map_err(bad_request)?;
+        self.checks.iter().try_for_each(CheckBody::reject_contradictions)?;
+        validate::address_families(&self.service).map_err(internal_error)
+    }
+
     /// Validates the body and converts it into a service definition.
     ///
     /// Empty checks are ignored. With `is_legacy`, as in the original, so are those without a complete kind, before their
@@ -176,6 +198,7 @@ pub(crate) fn read_service(reader: &mut Reader<'_>) -> Result<ServiceBody, Decod
         }
         Ok(())
     })?;
+    ServicePort::validate_all(&fields.ports, fields.port).map_err(DecodeError::Value)?;
     let mut service = Service::from(fields);
     if service.id.is_empty() {
         service.id = service.name.clone();
@@ -214,6 +237,8 @@ fn read_value(reader: &mut Reader<'_>, slot: Slot<'_>) -> Result<(), DecodeError
         Slot::Meta(meta) => *meta = read_meta(reader)?,
         Slot::Weights(weights) => *weights = read_weights(reader)?,
         Slot::Addresses(addresses) => *addresses = read_addresses(reader)?,
+        Slot::Ports(ports) => *ports = read_ports(reader)?,
+        Slot::Locality(locality) => *locality = read_service_locality(reader)?,
     }
     Ok(())
 }

@@ -3,10 +3,12 @@
 //! The agent answers from its own state, so load balancers can use them while no server is reachable.
 
 use agent::definition::Status;
-use agent::local::{LocalState, ServiceHealth, content_hash};
+use agent::local::{LocalState, ServiceHealth};
 use http_server::{Response, StatusCode};
 use model::{Service, Text};
 
+use super::content_hash::content_hash;
+use super::services::AgentService;
 use crate::call::{Call, ResponseFuture, json};
 use crate::endpoints::catalog::{EncodeRow, RowFormat};
 use crate::error::not_found;
@@ -28,10 +30,11 @@ pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
         };
         let local = before.await?;
         let mut service = find(&local)?;
-        if known.is_some_and(|known| known == *content_hash(&service)) {
+        if known.is_some_and(|known| known == *content_hash(&service.with_family_tags())) {
             let _ = tokio::time::timeout(wait, local.service_changed(&service)).await;
             service = find(&after.await?)?;
         }
+        let service = service.with_family_tags();
         let row = HashedService { hash: content_hash(&service), service: &service };
         let response = json(&format.show(&row), pretty);
         Ok(response.with_header("X-Consul-ContentHash", row.hash))
@@ -46,10 +49,8 @@ pub(crate) fn by_id(call: Call<'_>) -> Result<ResponseFuture, Response> {
     Ok(ResponseFuture::new(async move {
         let health = local.await?.service_health(&id).map_err(|error| permission_denied(&error))?;
         let (code, text) = summary(health.as_slice(), || format!("ServiceId {id} not found"));
-        let mut response =
-            if is_text { Response::text(code, text) } else { json(&format.show(&health), pretty) };
-        response.status = code;
-        Ok(response)
+        let body = (!is_text).then(|| json(&format.show(&health), pretty));
+        Ok(respond(code, text, body, format.is_legacy))
     }))
 }
 
@@ -64,11 +65,17 @@ pub(crate) fn by_name(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let rows: Vec<_> =
             services.iter().filter_map(|service| local.service_health(&service.id).ok()?).collect();
         let (code, text) = summary(&rows, || format!("ServiceName {name} Not Found"));
-        let mut response =
-            if is_text { Response::text(code, text) } else { format.list(rows, pretty) };
-        response.status = code;
-        Ok(response)
+        let is_legacy = format.is_legacy;
+        Ok(respond(code, text, (!is_text).then(|| format.list(rows, pretty)), is_legacy))
     }))
+}
+
+/// Responds with the JSON, or else with the text. The header repeats the text unless that has a name from the request.
+fn respond(code: StatusCode, text: String, json: Option<Response>, is_legacy: bool) -> Response {
+    let reason = if code == StatusCode::NOT_FOUND { "not found".to_owned() } else { text.clone() };
+    let mut response = json.unwrap_or_else(|| Response::text(code, text));
+    response.status = code;
+    if is_legacy { response } else { response.with_header("X-Consul-Reason", reason) }
 }
 
 fn wants_text(call: &Call<'_>) -> bool {
@@ -109,7 +116,7 @@ impl EncodeRow for ServiceHealth {
     fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
         let checks: Vec<_> = self.checks.iter().map(|check| format.show(check)).collect();
         o.field("AggregatedStatus", aggregated_status(self).1)
-            .field("Service", &format.show(&self.service))
+            .field("Service", &format.show(&AgentService(self.service.with_family_tags())))
             .field("Checks", &checks);
     }
 }

@@ -5,9 +5,10 @@ use http_server::Response;
 use model::{Access, Resource};
 use scheduler::{Priority, offload};
 
+use super::debug_config;
 use crate::call::{Call, ResponseFuture, json};
 use crate::error::permission_denied;
-use crate::json::{Encode, Object, object};
+use crate::json::{Encode, object};
 
 /// Returns the configuration of the agent, its gossip member and its statistics.
 pub(crate) fn agent_self(call: Call<'_>) -> Result<ResponseFuture, Response> {
@@ -77,7 +78,7 @@ impl Encode for AgentSelf {
         object(out, |o| {
             o.field("Config", &Settings { agent, is_legacy });
             if !is_legacy {
-                o.object("DebugConfig", |o| write_debug_config(agent, o));
+                o.object("DebugConfig", |o| debug_config::write(agent, o));
             }
             o.field("Coord", &agent.membership().coordinate())
                 .field("Member", &agent.member())
@@ -88,33 +89,6 @@ impl Encode for AgentSelf {
             }
         });
     }
-}
-
-/// Writes the configuration with the field names of a current Consul.
-fn write_debug_config(agent: &Agent, o: &mut Object<'_>) {
-    let (identity, settings) = (agent.identity(), agent.settings());
-    let urls =
-        |scheme| settings.dns_addrs.iter().map(move |address| format!("{scheme}://{address}"));
-    o.field("ACLsEnabled", &!settings.acl_datacenter.is_empty())
-        .field("AdvertiseAddrLAN", &identity.address.to_string())
-        .field("AdvertiseAddrWAN", &identity.address_wan.to_string())
-        .field("BindAddr", &settings.bind_addr)
-        .field("ConnectEnabled", &false)
-        .field("DNSAddrs", &urls("tcp").chain(urls("udp")).collect::<Vec<_>>())
-        .field("DNSDomain", &settings.domain)
-        .field("DNSPort", &port_or_disabled(settings.ports.dns))
-        .field("DataDir", &settings.data_dir)
-        .field("Datacenter", &identity.datacenter)
-        .field("DevMode", &settings.dev)
-        .field("GRPCPort", &-1_i64)
-        .field("GRPCTLSPort", &-1_i64)
-        .field("HTTPPort", &port_or_disabled(settings.ports.http))
-        .field("HTTPSPort", &port_or_disabled(settings.ports.https))
-        .field("NodeID", &identity.id)
-        .field("NodeName", &identity.node)
-        .field("ServerMode", &(identity.role != Role::Client))
-        .field("ServerPort", &settings.ports.server)
-        .field("Version", &identity.version);
 }
 
 /// The configuration, with the field names of the original.
@@ -186,13 +160,18 @@ impl Encode for Settings<'_> {
                 .field("VersionPrerelease", &identity.prerelease)
                 .field("Build", &identity.build);
             if !self.is_legacy {
-                o.field("NodeID", &identity.id);
+                o.field("NodeID", &identity.id)
+                    .field(
+                        "PrimaryDatacenter",
+                        debug_config::primary_datacenter(identity, &settings),
+                    )
+                    .field("BuildDate", agent::UNKNOWN_BUILD_DATE);
             }
         });
     }
 }
 
 /// The port of a listener, or -1 if it is disabled.
-fn port_or_disabled(port: u16) -> i64 {
+pub(super) fn port_or_disabled(port: u16) -> i64 {
     if port == 0 { -1 } else { i64::from(port) }
 }

@@ -3,18 +3,22 @@
 //! These endpoints change the local state of the agent, which anti-entropy writes to the catalog. After a 200 response
 //! the catalog may still lack the change.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use agent::checks::OUTPUT_BYTES_DEFAULT;
 use agent::definition::Status;
 use agent::local::{LocalError, LocalState};
 use http_server::{Response, StatusCode};
-use model::Text;
+use model::{BehaviorChange, Service, Text};
 
 use crate::call::{Call, ResponseFuture, collect_json, decode_body, json, mark_filtered};
 use crate::endpoints::agent::definition::{read_check, read_service};
 use crate::endpoints::agent::origin;
+use crate::endpoints::catalog::{EncodeRow, RowFormat};
 use crate::error::permission_denied;
 use crate::error::{bad_request, internal_error, not_found};
-use crate::json::{DecodeError, Reader, decode};
+use crate::json::{DecodeError, Object, Reader, decode};
 
 impl Call<'_> {
     /// The local state of the agent, with the permissions of the request's token.
@@ -24,6 +28,22 @@ impl Call<'_> {
         let (local, authorization) = (self.api.agent.local().clone(), self.authorization());
         async move { Ok(local.authorized_as(authorization.await?)) }
     }
+
+    fn unknown_ids(&self) -> UnknownIds {
+        UnknownIds { are_not_found: self.api.config.behavior.has(BehaviorChange::UnknownIds) }
+    }
+}
+
+/// A service in the responses of the agent.
+pub(super) struct AgentService(pub(super) Arc<Service>);
+
+impl EncodeRow for AgentService {
+    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
+        self.0.write_fields(o, format);
+        if !format.is_legacy {
+            o.field("Datacenter", &format.datacenter);
+        }
+    }
 }
 
 /// Returns the services by id.
@@ -31,8 +51,10 @@ pub(crate) fn services(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (local, pretty, format) = (call.local(), call.pretty(), call.row_format());
     let selection = call.selection(filter::catalog::service);
     Ok(ResponseFuture::new(async move {
-        let (services, is_filtered) = local.await?.visible_services();
-        let services = selection.compile().await?.apply_to_map(services).await?;
+        let (mut services, is_filtered) = local.await?.visible_services();
+        services.values_mut().for_each(|service| *service = service.with_family_tags());
+        let services = selection.compile().await?.apply_to_map(services).await?.into_iter();
+        let services = BTreeMap::from_iter(services.map(|(id, it)| (id, AgentService(it))));
         Ok(mark_filtered(json(&format.show(&services), pretty), is_filtered))
     }))
 }
@@ -56,9 +78,12 @@ pub(crate) fn register_service(call: Call<'_>) -> Result<ResponseFuture, Respons
     let replaces = replaces.is_some_and(|it| it.is_empty() || it.eq_ignore_ascii_case(b"true"));
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
-        let service =
-            decode_body(&body, read_service)?.definition(token, api.config.legacy_responses)?;
+        let service = decode_body(&body, read_service)?;
         drop(body);
+        if api.config.behavior.has(BehaviorChange::Registrations) {
+            service.reject_contradictions()?;
+        }
+        let service = service.definition(token, api.config.legacy_responses)?;
         verify_origin(&service.checks)?;
         let local = local.await?;
         to_response(if replaces {
@@ -73,27 +98,40 @@ pub(crate) fn register_service(call: Call<'_>) -> Result<ResponseFuture, Respons
 pub(crate) fn register_check(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (api, token) = (call.api.clone(), call.request_token());
     let (local, verify_origin) = (call.local(), origin::verifier(&call));
+    let ids = call.unknown_ids();
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
-        let check = decode_body(&body, read_check)?.definition(token)?;
+        let check = decode_body(&body, read_check)?;
         drop(body);
+        if api.config.behavior.has(BehaviorChange::Registrations) {
+            check.reject_contradictions()?;
+        }
+        let check = check.definition(token)?;
         verify_origin(std::slice::from_ref(&check))?;
-        to_response(local.await?.register_check(check).await)
+        ids.respond(local.await?.register_check(check).await)
     }))
 }
 
 /// Deregisters a service and its checks.
 pub(crate) fn deregister_service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.path_param);
-    let local = call.local();
-    Ok(ResponseFuture::new(async move { to_response(local.await?.deregister_service(id).await) }))
+    let (local, ids) = (call.local(), call.unknown_ids());
+    Ok(ResponseFuture::new(async move {
+        let local = local.await?;
+        ids.refuse(local.require_service(&id))?;
+        ids.respond(local.deregister_service(id).await)
+    }))
 }
 
 /// Deregisters a check.
 pub(crate) fn deregister_check(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.path_param);
-    let local = call.local();
-    Ok(ResponseFuture::new(async move { to_response(local.await?.deregister_check(id).await) }))
+    let (local, ids) = (call.local(), call.unknown_ids());
+    Ok(ResponseFuture::new(async move {
+        let local = local.await?;
+        ids.refuse(local.require_check(&id))?;
+        ids.respond(local.deregister_check(id).await)
+    }))
 }
 
 /// Sets a TTL check to passing.
@@ -114,16 +152,18 @@ pub(crate) fn fail(call: Call<'_>) -> Result<ResponseFuture, Response> {
 fn update_ttl_check(call: &Call<'_>, status: Status) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.path_param);
     let note = Text::from(call.query.get("note").unwrap_or_default());
-    let local = call.local();
-    Ok(ResponseFuture::new(
-        async move { to_response(local.await?.update_ttl(id, status, note).await) },
-    ))
+    let (local, ids) = (call.local(), call.unknown_ids());
+    Ok(ResponseFuture::new(async move {
+        let local = local.await?;
+        ids.refuse(local.require_check(&id))?;
+        ids.respond(local.update_ttl(id, status, note).await)
+    }))
 }
 
 /// Sets status and output of a TTL check from the body.
 pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (api, id) = (call.api.clone(), Text::from(call.path_param));
-    let local = call.local();
+    let (local, ids) = (call.local(), call.unknown_ids());
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
         let CheckUpdate { status, output } = decode_body(&body, read_update)?;
@@ -132,8 +172,9 @@ pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
             return Err(bad_request(format!("Invalid check status: '{status}'")));
         };
         let local = local.await?;
+        ids.refuse(local.require_check(&id))?;
         let output = truncate_output(output, local.output_max(&id).unwrap_or(OUTPUT_BYTES_DEFAULT));
-        to_response(local.update_ttl(id, status, output).await)
+        ids.respond(local.update_ttl(id, status, output).await)
     }))
 }
 
@@ -150,10 +191,11 @@ pub(crate) fn node_maintenance(call: Call<'_>) -> Result<ResponseFuture, Respons
 pub(crate) fn service_maintenance(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.required_path_param("Missing service ID")?);
     let (enable, reason, token) = read_maintenance(&call)?;
-    let local = call.local();
+    let (local, ids) = (call.local(), call.unknown_ids());
     Ok(ResponseFuture::new(async move {
         let local = local.await?;
-        to_response(local.service_maintenance(id, reason, enable, token).await)
+        ids.refuse(local.require_service(&id))?;
+        ids.respond(local.service_maintenance(id, reason, enable, token).await)
     }))
 }
 
@@ -172,6 +214,34 @@ fn read_maintenance(call: &Call<'_>) -> Result<(bool, Option<Text>, Text), Respo
     };
     let reason = call.query.non_empty("reason").map(Text::from);
     Ok((enable, reason, call.request_token()))
+}
+
+/// How a change responds to the id of a service or check that is not registered.
+#[derive(Clone, Copy)]
+struct UnknownIds {
+    /// See [`BehaviorChange::UnknownIds`].
+    are_not_found: bool,
+}
+
+impl UnknownIds {
+    /// Refuses an unknown id before the change, which might accept it.
+    fn refuse(self, lookup: Result<(), LocalError>) -> Result<(), Response> {
+        if self.are_not_found { self.respond(lookup).map(drop) } else { Ok(()) }
+    }
+
+    fn respond(self, outcome: Result<(), LocalError>) -> Result<Response, Response> {
+        match outcome {
+            // Clients match this text to decide whether to register again.
+            Err(LocalError::Unknown { kind, id }) if self.are_not_found => Err(not_found(format!(
+                "Unknown {kind} ID {}. Ensure that the {kind} ID is passed, not the {kind} name.",
+                gocompat::go_quoted(&id)
+            ))),
+            Err(error @ LocalError::UnknownServiceOfCheck(_)) if self.are_not_found => {
+                Err(not_found(error.to_string()))
+            }
+            outcome => to_response(outcome),
+        }
+    }
 }
 
 fn to_response(outcome: Result<(), LocalError>) -> Result<Response, Response> {

@@ -1,10 +1,13 @@
 //! The decoders of registrations and their rows.
 
 use model::{
-    Check, DeregisterTarget, Deregistration, Node, Registration, RegistrationMode, Service, Text,
+    Check, CheckType, DeregisterTarget, Deregistration, Locality, Node, Registration,
+    RegistrationMode, Service, ServicePort, Text,
 };
 
-use super::fields::{read_definition, read_service_field, skip_or_refuse};
+use super::fields::{
+    read_definition, read_locality, read_ports, read_service_field, skip_or_refuse,
+};
 use crate::json::{DecodeError, Reader};
 
 /// Decodes a registration, applies the defaults, and returns it with its datacenter.
@@ -12,13 +15,14 @@ pub(super) fn read_registration(
     reader: &mut Reader<'_>,
 ) -> Result<(Registration, Text), DecodeError> {
     let (mut datacenter, mut keeps_node) = (None, false);
-    let mut node = Node::default();
+    let (mut node, mut locality) = (Node::default(), Locality::default());
     let (mut service, mut check, mut checks) = (None, None, Vec::new());
     reader.object(|reader, name| {
         match name {
             b"datacenter" => datacenter = reader.text()?,
             b"skipnodeupdate" => keeps_node = reader.bool()?.unwrap_or_default(),
             b"nodemeta" => node.meta = reader.pairs()?.unwrap_or_default(),
+            b"locality" => locality = read_locality(reader)?,
             b"service" => service = read_service(reader)?,
             b"check" => check = read_check(reader)?,
             b"checks" => {
@@ -33,10 +37,18 @@ pub(super) fn read_registration(
         Ok(())
     })?;
     checks.extend(check);
+    locality.add_to(&mut node.meta);
     // Only transactions compare indexes.
-    let service = service.map(|service| Service { modify_index: 0, ..service });
+    let mut service = service.map(|service| Service { modify_index: 0, ..service });
+    if let Some(service) = service.as_mut().filter(|_| node.adds_family_tags() && !keeps_node) {
+        service.remove_family_tags();
+    }
     for check in &mut checks {
         check.modify_index = 0;
+        // As in Consul, the checks of transactions get no type.
+        if *check.kind() == CheckType::Unspecified {
+            check.set_kind(CheckType::of_definition(check.definition()));
+        }
         if check.node.is_empty() {
             check.node = node.name.clone();
         }
@@ -50,12 +62,14 @@ pub(super) fn read_registration(
 
 /// Decodes the node of a transaction.
 pub(crate) fn read_node(reader: &mut Reader<'_>) -> Result<Node, DecodeError> {
-    let mut node = Node::default();
+    let (mut node, mut locality) = (Node::default(), Locality::default());
     reader.object(|reader, name| match name {
+        b"locality" => read_locality(reader).map(|it| locality = it),
         b"meta" => reader.pairs().map(|meta| node.meta = meta.unwrap_or_default()),
         b"modifyindex" => reader.u64().map(|index| node.modify_index = index.unwrap_or(0)),
         _ => read_node_field(reader, name, &mut node),
     })?;
+    locality.add_to(&mut node.meta);
     Ok(node)
 }
 
@@ -76,7 +90,7 @@ fn read_node_field(
 
 /// Decodes a service; `None` for `null`.
 pub(crate) fn read_service(reader: &mut Reader<'_>) -> Result<Option<Service>, DecodeError> {
-    let mut service = Service::default();
+    let (mut service, mut ports) = (Service::default(), Vec::new());
     let is_present = reader.object(|reader, name| {
         match name {
             b"id" => service.id = reader.text()?.unwrap_or_default(),
@@ -84,6 +98,7 @@ pub(crate) fn read_service(reader: &mut Reader<'_>) -> Result<Option<Service>, D
             b"tags" => service.tags = reader.texts()?,
             b"address" => service.address = reader.text()?.unwrap_or_default(),
             b"port" => service.port = reader.i64()?.unwrap_or_default(),
+            b"ports" => ports = read_ports(reader)?,
             b"enabletagoverride" => {
                 service.enable_tag_override = reader.bool()?.unwrap_or_default();
             }
@@ -92,6 +107,8 @@ pub(crate) fn read_service(reader: &mut Reader<'_>) -> Result<Option<Service>, D
         }
         Ok(())
     })?;
+    ServicePort::validate_all(&ports, service.port).map_err(DecodeError::Value)?;
+    service.set_ports(ports);
     if service.id.is_empty() {
         service.id = service.name.clone();
     }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use model::{
-    DEFINITION_FIELDS, DefinitionType, DefinitionValue, Service, ServiceAddress, ServiceAddresses,
-    StoredDefinition, Text, TextMap, Weights, node_meta,
+    DEFINITION_FIELDS, DefinitionType, DefinitionValue, Locality, Service, ServiceAddress,
+    ServiceAddresses, ServicePort, StoredDefinition, Text, TextMap, Weights, node_meta,
 };
 
 use crate::json::{DecodeError, Reader};
@@ -23,6 +23,10 @@ pub(crate) fn read_service_field(
         b"taggedaddresses" | b"tagged_addresses" => {
             service.set_tagged_addresses(read_addresses(reader)?);
         }
+        b"socketpath" | b"socket_path" => {
+            service.set_socket_path(reader.text()?.unwrap_or_default())
+        }
+        b"locality" => service.set_locality(read_service_locality(reader)?),
         _ => skip_or_refuse_in_service(reader, name)?,
     }
     Ok(())
@@ -45,21 +49,18 @@ pub(crate) fn skip_or_refuse_in_service(
                 _ => refuse_if_set(reader, NO_MESH),
             })?;
         }
-        b"socketpath" | b"socket_path" | b"ports" => {
-            refuse_if_set(reader, "not supported; use Address and Port")?;
-        }
         _ => skip_or_refuse(reader, name)?,
     }
     Ok(())
 }
 
-/// Skips an unknown field, unless it places the object in a namespace, partition, peer or locality.
+/// Skips an unknown field, unless it places the object in a namespace, partition or peer.
 pub(crate) fn skip_or_refuse(reader: &mut Reader<'_>, name: &[u8]) -> Result<(), DecodeError> {
     match name {
         b"namespace" | b"partition" => {
             refuse_unless(reader, "default", "only \"default\" is supported")
         }
-        b"peername" | b"locality" => refuse_if_set(reader, NO_MESH),
+        b"peername" => refuse_if_set(reader, NO_MESH),
         _ => reader.skip(),
     }
 }
@@ -96,6 +97,42 @@ pub(crate) fn read_weights(reader: &mut Reader<'_>) -> Result<Weights, DecodeErr
         _ => reader.skip(),
     })?;
     Weights::new(passing.unwrap_or(0), warning.unwrap_or(0)).map_err(DecodeError::Value)
+}
+
+pub(crate) fn read_ports(reader: &mut Reader<'_>) -> Result<Vec<ServicePort>, DecodeError> {
+    const PORTS_MAX: usize = 1_000;
+    let mut ports = Vec::new();
+    reader.list(|reader| {
+        if ports.len() == PORTS_MAX {
+            return Err(DecodeError::Value(format!("a service has at most {PORTS_MAX} ports")));
+        }
+        let mut port = ServicePort::default();
+        reader.object(|reader, name| match name {
+            b"name" => reader.text().map(|it| port.name = it.unwrap_or_default()),
+            b"port" => reader.i64().map(|it| port.port = it.unwrap_or(0)),
+            b"default" => reader.bool().map(|it| port.is_default = it.unwrap_or(false)),
+            _ => reader.skip(),
+        })?;
+        ports.push(port);
+        Ok(())
+    })?;
+    Ok(ports)
+}
+
+pub(super) fn read_locality(reader: &mut Reader<'_>) -> Result<Locality, DecodeError> {
+    let mut locality = Locality::default();
+    reader.object(|reader, name| match name {
+        b"region" => reader.text().map(|it| locality.region = it.unwrap_or_default()),
+        b"zone" => reader.text().map(|it| locality.zone = it.unwrap_or_default()),
+        _ => reader.skip(),
+    })?;
+    Ok(locality)
+}
+
+pub(crate) fn read_service_locality(reader: &mut Reader<'_>) -> Result<Locality, DecodeError> {
+    let locality = read_locality(reader)?;
+    locality.validate().map_err(DecodeError::Value)?;
+    Ok(locality)
 }
 
 fn read_address(reader: &mut Reader<'_>) -> Result<ServiceAddress, DecodeError> {

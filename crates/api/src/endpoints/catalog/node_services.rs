@@ -51,7 +51,8 @@ fn read(call: &Call<'_>, shape: Shape) -> Result<ResponseFuture, Response> {
         let result = cluster.read(CatalogNode { node }, options).await;
         let WithMeta { response: mut found, meta } = result.map_err(|error| read_error(&error))?;
         if let Some(found) = &mut found {
-            found.services = filter.apply(std::mem::take(&mut found.services)).await?;
+            let services = found.services.iter().map(|it| it.shown_on(&found.node)).collect();
+            found.services = filter.apply(services).await?;
         }
         Ok(with_meta(with_consistency(output.show(found)), &meta))
     }))

@@ -5,7 +5,10 @@ use std::sync::Arc;
 
 use gocompat::GoDuration;
 use http_server::Response;
-use model::{Check, DefinitionValue, Instance, Node, Service, ServiceAddress, Text, Weights};
+use model::{
+    Check, DefinitionValue, Instance, Locality, Node, Service, ServiceAddress, ServicePort, Text,
+    Weights,
+};
 
 use crate::call::{Call, json_rows};
 use crate::json::{Encode, Envelope, Lossy, Object, object};
@@ -87,8 +90,12 @@ impl<T: EncodeRow> EncodeRow for BTreeMap<Text, T> {
 impl EncodeRow for Node {
     fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
         write_node_identity(self, o, format);
-        if format.shows(self.meta.is_empty()) {
-            o.field("Meta", &self.meta);
+        let (meta, locality) = (self.shown_meta(), self.locality());
+        if format.shows(meta.is_empty()) {
+            o.field("Meta", &*meta);
+        }
+        if !format.is_legacy && !locality.is_empty() {
+            o.field("Locality", &locality);
         }
         o.field("CreateIndex", &self.create_index).field("ModifyIndex", &self.modify_index);
     }
@@ -134,6 +141,15 @@ impl EncodeRow for Service {
             if !self.tagged_addresses().is_empty() {
                 o.field("TaggedAddresses", self.tagged_addresses());
             }
+            if !self.socket_path().is_empty() {
+                o.field("SocketPath", &Lossy(self.socket_path()));
+            }
+            if !self.ports().is_empty() {
+                o.field("Ports", self.ports());
+            }
+            if let Some(locality) = self.locality() {
+                o.field("Locality", locality);
+            }
         }
         o.field("CreateIndex", create_index).field("ModifyIndex", modify_index);
     }
@@ -146,8 +162,9 @@ impl EncodeRow for ServiceNode<'_> {
     fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
         let Instance { node, service, .. } = self.0;
         write_node_identity(node, o, format);
-        if format.shows(node.meta.is_empty()) {
-            o.field("NodeMeta", &node.meta);
+        let node_meta = node.shown_meta();
+        if format.shows(node_meta.is_empty()) {
+            o.field("NodeMeta", &*node_meta);
         }
         o.field("ServiceID", &service.id)
             .field("ServiceName", &service.name)
@@ -160,6 +177,15 @@ impl EncodeRow for ServiceNode<'_> {
             o.field("ServiceWeights", &service.weights());
             if !service.tagged_addresses().is_empty() {
                 o.field("ServiceTaggedAddresses", service.tagged_addresses());
+            }
+            if !service.socket_path().is_empty() {
+                o.field("ServiceSocketPath", &Lossy(service.socket_path()));
+            }
+            if !service.ports().is_empty() {
+                o.field("ServicePorts", service.ports());
+            }
+            if let Some(locality) = service.locality() {
+                o.field("ServiceLocality", locality);
             }
         }
         o.field("ServicePort", &service.port)
@@ -217,6 +243,29 @@ impl Encode for ServiceAddress {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
             o.field("Address", &self.address).field("Port", &self.port);
+        });
+    }
+}
+
+impl Encode for ServicePort {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Name", &self.name)
+                .field("Port", &self.port)
+                .field("Default", &self.is_default);
+        });
+    }
+}
+
+impl Encode for Locality {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            if !self.region.is_empty() {
+                o.field("Region", &self.region);
+            }
+            if !self.zone.is_empty() {
+                o.field("Zone", &self.zone);
+            }
         });
     }
 }

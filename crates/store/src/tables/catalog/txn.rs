@@ -113,7 +113,7 @@ impl Catalog {
             }
             CatalogRow::Service(_, wanted) => {
                 let service = self.service(&name, &wanted.id.to_lowercase())?;
-                (service.modify_index, TxnRow::Service(Arc::clone(service)))
+                (service.modify_index, TxnRow::Service(service.shown_on(self.node(&name)?)))
             }
             CatalogRow::Check(wanted) => {
                 let mut check = Arc::clone(self.check(&name, &wanted.check_id.to_lowercase())?);
