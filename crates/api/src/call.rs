@@ -16,6 +16,7 @@ use crate::state::Api;
 
 mod authorization;
 pub(crate) mod blocking;
+mod cached;
 mod datacenter;
 mod near;
 pub(crate) mod options;

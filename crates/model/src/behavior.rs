@@ -76,8 +76,8 @@ changes! {
     WrongMethod => "a wrong method",
     /// The agent's endpoints respond 404 to the id of a service or check that it doesn't have.
     UnknownIds => "an unknown service or check id",
-    /// Values of `?passing` and `?filter` that a current Consul refuses are refused.
-    Parameters => "invalid parameters",
+    /// `?passing`, `?filter` and `?cached` are read as by a current Consul.
+    Parameters => "parameters of the catalog",
     /// A write that changes nothing keeps the row's index, and wakes no blocking query.
     UnchangedWrites => "a write that changes nothing",
     /// `Checks` of a session adds to `serfHealth` instead of replacing it.

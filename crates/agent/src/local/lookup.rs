@@ -58,7 +58,8 @@ impl LocalState {
     /// # Errors
     /// [`LocalError::Unknown`], unless ACLs are enforced: a change then reports that itself, to those who may know it.
     pub fn require_service(&self, id: &Text) -> Result<(), LocalError> {
-        let is_known = self.shared.state().services.contains_key(&id.to_lowercase());
+        let state = self.shared.state();
+        let is_known = state.services.get(&id.to_lowercase()).is_some_and(|it| state.is_listed(it));
         self.require_known(is_known, "service", id)
     }
 

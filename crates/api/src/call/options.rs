@@ -15,7 +15,7 @@ impl Call<'_> {
     ///
     /// They are validated in the order of the original: consistency mode, `wait`, `index`.
     pub(crate) fn read_options(&self) -> Result<ReadOptions, Response> {
-        let consistency = self.consistency()?;
+        let consistency = self.with_cached(self.consistency()?);
         let (index, wait) = self.wait()?;
         Ok(ReadOptions {
             token: self.token(),
@@ -111,13 +111,17 @@ impl Call<'_> {
         options: &ReadOptions,
     ) -> impl FnOnce(Response) -> Response + Send + use<> {
         let consistency = (!self.api.config.legacy_responses).then_some(options.consistency);
-        move |response| {
+        let cache = self.cache_status(options.consistency);
+        move |mut response| {
             let name = match consistency {
                 None => return response,
                 Some(Consistency::Default) => "leader",
                 Some(Consistency::Stale) => "stale",
                 Some(Consistency::Consistent) => "consistent",
             };
+            if let Some(status) = cache {
+                response.set_header("X-Cache", status);
+            }
             response.with_header("X-Consul-Effective-Consistency", name)
         }
     }

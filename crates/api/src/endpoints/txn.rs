@@ -41,10 +41,13 @@ pub(crate) fn txn(call: Call<'_>) -> Result<ResponseFuture, Response> {
         }
         let operations = decode(&body, TxnBody::read);
         drop(body);
-        let operations =
+        let mut operations =
             operations.map_err(|error| bad_request(format!("Failed to parse body: {error}")))?;
         let ops_max = if output.format.is_legacy { LEGACY_OPS_MAX } else { TXN_OPS_MAX };
         operations.check_sizes(ops_max, &api.config)?;
+        if api.config.behavior.has(model::BehaviorChange::Registrations) {
+            operations.validate_services();
+        }
         let is_write = operations.is_write();
         match operations.into_ops() {
             Err(errors) => Ok(to_response::<TxnResult>(

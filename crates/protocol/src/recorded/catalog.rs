@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::*;
-use testkit::catalog::{defined_check, weighted_service};
+use testkit::catalog::{defined_check, placed_service, weighted_service};
 use wire::compact;
 
 use super::{Messages, check, coded, encoded, entry, node, service, session};
@@ -46,6 +46,10 @@ pub(super) fn fields() -> Messages {
     let endpoint = Endpoint::new(Arc::default(), Arc::new(weighted_service(service())), true);
     [
         coded(registrations, encode_registration, decode_registration),
+        super::only(
+            Format::Two,
+            encoded(vec![("Service.placement".to_owned(), placed_service(service()))]),
+        ),
         encoded(vec![("Session.service_checks".to_owned(), bound)]),
         encoded(vec![("Endpoint.weight".to_owned(), endpoint)]),
     ]

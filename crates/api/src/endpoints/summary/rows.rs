@@ -57,8 +57,9 @@ impl Encode for NodeSummary {
             o.field("Node", &self.node.name)
                 .field("Address", &self.node.address)
                 .field("TaggedAddresses", &self.node.tagged_addresses);
-            if !self.node.meta.is_empty() {
-                o.field("Meta", &self.node.meta);
+            let meta = self.node.shown_meta();
+            if !meta.is_empty() {
+                o.field("Meta", &*meta);
             }
             o.field("Services", &services).field("Checks", &self.checks);
         });

@@ -57,6 +57,19 @@ impl TxnBody {
         self.ops.push(op);
     }
 
+    /// Adds an error for each written service that only a current Consul refuses.
+    pub(super) fn validate_services(&mut self) {
+        for (op_index, op) in self.ops.iter().enumerate() {
+            if let TxnOp::Catalog(verb, row) = op
+                && let CatalogRow::Service(_, service) = &**row
+                && verb.is_set()
+                && let Err(what) = crate::endpoints::catalog::validate::service_address(service)
+            {
+                self.errors.push(TxnError { op_index, what });
+            }
+        }
+    }
+
     pub(super) fn is_write(&self) -> bool {
         self.ops.iter().any(TxnOp::is_write)
     }

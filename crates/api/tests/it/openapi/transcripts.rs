@@ -82,6 +82,10 @@ fn the_document_allows_every_response() {
         let script = std::fs::read_to_string(&file).unwrap();
         for exchange in script.split("\n\n").filter_map(Exchange::parse) {
             let Exchange { method, path, status, .. } = exchange;
+            // The router answers it for all endpoints.
+            if method == "OPTIONS" {
+                continue;
+            }
             let matches = endpoints.iter().filter_map(|it| Some((exchange.match_length(it)?, it)));
             let result = match matches.max_by_key(|(length, _)| *length) {
                 Some((_, endpoint)) => exchange.check(&document, endpoint),
