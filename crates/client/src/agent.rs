@@ -110,6 +110,23 @@ impl Client {
         Ok(self.agent_node_and_datacenter().await?.0)
     }
 
+    /// Returns whether the agent gives the responses of Consul 0.7.1. The token needs no permission.
+    ///
+    /// # Errors
+    /// If the request fails, or the response is not the expected one.
+    pub async fn agent_has_legacy_responses(&self) -> Result<bool, Error> {
+        let response = self.send(ApiRequest::new(Method::GET, "/v1/agent/self")).await?;
+        match response.status().as_u16() {
+            200 => {
+                let agent: serde_json::Value = self.json(response).await?;
+                Ok(agent["Config"]["Version"] == model::LEGACY_VERSION)
+            }
+            // All responses of other agents have this header.
+            403 => Ok(!response.headers().contains_key("x-consul-default-acl-policy")),
+            _ => Err(self.unexpected(response).await),
+        }
+    }
+
     /// Returns the name of the agent's node and its datacenter.
     ///
     /// # Errors

@@ -116,7 +116,7 @@ impl Client {
     }
 }
 
-fn health_path(kind: &str, name: &str) -> String {
+pub(crate) fn health_path(kind: &str, name: &str) -> String {
     let mut path = format!("/v1/health/{kind}/");
     path::push(&mut path, name, b"-._~");
     path

@@ -238,7 +238,7 @@ impl Client {
 }
 
 /// Returns the URL path of a key. Slashes are kept where possible, other special characters are escaped.
-fn key_path(key: &str) -> Result<String, Error> {
+pub(crate) fn key_path(key: &str) -> Result<String, Error> {
     if key == "." || key == ".." {
         // URL parsers resolve these as relative segments, escaped or not.
         return Err(Error::Key(key.to_owned()));

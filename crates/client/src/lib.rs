@@ -23,7 +23,7 @@
 //! | --- | --- |
 //! | datacenter, token and consistency of one call | [`QueryOptions`], [`WriteOptions`] |
 //! | one blocking query | [`Wait`], with the index of the last [`Answer`] |
-//! | following changes | [`Watch`], and the example `watch_service` |
+//! | following changes | [`Watch`], and the example `watch_service`; [`JsonWatch`] for whole responses |
 //! | electing a leader | [`Lock`], [`Semaphore`], and the example `hold_lock` |
 //! | failures | [`Error`]; [`LockError`] and [`Loss`] for locks; [`Failure`] for watches |
 //! | tests without an agent | [`Client::over`] and [`Transport`] |
@@ -91,7 +91,7 @@ pub use snapshot::{RestoreOptions, RestoreReport, Skipped, SnapshotDownload};
 pub use tls::Tls;
 pub use transport::{Body, Pieces, Request, Response, Transport};
 pub use usage::Usage;
-pub use watch::{Change, Failure, Plan, PlanError, Source, Watch, Watched};
+pub use watch::{Change, Failure, JsonChange, JsonWatch, Plan, PlanError, Source, Watch, Watched};
 pub use webhook::{Webhook, WebhookConfig, WebhookResponse};
 
 /// Compiles the program on the manual's page.

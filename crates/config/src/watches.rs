@@ -1,6 +1,6 @@
 //! Decoding of watch definitions.
 //!
-//! Keys are case-sensitive, as in the original. Errors quote the definition with secrets redacted.
+//! Keys are case-sensitive, as in the original, except inside `http_handler_config`. Errors quote the definition with secrets redacted.
 
 use std::time::Duration;
 
@@ -116,8 +116,9 @@ impl HandlerFields {
         };
         match (self.line, self.args, self.http) {
             (None, None, Some(config)) if is_http => {
-                let config = config.as_object().ok_or(HandlerError::HttpNotAnObject)?;
-                Ok(Handler::Http(Box::new(http_handler(config.clone())?)))
+                let config = block(config).ok_or(HandlerError::HttpNotAnObject)?;
+                let config = config.into_iter().map(|(name, value)| (name.to_lowercase(), value));
+                Ok(Handler::Http(Box::new(http_handler(config.collect())?)))
             }
             (None, None, None) if is_http => Err(HandlerError::NoHttpConfig),
             (_, _, Some(_)) if !is_http => Err(HandlerError::NotHttp),
@@ -161,8 +162,7 @@ fn http_handler(mut config: Map<String, Value>) -> Result<WebhookConfig, HttpErr
     };
     let headers = match config.remove("header") {
         None => Vec::new(),
-        Some(Value::Object(headers)) => header_pairs(&headers)?,
-        Some(_) => return Err(INVALID_HEADER),
+        Some(headers) => header_pairs(&block(headers).ok_or(INVALID_HEADER)?)?,
     };
     if !config.is_empty() {
         return Err(HttpError::UnknownFields(config.into_iter().map(|(name, _)| name).collect()));
@@ -176,23 +176,30 @@ const INVALID_HEADER: HttpError = HttpError::Field("header", "an object of lists
 fn header_pairs(headers: &Map<String, Value>) -> Result<Vec<(String, String)>, HttpError> {
     let mut header_pairs = Vec::new();
     for (name, values) in headers {
-        let values = match values {
-            Value::String(value) => vec![value.clone()],
-            list => strings(list).ok_or(INVALID_HEADER)?,
-        };
+        let values = strings(values).ok_or(INVALID_HEADER)?;
         header_pairs.extend(values.into_iter().map(|value| (name.clone(), value)));
     }
     Ok(header_pairs)
 }
 
+/// Returns the fields of an object. JSON that was generated from HCL has a list around it.
+fn block(value: Value) -> Option<Map<String, Value>> {
+    match value {
+        Value::Object(fields) => Some(fields),
+        Value::Array(mut blocks) if blocks.len() == 1 => block(blocks.pop()?),
+        _ => None,
+    }
+}
+
+/// Returns the strings of a list. A string alone is a list of one.
 fn strings(list: &Value) -> Option<Vec<String>> {
-    let items = list.as_array()?.iter();
+    let items = list.as_array().map_or(std::slice::from_ref(list), Vec::as_slice).iter();
     items.map(|item| item.as_str().map(str::to_owned)).collect()
 }
 
 /// Returns a copy with secrets redacted, because errors end up in logs. An unknown name may be a misspelled `token`.
 fn without_secrets(fields: &Map<String, Value>) -> Map<String, Value> {
-    const SHOWN: &str = "type datacenter stale key prefix service tag passingonly state name handler handler_type args";
+    const SHOWN: &str = "type datacenter stale filter key prefix service service_id tag passingonly state name handler handler_type args";
     let mut redacted = fields.clone();
     for (name, value) in &mut redacted {
         if !SHOWN.split(' ').any(|shown| shown == name) {
@@ -253,6 +260,17 @@ mod tests {
                     "header": {"a": ["1", "2"], "b": "3"}}}),
                 nodes(),
                 webhook("PUT", &[("a", "1"), ("a", "2"), ("b", "3")], 3, true),
+            ),
+            (
+                json!({"type": "nodes", "stale": true, "args": "my prog"}),
+                nodes(),
+                Handler::Args(vec!["my prog".to_owned()]),
+            ),
+            (
+                json!({"type": "nodes", "stale": true, "handler_type": "http",
+                    "http_handler_config": [{"Path": "http://h/x", "header": [{"a": ["1"]}]}]}),
+                nodes(),
+                webhook("POST", &[("a", "1")], 10, false),
             ),
         ];
         for (definition, plan, handler) in cases {
@@ -315,7 +333,7 @@ mod tests {
             (json!({"type": "nodes", "handler": null}), "!Watch handler must be a string"),
             (json!({"type": "nodes", "args": []}), "!Watch args must be a list of strings"),
             (json!({"type": "nodes", "args": ["a", 1]}), "!Watch args must be a list of strings"),
-            (json!({"type": "nodes", "args": "a"}), "!Watch args must be a list of strings"),
+            (json!({"type": "nodes", "args": 1}), "!Watch args must be a list of strings"),
             (
                 json!({"type": "nodes", "args": ["a"], "handler": "a"}),
                 "!Only one watch handler allowed",
@@ -371,7 +389,7 @@ mod tests {
             (json!({"path": "http://h", "header": {"a": [1]}}), INVALID_HEADER),
             (
                 json!({"path": "http://h", "body": "x", "Header": {}}),
-                "http_handler_config: Invalid parameters: [Header body]",
+                "http_handler_config: Invalid parameters: [body]",
             ),
         ] {
             let definition =

@@ -43,6 +43,7 @@ pub struct Flag {
     help: &'static str,
     hidden: bool,
     key: &'static str,
+    is_optional_bool: bool,
 }
 
 impl Flag {
@@ -58,12 +59,17 @@ impl Flag {
         placeholder: &'static str,
         help: &'static str,
     ) -> Self {
-        Self { name, value, placeholder, help, hidden: false, key: "" }
+        Self { name, value, placeholder, help, hidden: false, key: "", is_optional_bool: false }
     }
 
     /// Hides the flag from `-h` and shell completion; it is still accepted.
     pub const fn hidden(self) -> Self {
         Self { hidden: true, ..self }
+    }
+
+    /// Lets the flag stand for `true` unless it has a value after `=`, or the next argument is a boolean.
+    pub(crate) const fn with_optional_bool(self) -> Self {
+        Self { is_optional_bool: true, ..self }
     }
 
     /// Makes the flag set this key of the agent's configuration.
@@ -191,6 +197,12 @@ impl Syntax {
             let value = match (value, flag.value) {
                 (Some(value), _) => value,
                 (None, Value::Switch(_)) => "true".to_owned(),
+                (None, _)
+                    if flag.is_optional_bool
+                        && rest.as_slice().first().and_then(|next| parse_bool(next)).is_none() =>
+                {
+                    "true".to_owned()
+                }
                 (None, _) => match rest.next() {
                     Some(value) => value.clone(),
                     None => {

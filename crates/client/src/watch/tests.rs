@@ -1,10 +1,13 @@
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
-use serde_json::json;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::*;
-use crate::Meta;
+use crate::{Config, Meta, Pieces, Request, Response, Transport};
 
 fn plan(parameters: Value) -> Result<Plan, PlanError> {
     match parameters {
@@ -13,51 +16,125 @@ fn plan(parameters: Value) -> Result<Plan, PlanError> {
     }
 }
 
-#[test]
-fn plans() {
-    let checks =
-        |kind| Plan { kind, datacenter: String::new(), token: String::new(), stale: false };
-    let service = |tag: &str, passing_only| Kind::Service {
-        service: "web".to_owned(),
-        tag: tag.to_owned(),
-        passing_only,
-    };
-    let cases = [
-        (json!({"type": "key", "key": "a/b"}), checks(Kind::Key("a/b".to_owned()))),
+/// An agent that responds from a list of a header and a body each, and records the requests.
+#[derive(Debug, Clone, Default)]
+struct FakeAgent(Arc<Mutex<FakeState>>);
+
+#[derive(Debug, Default)]
+struct FakeState {
+    responses: VecDeque<((&'static str, &'static str), String)>,
+    requests: Vec<String>,
+}
+
+impl Transport for FakeAgent {
+    fn send(&self, request: Request) -> BoxFuture<'_, std::io::Result<Response>> {
+        let mut state = self.0.lock().unwrap();
+        state.requests.push(request.uri().path_and_query().unwrap().to_string());
+        let ((name, value), body) = state.responses.pop_front().unwrap();
+        let body = Pieces::new(futures::stream::iter([Ok(Bytes::from(body))]));
+        let response = http::Response::builder().header(name, value).body(body).unwrap();
+        Box::pin(async { Ok(response) })
+    }
+}
+
+impl FakeAgent {
+    fn watch(&self, parameters: Value, responses: &[(&'static str, &str)]) -> JsonWatch {
+        let plan = plan(parameters).unwrap();
+        let name =
+            if plan.name() == "agent_service" { "x-consul-contenthash" } else { "x-consul-index" };
+        let responses = responses.iter().map(|(value, body)| ((name, *value), (*body).to_owned()));
+        self.0.lock().unwrap().responses.extend(responses);
+        JsonWatch::new(Client::with_transport(self.clone(), Config::default()).unwrap(), plan)
+    }
+
+    fn requests(&self) -> Vec<String> {
+        self.0.lock().unwrap().requests.clone()
+    }
+}
+
+#[tokio::test]
+async fn parameters_become_requests() {
+    for (parameters, expected) in [
+        (json!({"type": "key", "key": "a/b"}), "kv/a/b"),
         (
-            json!({"type": "keyprefix", "prefix": "a/", "stale": true, "datacenter": "dc2", "token": "t"}),
-            Plan {
-                kind: Kind::KeyPrefix("a/".to_owned()),
-                datacenter: "dc2".to_owned(),
-                token: "t".to_owned(),
-                stale: true,
-            },
+            json!({"type": "keyprefix", "prefix": "a/", "stale": true, "datacenter": "dc2"}),
+            "kv/a/?recurse=&dc=dc2&stale=",
         ),
-        (json!({"type": "services"}), checks(Kind::Services)),
-        (json!({"type": "nodes", "stale": false}), checks(Kind::Nodes)),
-        (json!({"type": "service", "service": "web"}), checks(service("", false))),
+        (json!({"type": "services", "filter": "f"}), "catalog/services?filter=f"),
+        (json!({"type": "nodes", "stale": false, "filter": "f"}), "catalog/nodes?filter=f"),
+        (json!({"type": "service", "service": "web", "tag": ""}), "health/service/web"),
         (
             json!({"type": "service", "service": "web", "tag": "a", "passingonly": true}),
-            checks(service("a", true)),
-        ),
-        (json!({"type": "checks"}), checks(Kind::StateChecks("any".to_owned()))),
-        (
-            json!({"type": "checks", "state": "critical"}),
-            checks(Kind::StateChecks("critical".to_owned())),
+            "health/service/web?tag=a&passing=1",
         ),
         (
-            json!({"type": "checks", "service": "web", "state": ""}),
-            checks(Kind::ServiceChecks("web".to_owned())),
+            json!({"type": "service", "service": "web", "tag": ["a", "b"], "filter": "f"}),
+            "health/service/web?tag=a&tag=b&filter=f",
         ),
-        (json!({"type": "event"}), checks(Kind::Event(String::new()))),
-        (json!({"type": "event", "name": "deploy"}), checks(Kind::Event("deploy".to_owned()))),
-    ];
-    for (parameters, expected) in cases {
-        let name = parameters["type"].clone();
-        let read = plan(parameters.clone());
-        assert_eq!(read.as_ref(), Ok(&expected), "{parameters}");
-        assert_eq!(read.map(|plan| json!(plan.name())), Ok(name));
+        (json!({"type": "checks", "filter": "f"}), "health/state/any?filter=f"),
+        (json!({"type": "checks", "state": "critical"}), "health/state/critical"),
+        (json!({"type": "checks", "service": "web", "state": ""}), "health/checks/web"),
+        (json!({"type": "event"}), "event/list"),
+        (json!({"type": "event", "name": "deploy"}), "event/list?name=deploy"),
+        (json!({"type": "agent_service", "service_id": "a b"}), "agent/service/a%20b"),
+    ] {
+        assert_eq!(plan(parameters.clone()).unwrap().name(), parameters["type"]);
+        let agent = FakeAgent::default();
+        agent.watch(parameters, &[("1", "null")]).next().await.unwrap();
+        assert_eq!(agent.requests(), [format!("/v1/{expected}")]);
     }
+}
+
+#[tokio::test]
+async fn later_fields_follow_those_of_the_original() {
+    let instances = r#"[{"Checks":[{"Type":"ttl","Node":"n"}],"Future":1.5,
+        "Service":{"Address":"","Meta":{"a":"<"},"Port":80},"Node":{"ID":"i","Node":"n","ModifyIndex":2}}]"#;
+    for (parameters, response, whole, legacy) in [
+        (
+            json!({"type": "service", "service": "web"}),
+            instances,
+            r#"[{"Node":{"Node":"n","ID":"i","ModifyIndex":2},"Service":{"Port":80,"Address":"","Meta":{"a":"\u003c"}},"Checks":[{"Node":"n","Type":"ttl"}],"Future":1.5}]"#,
+            r#"[{"Node":{"Node":"n"},"Service":{"Port":80,"Address":""},"Checks":[{"Node":"n"}]}]"#,
+        ),
+        (
+            json!({"type": "key", "key": "k"}),
+            r#"[{"Flags":18446744073709551615,"Future":[],"Key":"k","ModifyIndex":4}]"#,
+            r#"{"Key":"k","ModifyIndex":4,"Flags":18446744073709551615,"Session":"","Future":[]}"#,
+            r#"{"Key":"k","ModifyIndex":4,"Flags":18446744073709551615,"Session":""}"#,
+        ),
+        (json!({"type": "keyprefix", "prefix": "k"}), "[]", "null", "null"),
+        (json!({"type": "nodes"}), "null", "[]", "[]"),
+        (json!({"type": "services"}), r#"{"a":[]}"#, r#"{"a":[]}"#, r#"{"a":[]}"#),
+    ] {
+        for (is_legacy, expected) in [(false, whole), (true, legacy)] {
+            let watch = FakeAgent::default().watch(parameters.clone(), &[("1", response)]);
+            assert_eq!(watch.with_legacy_fields(is_legacy).next().await.unwrap().json(), expected);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_field_is_a_change_and_an_index_is_none() {
+    let responses = [
+        ("1", r#"[{"Node":"n","Meta":{},"ModifyIndex":1}]"#),
+        ("2", r#"[{"Node":"n","Meta":{},"ModifyIndex":2}]"#),
+        ("3", r#"[{"Node":"n","Meta":{"ModifyIndex":"a"},"ModifyIndex":3}]"#),
+    ];
+    let mut watch = FakeAgent::default().watch(json!({"type": "nodes"}), &responses);
+    assert_eq!([watch.next().await.unwrap().index(), watch.next().await.unwrap().index()], [1, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_of_the_agent_waits_on_its_hash() {
+    let responses = [("a", r#"{"Port":1}"#), ("a", r#"{"Port":1}"#), ("b", r#"{"Port":2}"#)];
+    let agent = FakeAgent::default();
+    let mut watch = agent.watch(json!({"type": "agent_service", "service_id": "w"}), &responses);
+    for expected in [responses[0].1, responses[2].1] {
+        let change = watch.next().await.unwrap();
+        assert_eq!((change.index(), change.json().as_str()), (0, expected));
+    }
+    let waiting = "/v1/agent/service/w?hash=a&wait=300000ms";
+    assert_eq!(agent.requests(), ["/v1/agent/service/w", waiting, waiting]);
 }
 
 #[test]
@@ -76,7 +153,16 @@ fn invalid_parameters_are_refused() {
         (json!({"type": "key", "key": "a", "stale": "yes"}), "Expecting stale to be a boolean"),
         (json!({"type": "keyprefix"}), "Must specify a single prefix to watch"),
         (json!({"type": "service"}), "Must specify a single service to watch"),
-        (json!({"type": "service", "service": "a", "tag": []}), "Expecting tag to be a string"),
+        (
+            json!({"type": "service", "service": "a", "tag": [1]}),
+            "Expecting every tag to be a string",
+        ),
+        (json!({"type": "agent_service"}), "Must specify a single service_id to watch"),
+        (
+            json!({"type": "connect_leaf", "service": "a"}),
+            "Unsupported watch type: connect_leaf (there is no service mesh)",
+        ),
+        (json!({"type": "key", "key": "a", "filter": "f"}), "Invalid parameters: [filter]"),
         (
             json!({"type": "service", "service": "a", "passingonly": "true"}),
             "Expecting passingonly to be a boolean",
@@ -168,14 +254,6 @@ fn services(index: u64, names: &[&str]) -> Answer<Watched> {
     answer(index, Watched::Services(services.collect()))
 }
 
-fn events(index: u64, ids: &[u64]) -> Answer<Watched> {
-    let event = |id: &u64| UserEvent {
-        id: format!("00000000-0000-0000-0000-{id:012x}"),
-        ..UserEvent::default()
-    };
-    answer(index, Watched::Events(ids.iter().map(event).collect()))
-}
-
 fn answer(index: u64, value: Watched) -> Answer<Watched> {
     Answer { value, meta: Meta { index, ..Meta::default() } }
 }
@@ -199,38 +277,48 @@ fn only_new_values_are_changes() {
         (services(0, &[]), true, 1),
         (services(0, &[]), false, 1),
     ];
-    let mut progress = Progress::default();
+    let plan = plan(json!({"type": "services"})).unwrap();
+    let mut progress = Progress::new();
     for (number, (answer, fires, next)) in cases.into_iter().enumerate() {
-        let change = progress.on_response(answer);
+        let change = progress.on_response(&plan, Instant::now(), answer);
         assert_eq!((change.is_some(), progress.index), (fires, next), "{number}");
     }
 
-    let mut progress = Progress::default();
-    let first = progress.on_response(services(0, &[])).unwrap();
-    assert_eq!((first.index, progress.index), (1, 1));
+    let mut progress = Progress::new();
+    let first = progress.on_response(&plan, Instant::now(), services(0, &[]));
+    assert_eq!((first, progress.index), (Some(1), 1));
 }
 
-#[test]
-fn events_are_returned_once() {
+#[tokio::test(start_paused = true)]
+async fn events_are_returned_once() {
+    let events = |ids: &[u64]| {
+        let event = |id| json!({"ID": format!("00000000-0000-0000-0000-{id:012x}")});
+        Value::from_iter(ids.iter().map(event)).to_string()
+    };
+    // The index and the events of a response, and the new ones among them.
     let cases = [
-        (events(1, &[]), Some(&[][..])),
-        (events(9, &[9]), Some(&[9])),
-        (events(9, &[9]), None),
+        ("1", &[][..], Some(&[][..])),
+        ("9", &[9], Some(&[9])),
+        ("9", &[9], None),
         // The index is a hash, so a smaller one doesn't mean an older state.
-        (events(4, &[9, 3, 4]), Some(&[3, 4])),
-        (events(5, &[3, 4, 5]), Some(&[5])),
+        ("4", &[9, 3, 4], Some(&[3, 4])),
+        ("5", &[3, 4, 5], Some(&[5])),
         // The agent no longer has the last known event.
-        (events(8, &[7, 8]), Some(&[7, 8])),
+        ("8", &[7, 8], Some(&[7, 8])),
         // The agent was restarted.
-        (events(1, &[]), Some(&[])),
+        ("1", &[], Some(&[])),
     ];
-    let mut progress = Progress::default();
-    for (number, (answer, new)) in cases.into_iter().enumerate() {
-        let index = answer.meta.index;
-        let change = progress.on_response(answer).map(|change| (*change.value).clone());
-        let new = new.map(|ids| events(index, ids).value);
-        assert_eq!(change, new, "{number}");
-        assert_eq!(progress.index, index);
+    let bodies = cases.map(|(index, ids, _)| (index, events(ids)));
+    let responses = bodies.each_ref().map(|(index, body)| (*index, body.as_str()));
+    let (parameters, agent) = (json!({"type": "event"}), FakeAgent::default());
+    let mut whole = FakeAgent::default().watch(parameters.clone(), &responses);
+    agent.watch(parameters.clone(), &responses);
+    let client = Client::with_transport(agent, Config::default()).unwrap();
+    let mut typed = Watch::new(client, plan(parameters).unwrap());
+    for new in cases.into_iter().filter_map(|(.., new)| new) {
+        assert_eq!(whole.next().await.unwrap().json(), events(new));
+        let expected = Watched::Events(serde_json::from_str(&events(new)).unwrap());
+        assert_eq!(*typed.next().await.unwrap().value, expected);
     }
 }
 

@@ -45,18 +45,18 @@ pub(super) fn shell(console: &Console<'_>) -> String {
 }
 
 impl Child {
-    /// Starts `shell -c line` with the command's environment and additional variables.
+    /// Starts a program with the command's environment and additional variables.
     ///
     /// # Errors
-    /// When the shell can't be started.
+    /// When it can't be started.
     pub(super) fn start(
-        shell: &str,
-        line: &str,
+        program: &str,
+        arguments: &[String],
         variables: &[(&str, String)],
         input: Stdin,
     ) -> io::Result<Self> {
-        let mut command = Command::new(shell);
-        command.args(["-c", line]);
+        let mut command = Command::new(program);
+        command.args(arguments);
         Self::spawn(command, Signal::KILL, variables, input)
     }
 
@@ -74,9 +74,7 @@ impl Child {
     ) -> io::Result<Self> {
         // Without /proc, as on macOS, the child runs unsupervised.
         if !Path::new(supervisor::PROGRAM).exists() {
-            let mut command = Command::new(program);
-            command.args(arguments);
-            return Self::spawn(command, Signal::KILL, variables, input);
+            return Self::start(program, arguments, variables, input);
         }
         // Check this here, since the supervisor could report it only on standard error.
         if program.contains('/') {
@@ -193,7 +191,9 @@ mod tests {
     fn run_shell(line: &str, input: Stdin, work: impl FnOnce(&Child)) -> Option<String> {
         let ended = block_on(async {
             let variables = [("WORD", "held".to_owned())];
-            let mut child = Child::start("/bin/sh", line, &variables, input).unwrap();
+            let mut child =
+                Child::start("/bin/sh", &["-c", line].map(str::to_owned), &variables, input)
+                    .unwrap();
             work(&child);
             let status = child.wait().await.unwrap();
             assert_eq!(child.id(), None);
@@ -235,7 +235,8 @@ mod tests {
         let ended = block_on(async {
             let input = Stdin::Bytes(b"one\n".to_vec());
             let line = "read first && test \"$first\" = one && ! read more";
-            let mut child = Child::start("/bin/sh", line, &[], input).unwrap();
+            let mut child =
+                Child::start("/bin/sh", &["-c", line].map(str::to_owned), &[], input).unwrap();
             loop {
                 tokio::select! {
                     biased;
@@ -250,7 +251,7 @@ mod tests {
     #[test]
     fn a_missing_shell_is_an_error() {
         let started =
-            block_on(async { Ok(Child::start("/no/shell", "", &[], Stdin::Null).map(drop)) });
+            block_on(async { Ok(Child::start("/no/shell", &[], &[], Stdin::Null).map(drop)) });
         started.unwrap().unwrap_err();
     }
 }

@@ -4,14 +4,15 @@ use std::future::{Future, pending};
 use std::pin::pin;
 use std::time::Duration;
 
-use client::{Change, Client, Error, Plan, Watch};
+use client::{Error, Failure, JsonChange, JsonWatch, Plan};
 use serde_json::{Map, Value as Json};
 use tokio::time::timeout;
 
 use super::child::{self, Child, Stdin};
 use super::{OK, http, usage_error};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::fields::Field;
+use crate::flags::{Flag, Parsed, Syntax, Value, flags};
 
 flags! {
     /// Flags of `watch`.
@@ -24,30 +25,41 @@ flags! {
         prefix: String as "prefix",
         /// Service to watch, for types service and checks.
         service: String as "name",
-        /// Watch only instances with this tag, for type service.
-        tag: String as "tag",
+        /// Watch only instances with this tag, for type service. Repeat it for instances with all of the tags.
+        tag: Vec<String> as "tag",
         /// Watch only passing instances if true, for type service.
         passingonly: String as "bool",
         /// Watch only checks in this state: passing, warning, critical or any. For type checks.
         state: String as "state",
         /// Watch only events of this name, for type event.
         name: String as "name",
-        /// Let any server respond if true, even without a leader. The result may be out of date. Not for type event.
-        stale: String as "bool",
+        /// Watch only what matches this filter expression, for types services, nodes, service and checks.
+        filter: String as "expression",
+        /// Run CHILD with the shell. If false, it is a program and its arguments.
+        shell: bool = true,
     }
 }
+
+/// A switch in a current Consul, while earlier releases need a value, which may be the next argument.
+const STALE: Flag = Flag::new(
+    "stale",
+    Value::Text(""),
+    "bool",
+    "Let any server respond, even without a leader. The result may be out of date. The value is optional. Not for type event.",
+)
+.with_optional_bool();
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "watch",
     arguments: "[CHILD...]",
     summary: "Watch for changes in Consul",
     about: "Watch keys, nodes, services, checks or events. With CHILD, run it for the current value and again after each \
-            change, until it fails; its standard input is the value as JSON, and CONSUL_INDEX the index. The arguments \
-            are joined by blanks and passed to the shell. Without CHILD, print the current value as JSON and exit.",
+            change, until it fails; its standard input is the value as JSON, and CONSUL_INDEX the index. Unless \
+            -shell=false, the arguments are joined by blanks and passed to the shell. Without CHILD, print the current value as JSON and exit.",
     example: "consul watch -type=key -key=config/db cat\n\
               consul watch -type=service -service=web -passingonly=true /usr/local/bin/reload\n\
               consul watch -type=nodes",
-    flags: &[WatchFlags::TABLE, http::DATACENTER, http::AGENT],
+    flags: &[WatchFlags::TABLE, &[STALE], http::DATACENTER, http::AGENT],
 };
 
 /// Time for a child to exit after SIGTERM.
@@ -65,15 +77,23 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         Ok(client) => client,
         Err(error) => return http::fail(console, http::connect_error(&error)),
     };
-    let line = parsed.arguments.join(" ");
+    let command = if WatchFlags::read(parsed).shell {
+        let line = Some(parsed.arguments.join(" ")).filter(|line| !line.is_empty());
+        line.map(|line| vec![child::shell(console), "-c".to_owned(), line]).unwrap_or_default()
+    } else {
+        parsed.arguments.clone()
+    };
     let followed = http::block_on(async {
         let mut stopped = pin!(http::until_signal(pending::<Result<(), String>>()));
-        tokio::select! {
+        // A missing agent is an error only at first; later connection errors are logged and retried.
+        let is_legacy = tokio::select! {
             biased;
             _ = &mut stopped => return Ok(()),
-            reached = check_agent(&client) => reached?,
-        }
-        let mut watch = Watch::new(client, plan);
+            is_legacy = client.agent_has_legacy_responses() => {
+                is_legacy.map_err(|error| format!("Error querying Consul agent: {error}"))?
+            }
+        };
+        let mut watch = JsonWatch::new(client, plan).with_legacy_fields(is_legacy);
         loop {
             let next = tokio::select! {
                 biased;
@@ -81,16 +101,18 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
                 next = watch.next() => next,
             };
             match next {
-                Ok(change) if line.is_empty() => {
-                    let json = change.value.json_indented();
-                    console
-                        .println(json.map_err(|error| format!("Error encoding output: {error}"))?);
-                    return Ok(());
-                }
                 Ok(change) => {
-                    if run_handler(&line, &change, console, stopped.as_mut()).await? {
+                    let Some((program, arguments)) = command.split_first() else {
+                        console.println(change.json_indented());
+                        return Ok(());
+                    };
+                    if run_handler(program, arguments, change, stopped.as_mut()).await? {
                         return Ok(());
                     }
+                }
+                // The agent will never accept this request, as with an invalid filter.
+                Err(Failure { why: why @ Error::Unexpected { code: 400, .. }, .. }) => {
+                    return Err(format!("Error querying Consul agent: {why}"));
                 }
                 Err(failure) => {
                     let now = jiff::Zoned::now().strftime("%Y/%m/%d %H:%M:%S").to_string();
@@ -108,14 +130,21 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 /// Parses the watch that the flags describe.
 fn plan(parsed: &Parsed) -> Result<Plan, String> {
     let flags = WatchFlags::read(parsed);
+    if flags.type_ == "agent_service" {
+        let text = "Type agent_service is not supported in the CLI tool; define the watch in the agent's configuration";
+        return Err(text.to_owned());
+    }
     let mut parameters = Map::new();
+    if flags.tag.iter().any(|tag| !tag.is_empty()) {
+        parameters.insert("tag".to_owned(), Json::from(flags.tag));
+    }
     for (name, text) in [
         ("type", flags.type_),
         ("datacenter", http::datacenter(parsed)),
         ("key", flags.key),
         ("prefix", flags.prefix),
         ("service", flags.service),
-        ("tag", flags.tag),
+        ("filter", flags.filter),
         ("state", flags.state),
         ("name", flags.name),
     ] {
@@ -123,41 +152,35 @@ fn plan(parsed: &Parsed) -> Result<Plan, String> {
             parameters.insert(name.to_owned(), Json::from(text));
         }
     }
-    for (name, text) in [("passingonly", &flags.passingonly), ("stale", &flags.stale)] {
+    let stale: String = Field::read(parsed, &STALE);
+    for (name, text) in [("passingonly", &flags.passingonly), ("stale", &stale)] {
         if !text.is_empty() {
             let on = gocompat::strconv::parse_bool(text).ok_or_else(|| {
                 format!(
                     "Failed to parse {name} flag: strconv.ParseBool: parsing {text:?}: invalid syntax"
                 )
             })?;
-            parameters.insert(name.to_owned(), Json::from(on));
+            // Types without stale reads accept that they are switched off.
+            if on || name != "stale" {
+                parameters.insert(name.to_owned(), Json::from(on));
+            }
         }
     }
     Plan::parse(parameters).map_err(|error| error.to_string())
 }
 
-/// Returns an error if there is no agent; later connection errors are only logged and retried.
-async fn check_agent(client: &Client) -> Result<(), String> {
-    match client.agent_node().await {
-        // The agent responds, even if the token may not read its configuration.
-        Ok(_) | Err(Error::Unexpected { code: 403, .. }) => Ok(()),
-        Err(error) => Err(format!("Error querying Consul agent: {error}")),
-    }
-}
-
 /// Runs the child for a change; returns true if a signal arrived meanwhile.
 async fn run_handler(
-    line: &str,
-    change: &Change,
-    console: &mut Console<'_>,
+    program: &str,
+    arguments: &[String],
+    change: JsonChange,
     mut stopped: std::pin::Pin<&mut impl Future>,
 ) -> Result<bool, String> {
     let failed = |reason: String| format!("Error executing handler: {reason}");
-    let mut json = change.value.json().map_err(|reason| failed(reason.to_string()))?;
-    json.push('\n');
-    let variables = [("CONSUL_INDEX", change.index.to_string())];
-    let input = Stdin::Bytes(json.into_bytes());
-    let mut child = Child::start(&child::shell(console), line, &variables, input)
+    let variables = [("CONSUL_INDEX", change.index().to_string())];
+    let input = Stdin::Bytes((change.json() + "\n").into_bytes());
+    drop(change);
+    let mut child = Child::start(program, arguments, &variables, input)
         .map_err(|reason| failed(reason.to_string()))?;
     let status = tokio::select! {
         biased;
@@ -235,6 +258,53 @@ mod tests {
         let address = format!("-http-addr={}", missing.address);
         let printed = consul(&["watch", &address, "-type=key", "-key=k"], b"", &[]);
         assert_eq!((printed.status, printed.stdout.as_str()), (0, "null\n"));
+    }
+
+    #[test]
+    fn flags_become_parameters() {
+        for (flags, expected) in [
+            (&["-type=nodes", "-stale"][..], "catalog/nodes?stale="),
+            (&["-stale", "-type=nodes"], "catalog/nodes?stale="),
+            (&["-stale", "false", "-type=nodes"], "catalog/nodes"),
+            (&["-type=event", "-stale=false"], "event/list"),
+            (&["-type=nodes", "-filter", "Node != a"], "catalog/nodes?filter=Node+%21%3D+a"),
+            (&["-type=service", "-service=w", "-tag=a", "-tag=b"], "health/service/w?tag=a&tag=b"),
+        ] {
+            let mock = MockAgent::tcp(|_| MockResponse::ok("[]"));
+            let address = format!("-http-addr={}", mock.address);
+            let printed = consul(&[&["watch", &address], flags].concat(), b"", &[]);
+            assert_eq!((printed.status, printed.stdout.as_str()), (0, "[]\n"), "{flags:?}");
+            assert_eq!(mock.request_lines()[1], format!("GET /v1/{expected}"));
+        }
+    }
+
+    #[test]
+    fn the_version_of_the_agent_decides_about_later_fields() {
+        for (version, has_meta) in [("0.7.1", false), ("1.8.0", true)] {
+            let mock = MockAgent::tcp(move |request| {
+                if request.line.contains("/v1/agent/self") {
+                    MockResponse::ok(format!(r#"{{"Config":{{"Version":"{version}"}}}}"#))
+                } else {
+                    MockResponse::ok(r#"[{"Node":"n","Meta":{"a":"b"}}]"#)
+                }
+            });
+            let address = format!("-http-addr={}", mock.address);
+            let printed = consul(&["watch", &address, "-type=nodes"], b"", &[]);
+            assert_eq!(printed.stdout.contains("Meta"), has_meta, "{}", printed.stdout);
+        }
+    }
+
+    #[test]
+    fn without_a_shell_arguments_stay_apart() {
+        let mock = agent();
+        let address = format!("-http-addr={}", mock.address);
+        let dir = tempfile::tempdir().unwrap();
+        let log = dir.path().join("a $b").display().to_string();
+        let flags = ["watch", &address, "-type=key", "-key=k", "-shell=false"];
+        let child = ["/bin/sh", "-c", r#"cat > "$0"; exit 1"#, &log];
+        let printed = consul(&[&flags[..], &child].concat(), b"", &[("SHELL", "/no/shell")]);
+        assert_eq!(printed.status, 1);
+        assert!(std::fs::read_to_string(&log).unwrap().contains("NQ=="));
     }
 
     #[test]

@@ -1,8 +1,7 @@
 //! Runs the watches defined in the agent's configuration.
 //!
-//! Watches query the agent's own HTTP API like any other client. Results therefore have the shape
-//! of the original's client, tokens and datacenters are handled as for every request, and a manual
-//! query sees what a watch sees.
+//! Watches query the agent's own HTTP API like any other client. Tokens and datacenters are therefore
+//! handled as for every request, and a manual query sees what a watch sees.
 //!
 //! A reload restarts all watches. A running handler may finish, and the new watch with the same
 //! definition waits for it before its first query. Shutdown kills running handlers.
@@ -12,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use client::{Address, Change, Client, Tls, Watch, Webhook};
+use client::{Address, Client, JsonChange, JsonWatch, Tls, Webhook};
 use config::{Handler, Listener, Settings, WatchDefinition};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
@@ -34,7 +33,7 @@ pub(super) struct Prepared(Vec<PreparedWatch>);
 
 struct PreparedWatch {
     definition: WatchDefinition,
-    watch: Watch<Client>,
+    watch: JsonWatch,
     invoker: Invoker,
 }
 
@@ -93,7 +92,8 @@ impl Prepared {
             };
             anyhow::Ok(PreparedWatch {
                 definition: definition.clone(),
-                watch: Watch::new(client.clone(), definition.plan.clone()),
+                watch: JsonWatch::new(client.clone(), definition.plan.clone())
+                    .with_legacy_fields(running.api.legacy_responses),
                 invoker,
             })
         };
@@ -133,7 +133,7 @@ impl Watches {
 
 /// Invokes the handler for each change. Changes that occur while it runs are coalesced into one.
 async fn run_watch(
-    mut watch: Watch<Client>,
+    mut watch: JsonWatch,
     invoker: Invoker,
     run_lock: RunLock,
     mut retired: watch::Receiver<bool>,
@@ -150,7 +150,7 @@ async fn run_watch(
             next = watch.next() => next,
         };
         match next {
-            Ok(change) => invoker.invoke(&change).await,
+            Ok(change) => invoker.invoke(change).await,
             // The original's log prefix for watches.
             Err(failure) => tracing::warn!(target: "consul.watch", "{failure}"),
         }
@@ -158,14 +158,12 @@ async fn run_watch(
 }
 
 impl Invoker {
-    async fn invoke(&self, change: &Change) {
-        let mut json = match change.value.json() {
-            Ok(json) => json,
-            Err(error) => return self.log_failure(&error),
-        };
-        json.push('\n');
+    async fn invoke(&self, change: JsonChange) {
+        let (index, json) = (change.index(), change.json() + "\n");
+        // A handler may run for long, and the tree of a large value takes much memory.
+        drop(change);
         match self {
-            Self::Program(program) => match program.run(change.index, json).await {
+            Self::Program(program) => match program.run(index, json).await {
                 Ok(outcome) => {
                     self.log_output(&String::from_utf8_lossy(&outcome.output));
                     if let Some(failure) = outcome.failure {
@@ -174,7 +172,7 @@ impl Invoker {
                 }
                 Err(error) => self.log_failure(&error),
             },
-            Self::Http { webhook, .. } => match webhook.send(change.index, json).await {
+            Self::Http { webhook, .. } => match webhook.send(index, json).await {
                 Ok(response) => self.log_output(&response),
                 Err(error) => self.log_failure(&error),
             },
