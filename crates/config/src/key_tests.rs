@@ -241,6 +241,7 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("tagged_addresses", json!({"a": "b"})),
         alone("dns_config.recursor_strategy", json!("random")),
         alone("dns_config.a_record_limit", json!(1)),
+        alone("dns_config.enable_additional_node_meta_txt", json!(false)),
         alone("dns_config.soa.refresh", json!(9)),
         alone("dns_config.soa.retry", json!(9)),
         alone("dns_config.soa.expire", json!(9)),

@@ -15,7 +15,7 @@ use crate::reload::Live::{
 };
 use crate::reload::Reload::{self, Like, Live, Restart};
 use crate::reload::restart;
-use crate::settings::{dns_group_differs, https_policy_differs};
+use crate::settings::https_policy_differs;
 use crate::unsupported::{is_enabled, is_not_default, is_set, is_true};
 
 declare! {
@@ -447,7 +447,7 @@ declare! {
 
     "DNS" {
         /// name servers for other domains, in this order: `ip` or `ip:port`; a host name is looked up when the file is read
-        recursors: List => restart!(dns.recursors);
+        recursors: List => DNS_CONFIG;
         /// let any server answer from its own state
         dns_config_allow_stale "dns_config.allow_stale": Bool = "true" => DNS_CONFIG, replaces;
         /// longest time since such a server heard from the leader; beyond it the leader is asked
@@ -458,7 +458,7 @@ declare! {
         dns_config_service_ttl "dns_config.service_ttl": DurationMap => DNS_CONFIG;
         /// set the TC bit in incomplete UDP responses
         dns_config_enable_truncate "dns_config.enable_truncate": Bool = "false" => DNS_CONFIG;
-        /// most records in a UDP response, never more than eight
+        /// most records in a UDP response, never more than eight; [EDNS may lift it](dns.md#sizes)
         dns_config_udp_answer_limit "dns_config.udp_answer_limit": Int = "3" => DNS_CONFIG;
         /// also leave out instances with warnings
         dns_config_only_passing "dns_config.only_passing": Bool = "false" => DNS_CONFIG;
@@ -470,6 +470,9 @@ declare! {
         dns_config_recursor_strategy "dns_config.recursor_strategy": Text = "sequential" => DNS_CONFIG;
         /// most instances in a response to A, AAAA or ANY, also over TCP; default: no limit
         dns_config_a_record_limit "dns_config.a_record_limit": Int => DNS_CONFIG;
+        /// add the metadata of nodes to A, AAAA and SRV responses, as additional TXT records
+        dns_config_enable_additional_node_meta_txt "dns_config.enable_additional_node_meta_txt": Bool = "true"
+            => DNS_CONFIG, replaces;
         /// field of the SOA record, in seconds
         dns_config_soa_refresh "dns_config.soa.refresh": Int = "3600" => DNS_CONFIG;
         /// field of the SOA record, in seconds
@@ -608,7 +611,6 @@ declare! {
         ignored("disable_host_node_id", "ids don't depend on the machine"),
         ignored("disable_http_unprintable_char_filter", ""),
         ignored("dns_config.cache_max_age", "agents don't cache responses"),
-        ignored("dns_config.enable_additional_node_meta_txt", "there are no TXT records"),
         ignored("dns_config.prefer_namespace", "there are no namespaces"),
         ignored("dns_config.use_cache", "agents don't cache responses"),
         ignored("enable_acl_replication", "see `acl_replication_token`"),
@@ -700,8 +702,7 @@ declare! {
 // Keys that a reload compares and reports together.
 const AUTOPILOT: Reload = restart!("autopilot": server.autopilot, server.replace_dead_servers);
 const DISCOVERY: Reload = restart!("retry_join_ec2 or retry_join_gce": gossip.discovery);
-const DNS_CONFIG: Reload =
-    Restart { name: Some("dns_config"), differs: dns_group_differs, unless: &[] };
+const DNS_CONFIG: Reload = Live(crate::reload::Live::Dns);
 const GOSSIP_LAN: Reload = restart!("gossip_lan": gossip.lan.timing; unless "behavior_version");
 const GOSSIP_WAN: Reload = restart!("gossip_wan": gossip.wan.timing; unless "behavior_version");
 const HTTPS: Reload = Restart {

@@ -60,6 +60,8 @@ pub enum Live {
     Definitions,
     /// `watches`.
     Watches,
+    /// `dns_config` and `recursors`.
+    Dns,
     /// `ca_file`, `cert_file`, `key_file`.
     TlsFiles,
     /// `leave_on_terminate`.
@@ -79,6 +81,7 @@ impl Live {
             Self::NodeMeta => old.node.meta != new.node.meta,
             Self::Definitions => old.local.definitions != new.local.definitions,
             Self::Watches => old.watches != new.watches,
+            Self::Dns => old.reloaded_dns(new) != old.dns,
             Self::TlsFiles => settings::tls_files_differ(old, new),
             Self::LeaveOnTerminate => {
                 old.process.leave_on_terminate != new.process.leave_on_terminate

@@ -38,7 +38,6 @@ pub use self::node::NodeConfig;
 pub use self::process::ProcessConfig;
 pub use self::server::ServerConfig;
 
-pub(crate) use self::dns::group_differs as dns_group_differs;
 pub(crate) use self::overruled::switches as overruled_switches;
 pub(crate) use self::templates::look_up_recursors;
 pub(crate) use self::tls::{files_differ as tls_files_differ, https_policy_differs};
@@ -115,7 +114,7 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
     let network = network::read(values, dev, host, behavior, &mut warnings)?;
     let process = process::read(values, dev, server.enabled)?;
     let acl = acl::read(values, &node.datacenter, server.enabled, &mut warnings)?;
-    let dns = dns::read(values, &node, &acl.token, &mut warnings)?;
+    let dns = dns::read(values, &node, &acl.token, behavior, &mut warnings)?;
     let has_https = !network.https.is_empty();
     let tls =
         tls::read(values, &node.datacenter, &dns.domain, server.enabled, has_https, behavior)?;

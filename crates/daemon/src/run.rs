@@ -155,7 +155,8 @@ async fn run(
         datacenter_file::record(dir, &settings.node.datacenter);
     }
 
-    let servers = listeners.serve(&settings, &components);
+    let dns = tokio::sync::watch::Sender::new(listeners::dns_config(&settings));
+    let servers = listeners.serve(&dns, &components);
     let mut reload = Reload {
         current: settings.clone(),
         arguments,
@@ -165,6 +166,7 @@ async fn run(
         agent: components.agent.clone(),
         api: components.api.clone(),
         watches: Watches::default(),
+        dns,
     };
     // A reload compares configurations, which lack a generated or stored ID.
     reload.current.node.id = configured_id;

@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use model::Text;
+use model::{BehaviorVersion, Text};
 
 /// Settings of the DNS interface.
 #[derive(Clone, PartialEq, Eq)]
@@ -48,6 +48,10 @@ pub struct Config {
     pub disable_compression: bool,
     /// Whether nodes in other datacenters are returned with their WAN address. Default: false.
     pub translate_wan_addrs: bool,
+    /// Whether answers about nodes, and SRV answers, have the nodes' metadata as additional records. Default: true.
+    pub additional_node_meta: bool,
+    /// The Consul whose limits and negative answers apply. Default: 0.7.
+    pub behavior: BehaviorVersion,
     /// The seed for shuffling answers. Any number.
     pub seed: u64,
 }
@@ -74,6 +78,8 @@ impl Default for Config {
             only_passing: false,
             disable_compression: false,
             translate_wan_addrs: false,
+            additional_node_meta: true,
+            behavior: BehaviorVersion::default(),
             seed: 0,
         }
     }

@@ -7,20 +7,20 @@ use model::Text;
 use crate::name::Name;
 use crate::node_cache::Network;
 
-/// What a name refers to.
+/// What a name refers to. `<dc>` is the name of a datacenter, alone or followed by the label `dc`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Lookup {
     /// The domain itself.
     Apex,
     /// `<node>.node[.<dc>]`.
     Node { name: Text, datacenter: Option<Text> },
-    /// `[<tag>.]<service>.service[.<dc>]` or `_<service>._<tag>.service[.<dc>]`.
+    /// `[<tag>.]<service>.service[.<dc>]` or `_<service>._<tag>[.service][.<dc>]`.
     Service { name: Text, tag: Option<Text>, datacenter: Option<Text> },
-    /// `<id or name>.query[.<dc>]`.
+    /// `<id or name>.query[.<dc>]` or `_<id or name>._<protocol>.query[.<dc>]`.
     PreparedQuery { name: Text, datacenter: Option<Text> },
     /// `<hex>.addr[.<dc>]`, an SRV target that encodes an IP address.
     Address(IpAddr),
-    /// `<hex>.addr[.<dc>]` with neither 8 nor 32 digits. As in the original, the name exists and has no records.
+    /// `<hex>.addr[.<dc>]` with neither 8 nor 32 digits. In the original, the name exists and has no records.
     InvalidAddressLength,
     /// A reverse name, such as `1.0.0.10.in-addr.arpa`; `None` if it contains no address.
     Reverse(Option<IpAddr>),
@@ -34,15 +34,15 @@ pub(crate) enum Lookup {
     External,
 }
 
-/// Parses a name.
-pub(crate) fn parse(name: &Name, domain: &Name) -> Lookup {
+/// Parses a name. Unless `is_strict`, further labels after a datacenter are ignored, as in the original.
+pub(crate) fn parse(name: &Name, domain: &Name, is_strict: bool) -> Lookup {
     let labels: Vec<Vec<u8>> = name.labels().map(<[u8]>::to_ascii_lowercase).collect();
     let labels: Vec<&[u8]> = labels.iter().map(Vec::as_slice).collect();
     let is_reverse = labels.last().is_some_and(|label| *label == b"arpa");
     let depth = domain.labels().count();
     // A domain within `arpa` takes precedence; if the domain is the root, `arpa` does.
     if name.is_in(domain) && !(is_reverse && depth == 0) {
-        return parse_in_domain(&labels[..labels.len() - depth]);
+        return parse_in_domain(&labels[..labels.len() - depth], is_strict);
     }
     if is_reverse {
         return parse_reverse(&labels[..labels.len() - 1]);
@@ -50,41 +50,43 @@ pub(crate) fn parse(name: &Name, domain: &Name) -> Lookup {
     Lookup::External
 }
 
-/// Parses the labels before the domain from right to left.
-///
-/// Labels right of the keyword are datacenters; of several, the leftmost counts.
-fn parse_in_domain(labels: &[&[u8]]) -> Lookup {
-    if labels.is_empty() {
-        return Lookup::Apex;
-    }
-    let mut datacenter = None;
-    let mut rest = labels;
-    while let Some((last, before)) = rest.split_last() {
-        match *last {
-            b"service" | b"node" | b"query" | b"addr" if before.is_empty() => {
-                return Lookup::EmptyNonTerminal { datacenter };
-            }
-            b"service" => return parse_service(before, datacenter),
-            b"node" => {
-                let name = join_labels(before);
-                return Lookup::Node { name, datacenter };
-            }
-            b"query" => {
-                let name = join_labels(before);
-                return Lookup::PreparedQuery { name, datacenter };
-            }
-            b"addr" => {
-                return match before {
-                    [digits] => parse_address(digits),
-                    _ => Lookup::NoSuchName,
-                };
-            }
-            other => datacenter = Some(Text::from(other)),
+/// Parses the labels before the domain. The rightmost keyword separates a name from its location.
+fn parse_in_domain(labels: &[&[u8]], is_strict: bool) -> Lookup {
+    let is_keyword = |label: &&[u8]| matches!(*label, b"service" | b"node" | b"query" | b"addr");
+    let (name, keyword, location) = if let Some(at) = labels.iter().rposition(is_keyword) {
+        (&labels[..at], labels[at], &labels[at + 1..])
+    } else if let Some(at) = labels.iter().rposition(|label| label.starts_with(b"_")) {
+        // Names of RFC 2782 may omit the keyword.
+        (&labels[..=at], &b"service"[..], &labels[at + 1..])
+    } else {
+        return match labels {
+            [] => Lookup::Apex,
+            [b"dc"] => Lookup::EmptyNonTerminal { datacenter: None },
+            [name] | [name, b"dc"] => Lookup::EmptyNonTerminal { datacenter: Some((*name).into()) },
+            _ => Lookup::NoSuchName,
+        };
+    };
+    // Namespaces, partitions, peers and sameness groups don't exist here.
+    let is_unsupported = |label: &&[u8]| matches!(*label, b"ns" | b"ap" | b"peer" | b"sg");
+    let is_strict = is_strict || name.len() + location.len() == labels.len();
+    let datacenter = match location {
+        [] => None,
+        [name] | [name, b"dc"] => Some(Text::from(*name)),
+        [_, rest @ ..] if is_strict || rest.iter().any(is_unsupported) => {
+            return Lookup::NoSuchName;
         }
-        rest = before;
-    }
-    match labels {
-        [_] => Lookup::EmptyNonTerminal { datacenter },
+        [name, ..] => Some(Text::from(*name)),
+    };
+    match (keyword, name) {
+        (_, []) => Lookup::EmptyNonTerminal { datacenter },
+        (b"service", _) => parse_service(name, datacenter),
+        (b"node", _) => Lookup::Node { name: join_labels(name), datacenter },
+        (b"query", [[b'_', first @ ..], middle @ .., [b'_', ..]]) => {
+            let name = join_labels(&[&[first], middle].concat());
+            Lookup::PreparedQuery { name, datacenter }
+        }
+        (b"query", _) => Lookup::PreparedQuery { name: join_labels(name), datacenter },
+        (_, [digits]) => parse_address(digits),
         _ => Lookup::NoSuchName,
     }
 }

@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use hickory_proto::op::{Message as HickoryMessage, MessageType, OpCode};
+use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
 use hickory_proto::rr::{Name as HickoryName, RData};
 
 use crate::name::Name;
@@ -17,7 +18,7 @@ pub(crate) const HEADER_SIZE: usize = 12;
 /// The largest UDP message that every receiver accepts, in bytes (RFC 1035, section 2.3.4).
 pub(crate) const UDP_PAYLOAD_DEFAULT: usize = 512;
 
-/// The largest UDP message that this server sends and advertises with EDNS, in bytes.
+/// The largest UDP message that this server advertises with EDNS, and sends by default, in bytes.
 ///
 /// It fits into one packet on every common link, so that answers aren't fragmented.
 pub(crate) const UDP_PAYLOAD_MAX: u16 = 1232;
@@ -31,6 +32,12 @@ const CLASS_IN: u16 = 1;
 /// The type of the pseudo-record that carries EDNS (RFC 6891).
 const TYPE_OPT: u16 = 41;
 
+/// The code of the EDNS option with the client's subnet (RFC 7871).
+const OPTION_CLIENT_SUBNET: u16 = 8;
+
+/// The longest string in a TXT record, in bytes (RFC 1035, section 3.3). A longer text takes several.
+const STRING_MAX: usize = 255;
+
 /// The largest number of questions in a message. If there are several, the first is answered, as in the original.
 const QUESTIONS_MAX: u16 = 4;
 
@@ -43,7 +50,7 @@ macro_rules! record_types {
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub(crate) enum RecordType {
             $($(#[$doc])* $name,)*
-            /// A type of which the domain has no records, such as TXT or MX, by its number.
+            /// A type of which the domain has no records, such as MX, by its number.
             Other(u16),
         }
 
@@ -73,6 +80,7 @@ record_types! {
     Cname = 5,
     Soa = 6,
     Ptr = 12,
+    Txt = 16,
     Aaaa = 28,
     Srv = 33,
     /// All types, `*` in RFC 1035.
@@ -92,6 +100,8 @@ pub(crate) enum ResponseCode {
     NxDomain = 3,
     /// The operation is not supported.
     NotImp = 4,
+    /// The name is outside the domain, and there are no recursors.
+    Refused = 5,
     /// The EDNS version is not supported. The code takes more than 4 bits, so that the answer needs an OPT record.
     BadVers = 16,
 }
@@ -128,6 +138,22 @@ pub(crate) struct Edns {
     pub(crate) version: u8,
     /// The DO bit: the sender wants DNSSEC records.
     pub(crate) dnssec_ok: bool,
+    pub(crate) subnet: Option<ClientSubnet>,
+}
+
+/// The network of the client on whose behalf a resolver asks (RFC 7871, section 6).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ClientSubnet {
+    pub(crate) address: IpAddr,
+    /// The prefix length in bits, at most the length of the address.
+    prefix: u8,
+}
+
+impl ClientSubnet {
+    /// The size of the encoded option, in bytes.
+    fn size(self) -> u16 {
+        8 + u16::from(self.prefix.div_ceil(8))
+    }
 }
 
 /// The result of decoding a datagram or a message from a TCP stream.
@@ -208,6 +234,12 @@ pub(crate) fn decode(bytes: &[u8]) -> Decoded {
             udp_payload_size: edns.max_payload(),
             version: edns.version(),
             dnssec_ok: edns.flags().dnssec_ok,
+            subnet: match edns.option(EdnsCode::Subnet) {
+                Some(EdnsOption::Subnet(subnet)) => {
+                    Some(ClientSubnet { address: subnet.addr(), prefix: subnet.source_prefix() })
+                }
+                _ => None,
+            },
         }),
     })
 }
@@ -255,6 +287,8 @@ pub(crate) enum RecordData {
     Cname(Name),
     Ptr(Name),
     Ns(Name),
+    /// One text of less than 64,000 bytes.
+    Txt(Vec<u8>),
     /// The priority is 1 in all of them.
     Srv {
         port: u16,
@@ -296,7 +330,7 @@ impl RecordData {
     pub(crate) fn is_address_or_cname(&self) -> bool {
         match self {
             Self::A(_) | Self::Aaaa(_) | Self::Cname(_) => true,
-            Self::Ptr(_) | Self::Ns(_) | Self::Srv { .. } | Self::Soa(_) => false,
+            Self::Ptr(_) | Self::Ns(_) | Self::Txt(_) | Self::Srv { .. } | Self::Soa(_) => false,
         }
     }
 
@@ -307,6 +341,7 @@ impl RecordData {
             Self::Cname(_) => RecordType::Cname,
             Self::Ptr(_) => RecordType::Ptr,
             Self::Ns(_) => RecordType::Ns,
+            Self::Txt(_) => RecordType::Txt,
             Self::Srv { .. } => RecordType::Srv,
             Self::Soa(_) => RecordType::Soa,
         }
@@ -318,6 +353,7 @@ impl RecordData {
             Self::A(_) => 4,
             Self::Aaaa(_) => 16,
             Self::Cname(name) | Self::Ptr(name) | Self::Ns(name) => name.wire().len(),
+            Self::Txt(text) => text.len() + text.len().div_ceil(STRING_MAX).max(1),
             Self::Srv { target, .. } => 6 + target.wire().len(),
             Self::Soa(soa) => soa.mname.wire().len() + soa.rname.wire().len() + 20,
         }
@@ -339,6 +375,8 @@ pub(crate) struct Message {
     pub(crate) is_authoritative: bool,
     /// The TC bit: records were left out, and the client should retry over TCP.
     pub(crate) is_truncated: bool,
+    /// Whether the answer depends on the client's subnet, so that resolvers cache it for that subnet only.
+    pub(crate) depends_on_client: bool,
     pub(crate) answers: Vec<Record>,
     pub(crate) authority: Vec<Record>,
     pub(crate) additional: Vec<Record>,
@@ -351,6 +389,7 @@ impl Message {
             response_code,
             is_authoritative: true,
             is_truncated: false,
+            depends_on_client: false,
             answers: Vec::new(),
             authority: Vec::new(),
             additional: Vec::new(),
@@ -378,7 +417,8 @@ pub(crate) struct EncodeOptions {
 /// Returns how many bytes of the answer to a request are header, question and OPT record.
 pub(crate) fn overhead(request: &Request) -> usize {
     let question = request.question.as_ref().map_or(0, |question| question.name.wire().len() + 4);
-    HEADER_SIZE + question + request.edns.map_or(0, |_| 11)
+    let opt = request.edns.map_or(0, |edns| 11 + edns.subnet.map_or(0, ClientSubnet::size));
+    HEADER_SIZE + question + usize::from(opt)
 }
 
 /// Encodes an answer of at most `limit` bytes.
@@ -458,7 +498,8 @@ fn encode_whole(request: &Request, message: &Message, options: EncodeOptions) ->
         encoder.record(record);
     }
     if let Some(edns) = edns {
-        encoder.opt(UDP_PAYLOAD_MAX, response_code >> 4, edns.dnssec_ok);
+        let edns = Edns { udp_payload_size: UDP_PAYLOAD_MAX, ..edns };
+        encoder.opt(edns, response_code >> 4, message.depends_on_client);
     }
     encoder.out
 }
@@ -507,7 +548,7 @@ pub(crate) fn encode_request(
     encoder.u16(u16::from(request.edns.is_some()));
     encoder.question(question);
     if let Some(edns) = request.edns {
-        encoder.opt(udp_payload_size, 0, edns.dnssec_ok);
+        encoder.opt(Edns { udp_payload_size, ..edns }, 0, false);
     }
     encoder.out
 }
@@ -568,6 +609,13 @@ impl Encoder {
             RecordData::Cname(name) | RecordData::Ptr(name) | RecordData::Ns(name) => {
                 self.name(name);
             }
+            RecordData::Txt(text) if text.is_empty() => self.out.push(0),
+            RecordData::Txt(text) => {
+                for string in text.chunks(STRING_MAX) {
+                    self.out.push(u8::try_from(string.len()).unwrap_or(u8::MAX));
+                    self.out.extend_from_slice(string);
+                }
+            }
             RecordData::Srv { port, weight, target } => {
                 // The priority.
                 self.u16(1);
@@ -585,19 +633,31 @@ impl Encoder {
             }
         }
         let length = self.out.len() - length_at - 2;
-        let length = u16::try_from(length).expect("record data is at most as long as an SOA");
+        let length = u16::try_from(length).expect("texts are bounded, and other data is short");
         self.out[length_at..length_at + 2].copy_from_slice(&length.to_be_bytes());
     }
 
     /// Appends an OPT record; `response_code_high` are the upper 8 bits of the extended response code.
-    fn opt(&mut self, udp_payload_size: u16, response_code_high: u16, dnssec_ok: bool) {
+    ///
+    /// With `is_scoped` the answer is valid for the client's subnet only, and otherwise for all clients.
+    fn opt(&mut self, edns: Edns, response_code_high: u16, is_scoped: bool) {
         self.out.push(0);
         self.u16(TYPE_OPT);
-        self.u16(udp_payload_size);
+        self.u16(edns.udp_payload_size);
         // The lower byte is the version, 0.
         self.u16(response_code_high << 8);
-        self.u16(u16::from(dnssec_ok) << 15);
-        self.u16(0);
+        self.u16(u16::from(edns.dnssec_ok) << 15);
+        self.u16(edns.subnet.map_or(0, ClientSubnet::size));
+        let Some(subnet) = edns.subnet else { return };
+        self.u16(OPTION_CLIENT_SUBNET);
+        self.u16(subnet.size() - 4);
+        self.u16(if subnet.address.is_ipv4() { 1 } else { 2 });
+        self.out.extend([subnet.prefix, if is_scoped { subnet.prefix } else { 0 }]);
+        let length = usize::from(subnet.prefix.div_ceil(8));
+        match subnet.address {
+            IpAddr::V4(address) => self.out.extend(address.octets().into_iter().take(length)),
+            IpAddr::V6(address) => self.out.extend(address.octets().into_iter().take(length)),
+        }
     }
 
     /// Appends a name, and replaces its longest suffix that `out` contains already with a pointer.

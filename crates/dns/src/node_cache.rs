@@ -102,6 +102,20 @@ pub(crate) struct Network {
 }
 
 impl Network {
+    /// Returns the last address of the network.
+    pub(crate) fn last(self) -> IpAddr {
+        match self.address {
+            IpAddr::V4(first) => {
+                let hosts = u32::MAX.checked_shr(self.length).unwrap_or(0);
+                IpAddr::V4((first.to_bits() | hosts).into())
+            }
+            IpAddr::V6(first) => {
+                let hosts = u128::MAX.checked_shr(self.length).unwrap_or(0);
+                IpAddr::V6((first.to_bits() | hosts).into())
+            }
+        }
+    }
+
     fn contains(self, address: IpAddr) -> bool {
         match (self.address, address) {
             (IpAddr::V4(own), IpAddr::V4(other)) => {

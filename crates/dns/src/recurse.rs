@@ -44,7 +44,8 @@ impl Recursors {
         self.addresses.is_empty()
     }
 
-    /// Forwards a request, and returns the first answer with any response code; `None` if no recursor answers.
+    /// Forwards a request, and returns the first answer with NOERROR or NXDOMAIN, or else the last one; `None` if no
+    /// recursor answers.
     ///
     /// The answer gets the ID of the request and is otherwise unchanged. It may be longer than the client accepts.
     pub(crate) async fn forward(
@@ -63,18 +64,25 @@ impl Recursors {
         if self.shuffle {
             addresses.shuffle(&mut rand::rng());
         }
+        let mut refusal = None;
         for address in &addresses {
             let answer = exchange(*address, request, question, transport);
             match tokio::time::timeout(self.timeout, answer).await {
-                Ok(Ok(answer)) => return Some(answer),
+                Ok(Ok(answer)) if matches!(answer[3] & 0xf, 0 | 3) => return Some(answer),
+                Ok(Ok(answer)) => {
+                    tracing::debug!("recursor {address} answered with code {}", answer[3] & 0xf);
+                    refusal = Some(answer);
+                }
                 Ok(Err(error)) => tracing::warn!("recursor {address} failed: {error}"),
                 Err(_) => {
                     tracing::warn!("recursor {address} didn't answer within {:?}", self.timeout);
                 }
             }
         }
-        tracing::warn!("cannot resolve {}: no recursor answered", question.name);
-        None
+        if refusal.is_none() {
+            tracing::warn!("cannot resolve {}: no recursor answered", question.name);
+        }
+        refusal
     }
 }
 

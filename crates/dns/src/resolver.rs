@@ -2,7 +2,7 @@
 
 mod reads;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -12,14 +12,14 @@ use futures::future::{BoxFuture, join, join_all};
 use gocompat::GoDuration;
 use metrics::{Counter, Histogram};
 use model::{
-    AddressLookup, Error, ExecuteOptions, Node, NodeLookup, QueryExecute, QueryInstances,
-    QuerySource, ResultDetail, ServiceEndpoints, ServiceLookup, Text,
+    DualStack, Error, ExecuteOptions, NodeLookup, QueryExecute, QueryInstances, QuerySource,
+    ResultDetail, ServiceEndpoints, ServiceLookup, Text,
 };
 use rpc::Cluster;
 
 use self::reads::{REMOTE_TIMEOUT, Scope};
 use crate::Config;
-use crate::answer::{self, AnswerSource, CnameChains, Query, UdpLimit};
+use crate::answer::{self, AnswerSource, CnameChains, Query};
 use crate::lookup::{self, Lookup};
 use crate::message::{
     self, Decoded, EncodeOptions, MESSAGE_MAX, Message, Question, Record, RecordType, Request,
@@ -29,7 +29,7 @@ use crate::name::Name;
 use crate::node_cache::NodeCache;
 use crate::recurse::{self, Recursors};
 use crate::server::Transport;
-use crate::zone::Zone;
+use crate::zone::{UdpLimit, Zone};
 
 /// The largest number of instances that are read for an answer over TCP. No message has room for more addresses.
 const INSTANCES_MAX: usize = 4096;
@@ -45,11 +45,15 @@ const HOSTS_MAX: usize = 16;
 /// The largest number of records that are returned for one host name, as in the original.
 const HOST_RECORDS_MAX: usize = 5;
 
+/// The types of questions that ask for a zone transfer: IXFR and AXFR.
+const ZONE_TRANSFERS: [RecordType; 2] = [RecordType::Other(251), RecordType::Other(252)];
+
 /// The service under which the servers are registered.
 const SERVER_SERVICE: &str = "consul";
 
 /// Returns the current ACL token for lookups.
-pub(crate) struct TokenSource(pub(crate) Box<dyn Fn() -> Text + Send + Sync>);
+#[derive(Clone)]
+pub(crate) struct TokenSource(pub(crate) Arc<dyn Fn() -> Text + Send + Sync>);
 
 impl std::fmt::Debug for TokenSource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -154,10 +158,8 @@ impl Resolver {
 
     async fn answer(&self, request: Request, transport: Transport, peer: SocketAddr) -> Vec<u8> {
         let start = Instant::now();
-        let limit = match transport {
-            Transport::Udp => request.udp_answer_max(),
-            Transport::Tcp => MESSAGE_MAX,
-        };
+        let udp_limit = (transport == Transport::Udp).then(|| self.zone.udp_limit(&request));
+        let limit = udp_limit.map_or(MESSAGE_MAX, |limit| limit.size);
         let encode = |message| message::encode(&request, message, self.encode_options, limit);
         let Some(question) = &request.question else {
             return encode(not_authoritative(ResponseCode::ServFail));
@@ -165,13 +167,15 @@ impl Resolver {
         if request.edns.is_some_and(|edns| edns.version > 0) {
             return encode(not_authoritative(ResponseCode::BadVers));
         }
-        let lookup = lookup::parse(&question.name, &self.zone_of(&question.name).domain);
+        let zone = self.zone_of(&question.name);
+        let lookup = lookup::parse(&question.name, &zone.domain, zone.is_current);
+        let subnet = request.edns.and_then(|edns| edns.subnet);
         let query = Query {
             name: &question.name,
             record_type: question.record_type,
-            udp_limit: (transport == Transport::Udp)
-                .then(|| UdpLimit { size: limit, overhead: message::overhead(&request) }),
+            udp_limit,
             now: now(),
+            client: subnet.map_or(peer.ip(), |subnet| subnet.address).to_canonical(),
         };
         let bytes = match lookup {
             Lookup::External => self.forward(&request, question, transport).await,
@@ -182,6 +186,9 @@ impl Resolver {
                 };
                 self.pointer_query.record(milliseconds(start));
                 bytes
+            }
+            _ if ZONE_TRANSFERS.contains(&query.record_type) => {
+                encode(Message::new(ResponseCode::NotImp))
             }
             lookup => {
                 let deadline = tokio::time::Instant::now() + REMOTE_TIMEOUT;
@@ -209,18 +216,19 @@ impl Resolver {
         question: &Question,
         transport: Transport,
     ) -> Vec<u8> {
-        let failed = |recursion_available| {
+        let failed = |code, recursion_available| {
             let options = EncodeOptions { recursion_available, ..self.encode_options };
-            let message = not_authoritative(ResponseCode::ServFail);
-            message::encode(request, message, options, MESSAGE_MAX)
+            message::encode(request, not_authoritative(code), options, MESSAGE_MAX)
         };
         if self.recursors.is_empty() {
             // As in the original, the RA bit is set for reverse names even without recursors.
             let is_reverse = question.name.labels().last() == Some(b"arpa");
-            return failed(is_reverse);
+            let is_refused = self.zone.is_current && !is_reverse;
+            let code = if is_refused { ResponseCode::Refused } else { ResponseCode::ServFail };
+            return failed(code, is_reverse);
         }
         let Some(mut answer) = self.recursors.forward(request, question, transport).await else {
-            return failed(true);
+            return failed(ResponseCode::ServFail, true);
         };
         // Set the RA bit.
         answer[3] |= 0x80;
@@ -246,20 +254,17 @@ impl Resolver {
         bytes
     }
 
-    /// Answers a question for a reverse name; `None` if no node has such an address, or the catalog can't be read.
+    /// Answers a question for a reverse name; `None` if no node or service has such an address, or the catalog can't be read.
     async fn reverse(&self, query: Query<'_>, lookup: &Lookup) -> Option<Message> {
         // Most reverse names aren't those of nodes, so errors are ignored: the recursors are asked even if no server answers.
         match lookup {
             Lookup::Reverse(Some(address)) => {
-                let request = AddressLookup { address: *address };
-                let node = self.read(request, Scope::default()).await.ok()??;
-                Some(self.zone.ptr(query, &node))
+                Some(self.zone.ptr(query, &self.owner_of(*address).await?))
             }
             Lookup::ReverseNetwork(network) => {
-                let nodes = self.nodes(Scope::default()).await?;
-                let has_nodes = nodes.has_address_in(*network);
+                let has_owner = self.has_owner_in(*network).await;
                 // The SOA record of the domain doesn't apply to reverse names.
-                has_nodes.then(|| Message::new(ResponseCode::NoError))
+                has_owner.then(|| Message::new(ResponseCode::NoError))
             }
             _ => None,
         }
@@ -288,11 +293,15 @@ impl Resolver {
             Lookup::Apex => match query.record_type {
                 RecordType::Ns => zone.apex(query, &self.servers().await?),
                 RecordType::Any => zone.apex(query, &self.servers().await.unwrap_or_default()),
+                RecordType::Soa if zone.is_current => {
+                    zone.apex(query, &self.servers().await.unwrap_or_default())
+                }
                 RecordType::A
                 | RecordType::Aaaa
                 | RecordType::Cname
                 | RecordType::Soa
                 | RecordType::Ptr
+                | RecordType::Txt
                 | RecordType::Srv
                 | RecordType::Other(_) => zone.apex(query, &ServiceEndpoints::default()),
             },
@@ -303,22 +312,19 @@ impl Resolver {
             Lookup::Node { name, datacenter } => {
                 // Like the original, return an empty answer for these types even if the node doesn't exist.
                 if !answer::nodes_have(query.record_type) {
-                    return Ok(zone.empty(query, ResponseCode::NoError));
+                    return Ok(zone.empty(query));
                 }
                 let source = self.source(datacenter.as_ref());
                 let scope = self.scope(datacenter.as_ref(), limits);
                 let request = NodeLookup { node: name.clone() };
-                let node: Option<Arc<Node>> = self.read(request, scope).await?;
-                if node.is_none()
-                    && let Some(nodes) = self.nodes(scope).await
-                    && nodes.has_below(&name)
-                {
-                    return Ok(zone.no_data(query));
-                }
-                let address = node.as_ref().map(|node| node.address(source.prefer_wan));
-                let host_name = address.and_then(|address| answer::host_name(address));
-                let chains = self.resolve_hosts(host_name, query.record_type, limits).await;
-                zone.node(query, node.as_deref(), source, &chains)
+                let Some(node) = self.read(request, scope).await? else {
+                    let exists = self.nodes(scope).await.is_some_and(|it| it.has_below(&name));
+                    return Ok(if exists { zone.no_data(query) } else { zone.nx_domain(query) });
+                };
+                let addresses = DualStack::of_node(&node, source.prefer_wan);
+                let host_name = answer::alias(addresses, query.record_type);
+                let chains = self.resolve_hosts(host_name, query, limits).await;
+                zone.node(query, &node, source, &chains)
             }
             Lookup::Service { name, tag, datacenter } => {
                 let source = self.source(datacenter.as_ref());
@@ -342,12 +348,13 @@ impl Resolver {
                 if has_names_below {
                     return Ok(zone.no_data(query));
                 }
-                let host_names = answer::host_names(&instances, source);
-                let chains = self.resolve_hosts(host_names, query.record_type, limits).await;
+                let host_names = answer::host_names(query, &instances, source);
+                let chains = self.resolve_hosts(host_names, query, limits).await;
                 let ttl = zone.service_ttl(&name);
                 zone.service(query, ttl, &instances, source, &chains)
             }
             Lookup::PreparedQuery { name, datacenter } => {
+                let is_local = datacenter.as_ref().is_none_or(|name| *name == zone.datacenter);
                 let request = QueryExecute {
                     query: name.clone(),
                     options: ExecuteOptions {
@@ -358,6 +365,8 @@ impl Resolver {
                         detail: ResultDetail::Endpoints {
                             record_type: answer::service_record_type(query.record_type),
                             translate_wan: zone.translate_wan_addrs,
+                            // Distances are unknown in other datacenters.
+                            client: is_local.then_some(query.client),
                         },
                         seed: self.next_seed(),
                     },
@@ -367,9 +376,12 @@ impl Resolver {
                     // The server limits one failover, but a result that is too stale causes a second one.
                     scope.deadline = Some(limits.deadline);
                 }
-                let result = match self.read(request, scope).await? {
+                let result = match self.execute(request, scope).await? {
                     Err(Error::NotFound(_)) => {
-                        let has_names_below = self.has_longer_query(&name, scope).await;
+                        // `_tcp` is above `_<query>._tcp`.
+                        let last_label = name.rsplit(|byte| *byte == b'.').next();
+                        let has_names_below = last_label.is_some_and(|it| it.starts_with(b"_"))
+                            || self.has_longer_query(&name, scope).await;
                         return Ok(if has_names_below {
                             zone.no_data(query)
                         } else {
@@ -382,14 +394,16 @@ impl Resolver {
                     return Ok(Message::new(ResponseCode::ServFail));
                 };
                 let source = self.source(Some(&result.datacenter));
-                let host_names = answer::host_names(instances, source);
-                let chains = self.resolve_hosts(host_names, query.record_type, limits).await;
+                let host_names = answer::host_names(query, instances, source);
+                let chains = self.resolve_hosts(host_names, query, limits).await;
                 let ttl = zone.query_ttl(&result);
-                zone.service(query, ttl, instances, source, &chains)
+                // The result doesn't tell whether the query sorts by the distance from the client.
+                let message = zone.service(query, ttl, instances, source, &chains);
+                Message { depends_on_client: instances.has_healthy, ..message }
             }
             Lookup::Address(address) => zone.address(query, address),
-            Lookup::InvalidAddressLength => zone.empty(query, ResponseCode::NoError),
-            Lookup::NoSuchName => zone.nx_domain(query),
+            Lookup::InvalidAddressLength if !zone.is_current => zone.empty(query),
+            Lookup::InvalidAddressLength | Lookup::NoSuchName => zone.nx_domain(query),
             Lookup::Reverse(_) | Lookup::ReverseNetwork(_) | Lookup::External => {
                 Message::new(ResponseCode::ServFail)
             }
@@ -400,7 +414,7 @@ impl Resolver {
     fn limit(&self, query: Query<'_>) -> usize {
         let fitting = match query.udp_limit {
             // One more shows whether the answer is incomplete.
-            Some(_) => self.zone.udp_answer_limit + usize::from(self.zone.enable_truncate),
+            Some(limit) => limit.answers + usize::from(self.zone.enable_truncate),
             None => INSTANCES_MAX,
         };
         if query.record_type == RecordType::Srv {
@@ -452,16 +466,17 @@ impl Resolver {
     async fn resolve_hosts(
         &self,
         host_names: impl IntoIterator<Item = Name>,
-        record_type: RecordType,
+        query: Query<'_>,
         limits: &RecursionLimits,
     ) -> CnameChains {
-        let record_type = match record_type {
-            RecordType::A | RecordType::Aaaa => record_type,
+        let record_type = match query.record_type {
+            RecordType::A | RecordType::Aaaa => query.record_type,
             RecordType::Any | RecordType::Srv => RecordType::Any,
             RecordType::Cname
             | RecordType::Ns
             | RecordType::Soa
             | RecordType::Ptr
+            | RecordType::Txt
             | RecordType::Other(_) => return CnameChains::new(),
         };
         let mut names: Vec<Name> = Vec::new();
@@ -473,7 +488,8 @@ impl Resolver {
         if names.is_empty() {
             return CnameChains::new();
         }
-        let hosts = names.iter().map(|name| self.resolve_host(name, record_type, limits));
+        let hosts =
+            names.iter().map(|name| self.resolve_host(name, record_type, query.client, limits));
         let chains = join_all(hosts).await;
         names.iter().map(Name::to_lowercase).zip(chains).collect()
     }
@@ -483,9 +499,10 @@ impl Resolver {
         &self,
         host_name: &Name,
         record_type: RecordType,
+        client: IpAddr,
         limits: &RecursionLimits,
     ) -> Vec<Record> {
-        let domain = &self.zone_of(host_name).domain;
+        let Zone { domain, is_current, .. } = self.zone_of(host_name);
         if host_name.is_in(domain) {
             let query = Query {
                 name: host_name,
@@ -493,12 +510,15 @@ impl Resolver {
                 udp_limit: Some(UdpLimit {
                     size: message::UDP_PAYLOAD_DEFAULT,
                     overhead: message::HEADER_SIZE + host_name.wire().len() + 4,
+                    answers: HOST_RECORDS_MAX,
+                    counts_compression: false,
                 }),
                 now: now(),
+                client,
             };
-            let lookup = lookup::parse(host_name, domain);
+            let lookup = lookup::parse(host_name, domain, *is_current);
             let mut answers = self.resolve(query, lookup, limits).await.answers;
-            // The domain itself also has SOA and NS records.
+            // The domain itself also has SOA and NS records, and nodes have TXT records.
             answers.retain(|record| record.data.is_address_or_cname());
             answers.truncate(HOST_RECORDS_MAX);
             return answers;

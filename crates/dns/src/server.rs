@@ -19,6 +19,7 @@ use rpc::Cluster;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -123,30 +124,42 @@ impl Listener {
     /// Answers requests until `shutdown` resolves, then stops all tasks.
     pub async fn serve(self, config: Config, cluster: Cluster, shutdown: impl Future<Output = ()>) {
         let token = config.token.clone();
-        self.serve_with_token(config, move || token.clone(), cluster, shutdown).await;
+        self.serve_reloading(watch::channel(config).1, move || token.clone(), cluster, shutdown)
+            .await;
     }
 
-    /// Like [`serve`](Self::serve), but each lookup calls `token` instead of using [`Config::token`].
-    pub async fn serve_with_token(
+    /// Like [`serve`](Self::serve), but new requests follow the latest settings, and each lookup calls `token` instead of
+    /// using [`Config::token`].
+    pub async fn serve_reloading(
         self,
-        mut config: Config,
+        mut config: watch::Receiver<Config>,
         token: impl Fn() -> model::Text + Send + Sync + 'static,
         cluster: Cluster,
         shutdown: impl Future<Output = ()>,
     ) {
         let Self { udp, tcp } = self;
-        if let Ok(local) = tcp.local_addr() {
-            config.recursors.retain(|it| !is_self(*it, local));
-        }
-        let resolver = Arc::new(Resolver::new(config, cluster, TokenSource(Box::new(token))));
+        let (local, token) = (tcp.local_addr().ok(), TokenSource(Arc::new(token)));
+        let latest = |config: &mut watch::Receiver<Config>| {
+            let mut config = config.borrow_and_update().clone();
+            config.recursors.retain(|it| !local.is_some_and(|local| is_self(*it, local)));
+            Arc::new(Resolver::new(config, cluster.clone(), token.clone()))
+        };
+        let (replace, resolver) = watch::channel(latest(&mut config));
+        let reloads = async {
+            while config.changed().await.is_ok() {
+                replace.send_replace(latest(&mut config));
+            }
+            std::future::pending::<()>().await;
+        };
         let mut shutdown = pin!(shutdown);
         // A separate task, so that many datagrams can't hold up connections.
         let mut connection_task = JoinSet::new();
-        let accepted = Arc::clone(&resolver);
+        let accepted = resolver.clone();
         connection_task.spawn(async move { serve_tcp(&tcp, &accepted).await });
         tokio::select! {
             biased;
             () = &mut shutdown => {}
+            () = reloads => {}
             () = scheduler::profile::label("dns", serve_udp(&udp, &resolver)) => {}
             _ = connection_task.join_next() => {}
         }
@@ -169,11 +182,14 @@ fn is_self(recursor: SocketAddr, local: SocketAddr) -> bool {
     is_self
 }
 
+/// The resolver with the latest settings.
+type CurrentResolver = watch::Receiver<Arc<Resolver>>;
+
 /// An answer in progress, with its client.
 type PendingAnswer = BoxFuture<'static, (Vec<u8>, Client)>;
 
 /// Answers datagrams; never returns.
-async fn serve_udp(socket: &Datagrams, resolver: &Arc<Resolver>) {
+async fn serve_udp(socket: &Datagrams, resolver: &CurrentResolver) {
     let mut pending: FuturesUnordered<PendingAnswer> = FuturesUnordered::new();
     let mut buffer = vec![0; REQUEST_MAX];
     loop {
@@ -187,7 +203,7 @@ async fn serve_udp(socket: &Datagrams, resolver: &Arc<Resolver>) {
                 let mut remaining = BURST;
                 while let Some((length, client)) = next {
                     let request = &buffer[..length];
-                    let response = resolver.respond(request, Transport::Udp, client.address);
+                    let response = resolver.borrow().respond(request, Transport::Udp, client.address);
                     answer_datagram(socket, response, client, &mut pending).await;
                     remaining -= 1;
                     if remaining == 0 {
@@ -245,7 +261,7 @@ async fn send(socket: &Datagrams, answer: &[u8], client: Client) {
 }
 
 /// Accepts connections; never returns.
-async fn serve_tcp(listener: &TcpListener, resolver: &Arc<Resolver>) {
+async fn serve_tcp(listener: &TcpListener, resolver: &CurrentResolver) {
     let mut open: JoinSet<IpAddr> = JoinSet::new();
     let mut sources: BTreeMap<IpAddr, usize> = BTreeMap::new();
     loop {
@@ -279,7 +295,7 @@ async fn serve_tcp(listener: &TcpListener, resolver: &Arc<Resolver>) {
                     continue;
                 }
                 sources.insert(source, count + 1);
-                let resolver = Arc::clone(resolver);
+                let resolver = resolver.clone();
                 open.spawn(async move {
                     if let Err(error) = scheduler::profile::label("dns", serve_connection(stream, peer, &resolver)).await {
                         tracing::debug!("the connection from {peer} failed: {error}");
@@ -295,7 +311,7 @@ async fn serve_tcp(listener: &TcpListener, resolver: &Arc<Resolver>) {
 async fn serve_connection(
     mut stream: TcpStream,
     peer: SocketAddr,
-    resolver: &Arc<Resolver>,
+    resolver: &CurrentResolver,
 ) -> io::Result<()> {
     let mut received = Vec::with_capacity(512);
     loop {
@@ -310,7 +326,8 @@ async fn serve_connection(
             }
         };
         let request = &received[2..2 + length];
-        let answer = match resolver.respond(request, Transport::Tcp, peer) {
+        let response = resolver.borrow().respond(request, Transport::Tcp, peer);
+        let answer = match response {
             Response::None => return Ok(()),
             Response::Ready(answer) => answer,
             Response::Pending(answer) => answer.await,

@@ -5,14 +5,36 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gocompat::GoDuration;
-use model::{QueryResult, Text};
+use model::{BehaviorChange, QueryResult, Text};
 
-use crate::message::{Record, RecordData, Soa};
+use crate::message::{self, Record, RecordData, RecordType, Request, Soa, UDP_PAYLOAD_DEFAULT};
 use crate::name::Name;
 use crate::{Config, SoaTimes};
 
 /// The upper bound of `udp_answer_limit`, as in the original.
 const UDP_ANSWER_LIMIT_MAX: usize = 8;
+
+/// The largest UDP answer for a client that asks for more than [`message::UDP_PAYLOAD_MAX`], in bytes.
+///
+/// RFC 6891, section 6.2.5, recommends this size. It bounds the traffic that a forged sender address can cause.
+const EDNS_ANSWER_MAX: usize = 4096;
+
+/// The sizes of the shortest A and SRV records with compression, in bytes.
+const A_SIZE_MIN: usize = 16;
+const SRV_SIZE_MIN: usize = 30;
+
+/// The limits of an answer about a service over UDP.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct UdpLimit {
+    /// The largest size of the whole message, in bytes.
+    pub(crate) size: usize,
+    /// How many bytes of the message aren't records.
+    pub(crate) overhead: usize,
+    /// The largest number of records in the answer section.
+    pub(crate) answers: usize,
+    /// Whether owner names count with their compressed size. In the original they don't.
+    pub(crate) counts_compression: bool,
+}
 
 /// The zone for which this agent is authoritative.
 #[derive(Debug)]
@@ -23,7 +45,11 @@ pub(crate) struct Zone {
     service_ttl: BTreeMap<String, u32>,
     /// The TTLs of names that end in `*`, without it, in alphabetical order.
     prefix_ttl: Vec<(String, u32)>,
-    pub(crate) udp_answer_limit: usize,
+    udp_answer_limit: usize,
+    is_compressed: bool,
+    /// Whether [`BehaviorChange::Dns`] applies.
+    pub(crate) is_current: bool,
+    pub(crate) additional_node_meta: bool,
     pub(crate) enable_truncate: bool,
     pub(crate) translate_wan_addrs: bool,
     soa: SoaTimes,
@@ -51,11 +77,15 @@ impl Zone {
             .clone()
             .filter_map(|(name, ttl)| Some((name.strip_suffix('*')?.to_owned(), seconds(*ttl))))
             .collect();
+        let is_current = config.behavior.has(BehaviorChange::Dns);
         Self {
+            is_current,
+            is_compressed: !config.disable_compression,
+            additional_node_meta: config.additional_node_meta,
             prefix_ttl: by_prefix.into_iter().collect(),
             soa: config.soa,
             mname: child("ns"),
-            rname: child("postmaster"),
+            rname: child(if is_current { "hostmaster" } else { "postmaster" }),
             domain,
             datacenter: config.datacenter.clone(),
             node_ttl: seconds(config.node_ttl),
@@ -64,6 +94,19 @@ impl Zone {
             enable_truncate: config.enable_truncate,
             translate_wan_addrs: config.translate_wan_addrs,
         }
+    }
+
+    /// Returns the limits of the UDP answer to a request. In a current Consul, EDNS lifts `udp_answer_limit`.
+    pub(crate) fn udp_limit(&self, request: &Request) -> UdpLimit {
+        let (accepted, overhead) = (request.udp_payload_max(), message::overhead(request));
+        if !self.is_current || accepted == UDP_PAYLOAD_DEFAULT {
+            let (size, answers) = (request.udp_answer_max(), self.udp_answer_limit);
+            return UdpLimit { size, overhead, answers, counts_compression: false };
+        }
+        let size = accepted.min(EDNS_ANSWER_MAX);
+        let is_srv = request.question.as_ref().is_some_and(|it| it.record_type == RecordType::Srv);
+        let answers = size / if is_srv { SRV_SIZE_MIN } else { A_SIZE_MIN };
+        UdpLimit { size, overhead, answers, counts_compression: self.is_compressed }
     }
 
     /// The TTL of answers about a service, in seconds. `name` must be in lower case.

@@ -96,6 +96,8 @@ changes! {
     Registrations => "invalid registrations",
     /// Checks run as those of a current Consul do.
     Checks => "checks",
+    /// DNS has the limits, negative answers and SOA record of a current Consul.
+    Dns => "DNS",
     /// Autopilot has the defaults of a current Consul.
     AutopilotDefaults => "autopilot",
     /// Script checks over HTTP are off unless they are enabled.

@@ -51,6 +51,7 @@ pub use acl::{
 };
 pub use behavior::{BehaviorChange, BehaviorVersion};
 pub use catalog::check_details::{CheckDetails, CheckType};
+pub use catalog::dual_stack::DualStack;
 pub use catalog::family_tags::family_tags;
 pub use catalog::filter::{CheckList, MatchedServices, MatchingChecks, MatchingServices};
 pub use catalog::health::{
@@ -59,8 +60,8 @@ pub use catalog::health::{
 };
 pub use catalog::locality::Locality;
 pub use catalog::lookup::{
-    AddressLookup, Endpoint, NodeLookup, RecordType, ServiceEndpoints, ServiceLookup, WAN,
-    parse_address,
+    AddressLookup, AddressOwner, Endpoint, NodeLookup, RecordType, ReverseLookup, ServiceEndpoints,
+    ServiceLookup, WAN, parse_address,
 };
 pub use catalog::node_meta;
 pub use catalog::service_details::{ServiceAddress, ServiceAddresses, ServiceDetails, Weights};
@@ -106,7 +107,7 @@ pub use query::details::QueryDetails;
 pub use query::{
     ExecuteOptions, ExplainedQuery, PreparedQuery, QueryExecute, QueryExecuteRemote, QueryExplain,
     QueryGet, QueryInstances, QueryList, QueryResult, QueryService, QuerySet, QuerySource,
-    QueryTemplate, REDACTED_TOKEN, ResultDetail, THIS_AGENT,
+    QueryTemplate, REDACTED_TOKEN, ResultDetail, THIS_AGENT, THIS_CLIENT,
 };
 pub use read::{ReadRequest, ReadResponse, TypedRead};
 pub use restore::part::{

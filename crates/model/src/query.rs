@@ -2,6 +2,7 @@
 
 pub(crate) mod details;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,9 @@ use crate::{
 
 /// Stands for the node of the agent that received the request, where a node's name is expected.
 pub const THIS_AGENT: &str = "_agent";
+
+/// The value of `near` that stands for the node with the address of the DNS client.
+pub const THIS_CLIENT: &str = "_ip";
 
 /// Replaces a query's token if the caller may not read it.
 pub const REDACTED_TOKEN: &str = "<hidden>";
@@ -172,7 +176,29 @@ pub enum ResultDetail {
         record_type: RecordType,
         /// Whether nodes outside of the caller's datacenter are returned with their WAN address if they have one.
         translate_wan: bool,
+        /// The address of the DNS client, for [`THIS_CLIENT`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        client: Option<IpAddr>,
     },
+}
+
+impl ResultDetail {
+    /// Returns the address of the DNS client, if it is known.
+    pub fn client(self) -> Option<IpAddr> {
+        match self {
+            Self::Full => None,
+            Self::Endpoints { client, .. } => client,
+        }
+    }
+
+    /// Removes the client's address, which older servers can't decode and other datacenters don't use.
+    #[must_use]
+    pub fn without_client(mut self) -> Self {
+        if let Self::Endpoints { client, .. } = &mut self {
+            *client = None;
+        }
+        self
+    }
 }
 
 /// The response to [`QueryExecute`].

@@ -18,6 +18,7 @@ use crate::{
     SessionStatus, Summary, Text, Token, TokenCheck, TokenGet, TokenList, TokenSelf, TxnOutcome,
     TxnRead, TxnResult, Usage,
 };
+use crate::{AddressOwner, ReverseLookup};
 
 /// A read request whose response type is known at compile time.
 pub trait TypedRead: Into<ReadRequest> + Send {
@@ -124,6 +125,7 @@ read_requests! {
     CoordinateLookup => Vec<NodeCoordinate>, token ExistsIfVersion8;
     NodeLookup => Option<Arc<Node>>, token Exists;
     AddressLookup => Option<Arc<Node>>, token ExistsIfVersion8;
+    ReverseLookup => Option<AddressOwner>, token Exists;
     ServiceLookup => ServiceEndpoints, token Exists;
     CatalogUsage => Usage, token Exists;
     KvChanges => KvPage, token Exists;
@@ -151,6 +153,7 @@ rows_of_services! {
     Arc<Instance>: it => &it.service.name, on Some(&it.node.name);
     Arc<Check>: it => &it.service_name, on Some(&it.node);
     Endpoint: it => &it.service.name, on Some(&it.node.name);
+    AddressOwner: it => &it.service, on Some(&it.node);
     Arc<Service>: it => &it.name, on None; // the requested node is checked separately
     (Text, Vec<Text>): it => &it.0, on None;
 }

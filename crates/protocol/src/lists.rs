@@ -106,6 +106,7 @@ fn list_of_read(response: &mut ReadResponse) -> Option<&mut dyn List> {
         | R::QueryGet(_)
         | R::QueryExplain(_)
         | R::NodeLookup(_)
+        | R::ReverseLookup(_)
         | R::AddressLookup(_) => None,
     }
 }

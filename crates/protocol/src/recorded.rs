@@ -355,7 +355,8 @@ fn execution(portion: ResultDetail) -> ExecuteOptions {
 }
 
 fn read_requests() -> Vec<ReadRequest> {
-    let places = ResultDetail::Endpoints { record_type: RecordType::Srv, translate_wan: true };
+    let places =
+        ResultDetail::Endpoints { record_type: RecordType::Srv, translate_wan: true, client: None };
     vec![
         KvGet { key: "a".into() }.into(),
         KvList { prefix: "a/".into() }.into(),
@@ -414,6 +415,7 @@ fn read_requests() -> Vec<ReadRequest> {
         CoordinateLookup { nodes: vec!["web1".into()] }.into(),
         NodeLookup { node: "web1".into() }.into(),
         AddressLookup { address: [10, 0, 0, 1].into() }.into(),
+        ReverseLookup { first: [10, 0, 0, 0].into(), last: [10, 0, 0, 255].into() }.into(),
         ServiceLookup {
             service: "api".into(),
             tag: Some("blue".into()),
@@ -489,6 +491,10 @@ pub(crate) fn answers() -> Vec<ReadResponse> {
         ReadResponse::CoordinateLookup(vec![coordinate()]),
         ReadResponse::NodeLookup(Some(Arc::new(node()))),
         ReadResponse::AddressLookup(Some(Arc::new(node()))),
+        ReadResponse::ReverseLookup(Some(AddressOwner {
+            node: "web1".into(),
+            service: "api".into(),
+        })),
         ReadResponse::ServiceLookup(placements()),
         ReadResponse::KvChanges(kv_page()),
         testkit::summary::sample("services"),
@@ -820,7 +826,11 @@ fn parts() -> Vec<Messages> {
         [QueryInstances::Full(Vec::new()), QueryInstances::Endpoints(ServiceEndpoints::default())];
     let portions = [
         ResultDetail::Full,
-        ResultDetail::Endpoints { record_type: RecordType::Other, translate_wan: false },
+        ResultDetail::Endpoints {
+            record_type: RecordType::Other,
+            translate_wan: false,
+            client: None,
+        },
     ];
     let access = [Access::Deny, Access::Read, Access::List, Access::Write];
     let behaviors = [Behavior::Release, Behavior::Delete];
@@ -885,7 +895,7 @@ fn messages_match_their_recordings() {
             QueryExecuteRemote, QueryExplain, CoordinateNodes, CoordinateLookup, NodeLookup,
             AddressLookup, ServiceLookup, KvChanges, CatalogTxnRead, CatalogUsage,
             ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
-            MatchingServices, MatchingChecks,
+            MatchingServices, MatchingChecks, ReverseLookup,
         } of acl::requests(read_requests()))),
         encoded(each_variant!(ReadResponse {
             KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
@@ -895,7 +905,7 @@ fn messages_match_their_recordings() {
             QueryExecuteRemote, QueryExplain, CoordinateNodes, CoordinateLookup, NodeLookup,
             AddressLookup, ServiceLookup, KvChanges, CatalogTxnRead, CatalogUsage,
             ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
-            MatchingServices, MatchingChecks,
+            MatchingServices, MatchingChecks, ReverseLookup,
         } of acl::responses(answers()))),
         encoded(each_variant!(Operation {
             Peers, RaftConfiguration, RaftRemovePeer, Keyring, PoolKeyring, ResolveToken, SessionRenew,

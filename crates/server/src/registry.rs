@@ -49,6 +49,7 @@ pub(crate) fn read(
         ReadRequest::CoordinateLookup(request) => read_for(request, view, cx),
         ReadRequest::NodeLookup(request) => read_for(request, view, cx),
         ReadRequest::AddressLookup(request) => read_for(request, view, cx),
+        ReadRequest::ReverseLookup(request) => read_for(request, view, cx),
         ReadRequest::ServiceLookup(request) => read_for(request, view, cx),
         ReadRequest::ServiceSummaries(request) => read_for(request, view, cx),
         ReadRequest::NodeSummaries(request) => read_for(request, view, cx),

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use gocompat::GoDuration;
+use model::BehaviorVersion;
 use serde_json::Value;
 
 use super::network::parse_ip;
@@ -17,6 +18,7 @@ pub(super) fn read(
     values: &Values<'_>,
     node: &NodeConfig,
     token: &str,
+    behavior: BehaviorVersion,
     warnings: &mut Vec<String>,
 ) -> Result<dns::Config, Problem> {
     let default = dns::Config::default();
@@ -48,25 +50,28 @@ pub(super) fn read(
         only_passing: values.dns_config_only_passing.get(),
         disable_compression: values.dns_config_disable_compression.get(),
         translate_wan_addrs: values.translate_wan_addrs.get(),
+        additional_node_meta: values.dns_config_enable_additional_node_meta_txt.get(),
+        behavior,
         ..default
     })
 }
 
-/// Whether a key of the group `dns_config` has changed.
-pub(crate) fn group_differs(old: &Settings, new: &Settings) -> bool {
-    let (old, new) = (&old.dns, &new.dns);
-    // All fields but these come from `dns_config`, so a new key of that group needs no line here.
-    let masked = dns::Config {
-        domain: old.domain.clone(),
-        alt_domain: old.alt_domain.clone(),
-        datacenter: old.datacenter.clone(),
-        node: old.node.clone(),
-        token: old.token.clone(),
-        recursors: old.recursors.clone(),
-        translate_wan_addrs: old.translate_wan_addrs,
-        ..new.clone()
-    };
-    *old != masked
+impl Settings {
+    /// Returns the DNS settings after a reload, which applies `recursors` and the group `dns_config` of `new`.
+    pub fn reloaded_dns(&self, new: &Self) -> dns::Config {
+        let old = &self.dns;
+        // A new key of the group needs no line here.
+        dns::Config {
+            domain: old.domain.clone(),
+            alt_domain: old.alt_domain.clone(),
+            datacenter: old.datacenter.clone(),
+            node: old.node.clone(),
+            token: old.token.clone(),
+            translate_wan_addrs: old.translate_wan_addrs,
+            behavior: old.behavior,
+            ..new.dns.clone()
+        }
+    }
 }
 
 fn soa(values: &Values<'_>) -> Result<dns::SoaTimes, Problem> {

@@ -12,6 +12,7 @@ use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, select_all};
 use http_server::{Listener, UnixSocketOptions};
 use tls::Tls;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::components::Components;
@@ -41,19 +42,19 @@ impl Listeners {
     }
 
     /// Starts the servers. They run until `components.stop` is set.
-    pub(super) fn serve(self, settings: &Settings, components: &Components) -> Servers {
+    pub(super) fn serve(
+        self,
+        dns: &watch::Sender<dns::Config>,
+        components: &Components,
+    ) -> Servers {
         let stopped = components.stop.subscribe();
         let server = Arc::clone(&components.http);
         let http_threads = HttpThreads::start(&server, &self.http, &stopped);
         let serve_dns = |listener: dns::Listener| {
-            let mut config = dns::Config { seed: rand::random(), ..settings.dns.clone() };
-            // Listeners must not forward to each other. Each one reports and drops its own address.
-            let own = listener.local_address().ok();
-            config.recursors.retain(|it| Some(*it) == own || !settings.network.dns.contains(it));
             let token = components.tokens.shared(agent::TokenKind::Dns);
             let cluster = components.node.cluster.clone();
-            Box::pin(listener.serve_with_token(
-                config,
+            Box::pin(listener.serve_reloading(
+                dns.subscribe(),
                 move || token.get(),
                 cluster,
                 until(&stopped),
@@ -67,6 +68,15 @@ impl Listeners {
         });
         Servers { http, http_threads, dns }
     }
+}
+
+/// Returns the settings of the DNS listeners, which must not forward to each other.
+pub(super) fn dns_config(settings: &Settings) -> dns::Config {
+    let mut config = dns::Config { seed: rand::random(), ..settings.dns.clone() };
+    for own in config.recursors.extract_if(.., |it| settings.network.dns.contains(it)) {
+        tracing::warn!("ignoring recursor {own}: it is the DNS address of this agent");
+    }
+    config
 }
 
 fn bind_http(network: &NetworkConfig, tls: &Tls) -> anyhow::Result<Vec<Listener>> {

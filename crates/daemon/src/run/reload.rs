@@ -38,6 +38,7 @@ pub(super) struct Reload<'a> {
     pub(super) agent: Agent,
     pub(super) api: Router,
     pub(super) watches: Watches,
+    pub(super) dns: tokio::sync::watch::Sender<dns::Config>,
 }
 
 impl Reload<'_> {
@@ -124,6 +125,10 @@ impl Reload<'_> {
                 current.clone_from(&new.local.definitions);
             }
             Live::Watches => self.current.watches.clone_from(&new.watches),
+            Live::Dns => {
+                self.current.dns = self.current.reloaded_dns(new);
+                self.dns.send_replace(super::listeners::dns_config(&self.current));
+            }
             Live::LeaveOnTerminate => {
                 self.current.process.leave_on_terminate = new.process.leave_on_terminate;
             }

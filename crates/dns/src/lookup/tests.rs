@@ -6,7 +6,7 @@ fn lookup(name: &str) -> Lookup {
 
 fn lookup_in(name: &str, domain: &str) -> Lookup {
     let name = Name::parse(name.as_bytes()).unwrap();
-    parse(&name, &Name::parse(domain.as_bytes()).unwrap())
+    parse(&name, &Name::parse(domain.as_bytes()).unwrap(), false)
 }
 
 fn node(name: &str, datacenter: &str) -> Lookup {
@@ -81,11 +81,29 @@ fn names_in_the_domain_and_reverse_names() {
         ("_web.service.consul", service("", "_web", "")),
         ("_web.tcp.service.consul", service("_web", "tcp", "")),
         ("x._web._tcp.service.consul", service("x._web", "_tcp", "")),
-        // the form without `service` only exists since 0.8
-        ("_web._tcp.consul", Lookup::NoSuchName),
+        ("_web._tcp.consul", service("", "web", "")),
+        ("_web._v1.dc2.consul", service("v1", "web", "dc2")),
+        ("_web._tcp.dc2.dc.consul", service("", "web", "dc2")),
+        ("_ldap._tcp.example.com.consul", Lookup::NoSuchName),
+        // labelled locations
+        ("web.service.dc2.dc.consul", service("", "web", "dc2")),
+        ("web.service.dc.consul", service("", "web", "dc")),
+        ("web.service.ns.dc.consul", service("", "web", "ns")),
+        ("dc2.dc.consul", empty_non_terminal("dc2")),
+        ("dc.consul", empty_non_terminal("")),
+        // the service mesh and Consul Enterprise
+        ("web.connect.consul", Lookup::NoSuchName),
+        ("web.virtual.dc1.consul", Lookup::NoSuchName),
+        ("web.ingress.consul", Lookup::NoSuchName),
+        ("web.service.other.peer.consul", Lookup::NoSuchName),
+        ("web.service.group.sg.consul", Lookup::NoSuchName),
+        ("web.service.default.ns.dc1.dc.consul", Lookup::NoSuchName),
+        ("foo.node.dc1.dc.default.ap.consul", Lookup::NoSuchName),
         // prepared queries
         ("nearest.query.consul", query("nearest", None)),
         ("A.b.query.dc1.consul", query("a.b", Some("dc1"))),
+        ("_a.b._tcp.query.consul", query("a.b", None)),
+        ("_a.query.consul", query("_a", None)),
         ("query.consul", empty_non_terminal("")),
         // addresses
         ("0a000001.addr.consul", address("10.0.0.1")),

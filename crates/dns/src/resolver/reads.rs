@@ -1,13 +1,17 @@
-//! The resolver's reads from the catalog: consistency, deadlines, and checks for empty non-terminals.
+//! The resolver's reads from the catalog: consistency, deadlines, older servers, and checks for empty non-terminals.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use model::{CatalogNodes, Error, QueryList, ServiceLookup, Text, TypedRead};
+use model::{
+    AddressLookup, AddressOwner, CatalogNodes, Error, QueryExecute, QueryList, QueryResult,
+    ReverseLookup, ServiceLookup, Text, TypedRead,
+};
 use rpc::{Consistency, ReadOptions};
 
 use super::{INSTANCES_MAX, Resolver};
-use crate::node_cache::NodeNames;
+use crate::node_cache::{Network, NodeNames};
 
 /// The age from which answers count in the metric `consul.dns.stale_queries`.
 const STALE_AFTER: Duration = Duration::from_secs(5);
@@ -50,7 +54,10 @@ impl Resolver {
             wait: Duration::ZERO,
         };
         let log_error = |error: &Error| {
-            tracing::warn!("cannot read from the catalog for a DNS request: {error}")
+            // The caller repeats the read in a form that older servers understand.
+            if !error.is_server_too_old() {
+                tracing::warn!("cannot read from the catalog for a DNS request: {error}");
+            }
         };
         if !self.allow_stale {
             let result = scope.wait(self.cluster.read(request, options)).await;
@@ -70,6 +77,43 @@ impl Resolver {
             self.stale_queries.increment(1);
         }
         Ok(result.response)
+    }
+
+    /// Executes a prepared query; without the client's address while a server is older.
+    pub(super) async fn execute(
+        &self,
+        mut request: QueryExecute,
+        scope: Scope<'_>,
+    ) -> Result<Result<QueryResult, Error>, Error> {
+        match self.read(request.clone(), scope).await {
+            Err(error) if error.is_server_too_old() => {
+                request.options.detail = request.options.detail.without_client();
+                self.read(request, scope).await
+            }
+            result => result,
+        }
+    }
+
+    /// Returns the node or service with an address; `None` if there is none or the catalog can't be read.
+    pub(super) async fn owner_of(&self, address: IpAddr) -> Option<AddressOwner> {
+        match self.read(ReverseLookup { first: address, last: address }, Scope::default()).await {
+            Err(error) if leaves_nodes_readable(&error) => {
+                let node = self.read(AddressLookup { address }, Scope::default()).await.ok()??;
+                Some(AddressOwner { node: node.name.clone(), service: Text::default() })
+            }
+            result => result.ok()?,
+        }
+    }
+
+    /// Whether a node or a service has an address in this network.
+    pub(super) async fn has_owner_in(&self, network: Network) -> bool {
+        let request = ReverseLookup { first: network.address, last: network.last() };
+        match self.read(request, Scope::default()).await {
+            Err(error) if leaves_nodes_readable(&error) => {
+                self.nodes(Scope::default()).await.is_some_and(|it| it.has_address_in(network))
+            }
+            result => result.is_ok_and(|owner| owner.is_some()),
+        }
     }
 
     /// Returns the node names and addresses of a datacenter from the cache or the catalog; `None` if they can't be read.
@@ -120,6 +164,11 @@ impl Resolver {
         let listed = scope.wait(self.cluster.datacenters()).await?;
         Ok(listed.is_some_and(|names| names.contains(name)))
     }
+}
+
+/// Whether nodes may be readable although a [`ReverseLookup`] failed. Before version 8 of the ACLs, they need no token.
+fn leaves_nodes_readable(error: &Error) -> bool {
+    error.is_server_too_old() || *error.kind() == Error::AclNotFound
 }
 
 /// Whether a name ends with a dot and `suffix`, which must be in lower case.

@@ -1,16 +1,15 @@
 //! A mock cluster with an in-memory catalog.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use model::{
-    Command, CommandResponse, Endpoint, Error, ExecuteOptions, NodeLookup, Operation,
-    OperationResponse, PreparedQuery, QueryExecute, QueryInstances, QueryResult, ReadRequest,
-    ReadResponse, RecordType, ResultDetail, Service, ServiceEndpoints, ServiceLookup, Text,
-    TextMap, parse_address,
+    AddressOwner, Command, CommandResponse, DualStack, Endpoint, Error, ExecuteOptions, Lacks,
+    NodeLookup, OlderServer, Operation, OperationResponse, PreparedQuery, QueryExecute,
+    QueryInstances, QueryResult, ReadRequest, ReadResponse, RecordType, ResultDetail, Service,
+    ServiceEndpoints, ServiceLookup, Text, TextMap, parse_address,
 };
 use rpc::{
     Backend, ByteStream, Cluster, Meta, OperateOptions, ReadOptions, RestoreOptions,
@@ -29,6 +28,8 @@ pub(crate) struct State {
     pub(crate) last_contact: Duration,
     /// Whether all reads fail.
     pub(crate) is_down: bool,
+    /// Whether a server is below level 5.
+    pub(crate) is_old: bool,
     /// Whether reads are pending when first polled.
     pub(crate) is_slow: bool,
     /// How long reads take. Only tests with `start_paused` may set it.
@@ -79,6 +80,12 @@ impl Catalog {
         self
     }
 
+    /// Changes the node that was added last.
+    pub(crate) fn edit_node(&self, edit: impl FnOnce(&mut model::Node)) -> &Self {
+        edit(Arc::make_mut(self.state().nodes.last_mut().unwrap()));
+        self
+    }
+
     /// Adds an instance to a node. Tags follow the name after commas, and the address may be empty.
     pub(crate) fn service(&self, node: &str, name: &str, address: &str, port: i64) -> &Self {
         self.service_with_status("passing", node, name, address, port)
@@ -119,7 +126,30 @@ impl State {
         {
             return Err(Error::NoPath);
         }
+        let is_new = matches!(question, ReadRequest::ReverseLookup(_))
+            || matches!(question, ReadRequest::QueryExecute(it) if it.options.detail.client().is_some());
+        if self.is_old && is_new {
+            let (name, lacks) = ("s1".to_owned(), Lacks::Release("0.4.0".to_owned()));
+            return Err(Error::ServerTooOld(Box::new(OlderServer {
+                name,
+                lacks,
+                has_reported: true,
+            })));
+        }
         Ok(match question {
+            ReadRequest::ReverseLookup(range) => {
+                let nodes = self.nodes.iter().map(|it| (&it.address, &it.name, Text::default()));
+                let services = self.instances.iter();
+                let services = services
+                    .map(|(it, _)| (&it.service.address, &it.node.name, it.service.name.clone()));
+                let owner = nodes.chain(services).find(|(address, ..)| {
+                    parse_address(address)
+                        .is_some_and(|it| (range.first..=range.last).contains(&it))
+                });
+                let owner =
+                    owner.map(|(_, node, service)| AddressOwner { node: node.clone(), service });
+                ReadResponse::ReverseLookup(owner)
+            }
             ReadRequest::NodeLookup(NodeLookup { node }) => {
                 let mut nodes = self.nodes.iter();
                 ReadResponse::NodeLookup(nodes.find(|it| it.name.to_lowercase() == *node).cloned())
@@ -159,7 +189,7 @@ impl State {
             return Err(Error::invalid("a template that can't be filled in"));
         }
         let ExecuteOptions { datacenter, source, limit, detail: portion, seed } = &question.options;
-        let ResultDetail::Endpoints { record_type: shown, translate_wan: translates_wan } =
+        let ResultDetail::Endpoints { record_type: shown, translate_wan: translates_wan, .. } =
             *portion
         else {
             panic!("names show places");
@@ -201,18 +231,15 @@ impl State {
                 continue;
             }
             answer.has_healthy = true;
-            let address = service.address_on(&placement.node, question.prefer_wan);
-            let parsed = parse_address(address);
-            let fits = match question.record_type {
-                RecordType::Srv | RecordType::Any => true,
-                RecordType::A => !matches!(parsed, Some(IpAddr::V6(_))),
-                RecordType::Aaaa => !matches!(parsed, Some(IpAddr::V4(_))),
-                RecordType::Cname => parsed.is_none(),
-                RecordType::Other => false,
-            };
+            // Like servers below level 5, it selects host names beside addresses.
+            let addresses = DualStack::of_instance(&placement.node, service, question.prefer_wan);
+            let fits = addresses.ips(question.record_type).count() > 0
+                || addresses.host_for(question.record_type).is_some();
             let look = match question.record_type {
-                RecordType::Srv => format!("{} {address} {}", placement.node.name, service.port),
-                _ => address.to_string(),
+                RecordType::Srv => {
+                    format!("{} {addresses:?} {}", placement.node.name, service.port)
+                }
+                _ => format!("{addresses:?}"),
             };
             if fits && answer.endpoints.len() < question.limit && seen.insert(look) {
                 answer.endpoints.push(placement.clone());

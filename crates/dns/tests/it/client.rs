@@ -6,7 +6,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use dns::{Config, Listener};
+use futures::future::{BoxFuture, FutureExt};
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query};
+use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
 use hickory_proto::rr::{Name, Record, RecordType};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
@@ -32,12 +34,19 @@ impl TestServer {
     }
 
     pub(crate) fn with_listener(listener: Listener, catalog: &Catalog, config: Config) -> Self {
+        Self::start(listener, |listener, stopped| {
+            listener.serve(config, catalog.cluster(), stopped)
+        })
+    }
+
+    /// Spawns the future that `serve` makes of the listener and the signal to stop.
+    pub(crate) fn start<F: Future<Output = ()> + Send + 'static>(
+        listener: Listener,
+        serve: impl FnOnce(Listener, BoxFuture<'static, ()>) -> F,
+    ) -> Self {
         let address = listener.local_address().unwrap();
         let (stop, stopped) = oneshot::channel::<()>();
-        let cluster = catalog.cluster();
-        let task = tokio::spawn(listener.serve(config, cluster, async {
-            let _ = stopped.await;
-        }));
+        let task = tokio::spawn(serve(listener, stopped.map(drop).boxed()));
         Self { address, stop, task }
     }
 
@@ -47,7 +56,7 @@ impl TestServer {
         tokio::time::timeout(DEADLINE, self.task).await.unwrap().unwrap();
     }
 
-    /// Sends the query `<name> <type>`, optionally with `tcp`, `edns=<size>` or `do`, and formats the answer.
+    /// Sends the query `<name> <type>`, optionally with `tcp`, `edns=<size>`, `subnet=<network>` or `do`, and formats the answer.
     pub(crate) async fn ask(&self, question: &str) -> String {
         let (message, is_tcp) = query(question);
         let bytes = message.to_vec().unwrap();
@@ -96,6 +105,9 @@ fn query(question: &str) -> (Message, bool) {
             message.set_edns(edns);
         } else if let Some(version) = word.strip_prefix("version=") {
             message.edns.as_mut().unwrap().set_version(version.parse().unwrap());
+        } else if let Some(subnet) = word.strip_prefix("subnet=") {
+            let option = EdnsOption::Subnet(subnet.parse().unwrap());
+            message.edns.as_mut().unwrap().options_mut().insert(option);
         } else if word == "do" {
             message.edns.as_mut().unwrap().set_dnssec_ok(true);
         } else {
@@ -156,6 +168,10 @@ pub(crate) fn show(message: &Message) -> String {
     if let Some(edns) = &message.edns {
         let dnssec = if edns.flags().dnssec_ok { " do" } else { "" };
         write!(out, " edns={}{dnssec}", edns.max_payload()).unwrap();
+        if let Some(EdnsOption::Subnet(it)) = edns.option(EdnsCode::Subnet) {
+            write!(out, " subnet={}/{}/{}", it.addr(), it.source_prefix(), it.scope_prefix())
+                .unwrap();
+        }
     }
     out.push('\n');
     for (records, mark) in [

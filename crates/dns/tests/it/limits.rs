@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use dns::Config;
 use hickory_proto::rr::RecordType;
+use model::BehaviorVersion;
 
 use crate::catalog::Catalog;
 use crate::client::{TestServer, check};
@@ -61,6 +62,28 @@ async fn udp_answers_are_limited_in_count_and_size() {
         assert_eq!(answer.authorities.len(), usize::from(expected == 0), "{case}");
         server.stop().await;
     }
+}
+
+#[tokio::test]
+async fn edns_lifts_the_answer_limit_of_a_current_consul() {
+    let behavior = BehaviorVersion::V1_22;
+    let config = Config { behavior, enable_truncate: true, ..Config::default() };
+    let server = TestServer::new(&catalog_with_instances(100), config);
+    // Header, question and OPT record take 47 bytes, an A record 16, and an SRV record with its address 76.
+    for (question, expected) in [
+        ("A", 3),
+        ("A edns=512", 3),
+        ("A edns=1232", 74),
+        ("A edns=4096", 100),
+        ("SRV edns=1232", 15),
+        ("SRV edns=65535", 53),
+    ] {
+        let (answer, _) = server.answer(&format!("web.service.consul {question}")).await;
+        let found = (answer.answers.len(), answer.metadata.truncation);
+        assert_eq!(found, (expected, expected < 100), "{question}");
+        assert_eq!(answer.additionals.len(), if question.contains("SRV") { expected } else { 0 });
+    }
+    server.stop().await;
 }
 
 #[tokio::test]

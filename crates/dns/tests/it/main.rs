@@ -12,6 +12,7 @@ mod datacenters;
 mod hostile;
 mod limits;
 mod names;
+mod records;
 mod recursors;
 mod settings;
 mod tools;

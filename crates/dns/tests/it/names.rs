@@ -57,7 +57,7 @@ async fn nodes() {
 
         ? foo.node.consul AAAA
         ? six.node.consul A
-        ? nobody.node.consul TXT
+        ? foo.node.consul TXT
         ? foo.node.consul SRV
         ? named.node.consul CNAME
         noerror qr aa rd
@@ -77,6 +77,7 @@ async fn nodes() {
         authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
 
         ? nobody.node.consul A
+        ? nobody.node.consul TXT
         ? ode.node.consul A
         nxdomain qr aa rd
         authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
@@ -109,7 +110,7 @@ async fn nodes() {
     check(&server, transcript).await;
     // A CNAME loop terminates.
     let (answer, _) = server.answer("circle.node.consul A tcp").await;
-    assert!((2..=20).contains(&answer.answers.len()), "{answer}");
+    assert_eq!(answer.answers.len(), 1, "{answer}");
     server.stop().await;
 }
 
@@ -164,7 +165,6 @@ async fn services() {
 
         ? web.service.consul SOA
         noerror qr aa rd
-        authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
         authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
 
         ? web6.service.consul AAAA
@@ -228,13 +228,11 @@ async fn srv_records() {
 
         ? onnamed.service.consul SRV
         noerror qr aa rd
-        onnamed.service.consul. 0 SRV 1 1 84 named.node.dc1.consul.
-        additional named.node.dc1.consul. 0 CNAME db.example.com.
+        onnamed.service.consul. 0 SRV 1 1 84 db.example.com.
 
         ? oninner.service.consul SRV
         noerror qr aa rd
-        oninner.service.consul. 0 SRV 1 1 85 inner.node.dc1.consul.
-        additional inner.node.dc1.consul. 0 CNAME foo.node.consul.
+        oninner.service.consul. 0 SRV 1 1 85 foo.node.consul.
         additional foo.node.consul. 0 A 10.0.0.1
     ";
     check(&server, transcript).await;
@@ -316,7 +314,6 @@ async fn address_lookups_and_other_names() {
         ? foo.bar.consul SOA
         nxdomain qr aa rd
         authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
-        authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
 
         ? 1.0.0.10.in-addr.arpa PTR
         noerror qr aa rd
@@ -330,6 +327,14 @@ async fn address_lookups_and_other_names() {
         noerror qr aa rd
         6.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.8.b.d.0.1.0.0.2.ip6.arpa. 0 PTR six.node.dc1.consul.
 
+        ? 77.0.0.10.in-addr.arpa PTR
+        noerror qr aa rd
+        77.0.0.10.in-addr.arpa. 0 PTR other.service.dc1.consul.
+
+        ? consul AXFR tcp
+        notimp qr aa rd
+
+        ? 7.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.8.b.d.0.1.0.0.2.ip6.arpa NS
         ? 10.in-addr.arpa NS
         ? 0.0.10.in-addr.arpa A
         ? 8.b.d.0.1.0.0.2.ip6.arpa A
@@ -444,6 +449,12 @@ async fn prepared_queries() {
         far.query.consul. 0 SRV 1 1 90 c6336409.addr.dc2.consul.
         additional c6336409.addr.dc2.consul. 0 A 198.51.100.9
 
+        ? _geo.web._tcp.query.consul A
+        noerror qr aa rd
+        _geo.web._tcp.query.consul. 5 A 10.0.0.1
+
+        ? _tcp.query.consul A
+        ? web._tcp.query.consul A
         ? web.query.consul A
         ? query.consul A
         noerror qr aa rd

@@ -182,6 +182,12 @@ async fn the_first_answer_is_passed_on() {
         (&[Correct][..], "Example.com A", found),
         (&[Correct], "Example.com A tcp", found),
         (&[Correct], "Example.com AAAA", "noerror qr rd ra\nExample.com. 60 AAAA 2001:db8::9\n"),
+        // The mock returns the OPT record that it gets.
+        (
+            &[Correct],
+            "Example.com A edns=512 subnet=10.1.0.0/20",
+            "noerror qr rd ra edns=512 subnet=10.1.0.0/20/0\nExample.com. 60 A 192.0.2.7\n",
+        ),
         (&[Silent, Correct], "Example.com A", found),
         (&[Silent, Correct], "Example.com A tcp", found),
         (&[Mismatched, Correct], "Example.com A", found),
@@ -191,9 +197,10 @@ async fn the_first_answer_is_passed_on() {
         (&[MismatchedThenCorrect], "Example.com A", found),
         (&[Silent, Mismatched], "Example.com A", "servfail qr rd ra\n"),
         (&[Silent, Mismatched], "Example.com A tcp", "servfail qr rd ra\n"),
-        // Errors and truncated answers are relayed, too.
-        (&[Refusing, Correct], "Example.com A", "refused qr rd ra\n"),
-        (&[RefusingHeaderOnly, Correct], "Example.com A", "refused qr rd ra\n"),
+        (&[Refusing, Correct], "Example.com A", found),
+        // The last error and truncated answers are relayed, too.
+        (&[Refusing, Silent], "Example.com A", "refused qr rd ra\n"),
+        (&[RefusingHeaderOnly], "Example.com A", "refused qr rd ra\n"),
         (&[Truncating, Correct], "Example.com A", "noerror qr tc rd ra\n"),
         (
             &[Correct],
@@ -334,8 +341,7 @@ async fn external_cname_targets_are_resolved() {
 
         ? on.service.consul SRV
         noerror qr aa rd ra
-        on.service.consul. 0 SRV 1 1 81 far.node.dc1.consul.
-        additional far.node.dc1.consul. 0 CNAME other.example.com.
+        on.service.consul. 0 SRV 1 1 81 other.example.com.
         additional other.example.com. 60 A 192.0.2.7
         additional other.example.com. 60 AAAA 2001:db8::9
     ";
@@ -366,7 +372,7 @@ async fn silent_recursor_does_not_block_other_requests() {
 
 #[tokio::test]
 async fn shuffled_recursors_share_the_requests() {
-    let both = [Recursor::new(Behavior::Correct).await, Recursor::new(Behavior::Refusing).await];
+    let both = [Recursor::new(Behavior::Correct).await, Recursor::new(Behavior::Truncating).await];
     let recursors = both.iter().map(|recursor| recursor.address).collect();
     let config = Config { recursors, shuffle_recursors: true, ..Config::default() };
     let server = TestServer::new(&Catalog::default(), config);

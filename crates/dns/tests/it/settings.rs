@@ -1,8 +1,10 @@
-//! Settings of later releases: a second domain, SOA times, TTLs by prefix and the limit on addresses.
+//! Settings of later releases: a second domain, SOA times, TTLs by prefix, limits, the behaviour version and reloads.
 
 use std::time::Duration;
 
-use dns::{Config, SoaTimes};
+use dns::{Config, Listener, SoaTimes};
+use model::{BehaviorVersion, Text};
+use tokio::sync::watch;
 
 use crate::catalog::Catalog;
 use crate::client::{TestServer, check};
@@ -45,6 +47,48 @@ async fn the_limit_on_addresses_also_holds_over_tcp() {
     for (question, count) in [("A", 1), ("A tcp", 1), ("SRV tcp", 2)] {
         let (message, _) = server.answer(&format!("web.service.consul {question}")).await;
         assert_eq!(message.answers.len(), count, "{question}");
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn the_zone_of_a_current_consul() {
+    let catalog = Catalog::default();
+    catalog.node("s", "10.0.0.1").service("s", "consul", "", 8300);
+    let (behavior, node_ttl) = (BehaviorVersion::V1_22, Duration::from_secs(5));
+    let server = TestServer::new(&catalog, Config { behavior, node_ttl, ..Config::default() });
+    let transcript = "
+        ? consul SOA
+        noerror qr aa rd
+        consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
+        authority consul. 5 NS s.node.dc1.consul.
+        additional s.node.dc1.consul. 5 A 10.0.0.1
+
+        ? s.node.dc1.extra.consul A
+        ? 0a00.addr.consul A
+        nxdomain qr aa rd
+        authority consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
+
+        ? example.com A
+        refused qr rd
+    ";
+    check(&server, transcript).await;
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn new_settings_apply_while_the_server_runs() {
+    let catalog = Catalog::default();
+    catalog.node("n", "10.0.0.1");
+    let (config, receiver) = watch::channel(Config::default());
+    let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let server = TestServer::start(listener, |listener, stopped| {
+        listener.serve_reloading(receiver, Text::default, catalog.cluster(), stopped)
+    });
+    assert!(server.ask("n.node.consul A").await.contains(" 0 A"));
+    config.send_modify(|config| config.node_ttl = Duration::from_secs(9));
+    for question in ["n.node.consul A", "n.node.consul A tcp"] {
+        assert!(server.ask(question).await.contains(" 9 A"));
     }
     server.stop().await;
 }

@@ -151,7 +151,10 @@ impl ReadRequest {
     /// Returns whether it asks for a node or for the servers, which every token may read before version 8.
     fn is_open_before_version_8(&self) -> bool {
         match self {
-            Self::NodeLookup(_) | Self::CatalogNode(_) | Self::HealthNode(_) => true,
+            Self::NodeLookup(_)
+            | Self::ReverseLookup(_)
+            | Self::CatalogNode(_)
+            | Self::HealthNode(_) => true,
             Self::CatalogService(request) => request.service == CONSUL,
             Self::HealthService(request) => request.service == CONSUL,
             Self::ServiceLookup(request) => request.service == CONSUL,
@@ -227,6 +230,7 @@ impl ReadRequest {
             | Self::CoordinateLookup(_)
             | Self::NodeLookup(_)
             | Self::AddressLookup(_)
+            | Self::ReverseLookup(_)
             | Self::ServiceLookup(_) => Ok(None),
         }
     }

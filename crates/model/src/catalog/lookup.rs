@@ -20,11 +20,29 @@ pub struct NodeLookup {
     pub node: Text,
 }
 
-/// Reads the node with this address; the first one by name if there are several.
+/// Reads the node with this address; the first one by name if there are several. For servers without [`ReverseLookup`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressLookup {
     /// The address of a node. Addresses of services are not searched.
     pub address: IpAddr,
+}
+
+/// Reads the first visible owner of an address in a range. Nodes come before services, and then names decide.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReverseLookup {
+    /// The first address of the range.
+    pub first: IpAddr,
+    /// The last address of the range.
+    pub last: IpAddr,
+}
+
+/// A node with an address, or a service with an address of its own.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddressOwner {
+    /// The name of the node.
+    pub node: Text,
+    /// The name of the service; empty if the address is the node's.
+    pub service: Text,
 }
 
 /// Reads the endpoints of healthy instances of a service, in random order.
@@ -55,16 +73,16 @@ pub enum RecordType {
     /// SRV: node, address and port, with any kind of address.
     #[serde(rename = "Ports")]
     Srv,
-    /// ANY: any kind of address.
+    /// ANY: addresses of both families, or else one host name.
     #[serde(rename = "Addresses")]
     Any,
-    /// A: IPv4 addresses, and host names, which may resolve to one.
+    /// A: IPv4 addresses, or else one host name, which may resolve to one.
     #[serde(rename = "Ipv4")]
     A,
-    /// AAAA: IPv6 addresses, and host names.
+    /// AAAA: IPv6 addresses, or else one host name.
     #[serde(rename = "Ipv6")]
     Aaaa,
-    /// CNAME: host names only.
+    /// CNAME: one host name.
     #[serde(rename = "Hosts")]
     Cname,
     /// Any other type: no endpoints, only whether there is a healthy instance.
@@ -114,14 +132,6 @@ impl Node {
     }
 }
 
-impl Service {
-    /// Returns the service's own address, or else the address of its node.
-    pub fn address_on<'a>(&'a self, node: &'a Node, prefer_wan: bool) -> &'a Text {
-        let (own, _) = self.address_and_port(prefer_wan);
-        if own.is_empty() { node.address(prefer_wan) } else { own }
-    }
-}
-
 /// Parses an IP address; `None` if the text is a host name. IPv4-mapped IPv6 addresses become IPv4 addresses.
 pub fn parse_address(text: &[u8]) -> Option<IpAddr> {
     match std::str::from_utf8(text).ok()?.parse().ok()? {
@@ -140,7 +150,6 @@ fn canonical(address: Ipv6Addr) -> IpAddr {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::TextMap;
 
     #[test]
     fn parses_addresses() {
@@ -157,19 +166,5 @@ mod tests {
             assert_eq!(parse_address(text.as_bytes()), expected, "{text}");
         }
         assert_eq!(parse_address(b"\xff\x00"), None);
-    }
-
-    #[test]
-    fn address_of_service_or_node() {
-        let mut node = Node { address: "10.0.0.1".into(), ..Node::default() };
-        let mut service = Service::default();
-        assert_eq!(*service.address_on(&node, true), "10.0.0.1");
-        node.tagged_addresses = Some(TextMap::from([("wan".into(), "".into())]));
-        assert_eq!(*service.address_on(&node, true), "10.0.0.1");
-        node.tagged_addresses = Some(TextMap::from([("wan".into(), "198.51.100.1".into())]));
-        assert_eq!(*service.address_on(&node, true), "198.51.100.1");
-        assert_eq!(*service.address_on(&node, false), "10.0.0.1");
-        service.address = "10.0.0.9".into();
-        assert_eq!(*service.address_on(&node, true), "10.0.0.9");
     }
 }

@@ -1,10 +1,8 @@
-//! Reads of the DNS server: one node, or a random selection of instances.
+//! Reads of the DNS server: one node, the owner of an address, or a random selection of instances.
 //!
 //! There are no blocking queries for these, so watching whole tables is enough.
 
-use std::net::IpAddr;
-
-use model::{AddressLookup, Node, NodeLookup, Row, ServiceLookup, Text, parse_address};
+use model::{AddressLookup, AddressOwner, NodeLookup, ReverseLookup, Row, ServiceLookup, Text};
 
 use crate::reads::catalog::has_tag;
 use crate::reads::selection::{EndpointFilter, Selection, select_endpoints};
@@ -21,17 +19,22 @@ impl Read for NodeLookup {
 
 impl Read for AddressLookup {
     fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
-        let canonical = self.address.to_string();
-        let mut nodes = cx.budget.take(view.state().catalog.nodes());
-        let node = nodes.find(|node| has_address(node, self.address, &canonical));
+        let mut nodes = cx.budget.take(view.state().catalog.nodes_at(self.address));
+        let node = nodes.find(|node| node.is_visible(cx.permissions));
         IndexedResponse::for_tables(view, cx.watch, &[Table::Nodes], node.cloned())
     }
 }
 
-/// Returns whether a node has this address. IPv4 addresses have a single notation, so most are compared as text.
-fn has_address(node: &Node, address: IpAddr, canonical: &str) -> bool {
-    node.address == *canonical
-        || (node.address.contains(&b':') && parse_address(&node.address) == Some(address))
+impl Read for ReverseLookup {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        let owners = cx.budget.take(view.state().catalog.address_owners(self.first..=self.last));
+        let mut owners = owners.map(|(node, service)| AddressOwner {
+            node: node.name.clone(),
+            service: service.map(|it| it.name.clone()).unwrap_or_default(),
+        });
+        let owner = owners.find(|owner| owner.is_visible(cx.permissions));
+        IndexedResponse::for_tables(view, cx.watch, &[Table::Nodes, Table::Services], owner)
+    }
 }
 
 impl Read for ServiceLookup {

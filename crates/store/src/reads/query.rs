@@ -9,7 +9,7 @@ use std::sync::Arc;
 use model::{
     Error, ExecuteOptions, ExplainedQuery, PreparedQuery, QueryExecute, QueryExecuteRemote,
     QueryExplain, QueryGet, QueryInstances, QueryList, QueryResult, QueryService, ResultDetail,
-    Row, THIS_AGENT, Text,
+    Row, THIS_AGENT, THIS_CLIENT, Text,
 };
 
 use crate::budget::RowBudget;
@@ -112,8 +112,13 @@ fn execute(
         catalog.healthy_instances_ignoring(&service.service.to_lowercase(), ignored, cx.budget)
     });
     let selection = healthy.as_ref().map_or(selection, |healthy| selection.among(healthy));
+    let no_node = Text::default();
     let near = match near {
         near if *near == THIS_AGENT => &options.source.node,
+        near if *near == THIS_CLIENT => {
+            let node = options.detail.client().and_then(|ip| catalog.nodes_at(ip).next());
+            node.map_or(&no_node, |node| &node.name)
+        }
         near => near,
     };
     // Coordinates of other datacenters are unknown here, and a local node with the same name is a different one.
@@ -165,7 +170,7 @@ fn take_instances<'a>(
 fn endpoint_filter(options: &ExecuteOptions) -> Option<EndpointFilter> {
     match options.detail {
         ResultDetail::Full => None,
-        ResultDetail::Endpoints { record_type, translate_wan } => {
+        ResultDetail::Endpoints { record_type, translate_wan, client: _ } => {
             Some(EndpointFilter { record_type, prefer_wan: translate_wan && !options.is_local() })
         }
     }

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::iter;
 use std::sync::Arc;
 
-use model::{Endpoint, Node, RecordType, Service, ServiceEndpoints, Text};
+use model::{DualStack, Endpoint, RecordType, ServiceEndpoints, Text};
 
 use crate::budget::RowBudget;
 use crate::reads::shuffle::Shuffle;
-use crate::tables::catalog::{AddressKind, Catalog, HealthyInstance, HealthyInstances};
+use crate::tables::catalog::{AddressGroup, Catalog, HealthyInstance, HealthyInstances};
 
 /// The number of instances that are drawn before a selection continues by address. They fill a UDP response unless
 /// nearly all instances share an address or have the wrong address family.
@@ -52,7 +52,8 @@ impl<'a> Selection<'a> {
         self.matching(Shuffle::new(self.healthy.map_or(0, HealthyInstances::len), self.seed))
     }
 
-    /// Returns instances in random order, at least one for each distinct DNS record, and at least one if any matches.
+    /// Returns instances in random order, at least one for each distinct DNS record but CNAME, at least one with a host
+    /// name, and at least one if any matches.
     pub(super) fn for_records(
         self,
         filter: EndpointFilter,
@@ -64,12 +65,17 @@ impl<'a> Selection<'a> {
         let direct = self.shuffled().take(grouped.map_or(usize::MAX, |_| DIRECT_DRAWS));
         let by_address = iter::once_with(move || {
             let groups = grouped?.by_address(filter.prefer_wan, self.budget)?;
-            let groups = groups.for_record_type(filter.record_type);
-            let order = Shuffle::new(groups.len(), self.seed)
-                .take_while(move |_| !self.budget.is_exceeded());
-            Some(order.filter_map(move |group| self.matching(groups[group].positions()).next()))
+            let with_host = self.one_of_each(groups.of_hosts()).take(1);
+            Some(self.one_of_each(groups.of_ips(filter.record_type)).chain(with_host))
         });
         direct.chain(by_address.flatten().flatten())
+    }
+
+    /// Returns a matching instance of each group that has one, in random order.
+    fn one_of_each(self, groups: &'a [AddressGroup]) -> impl Iterator<Item = &'a HealthyInstance> {
+        let order =
+            Shuffle::new(groups.len(), self.seed).take_while(move |_| !self.budget.is_exceeded());
+        order.filter_map(move |group| self.matching(groups[group].positions()).next())
     }
 
     fn matching(
@@ -82,25 +88,45 @@ impl<'a> Selection<'a> {
 }
 
 /// Selects up to `limit` distinct endpoints that are suitable for the DNS record type.
+///
+/// A name with a CNAME record has no other records (RFC 2181, section 10.1). So except for SRV, the result has either
+/// endpoints with IP addresses, or the first one with a host name.
 pub(super) fn select_endpoints<'a>(
     catalog: &'a Catalog,
     candidates: impl Iterator<Item = &'a HealthyInstance>,
-    filter: EndpointFilter,
+    EndpointFilter { record_type, prefer_wan }: EndpointFilter,
     limit: usize,
 ) -> ServiceEndpoints {
-    let mut seen = BTreeSet::new();
+    let endpoint = |it: &HealthyInstance| {
+        let (node, service) = (catalog.node_of(it), &it.instance.service);
+        Endpoint::new(Arc::clone(node), Arc::clone(service), it.is_passing)
+    };
+    let (mut seen_ports, mut seen_ips, mut with_host) = (BTreeSet::new(), BTreeSet::new(), None);
     let mut response = ServiceEndpoints::default();
     for candidate in candidates {
         response.has_healthy = true;
-        if filter.record_type == RecordType::Other || response.endpoints.len() >= limit {
+        if record_type == RecordType::Other || response.endpoints.len() >= limit {
             break;
         }
-        let (node, service) = (catalog.node_of(candidate), &candidate.instance.service);
-        if filter.dedup_key(node, service).is_some_and(|key| seen.insert(key)) {
-            let endpoint =
-                Endpoint::new(Arc::clone(node), Arc::clone(service), candidate.is_passing);
-            response.endpoints.push(endpoint);
+        let (node, service) = (&candidate.instance.node, &candidate.instance.service);
+        let mut is_new = false;
+        if record_type == RecordType::Srv {
+            let (_, port) = service.address_and_port(prefer_wan);
+            is_new =
+                seen_ports.insert((&node.name, DualStack::of_service(service, prefer_wan), port));
+        } else {
+            let addresses = DualStack::of_instance(node, service, prefer_wan);
+            with_host = with_host.or(addresses.host.map(|_| candidate));
+            for ip in addresses.ips(record_type) {
+                is_new |= seen_ips.insert(ip);
+            }
         }
+        if is_new {
+            response.endpoints.push(endpoint(candidate));
+        }
+    }
+    if response.endpoints.is_empty() {
+        response.endpoints.extend(with_host.map(endpoint));
     }
     response
 }
@@ -110,21 +136,4 @@ pub(super) fn select_endpoints<'a>(
 pub(super) struct EndpointFilter {
     pub(super) record_type: RecordType,
     pub(super) prefer_wan: bool,
-}
-
-impl EndpointFilter {
-    /// Returns the values that distinguish an endpoint's DNS records from others; `None` if the endpoint isn't suitable.
-    fn dedup_key<'a>(
-        self,
-        node: &'a Node,
-        service: &'a Service,
-    ) -> Option<(&'a [u8], &'a [u8], i64)> {
-        if self.record_type == RecordType::Srv {
-            let (address, port) = service.address_and_port(self.prefer_wan);
-            return Some((&node.name, address, port));
-        }
-        let address = service.address_on(node, self.prefer_wan);
-        let kinds = AddressKind::answering(self.record_type)?;
-        kinds.contains(&AddressKind::of(address)).then_some((address, &[], 0))
-    }
 }

@@ -8,6 +8,7 @@ use model::{Check, Index, Node, Service, Text};
 
 use crate::digest::{hash_check, hash_node};
 
+mod addresses;
 mod apply;
 mod derived;
 mod failing;
@@ -19,7 +20,8 @@ mod rows;
 mod sums;
 mod txn;
 
-pub(crate) use healthy::{AddressKind, HealthyInstance, HealthyInstances};
+use addresses::AddressIndex;
+pub(crate) use healthy::{AddressGroup, HealthyInstance, HealthyInstances};
 use instances::InstanceRow;
 use names::ServiceNames;
 pub(crate) use rows::CatalogRows;
@@ -44,6 +46,7 @@ pub(crate) struct Catalog {
     /// The healthy instances by lower-case service name.
     healthy: OrdMap<Text, HealthyInstances>,
     service_names: ServiceNames,
+    addresses: AddressIndex,
     /// The checks by exact status.
     by_status: OrdSet<IndexKey>,
     /// The checks of services by lower-case service name.
@@ -64,6 +67,9 @@ impl Catalog {
         let key = node.name.to_lowercase();
         let is_equal = self.has_equal_node(&node);
         self.sums.nodes.add(hash_node(&node));
+        if !is_equal {
+            self.addresses.replace_node(&key, [self.nodes.get(&key).map(Arc::as_ref), Some(&node)]);
+        }
         let before = self.nodes.insert(key.clone(), Arc::new(node));
         self.sums.nodes.subtract(before.as_deref().map(hash_node));
         if !(is_equal && self.has_many_services(&key)) {
@@ -79,6 +85,7 @@ impl Catalog {
         self.sums.services.add(hash_service(node_lower, &service));
         self.sums.services.subtract(before.as_ref().map(|it| hash_service(node_lower, it)));
         self.service_names.replace(before.as_deref(), &service);
+        self.addresses.replace_service(node_lower, &key.1, [before.as_deref(), Some(&service)]);
         match before.map(|before| before.name.to_lowercase()) {
             Some(name) if name == service.name.to_lowercase() => {}
             Some(name) => self.remove_instance(&(name, key.0.clone(), key.1.clone())),
@@ -103,7 +110,10 @@ impl Catalog {
 
     /// Removes a node. Its services and checks must have been removed before.
     pub(crate) fn remove_node(&mut self, node_lower: &Text) -> Option<Arc<Node>> {
-        self.nodes.remove(node_lower).inspect(|node| self.sums.nodes.subtract(hash_node(node)))
+        let node = self.nodes.remove(node_lower)?;
+        self.sums.nodes.subtract(hash_node(&node));
+        self.addresses.replace_node(node_lower, [Some(&node), None]);
+        Some(node)
     }
 
     /// Removes a service. Its checks must have been removed before.
@@ -115,6 +125,7 @@ impl Catalog {
         let service = self.services.remove(&(node_lower.clone(), id_lower.clone()))?;
         self.sums.services.subtract(hash_service(node_lower, &service));
         self.service_names.remove(&service);
+        self.addresses.replace_service(node_lower, id_lower, [Some(&service), None]);
         self.remove_instance(&(service.name.to_lowercase(), node_lower.clone(), id_lower.clone()));
         Some(service)
     }

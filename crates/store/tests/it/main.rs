@@ -10,6 +10,7 @@ mod checkpoint;
 mod decode;
 mod import;
 mod kv_replication;
+mod lookup;
 mod model;
 mod naive;
 mod parts;

@@ -306,7 +306,7 @@ fn run_read(view: &View, request: &ReadRequest) -> ReadResult {
         KvGet KvList KvKeys TxnRead CatalogNodes CatalogServices CatalogService CatalogNode
         HealthNode HealthChecks HealthState HealthService SessionInfo SessionList SessionNode
         AclInfo AclList QueryGet QueryList QueryExecute QueryExecuteRemote QueryExplain CoordinateNodes CoordinateLookup
-        NodeLookup AddressLookup ServiceLookup CatalogTxnRead KvChanges ServiceSummaries NodeSummaries FailingChecks KeySummaries
+        NodeLookup AddressLookup ReverseLookup ServiceLookup CatalogTxnRead KvChanges ServiceSummaries NodeSummaries FailingChecks KeySummaries
         TokenGet TokenSelf TokenList PolicyGet PolicyList RoleGet RoleList AclObjects
     );
     let shown = if let ReadResponse::CatalogService(instances) = &response {

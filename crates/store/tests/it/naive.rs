@@ -725,7 +725,9 @@ impl Naive {
             | ReadRequest::NodeLookup(_)
             | ReadRequest::AddressLookup(_) => max(&["nodes"]),
             ReadRequest::CatalogServices(_) => max(&["services"]),
-            ReadRequest::CatalogService(_) => max(&["nodes", "services"]),
+            ReadRequest::CatalogService(_) | ReadRequest::ReverseLookup(_) => {
+                max(&["nodes", "services"])
+            }
             ReadRequest::CatalogNode(it) => {
                 let node = it.node.to_lowercase();
                 if self.nodes.contains_key(&node) {

@@ -8,7 +8,7 @@ use store::{Read, ReadContext, RowBudget, Store, Subscription, WatchSet};
 
 const BUDGET: usize = 50;
 
-fn apply(store: &mut Store, command: Command) {
+pub(crate) fn apply(store: &mut Store, command: Command) {
     let log_index = store.freeze().log_index() + 1;
     store.apply(log_index, 1, LogEntry { at_ms: 0, command }).result.unwrap();
     store.publish();
@@ -37,11 +37,11 @@ fn op(verb: KvVerb, key: &str) -> KvOp {
     KvOp { verb, key: key.into(), value: Text::default(), flags: 0 }
 }
 
-fn read<Q: Read>(store: &Store, request: &Q) -> Q::Response {
+pub(crate) fn read<Q: Read>(store: &Store, request: &Q) -> Q::Response {
     request.read(&store.freeze(), &mut WatchSet::disabled()).response
 }
 
-fn is_long(store: &Store, request: &impl Read) -> bool {
+pub(crate) fn is_long(store: &Store, request: &impl Read) -> bool {
     let (permissions, budget) = (&Permissions::unlimited(), &RowBudget::new(BUDGET));
     request.execute(
         &store.freeze(),
@@ -88,8 +88,8 @@ fn reads_of_many_rows_exceed_the_budget() {
     assert!(is_long(&store, &HealthState { state: "any".into() }));
     assert!(is_long(&store, &HealthState { state: PASSING.into() }));
     assert!(is_long(&store, &health("db")));
-    assert!(is_long(&store, &AddressLookup { address: [10, 9, 9, 9].into() }));
 
+    assert!(!is_long(&store, &AddressLookup { address: [10, 9, 9, 9].into() }));
     assert!(!is_long(&store, &KvList { prefix: "tree/19".into() }));
     assert!(!is_long(&store, &HealthState { state: CRITICAL.into() }));
     assert!(!is_long(&store, &CatalogServices));

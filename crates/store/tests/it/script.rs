@@ -759,7 +759,7 @@ impl Runner {
     }
 }
 
-/// `[limit=<n>] [near=<node>] [from=<node>] [dc=<datacenter>] [show=<what>] [translating]`
+/// `[limit=<n>] [near=<node>] [from=<node>] [dc=<datacenter>] [show=<what>] [client=<address>] [translating]`
 fn execution(named: &Arguments<'_>, words: &[String]) -> ExecuteOptions {
     let text = |name, default| Text::from(named.get(name).unwrap_or(default));
     let shown = named.get("show").map(|shown| match shown {
@@ -780,6 +780,7 @@ fn execution(named: &Arguments<'_>, words: &[String]) -> ExecuteOptions {
         detail: shown.map_or(ResultDetail::Full, |shown| ResultDetail::Endpoints {
             record_type: shown,
             translate_wan: words.iter().any(|word| word == "translating"),
+            client: named.get("client").map(|address| address.parse().unwrap()),
         }),
         seed: named.get("seed").unwrap_or("1").parse().unwrap(),
     }

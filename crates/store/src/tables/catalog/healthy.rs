@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::ops::RangeInclusive;
 use std::sync::{Arc, OnceLock};
 
 use imbl::Vector;
-use model::{Instance, RecordType, Text, parse_address};
+use model::{DualStack, Instance, RecordType, Text};
 
 use crate::budget::RowBudget;
 
@@ -89,72 +88,59 @@ impl HealthyInstances {
     }
 }
 
-/// The kind of an instance's address. In this order, the kinds that answer a DNS record type are adjacent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum AddressKind {
-    Ipv4,
-    HostName,
-    Ipv6,
-}
-
-impl AddressKind {
-    pub(crate) fn of(address: &Text) -> Self {
-        match parse_address(address) {
-            Some(IpAddr::V4(_)) => Self::Ipv4,
-            Some(IpAddr::V6(_)) => Self::Ipv6,
-            None => Self::HostName,
-        }
-    }
-
-    /// Returns the kinds that answer a query of this type. A host name answers through a CNAME record.
-    pub(crate) fn answering(record_type: RecordType) -> Option<RangeInclusive<Self>> {
-        match record_type {
-            RecordType::A => Some(Self::Ipv4..=Self::HostName),
-            RecordType::Aaaa => Some(Self::HostName..=Self::Ipv6),
-            RecordType::Cname => Some(Self::HostName..=Self::HostName),
-            RecordType::Any | RecordType::Srv => Some(Self::Ipv4..=Self::Ipv6),
-            RecordType::Other => None,
-        }
-    }
-}
-
-/// One group for each distinct address, sorted by kind.
+/// One group for each distinct address. An instance is in one for each family, and in one for its host name.
 #[derive(Debug)]
-pub(crate) struct AddressGroups(Vec<AddressGroup>);
+pub(crate) struct AddressGroups {
+    /// Those of IPv4 addresses come first.
+    ips: Vec<AddressGroup>,
+    ipv4_count: usize,
+    hosts: Vec<AddressGroup>,
+}
 
 /// The instances that share an address.
 #[derive(Debug)]
-pub(crate) struct AddressGroup {
-    kind: AddressKind,
-    positions: Vec<usize>,
-}
+pub(crate) struct AddressGroup(Vec<usize>);
 
 impl AddressGroup {
     /// Returns the positions of the instances in [`HealthyInstances`].
     pub(crate) fn positions(&self) -> impl Iterator<Item = usize> {
-        self.positions.iter().copied()
+        self.0.iter().copied()
     }
 }
 
 impl AddressGroups {
     fn new(instances: &Vector<HealthyInstance>, prefer_wan: bool) -> Self {
-        let mut by_address: BTreeMap<&Text, Vec<usize>> = BTreeMap::new();
+        let mut ips: BTreeMap<IpAddr, Vec<usize>> = BTreeMap::new();
+        let mut hosts: BTreeMap<&Text, Vec<usize>> = BTreeMap::new();
         for (position, healthy) in instances.iter().enumerate() {
             let Instance { node, service, .. } = &*healthy.instance;
-            by_address.entry(service.address_on(node, prefer_wan)).or_default().push(position);
+            let addresses = DualStack::of_instance(node, service, prefer_wan);
+            for ip in addresses.ips(RecordType::Any) {
+                ips.entry(ip).or_default().push(position);
+            }
+            if let Some(host) = addresses.host {
+                hosts.entry(host).or_default().push(position);
+            }
         }
-        let group =
-            |(address, positions)| AddressGroup { kind: AddressKind::of(address), positions };
-        let mut groups: Vec<_> = by_address.into_iter().map(group).collect();
-        groups.sort_by_key(|group| group.kind);
-        Self(groups)
+        Self {
+            ipv4_count: ips.keys().take_while(|ip| ip.is_ipv4()).count(),
+            ips: ips.into_values().map(AddressGroup).collect(),
+            hosts: hosts.into_values().map(AddressGroup).collect(),
+        }
     }
 
-    /// Returns the groups whose address answers a query of this type.
-    pub(crate) fn for_record_type(&self, record_type: RecordType) -> &[AddressGroup] {
-        let Some(kinds) = AddressKind::answering(record_type) else { return &[] };
-        let start = self.0.partition_point(|group| group.kind < *kinds.start());
-        let end = self.0.partition_point(|group| group.kind <= *kinds.end());
-        &self.0[start..end]
+    /// Returns the groups whose IP address answers a query of this type.
+    pub(crate) fn of_ips(&self, record_type: RecordType) -> &[AddressGroup] {
+        match record_type {
+            RecordType::A => &self.ips[..self.ipv4_count],
+            RecordType::Aaaa => &self.ips[self.ipv4_count..],
+            RecordType::Any | RecordType::Srv => &self.ips,
+            RecordType::Cname | RecordType::Other => &[],
+        }
+    }
+
+    /// Returns the groups of host names.
+    pub(crate) fn of_hosts(&self) -> &[AddressGroup] {
+        &self.hosts
     }
 }

@@ -71,6 +71,7 @@ impl CatalogRows {
                 continue;
             };
             catalog.service_names.replace(None, service);
+            catalog.addresses.replace_service(node_lower, id, [None, Some(service)]);
             let of_node = of_nodes.get(node_lower).into_iter().flatten();
             let of_service = of_services.get(key).into_iter().flatten();
             let mut checks: Vec<&(&Text, &Arc<Check>)> = of_node.chain(of_service).collect();
@@ -81,6 +82,9 @@ impl CatalogRows {
                 service_counts.get(node_lower).is_some_and(|count| *count > EAGER_SERVICES_MAX);
             let index_key = (service.name.to_lowercase(), node_lower.clone(), id.clone());
             catalog.insert_instance(index_key, row);
+        }
+        for (lower, node) in &self.nodes {
+            catalog.addresses.replace_node(lower, [None, Some(node)]);
         }
         catalog.nodes = self.nodes.into_iter().collect();
         catalog.services = self.services.into_iter().collect();
