@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
-use model::{Access, Check, Resource, Service, Text, TextMap};
+use model::{Access, BehaviorVersion, Check, Resource, Service, Text, TextMap};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::SharedToken;
@@ -54,6 +54,8 @@ pub struct LocalConfig {
     pub node_id: Text,
     /// The node's metadata. Only this field can change on a reload.
     pub node_meta: TextMap,
+    /// The version that the servers follow for this agent's writes.
+    pub behavior: BehaviorVersion,
     /// The ACL token for services and checks that were registered without one.
     pub token: SharedToken,
     /// Replaces `token` for those from configuration files, unless it is empty.

@@ -111,7 +111,7 @@ impl Resolver {
             source: QuerySource {
                 datacenter: config.datacenter.clone(),
                 node: config.node.clone(),
-                near: Text::default(),
+                ..QuerySource::default()
             },
             only_passing: config.only_passing,
             allow_stale: config.allow_stale,

@@ -5,8 +5,10 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 /// The value of the setting `behavior_version`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum BehaviorVersion {
     /// Consul 0.7, and this program before release 0.4.0.
     #[default]
@@ -72,6 +74,8 @@ macro_rules! changes {
 changes! {
     /// Reading a key without permission is an error, and doesn't look like a missing key.
     DeniedKeyRead => "a denied read of a key",
+    /// `?raw` is plain text, and an invalid or conflicting `?max_stale` is refused.
+    ReadParameters => "parameters of reads",
     /// A route accepts only its documented methods.
     WrongMethod => "a wrong method",
     /// The agent's endpoints respond 404 to the id of a service or check that it doesn't have.

@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 use crate::{
     AclOp, AclReplicate, AclToken, AclWritten, AutopilotSet, CONSUL, CatalogTxnOutcome,
-    Deregistration, Error, Index, KvOp, KvReplicationOp, Lane, NodeCoordinate, QuerySet,
+    Deregistration, Error, Index, KvOp, KvReplicationOp, KvVerb, Lane, NodeCoordinate, QuerySet,
     Registration, RestoreBegin, RestoreChunk, RestoreCommit, Session, Text, TokenCheck, TokenId,
     TxnOp, TxnOutcome,
 };
@@ -66,12 +66,43 @@ pub enum Command {
     AutopilotSet(Box<AutopilotSet>),
     /// Sets the budgets of these lanes in writes per second; 0 for none. Returns [`CommandResponse::Nothing`].
     LimitsSet(Vec<(Lane, u64)>),
+    /// Executes a command, and leaves each key, node, service and check that it would write unchanged as it is, with its
+    /// modify index. Returns what that command returns.
+    ///
+    /// Only the leader creates it, for a sender with [`crate::BehaviorChange::UnchangedWrites`].
+    KeepUnchanged(Box<Self>),
 }
 
 impl Command {
+    /// Returns whether [`Self::KeepUnchanged`] can alter its effect.
+    pub fn may_repeat_rows(&self) -> bool {
+        let repeats_key =
+            |op: &KvOp| matches!(op.verb, KvVerb::Set | KvVerb::Cas(_) | KvVerb::Lock(_));
+        match self {
+            Self::Kv(op) => repeats_key(op),
+            Self::Txn(ops) => ops.iter().any(repeats_key),
+            Self::CatalogTxn(ops) => ops.iter().any(|op| match op {
+                TxnOp::Kv(op) => repeats_key(op),
+                TxnOp::Catalog(verb, _) => verb.is_set(),
+            }),
+            // A registration keeps an unchanged node by itself.
+            Self::Register(it) => it.service.is_some() || !it.checks.is_empty(),
+            _ => false,
+        }
+    }
+
+    /// Returns the command inside of [`Self::KeepUnchanged`], and any other as it is.
+    pub fn inner_mut(&mut self) -> &mut Self {
+        match self {
+            Self::KeepUnchanged(command) => command,
+            command => command,
+        }
+    }
+
     /// Returns how the sender's token is checked before the command is proposed.
     pub fn token_check(&self) -> TokenCheck {
         match self {
+            Self::KeepUnchanged(command) => command.token_check(),
             Self::Acl(op) if op.is_bootstrap() => TokenCheck::Skip,
             Self::Acl(_)
             | Self::AclSet(_)

@@ -120,7 +120,8 @@ pub use restore::{
     RestoreCommit,
 };
 pub use session::{
-    Behavior, LOCK_DELAY_MAX, Session, SessionInfo, SessionList, SessionNode, SessionStatus,
+    Behavior, CheckLists, LOCK_DELAY_MAX, Session, SessionInfo, SessionList, SessionNode,
+    SessionStatus,
 };
 pub use text::{Text, to_lowercase};
 pub use uuid::Uuid;

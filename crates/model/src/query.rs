@@ -16,7 +16,7 @@ use crate::{
 /// Stands for the node of the agent that received the request, where a node's name is expected.
 pub const THIS_AGENT: &str = "_agent";
 
-/// The value of `near` that stands for the node with the address of the DNS client.
+/// Stands for the node that has the address of the client, where a node's name is expected.
 pub const THIS_CLIENT: &str = "_ip";
 
 /// Replaces a query's token if the caller may not read it.
@@ -161,6 +161,9 @@ pub struct QuerySource {
     /// The node from which to sort by distance, which overrides the query's own setting unless empty; [`THIS_AGENT`] for
     /// the agent's node.
     pub near: Text,
+    /// The IP address of the client, for [`THIS_CLIENT`]; empty if it is unknown.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub address: Text,
 }
 
 /// The level of detail of the instances that a query returns.

@@ -1,5 +1,6 @@
 //! Sessions, which hold the locks on keys.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,6 +66,18 @@ pub struct Session {
     /// Those of its checks that belong to a service, if any. Only responses have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_checks: Option<Arc<Vec<Text>>>,
+    /// The lists in which its creator named the checks, if it was created with [`crate::BehaviorChange::SessionShape`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lists: Option<CheckLists>,
+}
+
+/// The lengths of the lists that [`Session::checks`] joins: `Checks`, then `NodeChecks`. The rest is `ServiceChecks`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckLists {
+    /// The length of `Checks`.
+    pub checks: usize,
+    /// The length of `NodeChecks`.
+    pub node_checks: usize,
 }
 
 /// A session and the time until it expires.
@@ -78,6 +91,22 @@ pub struct SessionStatus {
 }
 
 impl Session {
+    /// Returns `Checks`, `NodeChecks` and `ServiceChecks` as its creator gave them, if that is known.
+    pub fn given_lists(&self) -> Option<[&[Text]; 3]> {
+        let lists = self.lists?;
+        let (checks, rest) = self.checks.split_at_checked(lists.checks)?;
+        let (of_node, of_services) = rest.split_at_checked(lists.node_checks)?;
+        Some([checks, of_node, of_services])
+    }
+
+    /// Forgets in which lists the checks were given, and keeps one of each.
+    pub fn merge_lists(&mut self) {
+        if self.lists.take().is_some() {
+            let mut seen = BTreeSet::new();
+            self.checks.retain(|id| seen.insert(id.clone()));
+        }
+    }
+
     /// Returns the minimum time until it expires after a renewal; `None` if it never expires.
     ///
     /// A restored session may have any text as its TTL. An invalid one counts as none.

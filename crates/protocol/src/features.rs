@@ -104,6 +104,9 @@ impl Leveled for Check {
             details,
         } = self;
         details.as_ref().filter(|_| !format1::hides_type(self))?;
+        if self.session_name().is_some() {
+            return FeatureLevel::Five.has("session checks");
+        }
         let is_defined = !self.definition().is_empty();
         FeatureLevel::Three.has(if is_defined { "check definitions" } else { "custom check types" })
     }
@@ -178,6 +181,8 @@ impl Leveled for Command {
 
     fn level(&self) -> FeatureLevel {
         match self {
+            Self::KeepUnchanged(command) => command.level().max(FeatureLevel::Five),
+            Self::SessionCreate(session) if session.lists.is_some() => FeatureLevel::Five,
             Self::Register(_)
             | Self::Txn(_)
             | Self::QuerySet(_)
@@ -329,7 +334,7 @@ impl Leveled for Request {
     fn level(&self) -> FeatureLevel {
         match self {
             Self::Read(request, _) => request.level(),
-            Self::Write(command, _) => command.level(),
+            Self::Write(command, _) => Self::level_of_write(command),
             Self::Operate(operation, _) => operation.level(),
             Self::Ping => FeatureLevel::One,
         }
@@ -337,6 +342,14 @@ impl Leveled for Request {
 }
 
 impl Request {
+    /// Returns the level that servers need to receive a command, without the parts that older ones may lose.
+    pub fn level_of_write(command: &Command) -> FeatureLevel {
+        match command {
+            Command::SessionCreate(_) => FeatureLevel::One,
+            command => command.level(),
+        }
+    }
+
     /// Whether only the servers that receive it need its level, and not all of the datacenter.
     pub fn tolerates_older_servers(&self) -> bool {
         use Operation::{CompareStates, ReportDigests, RequestDigests};

@@ -17,6 +17,7 @@ pub(crate) mod call;
 mod check_types;
 pub(crate) mod errors;
 pub(crate) mod registration;
+mod requests;
 mod responses;
 pub(crate) mod restore;
 

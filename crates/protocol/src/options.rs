@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use model::{Index, RestoreChanges, RestorePart, Text};
+use model::{BehaviorVersion, Index, RestoreChanges, RestorePart, Text};
 use serde::{Deserialize, Serialize};
 
 /// The consistency mode of a read.
@@ -31,6 +31,9 @@ pub struct ReadOptions {
     pub index: Index,
     /// The longest wait of a blocking query. The caller adds the jitter. Unused if `index` is 0.
     pub wait: Duration,
+    /// The version of the agent that received the request. Servers below level 5 don't get it.
+    #[serde(default, skip_serializing_if = "model::is_default")]
+    pub behavior: BehaviorVersion,
 }
 
 /// Options of a write.
@@ -40,6 +43,9 @@ pub struct WriteOptions {
     pub token: Text,
     /// The target datacenter; empty for the local one.
     pub datacenter: Text,
+    /// The version of the agent that received the request. Servers below level 5 don't get it.
+    #[serde(default, skip_serializing_if = "model::is_default")]
+    pub behavior: BehaviorVersion,
 }
 
 /// Options of saving a snapshot.
@@ -132,8 +138,8 @@ macro_rules! shown_without_token {
 }
 
 shown_without_token! {
-    ReadOptions { datacenter, consistency, index, wait }
-    WriteOptions { datacenter }
+    ReadOptions { datacenter, consistency, index, wait, behavior }
+    WriteOptions { datacenter, behavior }
     SaveOptions { datacenter, stale }
     RestoreOptions { datacenter, skip_unknown, part, dry_run }
     OperateOptions { datacenter, stale }

@@ -15,6 +15,7 @@ use crate::{
     WithMeta, WriteOptions, log,
 };
 
+mod behavior;
 mod catalog;
 mod comparison;
 mod envelope;
@@ -163,6 +164,7 @@ fn session() -> Session {
         create_index: 17,
         modify_index: 18,
         service_checks: None,
+        lists: None,
     }
 }
 
@@ -319,6 +321,7 @@ pub(crate) fn commands() -> Vec<Command> {
             target: DeregisterTarget::Service("api-1".into()),
         }),
         Command::Kv(op(KvVerb::Cas(7))),
+        Command::KeepUnchanged(Box::new(Command::Kv(op(KvVerb::Set)))),
         Command::Txn(vec![op(KvVerb::Set), op(KvVerb::Get)]),
         Command::CatalogTxn(catalog::ops()),
         Command::SessionCreate(Box::new(session())),
@@ -347,7 +350,12 @@ pub(crate) fn commands() -> Vec<Command> {
 fn execution(portion: ResultDetail) -> ExecuteOptions {
     ExecuteOptions {
         datacenter: "dc1".into(),
-        source: QuerySource { datacenter: "dc2".into(), node: "web1".into(), near: "web2".into() },
+        source: QuerySource {
+            datacenter: "dc2".into(),
+            node: "web1".into(),
+            near: "web2".into(),
+            ..QuerySource::default()
+        },
         limit: 3,
         detail: portion,
         seed: 29,
@@ -679,8 +687,10 @@ fn envelopes() -> Messages {
         consistency: Consistency::Stale,
         index: 40,
         wait: Duration::from_millis(41_042),
+        ..ReadOptions::default()
     };
-    let write = WriteOptions { token: "token".into(), datacenter: "dc1".into() };
+    let write =
+        WriteOptions { token: "token".into(), datacenter: "dc1".into(), ..WriteOptions::default() };
     let operate = OperateOptions { token: "token".into(), datacenter: "dc1".into(), stale: true };
     let meta = Meta {
         index: 43,
@@ -885,7 +895,7 @@ fn messages_match_their_recordings() {
             Register, Deregister, Kv, Txn, SessionCreate, SessionDestroy, AclSet, AclDelete,
             QuerySet, QueryDelete, Coordinates, SessionExpire, LockDelaysBegin, TombstoneReap,
             RestoreBegin, RestoreChunk, RestoreCommit, KvReplication, CatalogTxn,
-            AclReplicate, Acl, AutopilotSet, LimitsSet,
+            AclReplicate, Acl, AutopilotSet, LimitsSet, KeepUnchanged,
         } of commands())),
         encoded(each_variant!(ReadRequest {
             KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
@@ -922,6 +932,7 @@ fn messages_match_their_recordings() {
             AclVersion, AclReplication, StateComparison, Verdict,
         } of operated())),
         parts().concat(),
+        behavior::fields(),
         catalog::fields(),
         kv_replication(),
         acl::parts(),

@@ -15,6 +15,7 @@ use protocol::{
 
 use crate::ByteStream;
 
+mod first_write;
 mod max_stale;
 
 /// A snapshot that is being sent.
@@ -76,7 +77,7 @@ impl Cluster {
         Self(Arc::new(backend))
     }
 
-    /// Reads state.
+    /// Reads state. The index of the result is at least 1, so that a blocking query with it waits.
     ///
     /// # Errors
     /// The servers' errors; see [`Error`].
@@ -85,7 +86,9 @@ impl Cluster {
         request: Q,
         options: ReadOptions,
     ) -> Result<WithMeta<Q::Response>, Error> {
-        let WithMeta { response, meta } = self.0.read(request.into(), options).await?;
+        let WithMeta { response, mut meta } =
+            first_write::read(&self.0, request.into(), options).await?;
+        meta.index = meta.index.max(first_write::NEVER_WRITTEN);
         match Q::from_response(response) {
             Some(response) => Ok(WithMeta { response, meta }),
             None => Err(Error::Internal("a server sent a response of the wrong type".to_owned())),

@@ -12,6 +12,7 @@ mod access;
 mod acl;
 mod addresses;
 mod background;
+mod behavior;
 mod bootstrap;
 mod clock;
 mod comparison;

@@ -123,6 +123,7 @@ pub(crate) fn record(timing: &Histogram, started: Instant) {
 /// original has one.
 pub(crate) fn write_timer(command: &Command) -> Option<&'static Histogram> {
     Some(match command {
+        Command::KeepUnchanged(command) => return write_timer(command),
         Command::Kv(_) => &KVS,
         Command::Txn(_) | Command::CatalogTxn(_) => &TXN,
         Command::SessionCreate(_) | Command::SessionDestroy(_) => &SESSION,
@@ -149,6 +150,7 @@ pub(crate) fn apply_timer(command: &Command) -> &'static Histogram {
     match command {
         Command::Register(_) => &FSM_REGISTER,
         Command::Deregister(_) => &FSM_DEREGISTER,
+        Command::KeepUnchanged(command) => apply_timer(command),
         Command::Kv(op) => match op.verb {
             KvVerb::Set => &FSM_SET,
             KvVerb::Cas(_) => &FSM_CAS,

@@ -102,6 +102,9 @@ pub(crate) async fn prepare(local: &LocalServer, command: &mut Command) -> Resul
         | Command::Acl(_)
         | Command::QueryDelete(_) => Ok(()),
         Command::Coordinates(batch) => check_coordinates(batch),
+        Command::KeepUnchanged(_) => {
+            Err(Error::invalid("only the leader decides to keep unchanged rows"))
+        }
         Command::AclReplicate(_) => {
             Err(Error::invalid("ACL replication commands are internal to the leader"))
         }

@@ -51,7 +51,7 @@ impl Proposer {
         // An older server stops at a log entry that it cannot decode.
         directory::require_level(&self.local, command.level())?;
         let mut node_lock = None;
-        if let Command::Register(registration) = &mut command {
+        if let Command::Register(registration) = command.inner_mut() {
             registration::adapt_to_servers(&self.local, registration);
             // A duty of the leader already holds the lock.
             node_lock = (claim.lane() != Lane::Consensus)

@@ -6,6 +6,7 @@ use tokio::time::{Duration, Instant};
 
 use crate::access;
 use crate::acl;
+use crate::behavior;
 use crate::core::Core;
 use crate::failover;
 use crate::leader::kv_replication;
@@ -124,8 +125,11 @@ async fn read_local(
                 return Ok(WithMeta { response, meta });
             }
         };
-        if let Some(response) = access::log_denial(request.authorize(&permissions), request.name())?
-        {
+        let checked = match request.authorize(&permissions) {
+            Ok(None) => behavior::authorize_read(&view, request, options.behavior, &permissions),
+            refused => refused,
+        };
+        if let Some(response) = access::log_denial(checked, request.name())? {
             let meta = meta(core, view.index());
             return Ok(WithMeta { response, meta });
         }
@@ -184,7 +188,8 @@ pub(crate) async fn ensure_consistency(core: &Core, consistency: Consistency) ->
 /// Returns the query metadata for a response from this server.
 pub(crate) fn meta(core: &Core, index: model::Index) -> Meta {
     Meta {
-        index,
+        // Clients don't wait with index 0.
+        index: index.max(1),
         last_contact: core.leadership.last_contact(),
         known_leader: core.leadership.knows_leader(),
         is_filtered: false,

@@ -19,6 +19,7 @@ pub(crate) fn require(consensus: &Consensus, needed: Space) -> Result<(), Error>
 /// Returns the space that a command needs. Those that only remove data may use the reserve.
 pub(crate) fn needed_by(command: &Command) -> Space {
     let may_use_reserve = match command {
+        Command::KeepUnchanged(command) => return needed_by(command),
         Command::Kv(op) => !stores_key(op),
         Command::Txn(ops) => !ops.iter().any(stores_key),
         Command::CatalogTxn(ops) => !ops.iter().any(|op| match op {

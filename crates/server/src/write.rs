@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use crate::access;
 use crate::acl;
+use crate::behavior;
 use crate::core::Core;
 use crate::directory;
 use crate::lanes::Claim;
@@ -77,6 +78,9 @@ async fn write_local(
     if let Some(reply) = access::log_denial(checked, command.name())? {
         return Ok(reply);
     }
+    if let Some(reply) = behavior::authorize_write(&command, options.behavior, &permissions) {
+        return Ok(reply);
+    }
     access::listing::authorize_write(&core.local, &command, &permissions)?;
     if let Command::Acl(op) = command {
         command = Box::pin(acl::prepare(&core.local, op, &options.token)).await?;
@@ -86,6 +90,7 @@ async fn write_local(
         return Ok(CommandResponse::Nothing);
     }
     let timing = metrics::write_timer(&command);
+    let command = behavior::for_log(&core.local, command, options.behavior);
     let committed = core.proposer.commit(command, &claim).await;
     if let Some(timing) = timing {
         metrics::record(timing, started);

@@ -1,5 +1,7 @@
 //! Applying commands to the state.
 
+use std::collections::BTreeSet;
+
 use model::{ApplyResult, Command, CommandResponse, Error, Index, KvEntry, Text, Uuid};
 
 use crate::changes::{ChangeKey, ChangeKind};
@@ -38,6 +40,10 @@ pub enum Effect {
 pub(crate) struct Applier<'a> {
     pub(crate) state: &'a mut State,
     pub(crate) index: Index,
+    /// Whether the entry is a [`Command::KeepUnchanged`].
+    pub(crate) keeps_unchanged: bool,
+    /// The services whose tags such an entry has changed, as (lower-case node name, lower-case id).
+    pub(crate) retagged: BTreeSet<(Text, Text)>,
     changed: &'a mut ChangeSet,
     effects: &'a mut Vec<Effect>,
     /// Where `effects` has the effect of a deletion, if it has one.
@@ -51,7 +57,15 @@ impl<'a> Applier<'a> {
         changed: &'a mut ChangeSet,
         effects: &'a mut Vec<Effect>,
     ) -> Self {
-        Self { state, index, changed, effects, deletion_position: 0 }
+        Self {
+            state,
+            index,
+            keeps_unchanged: false,
+            retagged: BTreeSet::new(),
+            changed,
+            effects,
+            deletion_position: 0,
+        }
     }
 }
 
@@ -75,6 +89,10 @@ impl Applier<'_> {
             Command::Deregister(deregistration) => {
                 self.deregister(&deregistration);
                 Ok(CommandResponse::Nothing)
+            }
+            Command::KeepUnchanged(command) => {
+                self.keeps_unchanged = true;
+                self.change_rows(*command)
             }
             Command::Kv(op) => self.kv(&op),
             Command::AutopilotSet(set) => Ok(CommandResponse::Applied(self.set_autopilot(&set))),

@@ -3,8 +3,8 @@
 //! An estimate only decides which thread applies the command. It never affects the result.
 
 use model::{
-    AclChange, AclOp, Command, DeregisterTarget, KvOp, KvVerb, Registration, Service, Text, TxnOp,
-    Uuid,
+    AclChange, AclOp, Command, DeregisterTarget, KvOp, KvVerb, Registration, Service, Session,
+    Text, TxnOp, Uuid,
 };
 
 use crate::budget::RowBudget;
@@ -24,6 +24,7 @@ const HASHED_BYTES: usize = 8 << 10;
 pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
     let estimate = Estimate { state, budget };
     match command {
+        Command::KeepUnchanged(command) => charge(state, command, budget),
         Command::Kv(op) => estimate.kv(op),
         Command::KvReplication(op) => estimate.add(INDEXED_ROW * state.kv_replicas.rows_of(op)),
         Command::Txn(ops) => ops.iter().for_each(|op| estimate.kv(op)),
@@ -48,7 +49,10 @@ pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
             estimate.each(state.tombstones.iter(), 1);
             estimate.each(state.changes.iter(), KEY);
         }
-        Command::SessionCreate(session) => estimate.add(INDEXED_ROW + KEY * session.checks.len()),
+        Command::SessionCreate(session) => {
+            estimate.add(INDEXED_ROW + KEY * session.checks.len());
+            estimate.session_checks(session);
+        }
         // The size of a template doesn't bound the work of compiling it.
         Command::QuerySet(set) if !set.query.template.kind.is_empty() => estimate.add(usize::MAX),
         Command::AclSet(_)
@@ -175,6 +179,21 @@ impl Estimate<'_> {
     fn destroy_sessions(&self, ids: impl Iterator<Item = Uuid>) {
         for id in ids.take_while(|_| self.budget.spend(INDEXED_ROW)) {
             self.each(self.state.kv.locked_by(id), INDEXED_ROW);
+            if let Some(session) = self.state.sessions.get(id) {
+                self.session_checks(session);
+            }
+        }
+    }
+
+    /// Charges the search for the checks that follow a session. Each of them may end further sessions.
+    fn session_checks(&self, session: &Session) {
+        if session.name.is_empty() {
+            return;
+        }
+        let node = session.node.to_lowercase();
+        let mut checks = self.budget.take(self.state.catalog.checks_of(&node));
+        if checks.any(|check| check.session_name() == Some(&session.name)) {
+            self.add(usize::MAX);
         }
     }
 }

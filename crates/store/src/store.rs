@@ -73,6 +73,7 @@ impl Store {
             Command::RestoreCommit(commit) => self.commit_restore(&commit, &mut effects),
             command @ (Command::Register(_)
             | Command::Deregister(_)
+            | Command::KeepUnchanged(_)
             | Command::Kv(_)
             | Command::Txn(_)
             | Command::CatalogTxn(_)

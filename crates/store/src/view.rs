@@ -256,8 +256,8 @@ impl<A> IndexedResponse<A> {
 
     /// Returns whether a blocking query with this index should return the response instead of waiting.
     pub fn is_newer_than(&self, since: Index) -> bool {
-        // Index 0 never blocks. Data with index 0 was never written, and the original doesn't block on it, either.
-        if since == 0 || self.index == 0 || self.last_change > since {
+        // A query with index 0 never blocks.
+        if since == 0 || self.last_change > since {
             return true;
         }
         let is_other = self.last_change != since;

@@ -268,7 +268,7 @@ impl Client {
     }
 
     async fn get(&mut self, handle: &ServerHandle, key: u32) -> Option<Outcome> {
-        let WriteOptions { token, datacenter } = self.options.clone();
+        let WriteOptions { token, datacenter, .. } = self.options.clone();
         let options = ReadOptions {
             token,
             datacenter,

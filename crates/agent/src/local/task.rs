@@ -506,9 +506,10 @@ impl RunningTask {
     fn start_push(&mut self) -> Option<ServerCall> {
         let push = self.state_mut().next_push()?;
         let cluster = self.cluster.clone();
-        let oldest = push.oldest();
+        let (oldest, behavior) = (push.oldest(), self.config.behavior);
         let result = async move {
-            let options = WriteOptions { token: push.token.clone(), ..WriteOptions::default() };
+            let options =
+                WriteOptions { token: push.token.clone(), behavior, ..WriteOptions::default() };
             let answer = with_timeout(write(&cluster, &push.command, options)).await;
             CallResult::Pushed(Box::new(push), answer)
         };

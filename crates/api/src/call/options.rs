@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gocompat::GoDuration;
 use http_server::{Request, Response};
-use model::Text;
+use model::{BehaviorChange, Text};
 use rpc::{Cluster, Consistency, OperateOptions, ReadOptions, WriteOptions};
 
 use crate::call::Call;
@@ -23,12 +23,14 @@ impl Call<'_> {
             consistency,
             index,
             wait,
+            behavior: self.api.config.behavior,
         })
     }
 
     /// The options of a write.
     pub(crate) fn write_options(&self) -> WriteOptions {
-        WriteOptions { token: self.token(), datacenter: self.datacenter() }
+        let behavior = self.api.config.behavior;
+        WriteOptions { token: self.token(), datacenter: self.datacenter(), behavior }
     }
 
     /// The options of an operation that ignores `?stale`.
@@ -65,16 +67,21 @@ impl Call<'_> {
     }
 
     fn consistency(&self) -> Result<Consistency, Response> {
-        match (self.query.has("stale"), self.query.has("consistent")) {
-            (false, false) if self.discovery_max_stale().is_some() => Ok(Consistency::Stale),
-            (false, false) => Ok(Consistency::Default),
-            // The leader is within any limit.
-            (true, false) if self.limits_staleness()? => Ok(Consistency::Default),
-            (true, false) => Ok(Consistency::Stale),
-            (false, true) => Ok(Consistency::Consistent),
-            (true, true) => {
-                Err(bad_request("Cannot specify ?stale with ?consistent, conflicting semantics."))
-            }
+        let (is_stale, is_consistent) = (self.query.has("stale"), self.query.has("consistent"));
+        let is_strict = self.api.config.behavior.has(BehaviorChange::ReadParameters);
+        let is_limited = match self.max_stale() {
+            Ok(limit) => limit.is_some(),
+            Err(refusal) if is_stale || is_strict => return Err(refusal),
+            Err(_) => false,
+        };
+        if is_consistent && (is_stale || (is_limited && is_strict)) {
+            Err(bad_request("Cannot specify ?stale with ?consistent, conflicting semantics."))
+        } else if is_consistent {
+            Ok(Consistency::Consistent)
+        } else if is_stale || is_limited || self.discovery_max_stale().is_some() {
+            Ok(Consistency::Stale)
+        } else {
+            Ok(Consistency::Default)
         }
     }
 
@@ -88,24 +95,24 @@ impl Call<'_> {
         (is_discovery && !has_mode).then_some(limit)
     }
 
-    /// The handle for reads under `/v1/catalog/` and `/v1/health/`, which enforces `discovery_max_stale`.
+    /// The handle for reads, which enforces `?max_stale` and `discovery_max_stale`.
     pub(crate) fn read_cluster(&self) -> Cluster {
         let cluster = &self.api.cluster;
-        self.discovery_max_stale()
-            .map_or_else(|| cluster.clone(), |limit| cluster.with_max_stale(limit))
+        let limit = self.max_stale().ok().flatten().or_else(|| self.discovery_max_stale());
+        limit.map_or_else(|| cluster.clone(), |limit| cluster.with_max_stale(limit))
     }
 
-    /// Whether `?max_stale` is a positive duration.
-    fn limits_staleness(&self) -> Result<bool, Response> {
+    /// The value of `?max_stale`, if it is positive.
+    fn max_stale(&self) -> Result<Option<Duration>, Response> {
         let Some(text) = self.query.non_empty("max_stale").map(String::from_utf8_lossy) else {
-            return Ok(false);
+            return Ok(None);
         };
         let limit = GoDuration::parse(&text)
             .map_err(|_| bad_request(format!("Invalid max_stale value {text:?}")))?;
-        Ok(limit.0 > 0)
+        Ok((limit.0 > 0).then(|| limit.to_std()))
     }
 
-    /// Returns a function that adds `X-Consul-Effective-Consistency` to a response of the catalog.
+    /// Returns a function that adds `X-Consul-Effective-Consistency` to a response of the catalog or of queries.
     pub(crate) fn consistency_header(
         &self,
         options: &ReadOptions,

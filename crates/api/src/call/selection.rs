@@ -63,7 +63,7 @@ impl Call<'_> {
         Q: TypedRead<Response = Vec<Arc<T>>> + 'static,
         T: Send + Sync + 'static,
     {
-        let (cluster, selection) = (self.api.cluster.clone(), self.selection(schema));
+        let (cluster, selection) = (self.read_cluster(), self.selection(schema));
         Box::pin(async move {
             let filter = selection.compile().await?;
             let list = cluster.read(request, options).await.map_err(|error| on_error(&error))?;

@@ -31,10 +31,14 @@ const FILTERED_PATHS: [&str; 13] = [
 const HEADERS: [(&str, &str); 2] =
     [("X-Consul-Namespace", "ns"), ("X-Consul-Partition", "partition")];
 
-/// The parameters without effect, each with the reason.
-const HARMLESS: [(&str, &str); HARMLESS_PARAMETERS] = [
-    ("cached", "every read goes to a server"),
-    ("merge-central-config", "there are no configuration entries"),
+/// The parameters without effect, each with the prefix of its paths and the reason.
+const HARMLESS: [(&str, &str, &str); HARMLESS_PARAMETERS] = [
+    ("cached", "/", "every read goes to a server"),
+    ("merge-central-config", "/", "there are no configuration entries"),
+    // A current Consul documents these and ignores them.
+    ("node", "/v1/event/list", "select events with ?name or ?filter"),
+    ("service", "/v1/event/list", "select events with ?name or ?filter"),
+    ("tag", "/v1/event/list", "select events with ?name or ?filter"),
 ];
 
 /// Refuses a request for this path that asks for something unsupported.
@@ -58,8 +62,11 @@ pub(crate) fn check(call: &Call<'_>, path: &[u8]) -> Result<(), Response> {
     if call.query.all("filter").count() > 1 {
         return Err(bad_request("Cannot specify ?filter twice; join the expressions with 'and'"));
     }
-    for ((name, reason), is_logged) in HARMLESS.iter().zip(&call.api.logged_parameters) {
-        if call.query.has(name) && !is_logged.swap(true, Ordering::Relaxed) {
+    for ((name, prefix, reason), is_logged) in HARMLESS.iter().zip(&call.api.logged_parameters) {
+        if path.starts_with(prefix.as_bytes())
+            && call.query.has(name)
+            && !is_logged.swap(true, Ordering::Relaxed)
+        {
             tracing::info!("the query parameter {name:?} has no effect: {reason}");
         }
     }
@@ -80,9 +87,6 @@ fn refusal(path: &[u8], name: &[u8], value: &[u8]) -> Option<&'static str> {
         }
         b"segment" if value != b"_all" => "there are no network segments; omit it",
         b"connect" if is_below("/v1/query/") && !is_false(value) => "there is no service mesh",
-        b"near" if is_below("/v1/query/") && value == b"_ip" => {
-            "instead of _ip, use _agent or the name of a node"
-        }
         b"local-only" if is_below("/v1/operator/keyring") && !is_false(value) => {
             "the keys of all datacenters are listed; omit it"
         }

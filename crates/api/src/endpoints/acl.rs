@@ -120,7 +120,7 @@ pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
 }
 
 fn write_options(call: &Call<'_>) -> WriteOptions {
-    WriteOptions { token: call.token(), datacenter: call.api.config.acl_datacenter.clone() }
+    WriteOptions { datacenter: call.api.config.acl_datacenter.clone(), ..call.write_options() }
 }
 
 fn read_token(reader: &mut Reader<'_>) -> Result<AclToken, DecodeError> {

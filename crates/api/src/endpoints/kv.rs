@@ -1,7 +1,10 @@
 //! `/v1/kv/`: keys and values.
 
 use http_server::{Body, Response, StatusCode};
-use model::{Command, CommandResponse, KvEntry, KvGet, KvKeys, KvList, KvOp, KvVerb, Text};
+use model::{
+    BehaviorChange, BehaviorVersion, Command, CommandResponse, KvEntry, KvGet, KvKeys, KvList,
+    KvOp, KvVerb, Text,
+};
 use rpc::{Meta, WithMeta};
 
 use crate::call::options::parse_u64;
@@ -15,7 +18,7 @@ const MISSING_KEY: &str = "Missing key name";
 pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let pretty = call.pretty();
-    let cluster = call.api.cluster.clone();
+    let cluster = call.read_cluster();
     let key = Text::from(call.path_param);
     if call.query.has("keys") {
         // The original has this misspelled parameter, and clients use it.
@@ -49,14 +52,14 @@ pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
     if key.is_empty() {
         return Err(bad_request(MISSING_KEY));
     }
-    let is_raw = call.query.has("raw");
+    let (is_raw, behavior) = (call.query.has("raw"), options.behavior);
     Ok(ResponseFuture::new(async move {
         let result = cluster.read(KvGet { key }, options).await;
         // Unlike the errors of other reads, these have no `X-Consul-Index`.
         let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
         Ok(match response {
             None => key_not_found(&meta),
-            Some(entry) if is_raw => with_meta(raw(&entry), &meta),
+            Some(entry) if is_raw => with_meta(raw(&entry, behavior), &meta),
             Some(entry) => with_meta(json(&[entry], pretty), &meta),
         })
     }))
@@ -69,15 +72,18 @@ fn key_not_found(meta: &Meta) -> Response {
 
 /// The response to `?raw`: the value alone.
 ///
-/// The original guesses the content type, which may be `text/html`. This one is never run by a browser.
-fn raw(entry: &KvEntry) -> Response {
+/// The original guesses the content type, which may be `text/html`. These are never run by a browser.
+fn raw(entry: &KvEntry, behavior: BehaviorVersion) -> Response {
     let response = Response::new(StatusCode::OK);
-    if entry.value().is_empty() {
+    let response = if behavior.has(BehaviorChange::ReadParameters) {
+        let response = response.with_header("Content-Type", "text/plain");
+        response.with_header("Content-Security-Policy", "sandbox")
+    } else if entry.value().is_empty() {
         return response;
-    }
-    response
-        .with_header("Content-Type", "application/octet-stream")
-        .with_body(entry.value().to_vec())
+    } else {
+        response.with_header("Content-Type", "application/octet-stream")
+    };
+    response.with_body(entry.value().to_vec())
 }
 
 /// Sets a key, with `?cas` only if its index matches, and with `?acquire` or `?release` together with its lock.

@@ -2,17 +2,19 @@
 
 mod definition;
 
-use http_server::{Response, StatusCode};
+use std::net::IpAddr;
+
+use http_server::{Request, Response, StatusCode};
 use model::{
-    Command, Error, ExecuteOptions, ExplainedQuery, PreparedQuery, QueryExecute, QueryExplain,
-    QueryGet, QueryInstances, QueryList, QueryResult, QuerySet, QuerySource, ResultDetail, Text,
-    Uuid, parse_typed_uuid,
+    Command, Error, ExecuteOptions, ExplainedQuery, QueryExecute, QueryExplain, QueryGet,
+    QueryInstances, QueryList, QueryResult, QuerySet, QuerySource, ResultDetail, Text, Uuid,
+    parse_typed_uuid,
 };
-use rpc::{Meta, WithMeta};
+use rpc::{Meta, ReadOptions, WithMeta};
 
 use self::definition::QueryBody;
 use crate::call::{
-    Call, ResponseFuture, collect_json, decode_body, json, json_list, json_rows, mark_filtered,
+    Call, ResponseFuture, collect_json, decode_body, json, json_rows, mark_filtered, with_meta,
 };
 use crate::endpoints::catalog::RowFormat;
 use crate::endpoints::health::instance_encoder;
@@ -69,15 +71,32 @@ pub(crate) fn delete(call: Call<'_>) -> Result<ResponseFuture, Response> {
     }))
 }
 
-/// Returns all prepared queries. Unlike other reads, the response has no `X-Consul-Index`.
+/// Returns all prepared queries.
 pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
-    let pretty = call.pretty();
+    let (pretty, format) = (call.pretty(), call.row_format());
+    let with_headers = read_headers(&call, &options);
     let list = call.read_selected(QueryList, options, filter::query::query, cluster_error);
     Ok(ResponseFuture::new(async move {
         let WithMeta { response, meta } = list.await?;
-        Ok(mark_filtered(json_list(response, pretty), meta.is_filtered))
+        Ok(with_headers(format.list(response, pretty), &meta))
     }))
+}
+
+/// Returns a function that adds the headers of a read, which the original omits for queries.
+fn read_headers(
+    call: &Call<'_>,
+    options: &ReadOptions,
+) -> impl FnOnce(Response, &Meta) -> Response + Send + use<> {
+    let (is_legacy, with_consistency) =
+        (call.api.config.legacy_responses, call.consistency_header(options));
+    move |response, meta| {
+        if is_legacy {
+            mark_filtered(response, meta.is_filtered)
+        } else {
+            with_meta(with_consistency(response), meta)
+        }
+    }
 }
 
 /// Returns a prepared query, executes it, or explains it, depending on the end of the path.
@@ -97,17 +116,20 @@ fn definition(call: &Call<'_>, id: &[u8]) -> Result<ResponseFuture, Response> {
             "failed prepared query lookup: {shown:?} is not a UUID"
         )));
     };
-    let pretty = call.pretty();
-    let cluster = call.api.cluster.clone();
+    let (pretty, format) = (call.pretty(), call.row_format());
+    let (cluster, with_headers) = (call.read_cluster(), read_headers(call, &options));
     Ok(ResponseFuture::new(async move {
         let result = cluster.read(QueryGet { id }, options).await;
-        let WithMeta { response, .. } = result.map_err(|error| cluster_error(&error))?;
-        let query = response.map_err(|error| query_error(&error))?;
-        Ok(json(&[query], pretty))
+        let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
+        let response = match response {
+            Ok(query) => format.list(vec![query], pretty),
+            Err(error) => query_error(&error),
+        };
+        Ok(with_headers(response, &meta))
     }))
 }
 
-/// Executes a prepared query. This doesn't block, and the response has no `X-Consul-Index`.
+/// Executes a prepared query. This doesn't block.
 fn execute(call: &Call<'_>, query: &[u8]) -> Result<ResponseFuture, Response> {
     let mut options = call.read_options()?;
     options.index = 0;
@@ -121,26 +143,39 @@ fn execute(call: &Call<'_>, query: &[u8]) -> Result<ResponseFuture, Response> {
                 datacenter: here.clone(),
                 node: Text::from(agent.node()),
                 near: call.query.non_empty("near").map(Text::from).unwrap_or_default(),
+                address: client_address(call.request)
+                    .map(|address| Text::from(address.to_string()))
+                    .unwrap_or_default(),
             },
             limit: limit(call)?,
             detail: ResultDetail::Full,
             seed: call.api.rng.next_u64(),
         },
     };
-    let pretty = call.pretty();
-    let api = call.api.clone();
+    let (pretty, format) = (call.pretty(), call.row_format());
+    let translates = call.api.config.translate_wan_addrs;
+    let (cluster, with_headers) = (call.read_cluster(), read_headers(call, &options));
     Ok(ResponseFuture::new(async move {
-        let result = api.cluster.read(request, options).await;
+        let result = cluster.read(request, options).await;
         let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
-        let result = response.map_err(|error| query_error(&error))?;
-        let uses_wan_addresses = api.config.translate_wan_addrs && result.datacenter != here;
-        let format = RowFormat {
-            is_legacy: api.config.legacy_responses,
-            datacenter: result.datacenter.clone(),
+        let response = match response {
+            Ok(result) => {
+                let uses_wan_addresses = translates && result.datacenter != here;
+                let format = RowFormat { datacenter: result.datacenter.clone(), ..format };
+                execute_response(result, &meta, format, uses_wan_addresses, pretty)
+            }
+            Err(error) => query_error(&error),
         };
-        let response = execute_response(result, &meta, format, uses_wan_addresses, pretty);
-        Ok(mark_filtered(response, meta.is_filtered))
+        Ok(with_headers(response, &meta))
     }))
+}
+
+/// Returns the first address in `X-Forwarded-For`, or else that of the connection. It only sorts results.
+fn client_address(request: &Request) -> Option<IpAddr> {
+    let forwarded = request.header("X-Forwarded-For").and_then(|list| {
+        model::parse_address(&Text::from(list.split(|byte| *byte == b',').next()?.trim_ascii()))
+    });
+    forwarded.or_else(|| request.peer().map(|peer| peer.ip().to_canonical()))
 }
 
 /// The value of `?limit`: the maximum number of instances, or 0 for all.
@@ -162,13 +197,16 @@ fn explain(call: &Call<'_>, query: &[u8]) -> Result<ResponseFuture, Response> {
     let mut options = call.read_options()?;
     options.index = 0;
     let query = Text::from(query);
-    let pretty = call.pretty();
-    let cluster = call.api.cluster.clone();
+    let (pretty, format) = (call.pretty(), call.row_format());
+    let (cluster, with_headers) = (call.read_cluster(), read_headers(call, &options));
     Ok(ResponseFuture::new(async move {
         let result = cluster.read(QueryExplain { query }, options).await;
         let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
-        let ExplainedQuery(query) = response.map_err(|error| query_error(&error))?;
-        Ok(json(&ExplainResponse(&query, meta), pretty))
+        let response = match response {
+            Ok(ExplainedQuery(query)) => json(&ExplainResponse(format.show(&query), meta), pretty),
+            Err(error) => query_error(&error),
+        };
+        Ok(with_headers(response, &meta))
     }))
 }
 
@@ -235,9 +273,9 @@ fn execute_response(
 }
 
 /// The response to an explanation.
-struct ExplainResponse<'a>(&'a PreparedQuery, Meta);
+struct ExplainResponse<Q>(Q, Meta);
 
-impl Encode for ExplainResponse<'_> {
+impl<Q: Encode> Encode for ExplainResponse<Q> {
     fn encode(&self, out: &mut Vec<u8>) {
         let Self(query, meta) = self;
         object(out, |o| {

@@ -1,23 +1,26 @@
 //! `/v1/session/`: sessions, the holders of locks.
 
-use std::collections::BTreeSet;
+mod checks;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use gocompat::GoDuration;
 use http_server::Response;
 use model::{
-    Behavior, Command, CommandResponse, Operation, OperationResponse, SERF_HEALTH, Session,
+    Behavior, BehaviorVersion, Command, CommandResponse, Operation, OperationResponse, Session,
     SessionInfo, SessionList, SessionNode, SessionStatus, Text, TypedRead, Uuid, parse_typed_uuid,
 };
-use rpc::ReadOptions;
+use rpc::{ReadOptions, WithMeta};
 
+use self::checks::GivenChecks;
 use crate::call::{
-    Call, ResponseFuture, collect_json, decode_optional_body, json, read_error, with_meta,
+    Call, ResponseFuture, collect_json, decode_optional_body, json, json_rows, read_error,
+    with_meta,
 };
-use crate::endpoints::catalog::{EncodeRow, RowFormat, skip_or_refuse};
+use crate::endpoints::catalog::skip_or_refuse;
 use crate::error::{cluster_error, internal_error, not_found};
-use crate::json::{DecodeError, Encode, Object, Reader, decode, object};
+use crate::json::{DecodeError, Encode, Envelope, Object, Reader, decode, object};
 
 const MISSING_SESSION: &str = "Missing session";
 
@@ -36,8 +39,10 @@ pub(crate) fn create(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let Some(behavior) = Behavior::parse(&request.behavior) else {
             return Err(internal_error(format!("Invalid Behavior setting '{}'", request.behavior)));
         };
+        let (checks, lists) = request.checks.join(options.behavior);
         let mut session = Session {
-            checks: request.all_checks(),
+            checks,
+            lists,
             name: request.name,
             node: request.node.unwrap_or_else(|| Text::from(api.agent.node())),
             lock_delay: request.lock_delay.unwrap_or(LOCK_DELAY_DEFAULT).0,
@@ -74,12 +79,14 @@ pub(crate) fn renew(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.leader_options();
     let id = session_id(&call)?;
     let typed = String::from_utf8_lossy(call.path_param).into_owned();
-    let (pretty, format) = (call.pretty(), call.row_format());
+    let output = Output::of(&call);
     let cluster = call.api.cluster.clone();
     Ok(ResponseFuture::new(async move {
         let result = cluster.operate(Operation::SessionRenew(id), options).await;
         match result.map_err(|error| cluster_error(&error))? {
-            OperationResponse::Session(Some(session)) => Ok(format.list(vec![session], pretty)),
+            OperationResponse::Session(Some(session)) => {
+                Ok(output.list(vec![without_expiry(session)]))
+            }
             OperationResponse::Session(None) => {
                 Err(not_found(format!("Session id '{typed}' not found")))
             }
@@ -92,10 +99,8 @@ pub(crate) fn renew(call: Call<'_>) -> Result<ResponseFuture, Response> {
 pub(crate) fn info(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let id = session_id(&call)?;
-    let (pretty, format) = (call.pretty(), call.row_format());
-    Ok(call.read(SessionInfo { id }, options, move |session| {
-        format.list(Vec::from_iter(session), pretty)
-    }))
+    let output = Output::of(&call);
+    Ok(call.read(SessionInfo { id }, options, move |session| output.list(Vec::from_iter(session))))
 }
 
 /// Returns the sessions of a node.
@@ -116,10 +121,11 @@ fn read_sessions(
     request: impl TypedRead<Response = Vec<Arc<Session>>> + 'static,
     options: ReadOptions,
 ) -> ResponseFuture {
-    let (pretty, format) = (call.pretty(), call.row_format());
+    let output = Output::of(call);
     let list = call.read_selected(request, options, filter::session::session, read_error);
     ResponseFuture::new(async move {
-        list.await.map(|list| with_meta(format.list(list.response, pretty), &list.meta))
+        let WithMeta { response, meta } = list.await?;
+        Ok(with_meta(output.list(response.into_iter().map(without_expiry).collect()), &meta))
     })
 }
 
@@ -137,34 +143,22 @@ fn session_id(call: &Call<'_>) -> Result<Uuid, Response> {
 struct SessionBody {
     name: Text,
     node: Option<Text>,
-    checks: Option<Vec<Text>>,
-    node_checks: Option<Vec<Text>>,
-    service_checks: Vec<Text>,
+    checks: GivenChecks,
     lock_delay: Option<GoDuration>,
     behavior: Text,
     ttl: Text,
 }
 
 impl SessionBody {
-    /// Merges the three lists. `serfHealth` is the default unless `Checks` or `NodeChecks` is given.
-    fn all_checks(&self) -> Vec<Text> {
-        let default = self.node_checks.is_none().then(|| Text::from(SERF_HEALTH));
-        let mut checks = self.checks.clone().unwrap_or_else(|| Vec::from_iter(default));
-        let mut seen = BTreeSet::from_iter(checks.clone());
-        let further = self.node_checks.iter().flatten().chain(&self.service_checks);
-        checks.extend(further.filter(|id| seen.insert(Text::clone(id))).cloned());
-        checks
-    }
-
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut request = Self::default();
         reader.object(|reader, name| {
             match name {
                 b"name" => request.name = reader.text()?.unwrap_or_default(),
                 b"node" => request.node = reader.text()?,
-                b"checks" => request.checks = reader.texts()?,
-                b"nodechecks" => request.node_checks = reader.texts()?,
-                b"servicechecks" => request.service_checks = read_service_checks(reader)?,
+                b"checks" => request.checks.of_any = reader.texts()?,
+                b"nodechecks" => request.checks.of_node = reader.texts()?,
+                b"servicechecks" => request.checks.of_services = read_service_checks(reader)?,
                 b"lockdelay" => request.lock_delay = reader.duration()?.map(seconds_if_small),
                 b"behavior" => request.behavior = reader.text()?.unwrap_or_default(),
                 b"ttl" => request.ttl = reader.text()?.unwrap_or_default(),
@@ -215,47 +209,48 @@ impl Encode for CreatedId<'_> {
     }
 }
 
-impl EncodeRow for Session {
-    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
-        o.field("ID", &self.id)
-            .field("Name", &self.name)
-            .field("Node", &self.node)
-            .field("Checks", &self.checks);
-        if !format.is_legacy {
-            let of_services: BTreeSet<&Text> =
-                self.service_checks.as_deref().into_iter().flatten().collect();
-            let of_node = self.checks.iter().filter(|id| !of_services.contains(id));
-            o.field("NodeChecks", &Vec::from_iter(of_node));
-            o.field("ServiceChecks", &Vec::from_iter(of_services.into_iter().map(ServiceCheck)));
+/// How sessions are encoded.
+struct Output {
+    is_legacy: bool,
+    behavior: BehaviorVersion,
+    pretty: bool,
+}
+
+impl Output {
+    fn of(call: &Call<'_>) -> Self {
+        let config = &call.api.config;
+        Self {
+            is_legacy: config.legacy_responses,
+            behavior: config.behavior,
+            pretty: call.pretty(),
         }
-        o.field("LockDelay", &self.lock_delay)
-            .field("Behavior", self.behavior.as_str())
-            .field("TTL", &self.ttl)
-            .field("CreateIndex", &self.create_index)
-            .field("ModifyIndex", &self.modify_index);
     }
-}
 
-struct ServiceCheck<'a>(&'a Text);
-
-impl Encode for ServiceCheck<'_> {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("ID", self.0).field("Namespace", "");
-        });
+    /// Returns a response with a list of sessions, each with its remaining time if the server knows it.
+    fn list(self, sessions: Vec<SessionStatus>) -> Response {
+        let pretty = self.pretty;
+        let encode = move |status, out: &mut Vec<u8>| object(out, |o| self.write(&status, o));
+        json_rows(Envelope::array(), sessions, encode, pretty)
     }
-}
 
-/// Adds `TTLLeft` to the fields of the original, if the server knows the remaining time.
-impl EncodeRow for SessionStatus {
-    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
-        self.session.write_fields(o, format);
-        if let Some(left) = self.expires_in {
+    fn write(&self, SessionStatus { session, expires_in }: &SessionStatus, o: &mut Object<'_>) {
+        o.field("ID", &session.id).field("Name", &session.name).field("Node", &session.node);
+        checks::write(session, self.is_legacy, self.behavior, o);
+        o.field("LockDelay", &session.lock_delay)
+            .field("Behavior", session.behavior.as_str())
+            .field("TTL", &session.ttl)
+            .field("CreateIndex", &session.create_index)
+            .field("ModifyIndex", &session.modify_index);
+        if let Some(left) = expires_in {
             // Milliseconds are enough: the response takes about as long to arrive.
             let left = Duration::from_millis(u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
             o.field("TTLLeft", GoDuration::from(left).to_string().as_str());
         }
     }
+}
+
+fn without_expiry(session: Arc<Session>) -> SessionStatus {
+    SessionStatus { session, expires_in: None }
 }
 
 pub(crate) fn fuzz(bytes: &[u8]) {

@@ -100,7 +100,7 @@ where
     T: SummaryRow,
 {
     let options = call.read_options()?;
-    let cluster = call.api.cluster.clone();
+    let cluster = call.read_cluster();
     let (pretty, accepts_gzip) = (call.pretty(), gzip::is_accepted(call.request));
     Ok(ResponseFuture::new(async move {
         let mut result = cluster.read(request.clone(), options.clone()).await;

@@ -2,20 +2,20 @@
 
 use http_server::{Response, StatusCode};
 use model::{
-    CatalogTxnRead, Command, CommandResponse, Error, TXN_OPS_MAX, TxnError, TxnOutcome, TxnRead,
-    TxnResult, TxnRow,
+    BehaviorChange, CatalogTxnRead, Command, CommandResponse, Error, TXN_OPS_MAX, TxnError,
+    TxnOutcome, TxnRead, TxnResult, TxnRow, VALUE_MAX,
 };
-use rpc::{Meta, ReadOptions, WriteOptions};
+use rpc::{Cluster, Meta, ReadOptions, WriteOptions};
 
 use crate::call::{
     Call, ResponseFuture, collect_json, json_rows, mark_filtered, set_contact_headers,
 };
+use crate::config::Config;
 use crate::endpoints::catalog::{EncodeRow, RowFormat};
 use crate::endpoints::kv::encode_entry;
 use crate::endpoints::query::write_meta;
 use crate::error::{bad_request, cluster_error, too_large};
 use crate::json::{Encode, Envelope, Object, decode, object};
-use crate::state::Api;
 
 mod body;
 mod catalog_op;
@@ -30,11 +30,13 @@ pub(crate) fn txn(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let mut read_options = call.read_options()?;
     read_options.index = 0;
     let options = call.write_options();
-    let output = Output { format: call.row_format(), pretty: call.pretty() };
-    let api = call.api.clone();
+    let is_current = options.behavior.has(BehaviorChange::TxnShape);
+    let format = RowFormat { empty_is_null: is_current, ..call.row_format() };
+    let output = Output { format, pretty: call.pretty() };
+    let (api, cluster) = (call.api.clone(), call.read_cluster());
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
-        if let Some(limit) = api.config.txn_bytes_max.filter(|limit| body.len() > *limit) {
+        if let Some(limit) = body_limit(&api.config).filter(|limit| body.len() > *limit) {
             return Err(too_large(format!(
                 "Request body exceeds limits.txn_max_req_len, {limit} bytes"
             )));
@@ -56,9 +58,9 @@ pub(crate) fn txn(call: Call<'_>) -> Result<ResponseFuture, Response> {
                 output,
             )),
             Ok(ops) if is_write => {
-                write(&api, ops, options, output).await.map_err(|error| cluster_error(&error))
+                write(&cluster, ops, options, output).await.map_err(|error| cluster_error(&error))
             }
-            Ok(ops) => read(&api, ops, read_options, output).await.map_err(|error| {
+            Ok(ops) => read(&cluster, ops, read_options, output).await.map_err(|error| {
                 let mut response = cluster_error(&error);
                 set_contact_headers(&mut response, &Meta::default());
                 response
@@ -67,8 +69,16 @@ pub(crate) fn txn(call: Call<'_>) -> Result<ResponseFuture, Response> {
     }))
 }
 
+/// Returns the maximum size of a body. That of a current Consul is never below the limit of a value.
+fn body_limit(config: &Config) -> Option<usize> {
+    if !config.behavior.has(BehaviorChange::TxnShape) {
+        return config.txn_bytes_max;
+    }
+    Some(config.txn_bytes_max.unwrap_or(VALUE_MAX).max(config.value_bytes_max))
+}
+
 async fn write(
-    api: &Api,
+    cluster: &Cluster,
     ops: Ops,
     options: WriteOptions,
     output: Output,
@@ -77,7 +87,7 @@ async fn write(
         Ops::Keys(ops) => Command::Txn(ops),
         Ops::Catalog(ops) => Command::CatalogTxn(ops),
     };
-    match api.cluster.write(command, options).await? {
+    match cluster.write(command, options).await? {
         CommandResponse::Txn(outcome) => Ok(to_response(outcome, None, output)),
         CommandResponse::CatalogTxn(outcome) => Ok(to_response(outcome, None, output)),
         _ => Err(Error::Internal("unexpected response type for a transaction".to_owned())),
@@ -85,18 +95,18 @@ async fn write(
 }
 
 async fn read(
-    api: &Api,
+    cluster: &Cluster,
     ops: Ops,
     options: ReadOptions,
     output: Output,
 ) -> Result<Response, Error> {
     match ops {
         Ops::Keys(ops) => {
-            let result = api.cluster.read(TxnRead { ops }, options).await?;
+            let result = cluster.read(TxnRead { ops }, options).await?;
             Ok(to_response(result.response, Some(&result.meta), output))
         }
         Ops::Catalog(ops) => {
-            let result = api.cluster.read(CatalogTxnRead { ops }, options).await?;
+            let result = cluster.read(CatalogTxnRead { ops }, options).await?;
             Ok(to_response(result.response, Some(&result.meta), output))
         }
     }
@@ -170,7 +180,6 @@ impl Encode for TxnError {
 }
 
 pub(crate) fn fuzz(bytes: &[u8]) {
-    let _ = decode(bytes, TxnBody::read).map(|operations| {
-        operations.check_sizes(TXN_OPS_MAX, &crate::config::Config::default()).is_ok()
-    });
+    let _ = decode(bytes, TxnBody::read)
+        .map(|operations| operations.check_sizes(TXN_OPS_MAX, &Config::default()).is_ok());
 }

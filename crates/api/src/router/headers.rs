@@ -12,6 +12,9 @@ use crate::config::Config;
 /// The headers of every response: the validated ones of the configuration, the default ACL policy and the behaviour.
 pub(super) type Headers = Arc<[(Cow<'static, str>, HeaderValue)]>;
 
+/// The header that only the responses to reads of the state have.
+const QUERY_BACKEND: &str = "X-Consul-Query-Backend";
+
 pub(super) fn response_headers(
     configured: &[(String, String)],
     config: &Config,
@@ -25,11 +28,14 @@ pub(super) fn response_headers(
         let version = config.behavior.to_string();
         (Cow::Borrowed(BehaviorVersion::HEADER), HeaderValue::from(version))
     });
+    let backend = (!config.legacy_responses)
+        .then(|| (Cow::Borrowed(QUERY_BACKEND), HeaderValue::from("blocking-query")));
     let allowed = configured.iter().filter(|(name, _)| is_configurable(name));
     allowed
         .map(|(name, value)| (Cow::Owned(title_case(name)), HeaderValue::from(value.clone())))
         .chain(default_policy)
         .chain(behavior)
+        .chain(backend)
         .collect()
 }
 
@@ -72,7 +78,11 @@ pub(super) fn with_headers(
     headers: &[(Cow<'static, str>, HeaderValue)],
 ) -> Response {
     for (name, value) in headers {
-        if response.header(name).is_none() {
+        let is_wanted = name != QUERY_BACKEND
+            || ["X-Consul-Index", "X-Consul-Knownleader"]
+                .iter()
+                .all(|it| response.header(it).is_some());
+        if is_wanted && response.header(name).is_none() {
             response.set_header(name.clone(), value.clone());
         }
     }

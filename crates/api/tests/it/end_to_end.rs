@@ -77,7 +77,7 @@ async fn head_response_has_no_body() {
     )
     .await;
     assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
-    assert!(response.contains("\r\nX-Consul-Index: 0\r\n"), "{response}");
+    assert!(response.contains("\r\nX-Consul-Index: 1\r\n"), "{response}");
     assert!(response.contains("\r\nContent-Length: 2\r\n"), "{response}");
     assert!(response.ends_with("\r\n\r\n"), "{response}");
 }

@@ -10,6 +10,7 @@ mod filtering;
 mod fixtures;
 mod near;
 mod openapi;
+mod read_headers;
 mod released;
 mod scripts;
 mod ui;

@@ -200,7 +200,8 @@ fn resolve(
 
 fn show(response: Response, out: &mut String) {
     writeln!(out, "< {}", response.status.as_u16()).unwrap();
-    for (name, value) in response.headers() {
+    // Every read has this header, with the same value; `read_headers.rs` tests it.
+    for (name, value) in response.headers().filter(|it| it.0 != "X-Consul-Query-Backend") {
         writeln!(out, "< {name}: {value}").unwrap();
     }
     let body = match response.body {
@@ -230,11 +231,11 @@ fn show(response: Response, out: &mut String) {
 fn describe_request(received: &ReceivedRequest) -> String {
     match received {
         ReceivedRequest::Read(read, options) => {
-            let ReadOptions { token, datacenter, consistency, index, wait } = options;
+            let ReadOptions { token, datacenter, consistency, index, wait, .. } = options;
             let mut text = match read {
                 // Its `Debug` output omits the id.
                 ReadRequest::AclInfo(info) => format!("AclInfo(AclInfo {{ id: {:?} }})", info.id),
-                read => format!("{read:?}"),
+                read => format!("{read:?}").replace(r#"", address: "" }, limit"#, r#"" }, limit"#),
             };
             if *consistency != Consistency::Default {
                 write!(text, " {consistency:?}").unwrap();
@@ -244,7 +245,7 @@ fn describe_request(received: &ReceivedRequest) -> String {
             }
             text + &from(token, datacenter)
         }
-        ReceivedRequest::Write(command, WriteOptions { token, datacenter }) => {
+        ReceivedRequest::Write(command, WriteOptions { token, datacenter, .. }) => {
             let text = match command {
                 // Its `Debug` output omits the id, too.
                 Command::AclDelete(TokenId(id)) => format!("AclDelete({id:?})"),
@@ -252,7 +253,8 @@ fn describe_request(received: &ReceivedRequest) -> String {
                 // Fields that Consul 0.7.1 lacks appear only if they are set.
                 command => format!("{command:?}")
                     .replace(", details: None", "")
-                    .replace(", service_checks: None", ""),
+                    .replace(", service_checks: None", "")
+                    .replace(", lists: None", ""),
             };
             let text = if text.len() > 2_000 { format!("{}…", &text[..200]) } else { text };
             text + &from(token, datacenter)

@@ -134,6 +134,7 @@ pub(super) fn config(
         tagged_addresses: tagged_addresses(settings),
         node_id: identity.id.as_str().into(),
         node_meta: node_meta(settings),
+        behavior: settings.behavior,
         token: tokens.shared(TokenKind::Default),
         agent_token: tokens.shared(TokenKind::Agent),
         file_token: tokens.shared(TokenKind::FileRegistration),

@@ -50,8 +50,7 @@ impl Resolver {
             token: (self.token.0)(),
             datacenter: scope.datacenter.unwrap_or(&self.local_datacenter).clone(),
             consistency: if self.allow_stale { Consistency::Stale } else { Consistency::Default },
-            index: 0,
-            wait: Duration::ZERO,
+            ..ReadOptions::default()
         };
         let log_error = |error: &Error| {
             // The caller repeats the read in a form that older servers understand.

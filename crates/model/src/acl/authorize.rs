@@ -34,6 +34,7 @@ impl Command {
         match self {
             Self::Register(_) => "Register",
             Self::Deregister(_) => "Deregister",
+            Self::KeepUnchanged(command) => command.name(),
             Self::Kv(_) => "Kv",
             Self::Txn(_) => "Txn",
             Self::CatalogTxn(_) => "CatalogTxn",
@@ -80,6 +81,7 @@ impl Command {
             Self::Deregister(deregistration) => {
                 authorize_deregistration(deregistration, permissions, state)?;
             }
+            Self::KeepUnchanged(command) => return command.authorize(permissions, state),
             Self::Kv(op) => match op.verb {
                 KvVerb::DeleteTree => {
                     permissions.require_prefix(Resource::Key, &op.key, Access::Write)?

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{CheckType, Text};
+use crate::{Check, CheckType, Text};
 
 /// The fields of a definition that are set, by their name in [`DEFINITION_FIELDS`].
 pub type StoredDefinition = BTreeMap<Text, DefinitionValue>;
@@ -78,7 +78,7 @@ pub enum DefinitionType {
 }
 
 /// The fields of a definition. JSON and snapshots use the same names.
-pub const DEFINITION_FIELDS: [(&str, DefinitionType); 25] = [
+pub const DEFINITION_FIELDS: [(&str, DefinitionType); 26] = [
     ("HTTP", DefinitionType::Text),
     ("Header", DefinitionType::Header),
     ("Method", DefinitionType::Text),
@@ -99,9 +99,25 @@ pub const DEFINITION_FIELDS: [(&str, DefinitionType); 25] = [
     ("Shell", DefinitionType::Text),
     ("AliasNode", DefinitionType::Text),
     ("AliasService", DefinitionType::Text),
+    (SESSION_NAME, DefinitionType::Text),
     ("OutputMaxSize", DefinitionType::Size),
     ("TTL", DefinitionType::Duration),
     ("Interval", DefinitionType::Duration),
     ("Timeout", DefinitionType::Duration),
     ("DeregisterCriticalServiceAfter", DefinitionType::Duration),
 ];
+
+const SESSION_NAME: &str = "SessionName";
+
+impl Check {
+    /// Returns the name of the sessions that set its status, if it has the type `session`.
+    pub fn session_name(&self) -> Option<&Text> {
+        if self.kind().name() != b"session" {
+            return None;
+        }
+        match self.definition().get(&Text::from(SESSION_NAME))? {
+            DefinitionValue::Text(name) => Some(name),
+            _ => None,
+        }
+    }
+}

@@ -65,6 +65,7 @@ impl Command {
     /// Returns the lane of a client's command.
     pub fn lane(&self) -> Lane {
         match self {
+            Self::KeepUnchanged(command) => command.lane(),
             Self::Kv(op) => Lane::of_key(op),
             Self::Txn(ops) => Lane::of_transaction(ops.iter().map(Lane::of_key)),
             Self::CatalogTxn(ops) => {

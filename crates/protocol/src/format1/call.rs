@@ -6,7 +6,7 @@ use model::Command;
 use serde::{Deserialize, Serialize};
 use wire::compact::{self, DecodeError, EncodeError};
 
-use super::registration;
+use super::{registration, requests};
 use crate::{Call, FeatureLevel, Format, Request, Source, SpanIds};
 
 /// A [`crate::Hop`], in the later variants with the level of the sender.
@@ -59,7 +59,7 @@ pub(crate) struct Message<'a> {
 /// Encodes a call, without what a server of this level can't decode.
 pub(crate) fn encode(call: &Call, server: FeatureLevel) -> Result<Vec<u8>, EncodeError> {
     let Call { hop, request, source, trace } = call;
-    let mut request = Cow::Borrowed(request);
+    let mut request = requests::reduce(request);
     if matches!(*request, Request::Write(Command::Register(_), _))
         && let Request::Write(command, _) = request.to_mut()
     {

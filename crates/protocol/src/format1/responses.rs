@@ -144,6 +144,9 @@ fn endpoint(row: &mut Endpoint, level: FeatureLevel) {
 }
 
 fn session(row: &mut Arc<Session>, level: FeatureLevel) {
+    if row.lists.is_some() && level < FeatureLevel::Five {
+        Arc::make_mut(row).merge_lists();
+    }
     if row.service_checks.is_some() && level < Three {
         Arc::make_mut(row).service_checks = None;
     }

@@ -35,7 +35,7 @@ async fn is_unenforced(
     id: Uuid,
     options: &WriteOptions,
 ) -> Result<bool, ServerError> {
-    let WriteOptions { token, datacenter } = options.clone();
+    let WriteOptions { token, datacenter, .. } = options.clone();
     let options = ReadOptions { token, datacenter, ..ReadOptions::default() };
     let request: ReadRequest = PolicyGet(AclLink::by_id(id)).into();
     match read::read(core, hop, &request, &options).await.map(|it| it.response) {

@@ -59,7 +59,11 @@ impl Datacenters {
     ) -> Result<CommandResponse, ServerError> {
         let attempt = || Request::Write(command.clone(), options.clone());
         let mut routing = WanRequest::new(self, hop, &options.datacenter, true)?;
-        match routing.call(command.level(), attempt).await.map_err(ServerError::Failed)? {
+        match routing
+            .call(Request::level_of_write(command), attempt)
+            .await
+            .map_err(ServerError::Failed)?
+        {
             Response::Write(reply) => Ok(reply),
             _ => Err(unexpected_response()),
         }

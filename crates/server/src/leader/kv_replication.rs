@@ -171,6 +171,7 @@ impl<'a> Replicator<'a> {
             consistency: Consistency::Consistent,
             index: if waits { cursor.index } else { 0 },
             wait: WAIT,
+            ..ReadOptions::default()
         };
         let request = ReadRequest::from(next_request(cursor, limit));
         let reading = Box::pin(read::read(self.core, Hop::First, &request, &options));

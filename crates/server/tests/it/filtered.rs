@@ -11,7 +11,7 @@ use crate::federation::{Federation, server_address};
 use crate::servers::{address, peer};
 
 /// Starts default-deny datacenters. The token `app` reads all nodes, and the keys below `app/`.
-async fn start(sizes: &[u64]) -> Federation {
+pub(crate) async fn start(sizes: &[u64]) -> Federation {
     let env = Federation::start_with(sizes, |config| {
         config.acl.datacenter = "dc1".to_owned();
         config.acl.master_token = "root".to_owned();

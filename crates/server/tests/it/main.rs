@@ -4,6 +4,7 @@
 
 mod access;
 mod autopilot;
+mod behavior;
 mod catalog;
 mod comparison;
 mod datacenters;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use model::{
     Error, ExecuteOptions, ExplainedQuery, PreparedQuery, QueryExecute, QueryExecuteRemote,
     QueryExplain, QueryGet, QueryInstances, QueryList, QueryResult, QueryService, ResultDetail,
-    Row, THIS_AGENT, THIS_CLIENT, Text,
+    Row, THIS_AGENT, THIS_CLIENT, Text, parse_address,
 };
 
 use crate::budget::RowBudget;
@@ -116,7 +116,8 @@ fn execute(
     let near = match near {
         near if *near == THIS_AGENT => &options.source.node,
         near if *near == THIS_CLIENT => {
-            let node = options.detail.client().and_then(|ip| catalog.nodes_at(ip).next());
+            let client = options.detail.client().or_else(|| parse_address(&options.source.address));
+            let node = client.and_then(|ip| catalog.nodes_at(ip).next());
             node.map_or(&no_node, |node| &node.name)
         }
         near => near,

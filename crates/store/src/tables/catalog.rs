@@ -19,6 +19,7 @@ mod part;
 mod rows;
 mod sums;
 mod txn;
+mod unchanged;
 
 use addresses::AddressIndex;
 pub(crate) use healthy::{AddressGroup, HealthyInstance, HealthyInstances};

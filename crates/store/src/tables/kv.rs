@@ -260,13 +260,14 @@ impl Applier<'_> {
 
     /// Writes an entry with the key, value and flags of an operation, and the other fields from `rest`.
     fn put(&mut self, op: &KvOp, rest: KvParts<'_>) -> OpOutcome {
-        let entry = KvEntry::new(&KvParts {
-            key: &op.key,
-            value: &op.value,
-            flags: op.flags,
-            modify_index: self.index,
-            ..rest
-        });
+        let parts = KvParts { key: &op.key, value: &op.value, flags: op.flags, ..rest };
+        if self.keeps_unchanged
+            && let Some(stored) = self.state.kv.get(&op.key)
+            && stored.parts() == (KvParts { modify_index: stored.modify_index(), ..parts })
+        {
+            return OpOutcome::Applied(Some(stored.clone()));
+        }
+        let entry = KvEntry::new(&KvParts { modify_index: self.index, ..parts });
         self.put_entry(entry.clone());
         OpOutcome::Applied(Some(entry))
     }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use gocompat::go_quoted;
 use imbl::{OrdMap, OrdSet};
 use model::{
-    ApplyResult, Behavior, CommandResponse, Error, LOCK_DELAY_MAX, RestoreMode, Session, Text, Uuid,
+    ApplyResult, Behavior, CRITICAL, Check, CommandResponse, Error, LOCK_DELAY_MAX, PASSING,
+    RestoreMode, Session, Text, Uuid,
 };
 
 use crate::apply::{Applier, Effect};
@@ -103,13 +104,15 @@ impl Applier<'_> {
             let Some(check) = self.state.catalog.check(&node, &id.to_lowercase()) else {
                 return Err(Error::invalid(format!("Missing check '{id}' registration")));
             };
-            if check.is_critical() {
+            // Such a check is critical until its session exists.
+            if check.is_critical() && check.session_name().is_none() {
                 return Err(Error::invalid(format!("Check '{id}' is in critical state")));
             }
         }
         session.create_index = self.index;
         session.modify_index = self.index;
         let id = session.id;
+        self.set_session_checks(&session, PASSING, "in force");
         self.state.sessions.insert(session);
         self.touch_table(Table::Sessions);
         self.notify(ChangeKind::Session, id.as_bytes());
@@ -118,11 +121,43 @@ impl Applier<'_> {
         Ok(CommandResponse::Id(Text::from(id.to_string())))
     }
 
-    /// Destroys a session: releases or deletes its keys, starts their lock-delay, and deletes its prepared queries.
+    /// Destroys a session, and those that are bound to the checks which fail with it.
     pub(crate) fn destroy_session(&mut self, id: Uuid) {
-        let Some(session) = self.state.sessions.remove(id) else {
-            return;
-        };
+        // Such a chain may be too long for recursion.
+        let mut ending = vec![id];
+        while let Some(id) = ending.pop() {
+            let Some(session) = self.state.sessions.remove(id) else { continue };
+            self.end_session(&session);
+            let node = session.node.to_lowercase();
+            for check in self.set_session_checks(&session, CRITICAL, "is invalid") {
+                ending.extend(self.state.sessions.of_check(&node, &check.check_id.to_lowercase()));
+            }
+        }
+    }
+
+    /// Sets the status of the checks of its node that follow a session by its name, and returns them.
+    fn set_session_checks(&mut self, session: &Session, status: &str, outcome: &str) -> Vec<Check> {
+        if session.name.is_empty() {
+            return Vec::new();
+        }
+        let node = session.node.to_lowercase();
+        let checks: Vec<Check> = (self.state.catalog.checks_of(&node))
+            .filter(|check| check.session_name() == Some(&session.name))
+            .map(|check| Check {
+                status: status.into(),
+                output: format!("Session '{}' {outcome}", session.id).into(),
+                ..Check::clone(check)
+            })
+            .collect();
+        for check in &checks {
+            self.store_check(&check.node, check);
+        }
+        checks
+    }
+
+    /// Releases or deletes the keys of a removed session, starts their lock-delay, and deletes its prepared queries.
+    fn end_session(&mut self, session: &Session) {
+        let id = session.id;
         self.touch_table(Table::Sessions);
         self.record_change(ChangeKind::Session, id.as_bytes());
         self.record_change(ChangeKind::NodeSessions, &session.node.to_lowercase());
@@ -130,7 +165,7 @@ impl Applier<'_> {
         self.record_deletion();
 
         let keys: Vec<Text> = self.state.kv.locked_by(id).cloned().collect();
-        let delay = lock_delay_ms(&session).map(|span_ms| Delay::Pending {
+        let delay = lock_delay_ms(session).map(|span_ms| Delay::Pending {
             log_index: self.state.log_index,
             duration_ms: span_ms,
         });
@@ -174,6 +209,8 @@ impl Applier<'_> {
                 let as_before = Session {
                     create_index: before.create_index,
                     modify_index: before.modify_index,
+                    // Snapshots have all checks in one list.
+                    lists: before.lists,
                     ..(**session).clone()
                 };
                 if as_before == **before {
@@ -190,6 +227,7 @@ impl Applier<'_> {
                 ))
             })?;
         }
+        self.state.catalog.update_instances();
         Ok(())
     }
 

@@ -152,3 +152,51 @@ fn checkpoints_and_snapshots_keep_the_new_fields() {
     assert_eq!(definition["Interval"], 90_000_000_000_i64);
     assert_eq!(definition["Header"], json!({"X-Key": ["s3cret"]}));
 }
+
+#[test]
+fn unchanged_rows_keep_their_index_if_the_command_says_so() {
+    let tagged = {
+        let CatalogRow::Service(node, service) = service("n", "web") else { unreachable!() };
+        CatalogRow::Service(node, Service { tags: Some(vec!["new".into()]), ..service })
+    };
+    let failing = CatalogRow::Check(ttl_check("c", "web", CRITICAL));
+    for (rows, expected) in [
+        (vec![node("n"), service("n", "web"), check("c", "web")], "node@1 service@1 check@1"),
+        (vec![node("N"), service("n", "web"), failing], "node@2 service@1 check@2"),
+        (vec![node("n"), tagged, check("c", "web")], "node@1 service@2 check@2"),
+    ] {
+        let mut store = filled();
+        let ops = |verb| Vec::from_iter(rows.iter().map(|row| op(verb, row.clone())));
+        let command = Command::KeepUnchanged(Box::new(Command::CatalogTxn(ops(Set))));
+        apply(&mut store, command).result.unwrap();
+        assert_eq!(txn(&mut store, ops(Get)), expected);
+    }
+}
+
+#[test]
+fn a_session_check_follows_the_sessions_with_its_name() {
+    const CHAIN: u128 = 300;
+    let mut store = filled();
+    let status = |store: &Store, number: u128| {
+        let id = format!("s{number}").into();
+        let check = StateLookup::check(&store.freeze(), &"n".into(), &id).unwrap();
+        format!("{}: {}", check.status, check.output)
+    };
+    // Each session is bound to its own check, which is still critical, and to that of the session before.
+    for number in 1..=CHAIN {
+        let name = Text::from(format!("s{number}"));
+        let mut check = Check { node: "n".into(), check_id: name.clone(), ..Check::default() };
+        check.set_kind("session".into());
+        check.set_definition([("SessionName".into(), DefinitionValue::Text(name.clone()))].into());
+        apply(&mut store, Command::CatalogTxn(vec![op(Set, CatalogRow::Check(check))]));
+        let checks = vec![name.clone(), format!("s{}", (number - 1).max(1)).into()];
+        let id = Uuid::from_u128(number);
+        let session = Session { id, name, node: "n".into(), checks, ..Session::default() };
+        apply(&mut store, Command::SessionCreate(Box::new(session))).result.unwrap();
+    }
+    let last = Uuid::from_u128(CHAIN);
+    assert_eq!(status(&store, CHAIN), format!("passing: Session '{last}' in force"));
+    apply(&mut store, Command::SessionDestroy(Uuid::from_u128(1)));
+    assert_eq!(status(&store, CHAIN), format!("critical: Session '{last}' is invalid"));
+    assert_eq!(store.freeze().sessions().count(), 0);
+}

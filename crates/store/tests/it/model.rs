@@ -401,6 +401,7 @@ fn may_concern(command: &Command, request: &ReadRequest, before: &Naive, after: 
         | Command::KvReplication(_)
         | Command::AutopilotSet(_)
         | Command::LimitsSet(_)
+        | Command::KeepUnchanged(_)
         | Command::CatalogTxn(_)
         | Command::RestoreBegin(_)
         | Command::RestoreChunk(_)

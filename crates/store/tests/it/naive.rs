@@ -156,6 +156,7 @@ impl Naive {
             | Command::KvReplication(_)
             | Command::AutopilotSet(_)
             | Command::LimitsSet(_)
+            | Command::KeepUnchanged(_)
             | Command::RestoreChunk(_)
             | Command::RestoreCommit(_) => Err(()),
         }

@@ -775,6 +775,7 @@ fn execution(named: &Arguments<'_>, words: &[String]) -> ExecuteOptions {
             datacenter: Text::from("dc1"),
             node: text("from", "agent"),
             near: text("near", ""),
+            address: text("address", ""),
         },
         limit: named.get("limit").unwrap_or("0").parse().unwrap(),
         detail: shown.map_or(ResultDetail::Full, |shown| ResultDetail::Endpoints {

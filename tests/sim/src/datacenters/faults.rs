@@ -135,7 +135,7 @@ impl Operator<'_> {
     /// Saves a snapshot through a server of any datacenter.
     async fn save(&self) -> Option<Snapshot> {
         let handle = self.federation.any_server(self.federation.draw(DATACENTERS))?;
-        let WriteOptions { token, datacenter } = write_options(self.datacenter);
+        let WriteOptions { token, datacenter, .. } = write_options(self.datacenter);
         let call = download(&handle.cluster, SaveOptions { token, datacenter, stale: false });
         let archive = answer(self.cluster.world.call(&handle, TIMEOUT, call).await).ok()?;
         self.cluster.world.record("saved", || format!("{} bytes", archive.len()));
@@ -149,7 +149,7 @@ impl Operator<'_> {
         let replacement = self.begin_replacement();
         within(RETRY_SECONDS, "a snapshot can be restored", async || {
             let handle = federation.any_server(federation.draw(DATACENTERS)).ok_or("no server")?;
-            let WriteOptions { token, datacenter } = write_options(self.datacenter);
+            let WriteOptions { token, datacenter, .. } = write_options(self.datacenter);
             let options = RestoreOptions { token, datacenter, ..RestoreOptions::default() };
             let call = handle.cluster.restore(options, stream(chunks(&snapshot.archive)));
             let outcome = answer(world.call(&handle, TIMEOUT, call).await);

@@ -123,10 +123,14 @@ impl Federation {
 }
 
 pub(super) fn write_options(datacenter: Datacenter) -> WriteOptions {
-    WriteOptions { token: Text::from(MASTER_TOKEN), datacenter: Text::from(name(datacenter)) }
+    WriteOptions {
+        token: Text::from(MASTER_TOKEN),
+        datacenter: Text::from(name(datacenter)),
+        ..WriteOptions::default()
+    }
 }
 
 pub(super) fn read_options(datacenter: Datacenter) -> ReadOptions {
-    let WriteOptions { token, datacenter } = write_options(datacenter);
+    let WriteOptions { token, datacenter, .. } = write_options(datacenter);
     ReadOptions { token, datacenter, ..ReadOptions::default() }
 }

@@ -59,8 +59,7 @@ pub(super) fn read<Q: TypedRead + 'static>(
     request: Q,
     show: impl FnOnce(Q::Response, bool) -> Response + Send + 'static,
 ) -> Result<ResponseFuture, Response> {
-    let (cluster, options, pretty) =
-        (call.api.cluster.clone(), call.read_options()?, call.pretty());
+    let (cluster, options, pretty) = (call.read_cluster(), call.read_options()?, call.pretty());
     Ok(ResponseFuture::new(async move {
         let result = cluster.read(request, options).await.map_err(|error| acl_error(&error))?;
         Ok(with_meta(show(result.response, pretty), &result.meta))

@@ -156,9 +156,6 @@ pub(crate) fn read_header(
 pub(super) fn read_definition(reader: &mut Reader<'_>) -> Result<StoredDefinition, DecodeError> {
     let mut definition = StoredDefinition::new();
     reader.object(|reader, name| {
-        if name == b"sessionname" {
-            return refuse_if_set(reader, "checks that follow a session are not supported");
-        }
         // Some clients send `IntervalDuration` and the like, often beside a zero `Interval`.
         let name = name.strip_suffix(b"duration").unwrap_or(name);
         let mut fields = DEFINITION_FIELDS.into_iter();

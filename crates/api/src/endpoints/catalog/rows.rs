@@ -20,6 +20,8 @@ pub(crate) struct RowFormat {
     pub(crate) is_legacy: bool,
     /// The datacenter that the rows come from.
     pub(crate) datacenter: Text,
+    /// Whether a node's empty `Meta` and a check's empty `ServiceTags` are `null`, as in a current Consul's transactions.
+    pub(crate) empty_is_null: bool,
 }
 
 impl Call<'_> {
@@ -28,6 +30,7 @@ impl Call<'_> {
         RowFormat {
             is_legacy: self.api.config.legacy_responses,
             datacenter: self.datacenter_name(),
+            empty_is_null: false,
         }
     }
 }
@@ -35,7 +38,7 @@ impl Call<'_> {
 impl RowFormat {
     /// Returns the format of Consul 0.7.1, which is the shortest.
     pub(crate) fn legacy() -> Self {
-        Self { is_legacy: true, datacenter: Text::default() }
+        Self { is_legacy: true, datacenter: Text::default(), empty_is_null: false }
     }
 
     /// Returns a row as a JSON object.
@@ -55,6 +58,11 @@ impl RowFormat {
     /// Whether to write a field that legacy responses have only if it is set.
     fn shows(&self, is_empty: bool) -> bool {
         !(self.is_legacy && is_empty)
+    }
+
+    /// Returns a collection, or `None` if it is written as `null`.
+    fn nullable<T>(&self, collection: T, is_empty: bool) -> Option<T> {
+        (!(self.empty_is_null && is_empty)).then_some(collection)
     }
 }
 
@@ -92,7 +100,7 @@ impl EncodeRow for Node {
         write_node_identity(self, o, format);
         let (meta, locality) = (self.shown_meta(), self.locality());
         if format.shows(meta.is_empty()) {
-            o.field("Meta", &*meta);
+            o.field("Meta", &format.nullable(&*meta, meta.is_empty()));
         }
         if !format.is_legacy && !locality.is_empty() {
             o.field("Locality", &locality);
@@ -224,7 +232,7 @@ fn write_check(check: &Check, service_tags: &[Text], o: &mut Object<'_>, format:
         .field("ServiceID", &check.service_id)
         .field("ServiceName", &check.service_name);
     if !format.is_legacy {
-        o.field("ServiceTags", service_tags)
+        o.field("ServiceTags", &format.nullable(service_tags, service_tags.is_empty()))
             .field("Type", &Lossy(check.kind().name()))
             .field("Definition", check.definition());
     }

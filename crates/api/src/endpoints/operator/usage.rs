@@ -11,7 +11,7 @@ use crate::json::{Encode, object};
 
 /// Returns the usage of one datacenter, or with `?global` of all. Only the first one blocks.
 pub(crate) fn usage(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let (cluster, options) = (call.api.cluster.clone(), call.read_options()?);
+    let (cluster, options) = (call.read_cluster(), call.read_options()?);
     let datacenter = call.row_format().datacenter;
     let (is_global, pretty) = (call.query.has("global"), call.pretty());
     Ok(ResponseFuture::new(async move {

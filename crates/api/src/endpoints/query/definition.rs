@@ -4,6 +4,7 @@ use http_server::Response;
 use model::{PreparedQuery, QueryDetails, QueryService, QueryTemplate, Text, Uuid};
 
 use super::parse_id;
+use crate::endpoints::catalog::{EncodeRow, RowFormat};
 use crate::error::internal_error;
 use crate::json::{DecodeError, Encode, Object, Reader, object};
 
@@ -141,53 +142,57 @@ fn read_dns(reader: &mut Reader<'_>) -> Result<Text, DecodeError> {
     Ok(ttl)
 }
 
-impl Encode for PreparedQuery {
-    fn encode(&self, out: &mut Vec<u8>) {
+impl EncodeRow for PreparedQuery {
+    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
         let Self { template, service, .. } = self;
-        object(out, |o| {
-            o.field("ID", &self.id).field("Name", &self.name);
-            match self.session {
-                Some(session) => o.field("Session", &session),
-                None => o.field("Session", ""),
-            };
-            o.field("Token", &self.token)
-                .object("Template", |o| {
-                    o.field("Type", &template.kind).field("Regexp", &template.regexp);
-                    if service.details().remove_empty_tags {
-                        o.field("RemoveEmptyTags", &true);
-                    }
-                })
-                .object("Service", |o| write_service(o, service))
-                .object("DNS", |o| {
-                    o.field("TTL", &self.dns_ttl);
-                })
-                .field("CreateIndex", &self.create_index)
-                .field("ModifyIndex", &self.modify_index);
-        });
+        o.field("ID", &self.id).field("Name", &self.name);
+        match self.session {
+            Some(session) => o.field("Session", &session),
+            None => o.field("Session", ""),
+        };
+        o.field("Token", &self.token)
+            .object("Template", |o| {
+                o.field("Type", &template.kind).field("Regexp", &template.regexp);
+                let removes = service.details().remove_empty_tags;
+                if removes || !format.is_legacy {
+                    o.field("RemoveEmptyTags", &removes);
+                }
+            })
+            .object("Service", |o| write_service(o, service, format))
+            .object("DNS", |o| {
+                o.field("TTL", &self.dns_ttl);
+            })
+            .field("CreateIndex", &self.create_index)
+            .field("ModifyIndex", &self.modify_index);
     }
 }
 
-/// Writes the fields of `Service`; those that the original lacks only if they are set.
-fn write_service(o: &mut Object<'_>, service: &QueryService) {
-    let details = service.details();
+fn write_service(o: &mut Object<'_>, service: &QueryService, format: &RowFormat) {
+    let QueryDetails { service_meta, ignore_check_ids, targets, .. } = service.details();
     o.field("Service", &service.service)
         .object("Failover", |o| {
             o.field("NearestN", &service.nearest_n).field("Datacenters", &service.datacenters);
-            if !details.targets.is_empty() {
-                o.field("Targets", &Vec::from_iter(details.targets.iter().map(Target)));
-            }
+            let targets = Vec::from_iter(targets.iter().map(Target));
+            write_later(o, "Targets", &targets, targets.is_empty(), format);
         })
         .field("OnlyPassing", &service.only_passing)
         .field("Near", &service.near)
         .field("Tags", &service.tags);
-    if !service.node_meta.is_empty() {
-        o.field("NodeMeta", &service.node_meta);
-    }
-    if !details.service_meta.is_empty() {
-        o.field("ServiceMeta", &details.service_meta);
-    }
-    if !details.ignore_check_ids.is_empty() {
-        o.field("IgnoreCheckIDs", &details.ignore_check_ids);
+    write_later(o, "NodeMeta", &service.node_meta, service.node_meta.is_empty(), format);
+    write_later(o, "ServiceMeta", service_meta, service_meta.is_empty(), format);
+    write_later(o, "IgnoreCheckIDs", ignore_check_ids, ignore_check_ids.is_empty(), format);
+}
+
+/// Writes a collection that the original lacks. An empty one is `null`, and legacy responses omit it.
+fn write_later(
+    o: &mut Object<'_>,
+    name: &'static str,
+    value: &impl Encode,
+    is_empty: bool,
+    format: &RowFormat,
+) {
+    if !is_empty || !format.is_legacy {
+        o.field(name, &(!is_empty).then_some(value));
     }
 }
 

@@ -152,7 +152,11 @@ async fn an_older_agent_cannot_update_the_policy_from_a_datacenter_without_a_rep
     for datacenter in ["", "dc1"] {
         let update = |policy: &AclPolicy, token: &str| {
             let op = Box::new(AclOp::PolicyUpdate(AclPolicy { enforce: None, ..policy.clone() }));
-            let options = WriteOptions { token: token.into(), datacenter: datacenter.into() };
+            let options = WriteOptions {
+                token: token.into(),
+                datacenter: datacenter.into(),
+                ..WriteOptions::default()
+            };
             let request = Request::Write(Command::Acl(op), options);
             client.call_from(FeatureLevel::Three, &server, Hop::First, request)
         };

@@ -93,6 +93,9 @@ impl Applier<'_> {
             modify_index: self.index,
             ..service.clone()
         };
+        if self.keeps_service(node_lower, before.as_deref(), &service) {
+            return;
+        }
         let name = service.name.to_lowercase();
         self.state.catalog.insert_service(node_lower, service);
         self.touch_table(Table::Services);
@@ -108,6 +111,15 @@ impl Applier<'_> {
 
     pub(super) fn write_check(&mut self, registration: &Registration, check: &Check) {
         let node = node_of(registration, check);
+        self.store_check(node, check);
+        if check.is_critical() || check.status.is_empty() {
+            // Do this on every write of a critical check, not only when its status changes: a session may have been created in between.
+            self.destroy_sessions_of_check(&node.to_lowercase(), &check.check_id.to_lowercase());
+        }
+    }
+
+    /// Writes a check, without ending the sessions that are bound to it.
+    pub(crate) fn store_check(&mut self, node: &Text, check: &Check) {
         let node_lower = node.to_lowercase();
         let id = check.check_id.to_lowercase();
         let before = self.state.catalog.check(&node_lower, &id).cloned();
@@ -126,19 +138,17 @@ impl Applier<'_> {
             check.service_name = service.name.clone();
         }
         if let Some(before) = &before {
+            if self.keeps_check(&node_lower, before, &check) {
+                return;
+            }
             self.record_check_change(&node_lower, before);
             if before.service_id.to_lowercase() != check.service_id.to_lowercase() {
                 self.record_check_removal(&node_lower, before);
             }
         }
         self.record_check_change(&node_lower, &check);
-        let is_critical = check.is_critical();
         self.state.catalog.insert_check(check);
         self.touch_table(Table::Checks);
-        if is_critical {
-            // Do this on every write of a critical check, not only when its status changes: a session may have been created in between.
-            self.destroy_sessions_of_check(&node_lower, &id);
-        }
     }
 
     /// Records the changes that follow from writing or removing a check.

@@ -59,6 +59,7 @@ impl Applier<'_> {
         let node = row.node().to_lowercase();
         self.state.catalog.validate_row(&node, row)?;
         match row {
+            CatalogRow::Node(node) if self.keeps_node(node) => {}
             CatalogRow::Node(node) => self.write_node(node),
             CatalogRow::Service(_, service) => self.write_service(&node, service),
             CatalogRow::Check(check) => self.write_check(&Registration::default(), check),

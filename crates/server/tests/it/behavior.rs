@@ -1,0 +1,152 @@
+//! Requests of agents with the behaviour of Consul 1.22.
+
+use std::time::Duration;
+
+use model::BehaviorVersion::{V0_7, V1_22};
+use model::*;
+use rpc::{Cluster, ReadOptions, WriteOptions};
+use tokio::time::Instant;
+
+use crate::members::advertise_level;
+use crate::servers::TestServers;
+use crate::setup::{SingleServer, config, set};
+
+async fn write(cluster: &Cluster, command: Command, behavior: BehaviorVersion) -> CommandResponse {
+    cluster.write(command, WriteOptions { behavior, ..WriteOptions::default() }).await.unwrap()
+}
+
+async fn index_of_key(cluster: &Cluster) -> Index {
+    let found = cluster.read(KvGet { key: "k".into() }, ReadOptions::default()).await.unwrap();
+    found.response.unwrap().modify_index()
+}
+
+fn op(verb: KvVerb, value: &str, flags: u64) -> KvOp {
+    KvOp { verb, key: "k".into(), value: value.into(), flags }
+}
+
+fn register(port: i64) -> Command {
+    let node = Node { name: "n".into(), address: "10.1.0.1".into(), ..Node::default() };
+    let service = Some(Service { name: "web".into(), port, ..Service::default() });
+    let checks = vec![Check { name: "c".into(), service_id: "web".into(), ..Check::default() }];
+    Command::Register(Box::new(Registration { node, service, checks, ..Registration::default() }))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_changes_nothing_keeps_the_index() {
+    let server = SingleServer::start(config("one")).await;
+    let cluster = &server.cluster;
+    write(cluster, register(80), V1_22).await;
+    let session = Session { node: "n".into(), ..Session::default() };
+    let created = write(cluster, Command::SessionCreate(Box::new(session)), V1_22).await;
+    let CommandResponse::Id(id) = created else { panic!("{created:?}") };
+    server.put("k", "a").await;
+    let first = index_of_key(cluster).await;
+    let kv = |verb, value, flags| Command::Kv(op(verb, value, flags));
+    for (command, behavior, is_change) in [
+        (kv(KvVerb::Set, "a", 0), V1_22, false),
+        (kv(KvVerb::Cas(first), "a", 0), V1_22, false),
+        (Command::Txn(vec![op(KvVerb::Set, "a", 0)]), V1_22, false),
+        (Command::CatalogTxn(vec![TxnOp::Kv(op(KvVerb::Set, "a", 0))]), V1_22, false),
+        (kv(KvVerb::Set, "a", 0), V0_7, true),
+        (kv(KvVerb::Set, "a", 7), V1_22, true),
+        (kv(KvVerb::Lock(id.clone()), "a", 7), V1_22, true),
+        (kv(KvVerb::Lock(id.clone()), "a", 7), V1_22, false),
+        (kv(KvVerb::Unlock(id.clone()), "a", 7), V1_22, true),
+        // It resets the lock index.
+        (kv(KvVerb::Set, "a", 7), V1_22, true),
+        (kv(KvVerb::Set, "b", 7), V1_22, true),
+    ] {
+        let before = index_of_key(cluster).await;
+        let response = write(cluster, command.clone(), behavior).await;
+        assert_ne!(response, CommandResponse::Applied(false), "{command:?}");
+        assert_eq!(index_of_key(cluster).await != before, is_change, "{command:?}");
+    }
+    let instances = || HealthService { service: "web".into(), tag: None, passing_only: false };
+    for (port, behavior, is_change) in [(80, V1_22, false), (81, V1_22, true), (81, V0_7, true)] {
+        let before = server.read(instances()).await.meta.index;
+        write(cluster, register(port), behavior).await;
+        assert_eq!(server.read(instances()).await.meta.index != before, is_change, "{port}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_is_compared_with_the_entries_in_flight() {
+    let env = TestServers::expecting(3).await;
+    let cluster = env.cluster(env.leader().await);
+    write(&cluster, set("k", "a"), V1_22).await;
+    tokio::join!(
+        biased;
+        write(&cluster, set("k", "b"), V1_22),
+        write(&cluster, set("k", "a"), V1_22),
+    );
+    let found = cluster.read(KvGet { key: "k".into() }, ReadOptions::default()).await.unwrap();
+    assert_eq!(found.response.unwrap().value(), b"a");
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_an_older_server_a_write_has_its_earlier_effect() {
+    let env = TestServers::expecting(3).await;
+    let follower = env.follower().await;
+    let cluster = env.cluster(follower);
+    write(&cluster, register(80), V0_7).await;
+    write(&cluster, set("k", "a"), V0_7).await;
+    for (level, is_older) in [("4", true), ("5", false)] {
+        advertise_level(&env, follower, Some(level)).await;
+        let before = index_of_key(&cluster).await;
+        write(&cluster, set("k", "a"), V1_22).await;
+        assert_eq!(index_of_key(&cluster).await != before, is_older);
+
+        let lists = Some(CheckLists { checks: 0, node_checks: 0 });
+        let session = Session { node: "n".into(), lists, ..Session::default() };
+        let created = write(&cluster, Command::SessionCreate(Box::new(session)), V1_22).await;
+        let CommandResponse::Id(id) = created else { panic!("{created:?}") };
+        let info = SessionInfo { id: parse_uuid(&id).unwrap() };
+        let found = cluster.read(info, ReadOptions::default()).await.unwrap().response.unwrap();
+        assert_eq!(found.session.lists.is_none(), is_older);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_need_the_permissions_of_the_senders_version() {
+    let env = crate::filtered::start(&[3, 1]).await;
+    let root = WriteOptions { token: "root".into(), ..WriteOptions::default() };
+    env.cluster(11).write(set("db", "x"), root).await.unwrap();
+    for cluster in
+        [env.cluster(env.dc(1).follower().await), env.client_agent(1), env.client_agent(2)]
+    {
+        for behavior in [V0_7, V1_22] {
+            let (token, datacenter) = ("app".into(), "dc1".into());
+            let options = ReadOptions { token, datacenter, behavior, ..ReadOptions::default() };
+            for (key, is_hidden) in [("db", true), ("none", true), ("/app/none", false)] {
+                let result = cluster.read(KvGet { key: key.into() }, options.clone()).await;
+                let expected = if is_hidden && behavior == V1_22 {
+                    Err(Error::PermissionDeniedBecause(format!("requires read on key {key:?}")))
+                } else {
+                    Ok(None)
+                };
+                assert_eq!(result.map(|it| it.response).map_err(|it| it.kind().clone()), expected);
+            }
+            let ops = vec![KvOp { key: "app/none".into(), ..op(KvVerb::CheckNotExists, "", 0) }];
+            let outcome = cluster.read(TxnRead { ops }, options).await.unwrap().response;
+            assert_eq!(outcome.errors.len(), usize::from(behavior == V1_22));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_waits_for_data_that_was_never_written() {
+    let server = SingleServer::start(config("one")).await;
+    let node = || CatalogNode { node: "n".into() };
+    let (index, started) = (server.read(SessionList).await.meta.index, Instant::now());
+    let wait = Duration::from_secs(60);
+    assert_eq!((index, server.wait(SessionList, index, wait).await.meta.index), (1, 1));
+    assert!(started.elapsed() >= wait);
+
+    let (index, started) = (server.read(node()).await.meta.index, Instant::now());
+    let later = async {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        write(&server.cluster, register(80), V0_7).await
+    };
+    let (found, _) = tokio::join!(server.wait(node(), index, wait), later);
+    assert!(found.response.is_some() && started.elapsed() < Duration::from_millis(400));
+}
