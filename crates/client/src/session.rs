@@ -42,7 +42,8 @@ pub struct NewSession {
     pub name: String,
     /// The node that it belongs to; empty for the agent's own.
     pub node: String,
-    /// The checks of that node that invalidate the session when they become critical. Default: `serfHealth`.
+    /// The checks of that node that invalidate the session when they become critical. Default: `serfHealth`,
+    /// which an agent with `behavior_version = "1.22"` also adds to a list that isn't empty.
     pub checks: Option<Vec<String>>,
     /// The lock-delay: how long its keys can't be locked after it was invalidated, at most a minute. `None` for the servers'
     ///  default of 15 s.
@@ -65,7 +66,7 @@ pub struct SessionEntry {
     /// The node that it belongs to.
     pub node: String,
     /// The checks that invalidate it when they become critical.
-    #[serde(deserialize_with = "crate::null_is_default")]
+    #[serde(flatten, deserialize_with = "all_checks")]
     pub checks: Vec<String>,
     /// Its lock-delay.
     #[serde(deserialize_with = "nanoseconds")]
@@ -79,6 +80,31 @@ pub struct SessionEntry {
     pub create_index: u64,
     /// The index at which it last changed.
     pub modify_index: u64,
+}
+
+/// Joins the lists of checks of a session. A current Consul names a check in only one of them.
+fn all_checks<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
+    #[derive(Deserialize)]
+    struct Lists {
+        #[serde(rename = "Checks")]
+        of_any: Option<Vec<String>>,
+        #[serde(rename = "NodeChecks")]
+        of_node: Option<Vec<String>>,
+        #[serde(rename = "ServiceChecks")]
+        of_services: Option<Vec<ServiceCheck>>,
+    }
+    #[derive(Deserialize)]
+    struct ServiceCheck {
+        #[serde(rename = "ID")]
+        id: String,
+    }
+    let Lists { of_any, of_node, of_services } = Lists::deserialize(input)?;
+    let mut checks = of_any.unwrap_or_default();
+    let mut seen = std::collections::BTreeSet::from_iter(checks.clone());
+    let of_services = of_services.into_iter().flatten().map(|check| check.id);
+    let further = of_node.into_iter().flatten().chain(of_services);
+    checks.extend(further.filter(|id| seen.insert(id.clone())));
+    Ok(checks)
 }
 
 #[derive(Serialize)]
@@ -458,5 +484,24 @@ async fn renew_until_ended(
             Ok(Ok(None)) => return SessionEnd::Gone,
             Ok(Err(_)) | Err(_) => RETRY.min(ttl / 15),
         };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SessionEntry;
+
+    #[test]
+    fn the_checks_of_all_lists_are_joined() {
+        for lists in [
+            r#""Checks":["a","b"]"#,
+            r#""Checks":["a","b"],"NodeChecks":["a"],"ServiceChecks":[{"ID":"b"}]"#,
+            r#""Checks":["a"],"NodeChecks":["b"],"ServiceChecks":null"#,
+            r#""NodeChecks":["a"],"ServiceChecks":[{"ID":"b","Namespace":""}]"#,
+        ] {
+            let json = format!(r#"{{"ID":"s","LockDelay":5,{lists}}}"#);
+            let entry: SessionEntry = serde_json::from_str(&json).unwrap();
+            assert_eq!(entry.checks, ["a", "b"], "{lists}");
+        }
     }
 }

@@ -8,8 +8,8 @@
  * @typedef {{ Results: { KV: Entry }[] | null, Errors: { What: string }[] | null }} Outcome
  */
 
-import { ApiError } from "./api.js";
-import { VALUE_BYTES_MAX } from "./value.js";
+import { ApiError, hasStatus, segment } from "./api.js";
+import { fromBase64, VALUE_BYTES_MAX } from "./value.js";
 
 /** A failed check-and-set. */
 export class ConflictError extends Error {
@@ -47,8 +47,18 @@ export function checkSize(bytes) {
 /** Writes a key if its index is still `ModifyIndex`, 0 for a new key. @param {Page} page @param {Entry} entry @returns {Promise<Entry>} */
 export async function writeKey(page, { Key, Value, Flags, ModifyIndex }) {
   checkSize(atob(Value ?? "").length);
-  const [written] = await write(page, { Verb: "cas", Key, Value, Flags, Index: ModifyIndex });
-  return { ...written, Value };
+  try {
+    const [written] = await write(page, { Verb: "cas", Key, Value, Flags, Index: ModifyIndex });
+    return { ...written, Value };
+  } catch (error) {
+    if (!hasStatus(error, 413)) throw error;
+  }
+  // In Base64, a large value exceeds the limit of a transaction's body.
+  const options = { query: { cas: ModifyIndex, flags: Flags }, body: fromBase64(Value) };
+  if (!(await page.write(`kv/${segment(Key)}`, options))) throw new ConflictError();
+  const written = await readKey(page, Key);
+  if (written?.Value !== Value) throw new Error("The key was written, and has been changed again since.");
+  return written;
 }
 
 /** Deletes a key if it is unchanged. @param {Page} page @param {Entry} entry */

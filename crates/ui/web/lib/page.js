@@ -97,14 +97,25 @@ export class Page {
   /**
    * Calls `receive` with the data of a blocking query, and again whenever it changes.
    * @param {string} path @param {(data: any, signal: AbortSignal) => unknown} receive @param {() => Query} [query]
+   * @param {boolean} [isOptional] whether a denial counts as a missing object
    */
-  watch(path, receive, query) {
+  watch(path, receive, query, isOptional = false) {
     let index = 0;
     let responseTime = 0;
     return this.repeat(async (signal, isFresh) => {
       const sentAt = performance.now();
       const blocking = !isFresh && mayBlock() ? { index, wait: `${WAIT_SECONDS}s` } : {};
-      const result = await this.readList(path, { ...query?.(), ...blocking }, { signal, timeout: WAIT_SECONDS * 1500 });
+      const options = { signal, timeout: WAIT_SECONDS * 1500 };
+      const result = await this.readList(path, { ...query?.(), ...blocking }, options).catch((error) => {
+        if (!isOptional || !hasStatus(error, 403)) throw error;
+      });
+      if (!result) {
+        await receive(null, signal);
+        index = 0;
+        this.isLoaded = true;
+        // Servers log denials, so they are repeated rarely.
+        return WAIT_SECONDS * 1000;
+      }
       this.#noteLeader(result);
       if (isFresh || result.index !== index) await receive(result.data, signal);
       signal.throwIfAborted();

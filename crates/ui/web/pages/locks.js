@@ -2,8 +2,8 @@
  * Sessions and the keys that they hold.
  *
  * @import { Page } from "../lib/page.js"
- * @typedef {{ ID: string, Name: string, Node: string, Checks: string[] | null, Behavior: string, LockDelay: number,
- *   TTL: string, TTLLeft?: string }} Session
+ * @typedef {{ ID: string, Name: string, Node: string, Checks?: string[] | null, NodeChecks?: string[],
+ *   ServiceChecks?: { ID: string }[] | null, Behavior: string, LockDelay: number, TTL: string, TTLLeft?: string }} Session
  * @typedef {Session & { keys: string[] }} Holder
  */
 
@@ -141,9 +141,14 @@ function details(page, session) {
       "Locked keys": session.keys.length ? session.keys.map((key) => h("div", null, page.link("kv", key))) : "None",
       Expires: expiry(session),
       "Time left": session.TTLLeft && `${session.TTLLeft.replace(/\.\d+/, "")} (servers wait twice the TTL)`,
-      Checks: session.Checks?.join(", "),
+      Checks: checksOf(session).join(", "),
       "When it ends": `Its keys are ${effect}`,
       "Lock delay": `${session.LockDelay / 1e9}s`,
     }),
   ];
+}
+
+/** @param {Session} session */
+function checksOf({ Checks, NodeChecks, ServiceChecks }) {
+  return [...new Set([...(Checks ?? []), ...(NodeChecks ?? []), ...(ServiceChecks ?? []).map((check) => check.ID)])];
 }

@@ -26,7 +26,7 @@ export function open(page) {
   let checks = [];
   /** @type {Restore | null} */
   let restore = null;
-  page.watch(statusPath(), (entries) => (status = parseStatus(entries)));
+  page.watch(statusPath(), (entries) => (status = parseStatus(entries)), undefined, true);
   page.poll(async () => (checks = await page.get("health/checks/consul-snapshot")));
   const choose = (/** @type {File} */ file) => {
     restore = new Restore(page, file, () => (restore = null));
