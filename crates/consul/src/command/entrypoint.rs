@@ -36,8 +36,29 @@ const SIGNALS: [Signal; 7] = [
     Signal::USR2,
 ];
 
+/// The variables of HashiCorp's image that need root, and what to do instead.
+const ROOT_VARIABLES: [(&str, &str); 3] = [
+    ("CONSUL_UID", "choose the user with the container runtime, as in 'docker run --user'"),
+    ("CONSUL_GID", "choose the group with the container runtime, as in 'docker run --user'"),
+    (
+        "CONSUL_ALLOW_PRIVILEGED_PORTS",
+        "start the container with '--sysctl net.ipv4.ip_unprivileged_port_start=0'",
+    ),
+];
+
+/// The flags of the agent's addresses, each with the variable that holds whole flags and the one that names an interface.
+const ADDRESS_VARIABLES: [(&str, &str, &str); 2] = [
+    ("bind", "CONSUL_BIND", "CONSUL_BIND_INTERFACE"),
+    ("client", "CONSUL_CLIENT", "CONSUL_CLIENT_INTERFACE"),
+];
+
 /// Runs a command of this program, or another program, and returns its exit status.
 pub(super) fn run(arguments: &[String], console: &mut Console<'_>) -> u8 {
+    if arguments.first().is_some_and(|first| first == "agent") {
+        for warning in ignored_variables(console) {
+            console.eprintln(format_args!("==> WARNING: {warning}"));
+        }
+    }
     let status = prepare(arguments, console).and_then(|command| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
         runtime.block_on(supervise(command))
@@ -87,14 +108,31 @@ fn prepare(arguments: &[String], console: &Console<'_>) -> Result<Command> {
 fn agent_flags(config_dir: &str, console: &Console<'_>) -> Result<Vec<String>> {
     let data_dir = console.env_var("CONSUL_DATA_DIR").unwrap_or("/consul/data");
     let mut flags = vec![format!("-data-dir={data_dir}"), format!("-config-dir={config_dir}")];
-    for (flag, variable) in
-        [("bind", "CONSUL_BIND_INTERFACE"), ("client", "CONSUL_CLIENT_INTERFACE")]
-    {
-        if let Some(interface) = console.env_var(variable) {
+    for (flag, flags_variable, variable) in ADDRESS_VARIABLES {
+        if let Some(words) = console.env_var(flags_variable).filter(|it| is_flag(it)) {
+            flags.extend(words.split_whitespace().map(str::to_owned));
+        } else if let Some(interface) = console.env_var(variable) {
             flags.push(format!("-{flag}={}", ipv4_address(interface).context(variable)?));
         }
     }
     Ok(flags)
+}
+
+fn is_flag(text: &str) -> bool {
+    text.trim_start().starts_with('-')
+}
+
+/// Returns a warning for each variable of HashiCorp's image that is set and has no effect.
+fn ignored_variables(console: &Console<'_>) -> Vec<String> {
+    // HashiCorp's image takes an empty CONSUL_ALLOW_PRIVILEGED_PORTS as set.
+    let set = ROOT_VARIABLES.iter().filter(|(name, _)| console.env.contains_key(*name));
+    let mut warnings = Vec::from_iter(set.map(|(name, how)| format!("{name} is ignored; {how}")));
+    for (flag, name, _) in ADDRESS_VARIABLES {
+        if let Some(value) = console.env_var(name).filter(|it| !is_flag(it)) {
+            warnings.push(format!("{name} is ignored; it must hold a flag, as in -{flag}={value}"));
+        }
+    }
+    warnings
 }
 
 fn ipv4_address(interface: &str) -> Result<IpAddr> {
@@ -167,17 +205,20 @@ async fn supervise(mut command: Command) -> Result<u8> {
 mod tests {
     use super::*;
 
-    fn prepared(line: &str, variables: &[(&str, &str)]) -> Result<String> {
-        let console = Console {
+    fn with_console<T>(variables: &[(&str, &str)], run: impl FnOnce(&Console<'_>) -> T) -> T {
+        run(&Console {
             stdin: &mut io::empty(),
             stdout: &mut io::sink(),
             stderr: &mut io::sink(),
             stdout_is_terminal: false,
             stderr_is_terminal: false,
             env: variables.iter().map(|&(name, value)| (name.into(), value.into())).collect(),
-        };
+        })
+    }
+
+    fn prepared(line: &str, variables: &[(&str, &str)]) -> Result<String> {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        let command = prepare(&words, &console)?;
+        let command = with_console(variables, |console| prepare(&words, console))?;
         Ok(command.get_args().map(|word| word.to_str().unwrap()).collect::<Vec<_>>().join(" "))
     }
 
@@ -192,6 +233,21 @@ mod tests {
         assert_eq!(prepared("--version", &variables).unwrap(), "--version");
         let error = prepared("agent", &[("CONSUL_BIND_INTERFACE", "none0")]).unwrap_err();
         assert!(format!("{error:#}").starts_with("CONSUL_BIND_INTERFACE: interface \"none0\""));
+    }
+
+    #[test]
+    fn flags_in_variables_take_precedence_over_interfaces() {
+        let variables = [
+            ("CONSUL_BIND", "-bind 10.0.0.1  -advertise=10.0.0.2"),
+            ("CONSUL_BIND_INTERFACE", "none0"),
+            ("CONSUL_CLIENT", "0.0.0.0"),
+            ("CONSUL_ALLOW_PRIVILEGED_PORTS", ""),
+        ];
+        let line = prepared("agent -dev", &variables).unwrap();
+        assert!(line.ends_with("/config -bind 10.0.0.1 -advertise=10.0.0.2 -dev"), "{line}");
+        let [ports, client] = with_console(&variables, ignored_variables).try_into().unwrap();
+        assert!(ports.starts_with("CONSUL_ALLOW_PRIVILEGED_PORTS is ignored; "), "{ports}");
+        assert_eq!(client, "CONSUL_CLIENT is ignored; it must hold a flag, as in -client=0.0.0.0");
     }
 
     #[test]
