@@ -1,13 +1,16 @@
-//! Discovers the agents to join: queries a cloud for the machines with a given tag.
+//! Discovers the agents to join: queries a cloud, Kubernetes or DNS for their addresses.
 //!
-//! A provider consists of a file here, a line in [`PROVIDERS`], a variant of [`Config`], and its
-//! configuration keys `retry_join_<name>.<option>`. It keeps no state between two searches:
+//! A provider consists of a file here, a line in [`PROVIDERS`], and a variant of [`Config`].
+//! It keeps no state between two searches:
 //! credentials expire, so each attempt begins with new ones. Responses are bounded in size and
 //! requests in time. No secret appears in an error or in `Debug` output.
 
+pub mod azure;
 pub mod ec2;
 pub mod gce;
+pub mod k8s;
 mod provider_string;
+pub mod srv;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,6 +21,8 @@ pub use cloud::Secret;
 use cloud::Variables;
 use futures::future::BoxFuture;
 pub use provider_string::ProviderStringError;
+
+use crate::join::{JoinAddress, JoinHost};
 
 /// The timeout of a search, with all its requests.
 pub const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,7 +38,29 @@ pub trait Discover: fmt::Debug + Send + Sync {
 
     /// Searches for the current addresses. An empty list is a valid result. Each call must search
     /// again.
-    fn addresses(&self) -> BoxFuture<'_, Result<Vec<IpAddr>, DiscoverError>>;
+    fn addresses(&self) -> BoxFuture<'_, Result<Vec<Found>, DiscoverError>>;
+}
+
+/// An agent that a provider has found.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Found {
+    /// Its host.
+    pub host: JoinHost,
+    /// Its gossip port, if the provider knows it.
+    pub port: Option<u16>,
+}
+
+impl Found {
+    /// Returns the address to join, with `default` if the port is unknown.
+    pub fn or_port(self, default: u16) -> JoinAddress {
+        JoinAddress { host: self.host, port: self.port.unwrap_or(default) }
+    }
+}
+
+impl From<IpAddr> for Found {
+    fn from(ip: IpAddr) -> Self {
+        Self { host: JoinHost::Ip(ip), port: None }
+    }
 }
 
 /// The configured options of a provider: names and values, without the group.
@@ -42,8 +69,8 @@ pub type Options<'a> = BTreeMap<&'a str, &'a str>;
 /// A supported provider.
 #[derive(Debug, Clone, Copy)]
 pub struct Provider {
-    /// The name in the configuration, whose group is `retry_join_<name>`.
-    pub name: &'static str,
+    /// The group of its configuration keys, if it has any.
+    pub group: Option<&'static str>,
     /// The name after `provider=` in a provider string.
     pub string_name: &'static str,
     /// The supported options.
@@ -61,6 +88,9 @@ pub enum OptionsError {
     /// In the group with this name, only one of the two options is set.
     #[error("{0}: {1} and {2} must be set together")]
     IncompletePair(&'static str, &'static str, &'static str),
+    /// The provider with this name needs these options.
+    #[error("provider={0} needs {1}")]
+    Missing(&'static str, &'static str),
     /// An option has an invalid value.
     #[error("{group}.{option}: {reason}")]
     Value {
@@ -78,7 +108,7 @@ impl OptionsError {
     fn in_group(mut self, name: &'static str) -> Self {
         match &mut self {
             Self::IncompletePair(group, ..) | Self::Value { group, .. } => *group = name,
-            Self::IncompleteTag => {}
+            Self::IncompleteTag | Self::Missing(..) => {}
         }
         self
     }
@@ -86,8 +116,26 @@ impl OptionsError {
 
 /// All providers.
 pub const PROVIDERS: &[Provider] = &[
-    Provider { name: "ec2", string_name: "aws", options: ec2::OPTIONS, read: ec2::Config::read },
-    Provider { name: "gce", string_name: "gce", options: gce::OPTIONS, read: gce::Config::read },
+    Provider {
+        group: Some("retry_join_ec2"),
+        string_name: "aws",
+        options: ec2::OPTIONS,
+        read: ec2::Config::read,
+    },
+    Provider {
+        group: Some("retry_join_gce"),
+        string_name: "gce",
+        options: gce::OPTIONS,
+        read: gce::Config::read,
+    },
+    Provider {
+        group: None,
+        string_name: "azure",
+        options: azure::OPTIONS,
+        read: azure::Config::read,
+    },
+    Provider { group: None, string_name: "k8s", options: k8s::OPTIONS, read: k8s::Config::read },
+    Provider { group: None, string_name: "srv", options: srv::OPTIONS, read: srv::Config::read },
 ];
 
 /// The configuration of a search.
@@ -97,6 +145,12 @@ pub enum Config {
     Ec2(ec2::Config),
     /// Searches instances of Google Compute Engine.
     Gce(gce::Config),
+    /// Searches network interfaces of Microsoft Azure.
+    Azure(azure::Config),
+    /// Searches pods of Kubernetes.
+    Kubernetes(k8s::Config),
+    /// Looks up SRV records.
+    Srv(srv::Config),
 }
 
 impl Config {
@@ -107,6 +161,11 @@ impl Config {
         match self {
             Self::Ec2(config) => Box::new(ec2::Ec2::new(config.clone(), Variables::Process)),
             Self::Gce(config) => Box::new(gce::Gce::new(config.clone(), &Variables::Process)),
+            Self::Azure(config) => Box::new(azure::Azure::new(config.clone(), Variables::Process)),
+            Self::Kubernetes(config) => {
+                Box::new(k8s::Kubernetes::new(config.clone(), Variables::Process))
+            }
+            Self::Srv(config) => Box::new(config.clone()),
         }
     }
 }
@@ -117,6 +176,14 @@ pub enum DiscoverError {
     /// The cloud does not respond, responds with an error, or there are no credentials for it.
     #[error(transparent)]
     Cloud(#[from] cloud::Error),
+    /// A DNS lookup failed.
+    #[error("cannot look up {name}: {reason}")]
+    Lookup {
+        /// The name.
+        name: String,
+        /// The cause.
+        reason: String,
+    },
     /// The search timed out.
     #[error("no result within {} seconds", SEARCH_TIMEOUT.as_secs())]
     Timeout,
@@ -127,10 +194,10 @@ pub enum DiscoverError {
 const RETRY_PERIOD: Duration = Duration::from_secs(10);
 
 /// Runs a search with its timeout, and limits the number of addresses.
-async fn search(
+async fn search<T: Into<Found>>(
     name: &'static str,
-    questions: impl Future<Output = Result<Vec<IpAddr>, DiscoverError>>,
-) -> Result<Vec<IpAddr>, DiscoverError> {
+    questions: impl Future<Output = Result<Vec<T>, DiscoverError>>,
+) -> Result<Vec<Found>, DiscoverError> {
     let found = tokio::time::timeout(SEARCH_TIMEOUT, questions).await;
     let mut addresses = found.map_err(|_| DiscoverError::Timeout)??;
     if addresses.len() > ADDRESSES_MAX {
@@ -140,7 +207,7 @@ async fn search(
         );
         addresses.truncate(ADDRESSES_MAX);
     }
-    Ok(addresses)
+    Ok(addresses.into_iter().map(Into::into).collect())
 }
 
 #[cfg(test)]
@@ -150,7 +217,7 @@ mod tests {
     #[test]
     fn providers_read_their_options() {
         for provider in PROVIDERS {
-            assert_eq!((provider.read)(&Options::new()), Ok(None));
+            assert!(provider.group.is_none() || (provider.read)(&Options::new()) == Ok(None));
             assert!(provider.options.is_sorted());
         }
         let given = Options::from([("tag_key", "role"), ("tag_value", "consul")]);
@@ -163,7 +230,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn search_times_out() {
-        let endless = search("X", std::future::pending());
+        let endless = search::<IpAddr>("X", std::future::pending());
         assert_eq!(endless.await, Err(DiscoverError::Timeout));
         let many = vec![IpAddr::from([10, 0, 0, 1]); ADDRESSES_MAX + 1];
         let cut = search("X", async { Ok(many) }).await.unwrap();

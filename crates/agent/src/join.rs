@@ -210,7 +210,7 @@ pub struct Sources<'a> {
     pub addresses: &'a [JoinAddress],
     /// Discovery providers, queried for each attempt.
     pub providers: &'a [Box<dyn Discover>],
-    /// The gossip port of discovered machines.
+    /// The gossip port of discovered machines whose provider names none.
     pub port: u16,
     /// Resolves host names.
     pub resolver: &'a dyn Resolve,
@@ -246,16 +246,13 @@ impl Sources<'_> {
     /// # Errors
     /// Why no address was found.
     async fn find<E>(&self) -> Result<Vec<SocketAddr>, AttemptError<E>> {
-        let mut found = UniqueAddresses::default();
-        let mut problems = Vec::new();
+        let (mut addresses, mut problems) = (Vec::new(), Vec::new());
         for provider in self.providers {
             let name = provider.name();
             match provider.addresses().await {
-                Ok(ips) => {
-                    tracing::info!("Discovered {} servers from {name}", ips.len());
-                    for ip in ips {
-                        found.add(SocketAddr::new(ip, self.port));
-                    }
+                Ok(found) => {
+                    tracing::info!("Discovered {} servers from {name}", found.len());
+                    addresses.extend(found.into_iter().map(|it| it.or_port(self.port)));
                 }
                 Err(error) => {
                     tracing::error!("Unable to query {name} instances: {error}");
@@ -263,16 +260,14 @@ impl Sources<'_> {
                 }
             }
         }
-        let (named, unresolved) = resolve(self.addresses, self.resolver).await;
-        for address in named {
-            found.add(address);
-        }
+        addresses.extend_from_slice(self.addresses);
+        let (found, unresolved) = resolve(&addresses, self.resolver).await;
         problems.extend(unresolved);
-        if !found.in_order.is_empty() {
+        if !found.is_empty() {
             for problem in problems {
                 tracing::warn!("{problem}");
             }
-            Ok(found.in_order)
+            Ok(found)
         } else if problems.is_empty() {
             Err(AttemptError::NoServers)
         } else {

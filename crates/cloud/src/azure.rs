@@ -3,6 +3,8 @@
 //! "How to use managed identities for Azure resources on an Azure VM to acquire an access token" and "Use managed identities
 //! for App Service".
 
+mod credential;
+
 use std::time::Duration;
 
 use http::Method;
@@ -10,6 +12,8 @@ use serde_json::Value;
 
 use crate::http::{ErrorDetails, HttpClient, RESPONSE_SIZE_MAX, send, urlencode};
 use crate::{EnvLookup, Error, Expiring, Secret, is_visible_ascii};
+
+pub use credential::{Credential, Proof};
 
 const SERVICE: &str = "the Azure managed identity service";
 
@@ -54,7 +58,7 @@ impl ManagedIdentity {
             }
             tried += 1;
             match send(SERVICE, request, RESPONSE_SIZE_MAX, error_details).await {
-                Ok(answer) => return parse_token(&answer),
+                Ok(answer) => return parse_token(SERVICE, &answer),
                 Err(error) if tried <= retries(&error) => {
                     tokio::time::sleep(backoff(tried)).await;
                 }
@@ -87,8 +91,8 @@ fn backoff(tried: u32) -> Duration {
     Duration::from_secs(1 << (tried - 1).min(4))
 }
 
-fn parse_token(answer: &[u8]) -> Result<Expiring<Secret>, Error> {
-    let malformed = || Error::Malformed { service: SERVICE, reason: "no token".to_owned() };
+fn parse_token(service: &'static str, answer: &[u8]) -> Result<Expiring<Secret>, Error> {
+    let malformed = || Error::Malformed { service, reason: "no token".to_owned() };
     let answer: Value = serde_json::from_slice(answer).map_err(|_| malformed())?;
     let token = answer["access_token"].as_str().filter(|text| is_visible_ascii(text));
     // Both are sent either as a number or as a string.
@@ -184,11 +188,11 @@ mod tests {
     fn parses_token_expiry() {
         let lasts = |rest: &str| {
             let answer = format!(r#"{{"access_token": "t", {rest}}}"#);
-            parse_token(answer.as_bytes()).unwrap().expires_in
+            parse_token(SERVICE, answer.as_bytes()).unwrap().expires_in
         };
         assert_eq!(lasts(r#""expires_in": 60"#), Some(Duration::from_secs(60)));
         assert_eq!(lasts(r#""expires_on": "1000""#), Some(Duration::ZERO));
         assert!(lasts(r#""expires_on": 32503680000"#).unwrap().as_secs() > 1 << 30);
-        assert!(parse_token(br#"{"access_token": "a b"}"#).is_err());
+        assert!(parse_token(SERVICE, br#"{"access_token": "a b"}"#).is_err());
     }
 }

@@ -81,7 +81,15 @@ pub(crate) async fn run(
     variables: &[(&str, &str)],
     timeout: Duration,
 ) -> Result<Vec<u8>, CommandError> {
-    let words = split_words(line)?;
+    run_words(&split_words(line)?, variables, timeout).await
+}
+
+/// Like [`run`], for a program and its arguments. `words` must not be empty.
+pub(crate) async fn run_words(
+    words: &[String],
+    variables: &[(&str, &str)],
+    timeout: Duration,
+) -> Result<Vec<u8>, CommandError> {
     let program = || words[0].clone();
     let failed = |error| CommandError::Io { program: program(), error };
     let mut child = Command::new(&words[0])

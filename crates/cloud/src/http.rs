@@ -99,14 +99,19 @@ fn client<'a>(
     }
     let unreachable = |reason| Error::Unreachable { service, reason };
     let tls = tls_config(encrypted).map_err(|error| unreachable(error.to_string()))?;
-    let builder = reqwest::Client::builder()
-        // A signature is valid for one host, and credentials must not be sent to another one.
-        .redirect(reqwest::redirect::Policy::none())
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tls_backend_preconfigured(tls);
+    let builder = client_builder(tls);
     let builder = if use_proxy { builder } else { builder.no_proxy() };
     let made = builder.build().map_err(|error| unreachable(root_cause(&error)))?;
     Ok(cell.get_or_init(|| made))
+}
+
+/// Returns the settings that all HTTP clients of this crate share.
+pub(crate) fn client_builder(tls: rustls::ClientConfig) -> reqwest::ClientBuilder {
+    reqwest::Client::builder()
+        // A signature is valid for one host, and credentials must not be sent to another one.
+        .redirect(reqwest::redirect::Policy::none())
+        .connect_timeout(CONNECT_TIMEOUT)
+        .tls_backend_preconfigured(tls)
 }
 
 /// The error code and message of an error response, each empty if there is none.
@@ -247,7 +252,7 @@ fn root_cause(reason: &reqwest::Error) -> String {
 /// Returns a TLS configuration with the system's certificate authorities and this program's cryptography provider.
 ///
 /// Without encryption the authorities aren't loaded, but the HTTP client requires a configuration nevertheless.
-fn tls_config(encrypted: bool) -> Result<rustls::ClientConfig, rustls::Error> {
+pub(crate) fn tls_config(encrypted: bool) -> Result<rustls::ClientConfig, rustls::Error> {
     let builder = rustls::ClientConfig::builder_with_provider(tls::provider())
         .with_safe_default_protocol_versions()?;
     let builder = if encrypted {

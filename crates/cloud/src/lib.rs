@@ -1,4 +1,4 @@
-//! Credentials for AWS, Google Cloud and Azure, and HTTP requests to their services.
+//! Credentials for AWS, Google Cloud, Azure and Kubernetes, and HTTP requests to their services.
 //!
 //! Agent discovery and snapshot stores share these credential chains:
 //! [`aws::Provider`], [`google::TokenSource`] and [`azure::ManagedIdentity`].
@@ -14,6 +14,7 @@ mod credential_cache;
 mod error;
 pub mod google;
 pub mod http;
+pub mod kubernetes;
 #[cfg(any(test, feature = "test-util"))]
 pub mod mock_server;
 mod variables;

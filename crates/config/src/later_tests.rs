@@ -152,7 +152,7 @@ fn a_review_reports_every_key_of_every_file() {
             "server = true\nsever = 1\nconnect { enabled = true }\nauto_encrypt { tls = true }\nlog_level = \"x\"",
         ),
         ("b.hcl", "broken {"),
-        ("c.json", "{\"ui\": 1,\n\"retry_join\": [\"provider=azure\", \"a\",\n\"provider=k8s\"]}"),
+        ("c.json", "{\"ui\": 1,\n\"retry_join\": [\"provider=azure\", \"a\",\n\"provider=mdns\"]}"),
     ]);
     let review = review(&sources, &host());
     let findings = review.files.iter().flat_map(|file| &file.findings);

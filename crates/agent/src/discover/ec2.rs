@@ -16,7 +16,7 @@ use cloud::http::{ErrorDetails, HttpClient, PAGE_SIZE_MAX, send_with_retries};
 use cloud::{Error, Variables, xml};
 use futures::future::BoxFuture;
 
-use super::{Discover, DiscoverError, Options, OptionsError, RETRY_PERIOD, Secret, search};
+use super::{Discover, DiscoverError, Found, Options, OptionsError, RETRY_PERIOD, Secret, search};
 
 /// The options under `retry_join_ec2`.
 pub(super) const OPTIONS: &[&str] =
@@ -131,7 +131,7 @@ impl Discover for Ec2 {
         "EC2"
     }
 
-    fn addresses(&self) -> BoxFuture<'_, Result<Vec<IpAddr>, DiscoverError>> {
+    fn addresses(&self) -> BoxFuture<'_, Result<Vec<Found>, DiscoverError>> {
         let attempt = async { Search { of: self, http: HttpClient::default() }.run().await };
         Box::pin(search(self.name(), attempt))
     }

@@ -22,7 +22,7 @@ use http::Method;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::{Discover, DiscoverError, Options, OptionsError, RETRY_PERIOD, search};
+use super::{Discover, DiscoverError, Found, Options, OptionsError, RETRY_PERIOD, search};
 
 /// The options under `retry_join_gce`.
 pub(super) const OPTIONS: &[&str] =
@@ -139,7 +139,7 @@ impl Discover for Gce {
         "GCE"
     }
 
-    fn addresses(&self) -> BoxFuture<'_, Result<Vec<IpAddr>, DiscoverError>> {
+    fn addresses(&self) -> BoxFuture<'_, Result<Vec<Found>, DiscoverError>> {
         let attempt = async { Search { of: self, http: HttpClient::default() }.run().await };
         Box::pin(search(self.name(), attempt))
     }

@@ -105,7 +105,13 @@ mod tests {
     #[test]
     fn errors_name_the_option_and_no_secret() {
         for (text, beginning) in [
-            ("provider=azure secret_access_key=hidden", "provider=azure is not supported"),
+            ("provider=os password=hidden", "provider=os is not supported; use aws, gce, azure,"),
+            ("provider=azure secret_access_key=hidden", "provider=azure needs either tag_name"),
+            ("provider=azure tag_name=a tag_value=b vm_scale_set=c", "provider=azure needs either"),
+            ("provider=k8s host_network=yes", "k8s.host_network: expected true or false"),
+            ("provider=k8s namespace=../a", "k8s.namespace: invalid name"),
+            ("provider=srv service=a", "provider=srv needs service and domain"),
+            ("provider=srv service=a domain=b..c", "srv.domain: \"_a._tcp.b..c\" is not a valid"),
             ("provider=aws session_token=hidden", "provider=aws: the option session_token is not"),
             ("provider=aws secret_access_key= hidden a=b", "expected key=value"),
             ("provider=aws secret_access_key=\"hidden", "expected key=value"),

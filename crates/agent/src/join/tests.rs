@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use tokio::time::Instant;
 
 use super::*;
-use crate::discover::DiscoverError;
+use crate::discover::{DiscoverError, Found};
 
 fn address(text: &str) -> JoinAddress {
     JoinAddress::parse(text, 8301).unwrap()
@@ -57,9 +57,10 @@ impl Discover for Cloud {
         "CLOUD"
     }
 
-    fn addresses(&self) -> BoxFuture<'_, Result<Vec<IpAddr>, DiscoverError>> {
+    fn addresses(&self) -> BoxFuture<'_, Result<Vec<Found>, DiscoverError>> {
         let answer = self.0.lock().unwrap().pop();
-        Box::pin(async move { answer.expect("asked more often than expected") })
+        let answer = answer.expect("asked more often than expected");
+        Box::pin(async move { Ok(answer?.into_iter().map(Found::from).collect()) })
     }
 }
 

@@ -258,7 +258,7 @@ fn discovery(values: &Values<'_>) -> Result<Option<discover::Config>, Problem> {
     ];
     let mut chosen = None;
     for provider in discover::PROVIDERS {
-        let group = format!("retry_join_{}.", provider.name);
+        let Some(group) = provider.group.map(|group| format!("{group}.")) else { continue };
         let mut first_key = None;
         let options = provider
             .options

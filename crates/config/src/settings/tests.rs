@@ -248,10 +248,11 @@ fn cloud_discovery() {
     assert_eq!((ec2.region.as_str(), ec2.tag_key.as_str()), ("eu-west-1", "role"));
     let settings = server(r#"{"retry_join_gce": {"tag_value": "consul"}}"#).unwrap();
     assert!(matches!(settings.gossip.discovery, Some(discover::Config::Gce(_))));
-    // Every option of every provider can be configured.
+    // Every option of every provider with keys can be configured.
     for provider in discover::PROVIDERS {
+        let Some(group) = provider.group else { continue };
         for option in provider.options {
-            let path = format!("retry_join_{}.{option}", provider.name);
+            let path = format!("{group}.{option}");
             assert!(KEYS.find(&path).is_some(), "{path}");
         }
     }

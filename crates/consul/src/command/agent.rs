@@ -121,7 +121,7 @@ pub(super) const SETTINGS: &[Flag] = key_flags! {
     "join": Vec<String> as "address" => "start_join",
     /// Server of another datacenter to join at startup.
     "join-wan": Vec<String> as "address" => "start_join_wan",
-    /// Agent to join at startup, with retries, or 'provider=aws ...' or 'provider=gce ...'.
+    /// Agent to join at startup, with retries, or 'provider=NAME ...' (aws, gce, azure, k8s, srv).
     "retry-join": Vec<String> as "address" => "retry_join",
     /// Time between attempts to join. [default: 30s]
     "retry-interval": String as "time" => "retry_interval",

@@ -41,8 +41,8 @@ fn page(instances: &[String], next: &str) -> String {
     )
 }
 
-fn ips(texts: &[&str]) -> Vec<IpAddr> {
-    texts.iter().map(|text| text.parse().unwrap()).collect()
+fn ips<T: From<IpAddr>>(texts: &[&str]) -> Vec<T> {
+    texts.iter().map(|text| text.parse::<IpAddr>().unwrap().into()).collect()
 }
 
 #[tokio::test]
@@ -304,7 +304,7 @@ fn instances_without_ipv4() {
         instance("10.0.0.2", "running"),
     ];
     let page = parse_page(page(&instances, "").as_bytes(), AddressType::Private).unwrap();
-    assert_eq!(page.addresses, ips(&["10.0.0.1", "fd20::1", "fd20::2", "10.0.0.2"]));
+    assert_eq!(page.addresses, ips::<IpAddr>(&["10.0.0.1", "fd20::1", "fd20::2", "10.0.0.2"]));
 }
 
 #[test]
@@ -352,7 +352,7 @@ fn damaged_pages_are_refused_or_read() {
     let whole = page(&instances, "<nextToken>a&amp;b&#65;</nextToken>").into_bytes();
     let parsed = parse_page(&whole, AddressType::Private).unwrap();
     assert_eq!(parsed.next.as_deref(), Some("a&bA"));
-    assert_eq!(parsed.addresses, ips(&["10.0.0.1"]));
+    assert_eq!(parsed.addresses, ips::<IpAddr>(&["10.0.0.1"]));
     for at in 0..whole.len() {
         parse_page(&whole[..at], AddressType::Private).unwrap_err();
         for replacement in [b'<', b'>', b'/', b'&', b';', b'!', b'?', b'"', 0, 0xff, whole[at] ^ 1]
@@ -372,5 +372,5 @@ fn the_address_type_selects_the_address() {
         </item></instancesSet></item></reservationSet></DescribeInstancesResponse>";
     let types = [AddressType::Private, AddressType::PublicV4, AddressType::PublicV6];
     let found = types.map(|address_type| parse_page(xml, address_type).unwrap().addresses);
-    assert_eq!(found.concat(), ips(&["10.0.0.1", "192.0.2.1", "2001:db8::1"]));
+    assert_eq!(found.concat(), ips::<IpAddr>(&["10.0.0.1", "192.0.2.1", "2001:db8::1"]));
 }

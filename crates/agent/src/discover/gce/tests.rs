@@ -20,8 +20,8 @@ fn around(cloud: &MockServer) -> Variables {
     ])
 }
 
-fn ips(texts: &[&str]) -> Vec<IpAddr> {
-    texts.iter().map(|text| text.parse().unwrap()).collect()
+fn ips<T: From<IpAddr>>(texts: &[&str]) -> Vec<T> {
+    texts.iter().map(|text| text.parse::<IpAddr>().unwrap().into()).collect()
 }
 
 fn instance(address: &str, status: &str, tag: &str) -> String {

@@ -1,0 +1,101 @@
+//! Access tokens of Microsoft Entra ID, from the sources that `DefaultAzureCredential` tries on a server.
+//!
+//! "Microsoft identity platform and the OAuth 2.0 client credentials flow".
+
+use std::path::PathBuf;
+
+use http::Method;
+
+use super::{ManagedIdentity, error_details, parse_token};
+use crate::http::{HttpClient, RESPONSE_SIZE_MAX, percent_encode, send, urlencode};
+use crate::{Error, Secret, Variables, read_file};
+
+const SERVICE: &str = "Microsoft Entra ID";
+
+/// The variables of credentials that are not supported. Without an error the agent would use another identity.
+const UNSUPPORTED: [&str; 2] = ["AZURE_CLIENT_CERTIFICATE_PATH", "AZURE_USERNAME"];
+
+/// The identity that requests to Azure use.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Credential {
+    /// An application that is registered in a tenant.
+    Application {
+        /// The id or the domain of the tenant.
+        tenant_id: String,
+        /// The id of the application.
+        client_id: String,
+        /// How it authenticates.
+        proof: Proof,
+    },
+    /// The identity of this machine.
+    Managed(ManagedIdentity),
+}
+
+/// How an application authenticates.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Proof {
+    /// With a client secret.
+    Secret(Secret),
+    /// With the token of a workload identity, in this file.
+    FederatedToken(PathBuf),
+}
+
+impl Credential {
+    /// Returns the client secret or the workload identity in the `AZURE_*` variables, or else the managed identity.
+    ///
+    /// # Errors
+    /// If the variables name another kind of credentials.
+    pub fn from_env(variables: &Variables) -> Result<Self, Error> {
+        let get = |name: &str| variables.get(name);
+        let secret = get("AZURE_CLIENT_SECRET").map(|secret| Proof::Secret(Secret::new(secret)));
+        let file = get("AZURE_FEDERATED_TOKEN_FILE").map(|path| Proof::FederatedToken(path.into()));
+        match (get("AZURE_TENANT_ID"), get("AZURE_CLIENT_ID"), secret.or(file)) {
+            (Some(tenant_id), Some(client_id), Some(proof)) => {
+                Ok(Self::Application { tenant_id, client_id, proof })
+            }
+            (_, client_id, _) => match UNSUPPORTED.iter().find(|name| get(name).is_some()) {
+                Some(name) => Err(Error::Credentials(format!(
+                    "{name} is not supported; use a client secret, a workload identity or a managed identity"
+                ))),
+                None => Ok(Self::Managed(ManagedIdentity::from_env(&get, client_id))),
+            },
+        }
+    }
+
+    /// Requests a token for `resource`. `authority` is the base URL of Entra ID in this cloud.
+    ///
+    /// # Errors
+    /// If the service is unreachable or refuses the credentials.
+    pub async fn token(
+        &self,
+        http: &HttpClient,
+        authority: &str,
+        resource: &str,
+    ) -> Result<Secret, Error> {
+        let (tenant_id, client_id, proof) = match self {
+            Self::Application { tenant_id, client_id, proof } => (tenant_id, client_id, proof),
+            Self::Managed(identity) => return Ok(identity.token(resource).await?.value),
+        };
+        let scope = format!("{}/.default", resource.trim_end_matches('/'));
+        let mut fields =
+            vec![("grant_type", "client_credentials"), ("client_id", client_id), ("scope", &scope)];
+        let assertion;
+        match proof {
+            Proof::Secret(secret) => fields.push(("client_secret", secret.reveal())),
+            Proof::FederatedToken(path) => {
+                assertion = read_file(path)
+                    .map_err(|error| Error::Credentials(format!("{}: {error}", path.display())))?;
+                let kind = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
+                fields.push(("client_assertion_type", kind));
+                fields.push(("client_assertion", assertion.trim()));
+            }
+        }
+        let (authority, tenant) = (authority.trim_end_matches('/'), percent_encode(tenant_id));
+        let request = http
+            .request(SERVICE, Method::POST, &format!("{authority}/{tenant}/oauth2/v2.0/token"))?
+            .header("content-type", "application/x-www-form-urlencoded")
+            .body(urlencode(&fields));
+        let response = send(SERVICE, request, RESPONSE_SIZE_MAX, error_details).await?;
+        Ok(parse_token(SERVICE, &response)?.value)
+    }
+}
