@@ -106,12 +106,20 @@ impl Webhook {
     /// # Errors
     /// If TLS can't be set up.
     pub fn new(config: WebhookConfig) -> Result<Self, Error> {
+        let tls = Tls { skip_verification: config.skip_verification, ..Tls::default() };
+        Self::with_tls(config, &tls)
+    }
+
+    /// Like [`new`](Self::new), with these authorities and this client certificate.
+    ///
+    /// # Errors
+    /// If TLS can't be set up, or a file is invalid.
+    pub fn with_tls(config: WebhookConfig, tls: &Tls) -> Result<Self, Error> {
         let host = config.url.host_str().unwrap_or_default().to_owned();
         let address = match config.url.scheme() {
             "https" => Address::Https(host),
             _ => Address::Http(host),
         };
-        let tls = Tls { skip_verification: config.skip_verification, ..Tls::default() };
         let http = reqwest::Client::builder()
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
@@ -129,7 +137,7 @@ impl Webhook {
     /// # Errors
     /// If the request fails, or the status is not a success.
     pub async fn send(&self, index: u64, body: String) -> Result<String, Error> {
-        match self.exchange(Some(index), body).await? {
+        match self.exchange(Some(index), body.into()).await? {
             WebhookResponse { status: 200..300, body, .. } => Ok(body),
             WebhookResponse { status, body, .. } => Err(Error::Unexpected { code: status, body }),
         }
@@ -140,10 +148,18 @@ impl Webhook {
     /// # Errors
     /// If there is no response.
     pub async fn post(&self, body: String) -> Result<WebhookResponse, Error> {
+        self.post_bytes(body.into()).await
+    }
+
+    /// Like [`post`](Self::post), for a body that is no text.
+    ///
+    /// # Errors
+    /// If there is no response.
+    pub async fn post_bytes(&self, body: Vec<u8>) -> Result<WebhookResponse, Error> {
         self.exchange(None, body).await
     }
 
-    async fn exchange(&self, index: Option<u64>, body: String) -> Result<WebhookResponse, Error> {
+    async fn exchange(&self, index: Option<u64>, body: Vec<u8>) -> Result<WebhookResponse, Error> {
         let config = &self.config;
         let failed = |why: &reqwest::Error| Error::Request {
             verb: verb(&config.method),

@@ -7,9 +7,12 @@ mod config;
 mod export;
 mod otlp;
 
+use std::io::{self, Write as _};
 use std::thread::{self, JoinHandle};
 
 use client::Webhook;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use spans::Tracer;
 use tokio::sync::watch;
 
@@ -42,15 +45,35 @@ impl Exporter {
         release: &str,
     ) -> Result<Option<Self>, StartError> {
         let environment = Environment(&|name| std::env::var(name).ok());
-        let Some(collector) = environment.collector(config) else { return Ok(None) };
+        let Some((collector, is_compressed)) = environment.collector(config) else {
+            return Ok(None);
+        };
         tracing::info!("exporting traces to {collector}");
-        let collector = Webhook::new(collector).map_err(StartError::Collector)?;
+        for warning in environment.unsupported() {
+            tracing::warn!("{warning}");
+        }
+        let (tls, variables) = environment.tls();
+        let collector = match Webhook::with_tls(collector.clone(), &tls) {
+            Err(error) if !variables.is_empty() => {
+                tracing::warn!("ignoring {}: {error}", variables.join(" and "));
+                Webhook::new(collector)
+            }
+            built => built,
+        };
+        let collector = collector.map_err(StartError::Collector)?;
         let resource = otlp::resource(environment.resource(node, datacenter, release));
         let (tracer, spans) = Tracer::new(environment.sampler(config), QUEUE_MAX);
         let (stop, stopped) = watch::channel(false);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let thread = thread::Builder::new().name("traces".to_owned()).spawn(move || {
-            let post = async |body| collector.post(body).await.map_err(|error| error.to_string());
+            let post = async |body: String| {
+                let body = if is_compressed {
+                    gzip(&body).map_err(|it| it.to_string())?
+                } else {
+                    body.into()
+                };
+                collector.post_bytes(body).await.map_err(|error| error.to_string())
+            };
             let export = export::run(spans, &resource, post, stopped);
             runtime.block_on(scheduler::profile::label("traces", export));
             // A hanging name lookup must not delay the exit.
@@ -65,4 +88,10 @@ impl Exporter {
         // The panic hook has already reported a panic.
         let _ = self.thread.join();
     }
+}
+
+fn gzip(text: &str) -> io::Result<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(text.as_bytes())?;
+    encoder.finish()
 }

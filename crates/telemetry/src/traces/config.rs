@@ -4,14 +4,39 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use client::WebhookConfig;
+use client::{Tls, WebhookConfig};
 use percent_encoding::percent_decode_str;
 use spans::Sampler;
 
 /// The timeout of one export request; OpenTelemetry's default.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The longest timeout, which also stands for the specification's unlimited one.
+const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
+
+/// The variables that have no effect, by the beginning of their names, with the reason.
+const UNSUPPORTED: [(&str, &[&str], &str); 5] = [
+    (
+        "OTEL_EXPORTER_OTLP_",
+        &["METRICS_ENDPOINT", "LOGS_ENDPOINT"],
+        "only traces are exported over OTLP",
+    ),
+    (
+        "OTEL_EXPORTER_OTLP_",
+        &["INSECURE", "TRACES_INSECURE"],
+        "the scheme of the endpoint decides on TLS",
+    ),
+    (
+        "OTEL_BSP_",
+        &["SCHEDULE_DELAY", "EXPORT_TIMEOUT", "MAX_QUEUE_SIZE", "MAX_EXPORT_BATCH_SIZE"],
+        "the sizes and delays of batches are fixed",
+    ),
+    ("OTEL_", &["PROPAGATORS"], "only the header traceparent is read"),
+    ("OTEL_", &["CONFIG_FILE"], "use the keys of telemetry"),
+];
 
 /// The settings of traces in the configuration files. They take precedence over the environment.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -49,18 +74,67 @@ fn traces_url(base: &str) -> String {
 pub(super) struct Environment<'a>(pub(super) &'a dyn Fn(&str) -> Option<String>);
 
 impl Environment<'_> {
-    /// Returns where spans are sent; `None` if traces are off.
-    pub(super) fn collector(&self, config: &Config) -> Option<WebhookConfig> {
+    /// Returns where spans are sent; `None` if traces are off. The flag says whether requests are compressed.
+    pub(super) fn collector(&self, config: &Config) -> Option<(WebhookConfig, bool)> {
         let url = config.endpoint.as_deref().map(traces_url).or_else(|| self.url())?;
         let mut headers = self.pairs(&self.exporter_variable("HEADERS"));
         headers
             .retain(|(name, _)| !config.headers.iter().any(|it| it.0.eq_ignore_ascii_case(name)));
         headers.extend_from_slice(&config.headers);
-        collector(&url, &headers)
+        let is_compressed = self.is_compressed();
+        if is_compressed {
+            headers.push(("Content-Encoding".to_owned(), "gzip".to_owned()));
+        }
+        WebhookConfig::new(&url, "POST", &headers, self.timeout(), false)
+            .map(|collector| (collector, is_compressed))
             .inspect_err(|error| {
                 tracing::warn!("traces are off: {error}; check the OTEL_EXPORTER_OTLP_* variables")
             })
             .ok()
+    }
+
+    fn is_compressed(&self) -> bool {
+        let name = self.exporter_variable("COMPRESSION");
+        let value = self.keyword(&name);
+        if !matches!(value.as_deref(), None | Some("gzip" | "none")) {
+            tracing::warn!("ignoring {name}: use gzip or none");
+        }
+        value.is_some_and(|value| value == "gzip")
+    }
+
+    fn timeout(&self) -> Duration {
+        let name = self.exporter_variable("TIMEOUT");
+        match self.get(&name).map(|value| value.parse()) {
+            None => REQUEST_TIMEOUT,
+            Some(Ok(0)) => REQUEST_TIMEOUT_MAX,
+            Some(Ok(ms)) => Duration::from_millis(ms).min(REQUEST_TIMEOUT_MAX),
+            Some(Err(_)) => {
+                tracing::warn!("ignoring {name}: it must be a number of milliseconds");
+                REQUEST_TIMEOUT
+            }
+        }
+    }
+
+    /// Returns the files for HTTPS, and the variables that name them.
+    pub(super) fn tls(&self) -> (Tls, Vec<String>) {
+        let names = ["CERTIFICATE", "CLIENT_CERTIFICATE", "CLIENT_KEY"]
+            .map(|it| self.exporter_variable(it));
+        let [ca_file, cert_file, key_file] =
+            names.each_ref().map(|name| self.get(name).map(PathBuf::from));
+        let set = names.into_iter().filter(|name| self.get(name).is_some());
+        (Tls { ca_file, cert_file, key_file, ..Tls::default() }, set.collect())
+    }
+
+    /// Returns a warning for each variable that is set and has no effect.
+    pub(super) fn unsupported(&self) -> Vec<String> {
+        let all = UNSUPPORTED.iter().flat_map(|(start, ends, why)| {
+            ends.iter().map(move |end| (format!("{start}{end}"), *why))
+        });
+        let protocol = self.exporter_variable("PROTOCOL");
+        let is_other = self.keyword(&protocol).is_some_and(|value| value != "http/json");
+        let set = all.filter(|(name, _)| self.get(name).is_some());
+        let set = set.chain(is_other.then_some((protocol, "spans are sent as http/json")));
+        set.map(|(name, why)| format!("ignoring {name}: {why}")).collect()
     }
 
     fn url(&self) -> Option<String> {
@@ -191,7 +265,7 @@ mod tests {
             (Some("http://f/v1/traces"), "HEADERS=key:secret=", Some("http://f/v1/traces")),
         ] {
             let config = Config { endpoint: endpoint.map(str::to_owned), ..Config::default() };
-            let expected = expected.map(|url| collector(url, &[]).unwrap());
+            let expected = expected.map(|url| (collector(url, &[]).unwrap(), false));
             assert_eq!(Environment(&variables(text)).collector(&config), expected, "{text}");
         }
     }
@@ -201,9 +275,52 @@ mod tests {
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let config = Config { headers: vec![pair("A", "secret")], ..Config::default() };
         let lookup = variables("TRACES_ENDPOINT=http://t HEADERS=c=3 TRACES_HEADERS=a=1,b=x%20+=");
-        let found = Environment(&lookup).collector(&config);
+        let found = Environment(&lookup).collector(&config).map(|found| found.0);
         assert_eq!(found, collector("http://t", &[pair("a", "secret"), pair("b", "x +=")]).ok());
         assert!(!format!("{config:?} {found:?}").contains("secret"));
+    }
+
+    #[test]
+    fn timeout_and_compression_prefer_the_variables_of_traces() {
+        for (text, ms, is_compressed) in [
+            ("", 10_000, false),
+            ("TIMEOUT=1 TRACES_TIMEOUT=250 COMPRESSION=GZIP", 250, true),
+            ("TIMEOUT=0 COMPRESSION=gzip TRACES_COMPRESSION=none", 3_600_000, false),
+            ("TIMEOUT=5s COMPRESSION=zstd", 10_000, false),
+        ] {
+            let lookup = variables(text);
+            let environment = Environment(&lookup);
+            assert_eq!(
+                (environment.timeout().as_millis(), environment.is_compressed()),
+                (ms, is_compressed),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn variables_name_the_files_of_tls() {
+        let lookup =
+            variables("CERTIFICATE=a TRACES_CERTIFICATE=b CLIENT_CERTIFICATE=c CLIENT_KEY=d");
+        let (tls, names) = Environment(&lookup).tls();
+        assert_eq!(
+            [tls.ca_file, tls.cert_file, tls.key_file],
+            ["b", "c", "d"].map(|it| Some(PathBuf::from(it)))
+        );
+        assert_eq!(names[0], "OTEL_EXPORTER_OTLP_TRACES_CERTIFICATE");
+    }
+
+    #[test]
+    fn variables_without_an_effect_are_named() {
+        let warnings = |text| Environment(&variables(text)).unsupported();
+        assert!(warnings("PROTOCOL=http/json").is_empty());
+        assert_eq!(
+            warnings("PROTOCOL=http/protobuf LOGS_ENDPOINT=x"),
+            [
+                "ignoring OTEL_EXPORTER_OTLP_LOGS_ENDPOINT: only traces are exported over OTLP",
+                "ignoring OTEL_EXPORTER_OTLP_PROTOCOL: spans are sent as http/json",
+            ]
+        );
     }
 
     #[test]
