@@ -188,8 +188,10 @@ impl AclResolver {
         };
         let digest = hmac::sign(&inner.key, token).as_ref().to_vec();
         if let Some(authorization) = inner.cached(&digest) {
+            metrics::counter!("consul.acl.token.cache_hit").increment(1);
             return Ok(authorization);
         }
+        metrics::counter!("consul.acl.token.cache_miss").increment(1);
         match inner.cluster.resolve_token(token.clone()).await {
             Ok(resolved) => inner.store(digest, resolved),
             Err(error) => match error.kind() {

@@ -114,7 +114,10 @@ pub use log_buffer::{LogBuffer, LogStream, Severity};
 pub use membership::{JoinError, Membership};
 pub use settings::{PROTOCOL_DEFAULT, PROTOCOL_MAX, PROTOCOL_MIN, Ports, Settings};
 pub use stats::{Section, Sections, Stats};
-pub use telemetry::{Gauge, Labels, MetricsSnapshot, MetricsSource, SampledValue, Total, Totals};
+pub use telemetry::{
+    Gauge, Labels, METRICS_INTERVAL_SECONDS, MetricsSnapshot, MetricsSource, SampledValue, Total,
+    Totals,
+};
 pub use tokens::{SharedToken, TokenKind};
 
 /// The date that stands for none where clients expect one. Builds of this program record no date.

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+/// The length of an aggregation interval in seconds, as in the original. Intervals begin at its multiples in Unix time.
+pub const METRICS_INTERVAL_SECONDS: u32 = 10;
+
 /// A source of metrics, implemented where the metrics are recorded.
 pub trait MetricsSource: Send + Sync + 'static {
     /// A snapshot of all metrics. Called for each request, so it must not block.
@@ -41,7 +44,7 @@ pub struct MetricsSnapshot {
 /// Totals since the process started. Counts and sums never decrease.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Totals {
-    /// The last value of each gauge.
+    /// The last value of each gauge; NaN if it has none.
     pub gauges: Vec<Gauge>,
     /// The counters.
     pub counters: Vec<Total>,
@@ -94,4 +97,6 @@ pub struct Total {
     pub count: u64,
     /// The sum of the values.
     pub sum: f64,
+    /// For samples: each quantile with its value among the recent samples; NaN if there are none.
+    pub quantiles: Vec<(f64, f64)>,
 }

@@ -72,7 +72,7 @@ impl Router {
                 config,
                 agent,
             ))),
-            latencies: Arc::new(Latencies::new()),
+            latencies: Arc::new(Latencies::new(agent.node())),
             body_permits: Arc::new(Semaphore::new(config.bodies_bytes_max as usize)),
             api: Arc::new(api),
         }
@@ -147,7 +147,7 @@ impl Router {
         };
         match (response, route.policy) {
             (ResponseFuture::Ready(response), _) => {
-                timer.stop();
+                timer.stop(response.status);
                 with_headers(response, &self.headers()).into()
             }
             (ResponseFuture::Pending(response), Read) => {
@@ -206,7 +206,7 @@ impl Router {
     ) -> BoxFuture<'static, Response> {
         let headers = self.headers();
         Box::pin(response.map(move |response| {
-            timer.stop();
+            timer.stop(response.status);
             with_headers(response, &headers)
         }))
     }

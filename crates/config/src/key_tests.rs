@@ -164,6 +164,8 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("telemetry.statsite_prefix", json!("us")),
         alone("telemetry.disable_hostname", json!(true)),
         alone("telemetry.single_prefix", json!(true)),
+        alone("telemetry.enable_host_metrics", json!(true)),
+        alone("telemetry.retry_failed_connection", json!(false)),
         alone("telemetry.dogstatsd_addr", json!("h:8125")),
         alone("telemetry.dogstatsd_tags", json!(["a:b"])),
         alone("telemetry.otlp_endpoint", json!("http://h:4318")),

@@ -531,9 +531,13 @@ declare! {
         telemetry_statsite_prefix "telemetry.statsite_prefix": Text = "consul" => TELEMETRY;
         /// leave the host's name out of the names of gauges
         telemetry_disable_hostname "telemetry.disable_hostname": Bool = "false" => TELEMETRY;
-        /// names begin with the prefix only, as in releases since 1.0, where 0.7.1 has `consul.consul.…`; not in 0.7.1
-        telemetry_single_prefix "telemetry.single_prefix": Bool = "false" => TELEMETRY;
-        /// `host:port` of Datadog's daemon (UDP)
+        /// [names](telemetry.md#names) as in releases since 1.0, where 0.7.1 has `consul.consul.…`; not in 0.7.1
+        telemetry_single_prefix "telemetry.single_prefix": Bool = "false" => TELEMETRY, since_1_22(Defaults, "true");
+        /// measure the host's memory and processors, and the disk of `data_dir`
+        telemetry_enable_host_metrics "telemetry.enable_host_metrics": Bool = "false" => TELEMETRY;
+        /// start even if the name of a destination doesn't resolve, and keep trying it
+        telemetry_retry_failed_connection "telemetry.retry_failed_connection": Bool = "true" => TELEMETRY, replaces;
+        /// `host:port` of Datadog's daemon (UDP), or `unix://PATH`
         telemetry_dogstatsd_addr "telemetry.dogstatsd_addr": Text => TELEMETRY;
         /// tags of all metrics for Datadog; a later file's list replaces an earlier one's
         telemetry_dogstatsd_tags "telemetry.dogstatsd_tags": List => TELEMETRY, secret, replaces;
@@ -660,11 +664,9 @@ declare! {
         ignored("rpc", "built in"),
         ignored("telemetry.certificate", "`consul doctor` reports certificates that expire"),
         ignored("server_rejoin_age_max", "a server may return after any time"),
-        ignored("telemetry.disable_compat_1.9", ""),
-        ignored("telemetry.disable_per_tenancy_usage_metrics", ""),
-        ignored("telemetry.enable_host_metrics", ""),
-        ignored("telemetry.prometheus_retention_time", "`/v1/agent/metrics?format=prometheus` is always available"),
-        ignored("telemetry.retry_failed_connection", "built in"),
+        ignored("telemetry.disable_compat_1.9", "`prefix_filter = [\"-consul.http\"]` drops the old names"),
+        ignored("telemetry.disable_per_tenancy_usage_metrics", "there are no partitions or namespaces"),
+        ignored("telemetry.prometheus_retention_time", "`/v1/agent/metrics?format=prometheus` is always available, and its series don't expire"),
         ignored("tls_cipher_suites", CIPHERS),
         ignored("tls_prefer_server_cipher_suites", ""),
         ignored("ui_config.content_path", ""),
@@ -714,7 +716,7 @@ const LOG_FILE: Reload = restart!(
     "log_file, log_rotate_bytes, log_rotate_duration or log_rotate_max_files": process.log_file
 );
 const SYSLOG: Reload = restart!("enable_syslog or syslog_facility": process.syslog);
-const TELEMETRY: Reload = restart!("telemetry": telemetry);
+const TELEMETRY: Reload = restart!("telemetry": telemetry; unless "behavior_version");
 const UNIX_SOCKETS: Reload = restart!("unix_sockets": network.unix_sockets);
 
 const CIPHERS: &str =

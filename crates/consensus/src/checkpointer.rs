@@ -120,6 +120,7 @@ impl Checkpointer {
         let file = match self.write(view, &meta).await {
             Ok(file) => {
                 metrics::record(&metrics::PERSIST, began);
+                metrics::record(&metrics::FSM_PERSIST, began);
                 file
             }
             Err(error) => {

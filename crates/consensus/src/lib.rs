@@ -67,6 +67,7 @@ pub use disk::{Disk, MemoryDisk, RealDisk};
 pub use machine::{
     ApplyFuture, ApplyResponse, Committed, MachineError, Payload, StateMachine, StateView,
 };
+pub use metrics::MetricsSampler;
 pub use peer::{NodeId, Peer};
 pub use progress::Progress;
 pub use rebuild::RebuildError;

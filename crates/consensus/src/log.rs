@@ -30,6 +30,7 @@ use record::{Decoded, Record};
 use segment::Segment;
 
 use crate::disk::{Disk, File};
+use crate::metrics;
 use crate::space::SpaceState;
 
 /// Called when an operation is on disk, or has failed.
@@ -233,6 +234,7 @@ impl Log {
         while state.cache.back().is_some_and(|entry| entry.id.index >= index) {
             state.pop_newest();
         }
+        metrics::count_between(&metrics::TAIL_TRUNCATIONS, keep, state.last);
         state.last = keep;
         self.queue(state, Operation::TruncateAfter { keep, done });
     }
@@ -243,6 +245,7 @@ impl Log {
         while state.cache.front().is_some_and(|entry| entry.id.index <= id.index) {
             state.pop_oldest();
         }
+        metrics::count_between(&metrics::HEAD_TRUNCATIONS, state.dropped, state.last.min(Some(id)));
         state.dropped = state.dropped.max(Some(id));
         if state.last.is_none_or(|last| last.index <= id.index) {
             state.last = Some(id);
@@ -252,6 +255,7 @@ impl Log {
 
     /// Replaces a small file atomically and durably.
     pub(crate) fn replace(&self, file: &'static str, bytes: Vec<u8>, done: Callback) {
+        metrics::STABLE_SETS.increment(1);
         self.queue(self.state(), Operation::Replace { file, bytes, done });
     }
 
@@ -322,10 +326,12 @@ impl Log {
             };
             let Some(span) = span else { break };
             next += span.offsets.len() as u64;
+            let before = entries.len();
             let read = span.read(|entry| {
                 bytes += entry.body.bytes().len() + ENTRY_OVERHEAD;
                 entries.push(entry);
             });
+            metrics::record_read(&entries[before..]);
             read.inspect_err(|error| self.report_damage(span.sequence, error))?;
         }
         Ok(entries)

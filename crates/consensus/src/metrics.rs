@@ -1,14 +1,21 @@
 //! Counters and timings of the log, under the metric names of the original.
 
-use std::sync::LazyLock;
+mod sampler;
 
-use metrics::{Counter, Histogram, counter, histogram};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use tokio::time::Instant;
 
+use crate::log::{Entry, EntryId};
 use crate::raft::codec::Request;
+
+pub use sampler::MetricsSampler;
 
 type Count = LazyLock<Counter>;
 type Timing = LazyLock<Histogram>;
+type Level = LazyLock<Gauge>;
 
 /// Commands proposed on this server.
 pub(crate) static APPLY: Count = LazyLock::new(|| counter!("raft.apply"));
@@ -16,8 +23,6 @@ pub(crate) static APPLY: Count = LazyLock::new(|| counter!("raft.apply"));
 pub(crate) static COMMIT: Timing = LazyLock::new(|| histogram!("raft.commitTime"));
 /// Read barriers, which verify the leadership of this server.
 pub(crate) static VERIFY: Count = LazyLock::new(|| counter!("raft.verify_leader"));
-/// Duration of applying a batch of committed entries.
-pub(crate) static FSM_APPLY: Timing = LazyLock::new(|| histogram!("raft.fsm.apply"));
 /// Duration of taking a view of the state for a checkpoint.
 pub(crate) static FSM_SNAPSHOT: Timing = LazyLock::new(|| histogram!("raft.fsm.snapshot"));
 /// Duration of replacing the state by a leader's checkpoint.
@@ -38,6 +43,35 @@ pub(crate) static CANDIDATE: Count = LazyLock::new(|| counter!("raft.state.candi
 pub(crate) static HEARTBEAT_TIMEOUT: Count =
     LazyLock::new(|| counter!("raft.transition.heartbeat_timeout"));
 
+/// The same as [`PERSIST`]: a checkpoint has nothing but the state.
+pub(crate) static FSM_PERSIST: Timing = LazyLock::new(|| histogram!("consul.fsm.persist"));
+/// How long a leader waits for a follower: the round trip of a heartbeat, or the time that a response is overdue.
+pub(crate) static LAST_CONTACT: Timing = LazyLock::new(|| histogram!("raft.leader.lastContact"));
+/// Duration of the last load of a checkpoint, at the start or from the leader.
+pub(crate) static LAST_RESTORE: Level = LazyLock::new(|| gauge!("raft.fsm.lastRestoreDuration"));
+/// Segments that were begun.
+pub(crate) static ROTATIONS: Count = LazyLock::new(|| counter!("raft.wal.segment_rotations"));
+/// For how long the last complete segment was written, in seconds.
+pub(crate) static SEGMENT_AGE: Level =
+    LazyLock::new(|| gauge!("raft.wal.last_segment_age_seconds"));
+/// Writes of small files, such as the vote.
+pub(crate) static STABLE_SETS: Count = LazyLock::new(|| counter!("raft.wal.stable_sets"));
+/// Entries that were dropped from the head of the log.
+pub(crate) static HEAD_TRUNCATIONS: Count = LazyLock::new(|| counter!("raft.wal.head_truncations"));
+/// Entries that were removed from its tail.
+pub(crate) static TAIL_TRUNCATIONS: Count = LazyLock::new(|| counter!("raft.wal.tail_truncations"));
+
+static FSM_APPLY: Timing = LazyLock::new(|| histogram!("raft.fsm.apply"));
+static APPLIED_BATCH: Level = LazyLock::new(|| gauge!("raft.commitNumLogs"));
+/// The total time of applying entries, in microseconds.
+static APPLYING_MICROS: AtomicU64 = AtomicU64::new(0);
+static WRITTEN_BATCH: Level = LazyLock::new(|| gauge!("raft.leader.dispatchNumLogs"));
+static APPENDS: Count = LazyLock::new(|| counter!("raft.wal.log_appends"));
+static ENTRIES_WRITTEN: Count = LazyLock::new(|| counter!("raft.wal.log_entries_written"));
+static BYTES_WRITTEN: Count = LazyLock::new(|| counter!("raft.wal.log_entry_bytes_written"));
+static ENTRIES_READ: Count = LazyLock::new(|| counter!("raft.wal.log_entries_read"));
+static BYTES_READ: Count = LazyLock::new(|| counter!("raft.wal.log_entry_bytes_read"));
+
 static APPEND: Timing = LazyLock::new(|| histogram!("raft.rpc.appendEntries"));
 static HEARTBEAT: Timing = LazyLock::new(|| histogram!("raft.rpc.processHeartbeat"));
 static VOTE: Timing = LazyLock::new(|| histogram!("raft.rpc.requestVote"));
@@ -46,6 +80,39 @@ static INSTALL: Timing = LazyLock::new(|| histogram!("raft.rpc.installSnapshot")
 /// Records the time since `started` in milliseconds, the unit of all timings of the original.
 pub(crate) fn record(timing: &Histogram, started: Instant) {
     timing.record(started.elapsed().as_secs_f64() * 1000.0);
+}
+
+/// Records a batch of `count` entries that the state machine has applied.
+pub(crate) fn record_applied(count: usize, started: Instant) {
+    let took = started.elapsed();
+    FSM_APPLY.record(took.as_secs_f64() * 1000.0);
+    APPLIED_BATCH.set(to_f64(count as u64));
+    APPLYING_MICROS.fetch_add(took.as_micros().try_into().unwrap_or(0), Ordering::Relaxed);
+}
+
+/// Records a group of entries that is on disk.
+pub(crate) fn record_written(count: usize, bytes: u64) {
+    WRITTEN_BATCH.set(to_f64(count as u64));
+    APPENDS.increment(1);
+    ENTRIES_WRITTEN.increment(count as u64);
+    BYTES_WRITTEN.increment(bytes);
+}
+
+/// Records entries that were read from a segment.
+pub(crate) fn record_read(entries: &[Entry]) {
+    ENTRIES_READ.increment(entries.len() as u64);
+    BYTES_READ.increment(entries.iter().map(|entry| entry.body.bytes().len() as u64).sum());
+}
+
+/// Counts the entries after `first`, up to and including `last`.
+pub(crate) fn count_between(counter: &Counter, first: Option<EntryId>, last: Option<EntryId>) {
+    let end = |id: Option<EntryId>| id.map_or(0, |id| id.index + 1);
+    counter.increment(end(last).saturating_sub(end(first)));
+}
+
+#[expect(clippy::cast_precision_loss, reason = "counts and indexes stay below 2^53")]
+fn to_f64(count: u64) -> f64 {
+    count as f64
 }
 
 /// Returns the metric for the handling time of a request; `None` if the original has no such message.

@@ -18,6 +18,7 @@ mod data_dir;
 pub(crate) mod datacenter_file;
 mod describe;
 mod event_loop;
+mod host_metrics;
 mod http_threads;
 mod join;
 mod join_wan;
@@ -32,6 +33,7 @@ pub(crate) mod original_data;
 mod outage;
 mod pid_file;
 mod pools;
+mod process_metrics;
 mod reload;
 mod runtime_metrics;
 pub(crate) mod start_files;
@@ -79,6 +81,7 @@ pub fn agent(settings: Settings, arguments: &Arguments) -> anyhow::Result<u8> {
     log.configure(settings.process.log_json, settings.process.log_file.as_ref())?;
     let metrics = Registry::start(&settings.telemetry)?;
     metrics.install()?;
+    metrics.predefine(settings.server.enabled);
     for warning in &settings.diagnostics.warnings {
         say(&format!("==> WARNING: {warning}"));
     }

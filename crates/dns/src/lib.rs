@@ -16,6 +16,7 @@ mod node_cache;
 mod recurse;
 mod resolver;
 mod server;
+mod timings;
 mod zone;
 
 pub use config::{Config, SoaTimes};

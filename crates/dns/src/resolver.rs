@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join, join_all};
 use gocompat::GoDuration;
-use metrics::{Counter, Histogram};
+use metrics::Counter;
 use model::{
     DualStack, Error, ExecuteOptions, NodeLookup, QueryExecute, QueryInstances, QuerySource,
     ResultDetail, ServiceEndpoints, ServiceLookup, Text,
@@ -29,6 +29,7 @@ use crate::name::Name;
 use crate::node_cache::NodeCache;
 use crate::recurse::{self, Recursors};
 use crate::server::Transport;
+use crate::timings::Timings;
 use crate::zone::{UdpLimit, Zone};
 
 /// The largest number of instances that are read for an answer over TCP. No message has room for more addresses.
@@ -82,8 +83,7 @@ pub(crate) struct Resolver {
     encode_options: EncodeOptions,
     /// The seed for the next shuffle.
     seed: AtomicU64,
-    domain_query: Histogram,
-    pointer_query: Histogram,
+    timings: Timings,
     stale_queries: Counter,
 }
 
@@ -121,8 +121,7 @@ impl Resolver {
                 compression: !config.disable_compression,
             },
             seed: AtomicU64::new(config.seed),
-            domain_query: metrics::histogram!(format!("consul.dns.domain_query.{node}")),
-            pointer_query: metrics::histogram!(format!("consul.dns.ptr_query.{node}")),
+            timings: Timings::new(&node),
             stale_queries: metrics::counter!("consul.dns.stale_queries"),
             recursors: Recursors::new(
                 config.recursors,
@@ -184,7 +183,7 @@ impl Resolver {
                     Some(message) => encode(message),
                     None => self.forward(&request, question, transport).await,
                 };
-                self.pointer_query.record(milliseconds(start));
+                self.timings.record_reverse(question.record_type.code(), milliseconds(start));
                 bytes
             }
             _ if ZONE_TRANSFERS.contains(&query.record_type) => {
@@ -195,7 +194,7 @@ impl Resolver {
                 let limits = RecursionLimits { hosts: AtomicUsize::new(HOSTS_MAX), deadline };
                 let message = self.resolve(query, lookup, &limits).await;
                 let bytes = encode(message);
-                self.domain_query.record(milliseconds(start));
+                self.timings.record_domain(question.record_type.code(), milliseconds(start));
                 bytes
             }
         };

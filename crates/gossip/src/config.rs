@@ -62,8 +62,29 @@ pub struct Config {
     pub delegate: Versions,
     /// Admission check for other members. Default: all are admitted.
     pub admit: Admit,
+    /// The label of its metrics. Default: LAN.
+    pub kind: PoolKind,
     /// Seed of all random generators.
     pub seed: u64,
+}
+
+/// Which of an agent's pools a member is in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PoolKind {
+    /// That of its datacenter.
+    Lan,
+    /// That of the servers of all datacenters.
+    Wan,
+}
+
+impl PoolKind {
+    /// Returns the value of the label `network` of its metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Lan => "lan",
+            Self::Wan => "wan",
+        }
+    }
 }
 
 impl Config {
@@ -86,13 +107,19 @@ impl Config {
             protocol: Versions::PROTOCOL,
             delegate: Versions::DELEGATE,
             admit: Arc::new(|_| Ok(())),
+            kind: PoolKind::Lan,
             seed: 0,
         }
     }
 
     /// Returns the defaults of the pool between datacenters.
     pub fn wan(name: impl Into<String>, advertise: SocketAddr) -> Self {
-        Self { timing: Timing::wan(), save_failed: true, ..Self::new(name, advertise, "wan") }
+        Self {
+            timing: Timing::wan(),
+            save_failed: true,
+            kind: PoolKind::Wan,
+            ..Self::new(name, advertise, "wan")
+        }
     }
 }
 

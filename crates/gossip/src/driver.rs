@@ -18,7 +18,7 @@ use crate::handle::{DriverRequest, JoinReport, KeyReport, SharedState};
 use crate::item;
 use crate::keyring::{KeyChange, KeyChangeResult};
 use crate::member_file::{self, MemberFile, RejoinAfterLeave, WriteResult};
-use crate::metrics;
+use crate::metrics::Metrics;
 use crate::network::{Incoming, Network, NetworkFuture};
 use crate::pool::{Output, Pool, Purpose, RequestAction, ResponseOutcome, SyncError};
 
@@ -63,7 +63,8 @@ pub(crate) fn start(
         file = Some(opened);
     }
     let name = config.name.clone();
-    let (timing, save_failed) = (config.timing, config.save_failed);
+    let (timing, save_failed, metrics) =
+        (config.timing, config.save_failed, Metrics::of(config.kind));
     let rejoin_until = now + config.reconnect_timeout;
     let mut pool = Pool::new(config, address, now);
     let clocks = Clocks {
@@ -80,6 +81,7 @@ pub(crate) fn start(
         shared,
         requests,
         timing,
+        metrics,
         save_failed,
         name,
         member_file: file,
@@ -109,6 +111,7 @@ struct Driver {
     shared: Arc<SharedState>,
     requests: mpsc::Receiver<DriverRequest>,
     timing: Timing,
+    metrics: &'static Metrics,
     /// Whether failed members stay in the member file.
     save_failed: bool,
     name: String,
@@ -602,11 +605,12 @@ impl Driver {
     fn start_exchange(&self, to: SocketAddr, request: Bytes, purpose: Purpose) {
         let exchange = self.network.exchange(to, request, self.timing.stream_timeout);
         let is_comparison = matches!(purpose, Purpose::Sync | Purpose::Join { .. });
+        let metrics = self.metrics;
         self.in_flight.push(Box::pin(async move {
             let began = Instant::now();
             let reply = exchange.await;
             if is_comparison {
-                metrics::record_sync(began.elapsed());
+                metrics.record_sync(began.elapsed());
             }
             (to, purpose, reply)
         }));

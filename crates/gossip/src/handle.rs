@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-use crate::config::{Config, StartError, TagsError};
+use crate::config::{Config, PoolKind, StartError, TagsError};
 use crate::coordinate::Coordinate;
 use crate::driver;
 use crate::event::{EventError, Events, Subscribers, USER_EVENT_SIZE_MAX};
@@ -40,6 +40,7 @@ pub struct Gossip {
 #[derive(Debug)]
 struct Shared {
     local: Id,
+    kind: PoolKind,
     state: Arc<SharedState>,
     requests: mpsc::Sender<DriverRequest>,
     task: Mutex<Option<JoinHandle<()>>>,
@@ -114,7 +115,7 @@ pub struct Stats {
 impl Gossip {
     /// Starts a member. It is alone in its pool until it joins another member or finds one in its member file.
     pub async fn start(config: Config, network: Arc<dyn Network>) -> Result<Self, StartError> {
-        let local = Id::of(&config.name);
+        let (local, kind) = (Id::of(&config.name), config.kind);
         let view = Arc::new(SharedState::default());
         let (requests, wished) = mpsc::channel(REQUESTS_QUEUED_MAX);
         let task = driver::start(config, network, Arc::clone(&view), wished)?;
@@ -123,8 +124,13 @@ impl Gossip {
             reason = "this is the one task of a member; `shutdown` joins it"
         )]
         let task = tokio::spawn(scheduler::profile::label("gossip", task));
-        let shared = Shared { local, state: view, requests, task: Mutex::new(Some(task)) };
+        let shared = Shared { local, kind, state: view, requests, task: Mutex::new(Some(task)) };
         Ok(Self { shared: Arc::new(shared) })
+    }
+
+    /// Returns which pool this is.
+    pub fn kind(&self) -> PoolKind {
+        self.shared.kind
     }
 
     /// Returns this member.

@@ -45,7 +45,8 @@ mod private_file;
 pub mod sim;
 
 pub use config::{
-    Admit, Config, LABEL_LENGTH_MAX, NAME_LENGTH_MAX, StartError, TAGS_SIZE_MAX, TagsError, Timing,
+    Admit, Config, LABEL_LENGTH_MAX, NAME_LENGTH_MAX, PoolKind, StartError, TAGS_SIZE_MAX,
+    TagsError, Timing,
 };
 pub use coordinate::Coordinate;
 pub use event::{EVENTS_QUEUED_MAX, Event, EventError, Events, USER_EVENT_SIZE_MAX, UserEvent};

@@ -47,6 +47,7 @@ use crate::handle::{PublishedMember, Stats};
 use crate::identity::{Id, Identity};
 use crate::item::Record;
 use crate::member::JoinFilter;
+use crate::metrics::Metrics;
 use crate::name_conflict::NameConflict;
 use crate::network::RequestFilter;
 use crate::packet::Envelope;
@@ -205,6 +206,7 @@ pub(crate) struct Pool {
     name_conflict_log: LogThrottle,
     refused_join_log: LogThrottle,
     stats: Stats,
+    metrics: &'static Metrics,
     outputs: Vec<Output>,
 }
 
@@ -263,6 +265,7 @@ impl Pool {
             tombstone_timeout: config.tombstone_timeout,
             admit: config.admit,
             join_filter: None,
+            metrics: Metrics::of(config.kind),
             envelope: Envelope::new(config.label, config.keyring),
             core: probe::core(identity, &timing, core_rng),
             rng,

@@ -14,10 +14,11 @@ use tokio::sync::{Mutex as AsyncMutex, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::config::PoolKind;
 use crate::connections::{Connections, Slot};
 use crate::keyring::{KeyChange, KeyChangeResult};
 use crate::member_file::{PendingWrite, WriteResult};
-use crate::metrics;
+use crate::metrics::Metrics;
 use crate::network::{
     DATAGRAM_SIZE_MAX, EXCHANGE_SIZE_MAX, Incoming, Network, NetworkFuture, RequestFilter,
 };
@@ -45,11 +46,18 @@ pub struct Sockets {
     requests: AsyncMutex<mpsc::Receiver<Incoming>>,
     tasks: Mutex<JoinSet<()>>,
     request_filter: Arc<OnceLock<RequestFilter>>,
+    metrics: &'static Metrics,
 }
 
 impl Sockets {
-    /// Binds both sockets to an address. Port 0 picks a port that is free for both.
+    /// Binds both sockets of a LAN pool to an address. Port 0 picks a port that is free for both.
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
+        Self::bind_for(PoolKind::Lan, address).await
+    }
+
+    /// Like [`bind`](Self::bind), with the metrics of this kind of pool.
+    pub async fn bind_for(kind: PoolKind, address: SocketAddr) -> io::Result<Self> {
+        let metrics = Metrics::of(kind);
         let mut attempts = if address.port() == 0 { BIND_ATTEMPTS } else { 1 };
         let (tcp, udp) = loop {
             attempts -= 1;
@@ -64,13 +72,14 @@ impl Sockets {
         let mut tasks = JoinSet::new();
         let local = tcp.local_addr()?;
         let request_filter = Arc::new(OnceLock::new());
-        tasks.spawn(accept(tcp, sender, Arc::clone(&request_filter)));
+        tasks.spawn(accept(tcp, sender, Arc::clone(&request_filter), metrics));
         Ok(Self {
             local,
             udp,
             requests: AsyncMutex::new(requests),
             tasks: Mutex::new(tasks),
             request_filter,
+            metrics,
         })
     }
 
@@ -79,8 +88,8 @@ impl Sockets {
         self.local
     }
 
-    fn datagram(buffer: &[u8], (length, from): (usize, SocketAddr)) -> Incoming {
-        metrics::UDP_RECEIVED.increment(length as u64);
+    fn datagram(&self, buffer: &[u8], (length, from): (usize, SocketAddr)) -> Incoming {
+        self.metrics.udp_received.increment(length as u64);
         Incoming::Datagram { from, bytes: Bytes::copy_from_slice(&buffer[..length]) }
     }
 }
@@ -93,7 +102,7 @@ impl Network for Sockets {
     fn send(&self, to: SocketAddr, datagram: Bytes) {
         // A full buffer or a missing route loses the datagram, as any network may.
         match self.udp.try_send_to(&datagram, to) {
-            Ok(length) => metrics::UDP_SENT.increment(length as u64),
+            Ok(length) => self.metrics.udp_sent.increment(length as u64),
             Err(error) => tracing::trace!(%to, %error, "failed to send a datagram"),
         }
     }
@@ -104,11 +113,12 @@ impl Network for Sockets {
         request: Bytes,
         limit: Duration,
     ) -> NetworkFuture<'static, io::Result<Bytes>> {
+        let metrics = self.metrics;
         Box::pin(async move {
             let exchange = async {
                 let mut stream = TcpStream::connect(to).await?;
-                metrics::TCP_CONNECT.increment(1);
-                write_frame(&mut stream, &request).await?;
+                metrics.tcp_connect.increment(1);
+                write_frame(&mut stream, &request, metrics).await?;
                 read_frame(&mut stream).await
             };
             timeout(limit, exchange).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
@@ -124,7 +134,7 @@ impl Network for Sockets {
                 tokio::select! {
                     biased;
                     received = self.udp.recv_from(&mut buffer) => match received {
-                        Ok(received) => return Self::datagram(&buffer, received),
+                        Ok(received) => return self.datagram(&buffer, received),
                         // Linux reports ICMP errors of earlier datagrams here, such as closed ports.
                         Err(error) => tracing::trace!(%error, "failed to receive a datagram"),
                     },
@@ -137,7 +147,7 @@ impl Network for Sockets {
     fn try_receive(&self) -> Option<Incoming> {
         let mut buffer = [0; DATAGRAM_SIZE_MAX + 1];
         if let Ok(received) = self.udp.try_recv_from(&mut buffer) {
-            return Some(Self::datagram(&buffer, received));
+            return Some(self.datagram(&buffer, received));
         }
         self.requests.try_lock().ok()?.try_recv().ok()
     }
@@ -187,6 +197,7 @@ async fn accept(
     listener: TcpListener,
     requests: mpsc::Sender<Incoming>,
     request_filter: Arc<OnceLock<RequestFilter>>,
+    metrics: &'static Metrics,
 ) {
     let open = Arc::new(Connections::default());
     let mut tasks = JoinSet::new();
@@ -201,7 +212,7 @@ async fn accept(
                 continue;
             }
         };
-        metrics::TCP_ACCEPT.increment(1);
+        metrics.tcp_accept.increment(1);
         let slot = loop {
             match open.acquire(from.ip()) {
                 Some(slot) => break slot,
@@ -211,7 +222,7 @@ async fn accept(
         let id = slot.id();
         let (requests, request_filter) = (requests.clone(), Arc::clone(&request_filter));
         let task = tasks.spawn(async move {
-            let served = serve(stream, from, &requests, &request_filter, &slot);
+            let served = serve(stream, from, &requests, &request_filter, &slot, metrics);
             if let Ok(Err(error)) = timeout(SERVE_TIMEOUT, served).await {
                 tracing::debug!(%from, %error, "gossip connection failed");
             }
@@ -226,6 +237,7 @@ async fn serve(
     requests: &mpsc::Sender<Incoming>,
     request_filter: &OnceLock<RequestFilter>,
     slot: &Slot,
+    metrics: &Metrics,
 ) -> io::Result<()> {
     let mut bytes = BytesMut::new();
     let begun = async {
@@ -256,7 +268,7 @@ async fn serve(
         && let Ok(response) = answered.await
     {
         slot.release_memory();
-        write_frame(&mut stream, &response).await?;
+        write_frame(&mut stream, &response, metrics).await?;
         // The rest of the request is read and dropped: if the connection were closed before, the client would
         // never read the response.
         let rest = &mut stream.take(missing as u64);
@@ -269,7 +281,7 @@ async fn serve(
     Ok(())
 }
 
-async fn write_frame(stream: &mut TcpStream, bytes: &[u8]) -> io::Result<()> {
+async fn write_frame(stream: &mut TcpStream, bytes: &[u8], metrics: &Metrics) -> io::Result<()> {
     if bytes.len() > EXCHANGE_SIZE_MAX {
         return Err(io::Error::other(format!(
             "message of {} bytes exceeds the limit of {EXCHANGE_SIZE_MAX}",
@@ -279,7 +291,7 @@ async fn write_frame(stream: &mut TcpStream, bytes: &[u8]) -> io::Result<()> {
     let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
     stream.write_all(&length.to_be_bytes()).await?;
     stream.write_all(bytes).await?;
-    metrics::TCP_SENT.increment(bytes.len() as u64 + 4);
+    metrics.tcp_sent.increment(bytes.len() as u64 + 4);
     stream.shutdown().await
 }
 

@@ -9,6 +9,7 @@
 //!
 //! Start with [`Cluster`]; a further way to reach servers is one more [`Backend`], a further request a variant of [`Request`].
 
+pub mod client_metrics;
 mod cluster;
 mod datacenter_lists;
 

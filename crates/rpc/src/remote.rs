@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 use crate::{
     Backend, ByteStream, CallError, Hop, OperateOptions, ReadOptions, Request, Response,
     RestoreOptions, RestoreSummary, RpcClient, SaveOptions, ServerAddress, ServerError, ServerList,
-    SnapshotStream, WithMeta, WriteOptions, forward,
+    SnapshotStream, WithMeta, WriteOptions, client_metrics, forward,
 };
 
 mod wan_path;
@@ -139,13 +139,16 @@ impl RemoteBackend {
             let attempt_start = Instant::now();
             let build = || request(begun.elapsed());
             let request = build();
-            let server = self.server_for(&request)?;
+            client_metrics::count_request();
+            let server =
+                self.server_for(&request).inspect_err(|_| client_metrics::count_failure(None))?;
             let is_foreign = server.is_outside(request.datacenter());
             let is_idempotent = request.is_idempotent();
             let error = match forward(&*self.client, &server, Hop::First, request).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
+            client_metrics::count_failure(Some(&server.node));
             if is_foreign {
                 self.note_wan_error(build().datacenter(), &error);
             }
@@ -159,7 +162,8 @@ impl RemoteBackend {
                 self.servers().mark_failed(&server);
             }
             if !is_retryable || failures.record(attempt_start, self.hold_timeout) {
-                return Err(caller_error(error, is_idempotent));
+                return Err(caller_error(error, is_idempotent))
+                    .inspect_err(client_metrics::count_if_exceeded);
             }
             if failures.is_end_of_round(self.servers().all().len()) {
                 let pause = self.servers().random_delay(RETRY_DELAY_MAX);

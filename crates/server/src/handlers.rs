@@ -11,6 +11,7 @@ use model::{
 use rpc::{
     Backend, ByteStream, Hop, OperateOptions, ReadOptions, Request, Response, RestoreOptions,
     RestoreSummary, RpcHandler, SaveOptions, ServerError, SnapshotStream, WithMeta, WriteOptions,
+    client_metrics,
 };
 
 use crate::core::Core;
@@ -19,13 +20,21 @@ use crate::{access, acl, operate, read, restore, save, write};
 /// Serves in-process requests.
 pub(crate) struct LocalBackend(pub(crate) Arc<Core>);
 
+impl LocalBackend {
+    /// Counts a request, and returns the server for it.
+    fn begin(&self) -> Arc<Core> {
+        client_metrics::count_request();
+        Arc::clone(&self.0)
+    }
+}
+
 impl Backend for LocalBackend {
     fn read(
         &self,
         request: ReadRequest,
         options: ReadOptions,
     ) -> BoxFuture<'static, Result<WithMeta<ReadResponse>, Error>> {
-        let core = Arc::clone(&self.0);
+        let core = self.begin();
         Box::pin(async move {
             let result = read::read_in_process(&core, &request, &options).await;
             result.map_err(caller_error)
@@ -37,15 +46,15 @@ impl Backend for LocalBackend {
         command: Command,
         options: WriteOptions,
     ) -> BoxFuture<'static, Result<CommandResponse, Error>> {
-        let core = Arc::clone(&self.0);
+        let core = self.begin();
         Box::pin(async move {
             let reply = write::write(&core, Hop::First, command, options).await;
-            reply.map_err(caller_error)
+            reply.map_err(caller_error).inspect_err(client_metrics::count_if_exceeded)
         })
     }
 
     fn save(&self, options: SaveOptions) -> BoxFuture<'static, Result<SnapshotStream, Error>> {
-        let core = Arc::clone(&self.0);
+        let core = self.begin();
         Box::pin(async move {
             let save = save::save(&core, Hop::First, options).await;
             save.map_err(caller_error)
@@ -57,7 +66,7 @@ impl Backend for LocalBackend {
         options: RestoreOptions,
         archive: ByteStream,
     ) -> BoxFuture<'static, Result<RestoreSummary, Error>> {
-        let core = Arc::clone(&self.0);
+        let core = self.begin();
         Box::pin(async move {
             let restored = restore::restore(&core, Hop::First, options, archive).await;
             restored.map_err(caller_error)
@@ -69,7 +78,7 @@ impl Backend for LocalBackend {
         operation: Operation,
         options: OperateOptions,
     ) -> BoxFuture<'static, Result<OperationResponse, Error>> {
-        let core = Arc::clone(&self.0);
+        let core = self.begin();
         Box::pin(async move {
             let is_anonymous_lookup = options.token.is_empty()
                 && core.local.serves(&options.datacenter)

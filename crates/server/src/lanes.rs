@@ -146,6 +146,7 @@ impl Lanes {
         let mut state = self.lock();
         if let Err(seconds) = state.lanes[lane as usize].accounts.charge(claim, size, now) {
             metrics::LANES[lane as usize].refused.increment(1);
+            metrics::LANES[lane as usize].exceeded.increment(1);
             return Err(Error::over_budget(lane, claim.limit, seconds));
         }
         metrics::LANES[lane as usize].writes.increment(claim.operations);

@@ -152,6 +152,7 @@ async fn lead(
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         metrics::record(&metrics::BARRIER, started);
+        metrics::BARRIERS.increment(1);
         proposer.resume_log_clock();
         // Clients use the master token as soon as they see a leader or its node in the catalog.
         while let Err(error) = acl::ensure_tokens(local, proposer).await {

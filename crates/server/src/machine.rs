@@ -118,8 +118,11 @@ impl Machine {
         let apply = move |store: &mut Store| {
             let _scope = scheduler::profile::enter(entry.command.name());
             let (timing, started) = (metrics::apply_timer(&entry.command), Instant::now());
+            let acl_timing = metrics::acl_apply_timer(&entry.command);
             let applied = store.apply(index, term, entry);
-            metrics::record(timing, started);
+            for timing in std::iter::once(timing).chain(&acl_timing) {
+                metrics::record(timing, started);
+            }
             applied
         };
         if !budget.is_exceeded() {

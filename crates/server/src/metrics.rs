@@ -3,29 +3,37 @@
 //! Handles are cached because some are used on every request. Metrics labelled with a service name
 //! are looked up each time.
 
+mod acl;
+pub(crate) mod sampler;
+
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use model::{Command, KvVerb, Lane, ReadRequest, ReadResponse, Text};
 use tokio::time::Instant;
+
+pub(crate) use self::acl::{acl_apply_timer, acl_write_timer};
 
 type Count = LazyLock<Counter>;
 type Timing = LazyLock<Histogram>;
 
 /// Reads evaluated by this server. A blocking query counts once per evaluation.
 pub(crate) static QUERIES: Count = LazyLock::new(|| counter!("consul.rpc.query"));
-/// Requests sent to servers of other datacenters.
-pub(crate) static CROSS_DATACENTER: Count = LazyLock::new(|| counter!("consul.rpc.cross-dc"));
 /// Attempts to forward a request that did not reach a live leader.
 pub(crate) static FORWARDS_FAILED: Count = LazyLock::new(|| counter!("consul.rpc.forward_failed"));
 /// Time to confirm leadership for a read.
 pub(crate) static CONSISTENT: Timing = LazyLock::new(|| histogram!("consul.rpc.consistentRead"));
-/// Time to resolve a token.
-pub(crate) static TOKENS: Timing = LazyLock::new(|| histogram!("consul.acl.resolveToken"));
-/// Tokens that were resolved from cached answers of the ACL datacenter.
-pub(crate) static TOKEN_HITS: Count = LazyLock::new(|| counter!("consul.acl.cache_hit"));
-/// Tokens without a usable cached answer.
-pub(crate) static TOKEN_MISSES: Count = LazyLock::new(|| counter!("consul.acl.cache_miss"));
+/// Time to resolve a token, under the names of the original and of a current Consul.
+pub(crate) static TOKENS: LazyLock<[Histogram; 2]> = LazyLock::new(|| {
+    [histogram!("consul.acl.resolveToken"), histogram!("consul.acl.ResolveToken")]
+});
+/// Tokens that were resolved from cached answers of the ACL datacenter, under both names.
+pub(crate) static TOKEN_HITS: LazyLock<[Counter; 2]> =
+    LazyLock::new(|| [counter!("consul.acl.cache_hit"), counter!("consul.acl.token.cache_hit")]);
+/// Tokens without a usable cached answer, under both names.
+pub(crate) static TOKEN_MISSES: LazyLock<[Counter; 2]> =
+    LazyLock::new(|| [counter!("consul.acl.cache_miss"), counter!("consul.acl.token.cache_miss")]);
 /// Tokens that were resolved from the replica.
 pub(crate) static REPLICA_HITS: Count = LazyLock::new(|| counter!("consul.acl.replication_hit"));
 /// Time to fetch the ACL datacenter's tokens and update the replica.
@@ -33,6 +41,12 @@ pub(crate) static REPLICATE_ACLS: Timing =
     LazyLock::new(|| histogram!("consul.leader.replicateACLs"));
 /// Time for a new leader to catch up.
 pub(crate) static BARRIER: Timing = LazyLock::new(|| histogram!("consul.leader.barrier"));
+/// Catch-ups of a new leader.
+pub(crate) static BARRIERS: Count = LazyLock::new(|| counter!("raft.barrier"));
+/// Restores of a user's snapshot that have begun.
+pub(crate) static RESTORES: Count = LazyLock::new(|| counter!("raft.restore"));
+/// Time to replicate and apply a user's snapshot.
+pub(crate) static RESTORE: Timing = LazyLock::new(|| histogram!("raft.restoreUserSnapshot"));
 /// Time to reconcile all members with the catalog.
 pub(crate) static RECONCILE: Timing = LazyLock::new(|| histogram!("consul.leader.reconcile"));
 /// Time to reconcile one member.
@@ -58,6 +72,8 @@ pub(crate) static TIMERS: LazyLock<Gauge> = LazyLock::new(|| gauge!("consul.sess
 pub(crate) struct LaneMetrics {
     pub(crate) writes: Counter,
     pub(crate) refused: Counter,
+    /// The same as `refused`, under the name of a current Consul.
+    pub(crate) exceeded: Counter,
     pub(crate) wait: Histogram,
 }
 
@@ -66,6 +82,7 @@ pub(crate) static LANES: LazyLock<[LaneMetrics; Lane::ALL.len()]> = LazyLock::ne
     Lane::ALL.map(Lane::name).map(|lane| LaneMetrics {
         writes: counter!("consul.lane.writes", "lane" => lane),
         refused: counter!("consul.lane.refused", "lane" => lane),
+        exceeded: counter!("consul.rpc.rate_limit.exceeded", "limit_type" => "global/write", "op" => lane, "mode" => "enforcing"),
         wait: histogram!("consul.lane.wait", "lane" => lane),
     })
 });
@@ -117,6 +134,29 @@ static FSM_RESTORE: Timing = LazyLock::new(|| histogram!("consul.fsm.restore"));
 /// Records the time since `started` in milliseconds, the unit of the original's timers.
 pub(crate) fn record(timing: &Histogram, started: Instant) {
     timing.record(started.elapsed().as_secs_f64() * 1000.0);
+}
+
+/// Counts a request to a server of another datacenter, which must be a known one.
+pub(crate) fn count_cross_datacenter(datacenter: &Text) {
+    counter!("consul.rpc.cross-dc", "datacenter" => name(datacenter)).increment(1);
+}
+
+static WAITING_QUERIES: AtomicU32 = AtomicU32::new(0);
+
+/// Counts as a blocking query that waits, until it is dropped. It has no size, so the query's future doesn't grow.
+pub(crate) struct WaitingQuery(());
+
+impl WaitingQuery {
+    pub(crate) fn begin() -> Self {
+        WAITING_QUERIES.fetch_add(1, Ordering::Relaxed);
+        Self(())
+    }
+}
+
+impl Drop for WaitingQuery {
+    fn drop(&mut self) {
+        WAITING_QUERIES.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 /// Returns the timer for a command from its arrival at the leader until it is applied, if the
@@ -200,6 +240,7 @@ pub(crate) fn record_read(request: &ReadRequest, response: &ReadResponse, starte
             counter!("consul.catalog.service.query", "service" => service()).increment(1);
             if let Some(tag) = &query.tag {
                 counter!("consul.catalog.service.query-tag", "service" => service(), "tag" => name(tag)).increment(1);
+                counter!("consul.catalog.service.query-tags", "service" => service(), "tag" => name(tag)).increment(1);
             }
             if found.is_empty() {
                 counter!("consul.catalog.service.not-found", "service" => service()).increment(1);
@@ -220,6 +261,8 @@ fn count_health_query(service: &Text, tag: Option<&Text>, is_missing: bool) {
     counter!("consul.health.service.query", "service" => name(service)).increment(1);
     if let Some(tag) = tag {
         counter!("consul.health.service.query-tag", "service" => name(service), "tag" => name(tag))
+            .increment(1);
+        counter!("consul.health.service.query-tags", "service" => name(service), "tag" => name(tag))
             .increment(1);
     }
     if is_missing {

@@ -146,6 +146,7 @@ async fn read_local(
             Outcome::Unchanged(subscription) => subscription,
         };
         let deadline = deadline.unwrap_or_else(Instant::now);
+        let _waiting = metrics::WaitingQuery::begin();
         tokio::select! {
             biased;
             () = subscription.changed() => {}

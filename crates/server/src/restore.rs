@@ -94,7 +94,10 @@ async fn restore_local(
     let restored = summarize(&checked.verified);
     let id = core.local.ids.generate();
     let mut open = core.snapshots.open_restore();
+    let started = tokio::time::Instant::now();
+    crate::metrics::RESTORES.increment(1);
     let sent = send(&core.proposer, id, checked).await;
+    crate::metrics::record(&crate::metrics::RESTORE, started);
     open.is_closed = sent.is_ok() || abort_open_restore(&core.proposer).await;
     // The snapshot may lack the master token, which the next request may use.
     if sent.is_ok()

@@ -200,6 +200,11 @@ impl Server {
         }
     }
 
+    /// Samples this server's gauges periodically. Never returns.
+    pub async fn sample_metrics(&self) {
+        crate::metrics::sampler::run(&self.core).await;
+    }
+
     /// Returns the index of the last applied log entry, and the digest of the state at that entry.
     pub fn state_digest(&self) -> (u64, store::Digest) {
         let view = self.core.local.state.view();

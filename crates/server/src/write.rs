@@ -82,6 +82,7 @@ async fn write_local(
         return Ok(reply);
     }
     access::listing::authorize_write(&core.local, &command, &permissions)?;
+    let acl_timing = metrics::acl_write_timer(&command);
     if let Command::Acl(op) = command {
         command = Box::pin(acl::prepare(&core.local, op, &options.token)).await?;
     }
@@ -92,7 +93,7 @@ async fn write_local(
     let timing = metrics::write_timer(&command);
     let command = behavior::for_log(&core.local, command, options.behavior);
     let committed = core.proposer.commit(command, &claim).await;
-    if let Some(timing) = timing {
+    for timing in timing.into_iter().chain(&acl_timing) {
         metrics::record(timing, started);
     }
     let mut reply = committed??;

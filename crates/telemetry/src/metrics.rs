@@ -10,6 +10,8 @@ mod config;
 mod export;
 mod instrument;
 mod names;
+mod predefined;
+mod quantiles;
 mod sinks;
 
 use std::collections::{BTreeMap, HashMap};
@@ -18,7 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use agent::{Gauge, Labels, MetricsSnapshot, MetricsSource, SampledValue, Total};
+use agent::{Gauge, Labels, MetricsSnapshot, MetricsSource, SampledValue, Total, Totals};
 use jiff::Timestamp;
 use metrics::{Counter, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 
@@ -26,14 +28,14 @@ use crate::StartError;
 use aggregate::Aggregate;
 use export::{ExportQueue, Exporter};
 use instrument::{INTERVAL_SECONDS, Instrument, Kind, interval, now_ms};
-use names::Names;
-use sinks::{Sink, TcpSink, UdpSink};
+use names::{Names, is_process_metric, without_later_labels};
+use sinks::{DatagramSink, Destination, Sink, TcpSink};
 
-pub use config::{Address, InvalidAddress, PrefixFilter, Telemetry};
+pub use config::{Address, DatagramAddress, InvalidAddress, PrefixFilter, Telemetry};
 
-/// The most metrics with labels, whose values users choose. At the limit, idle metrics are evicted;
-/// if none is idle, new ones are not recorded.
-const LABELLED_MAX: usize = 4096;
+/// The most metrics with labels: 4,096 whose values users choose, and room for those of routes and pools.
+/// At the limit, idle metrics are evicted; if none is idle, new ones are not recorded.
+const LABELLED_MAX: usize = 4096 + 1024;
 
 /// The most metrics without labels. The source code defines far fewer.
 const UNLABELLED_MAX: usize = 4096;
@@ -49,6 +51,7 @@ struct Inner {
     instruments: Mutex<Instruments>,
     names: Names,
     filter: PrefixFilter,
+    later_labels: bool,
     queue: Option<Arc<ExportQueue>>,
     exporter: Mutex<Option<Exporter>>,
     /// Whether the warning about too many metrics has been logged.
@@ -106,11 +109,11 @@ impl Instruments {
         removed > 0
     }
 
-    /// Returns the instruments that have recorded a value, sorted by kind and key.
+    /// Returns the instruments that outputs show, sorted by kind and key.
     fn sorted(&self) -> Vec<Arc<Instrument>> {
         let all = self.gauges.values();
         let all = all.chain(self.counters.values());
-        let used = all.chain(self.samples.values()).filter(|instrument| instrument.total().0 > 0);
+        let used = all.chain(self.samples.values()).filter(|instrument| instrument.is_shown());
         let mut sorted: Vec<_> = used.map(Arc::clone).collect();
         sorted.sort_by(|a, b| (a.kind, &a.key).cmp(&(b.kind, &b.key)));
         sorted
@@ -121,7 +124,7 @@ impl Registry {
     /// Creates a registry and starts exporting to the configured sinks.
     ///
     /// # Errors
-    /// If a sink cannot be started. For an unresolvable address, the error names the setting.
+    /// If a sink cannot be started. For an unresolvable address that is not retried, the error names the setting.
     pub fn start(telemetry: &Telemetry) -> Result<Self, StartError> {
         Self::start_with(telemetry, export::FLUSH_INTERVAL)
     }
@@ -138,6 +141,7 @@ impl Registry {
             instruments: Mutex::default(),
             names,
             filter: telemetry.filter.clone(),
+            later_labels: telemetry.later_labels,
             queue: has_sinks.then(Arc::default),
             exporter: Mutex::default(),
             has_warned_full: AtomicBool::new(false),
@@ -164,6 +168,15 @@ impl Registry {
         metrics::set_global_recorder(self.clone()).map_err(|_| StartError::RecorderInstalled)
     }
 
+    /// Adds the series of an agent that Prometheus gets before their first value.
+    pub fn predefine(&self, is_server: bool) {
+        for (kind, name, value) in predefined::all(is_server) {
+            if let Some(instrument) = self.instrument(kind, &Key::from_name(name)) {
+                instrument.predefine(value);
+            }
+        }
+    }
+
     /// Flushes the pending values to the sinks and stops exporting.
     pub fn finish(&self) {
         let exporter = self.exporter().take();
@@ -180,7 +193,7 @@ impl Registry {
     fn dump_at(&self, now_ms: i64) -> String {
         let instruments = self.instruments().sorted();
         let mut lines: BTreeMap<(i64, Kind, String), Aggregate> = BTreeMap::new();
-        for instrument in instruments {
+        for instrument in instruments.iter().filter(|it| !is_process_metric(&it.key)) {
             let name = self.0.names.wire(instrument.kind, &instrument.key);
             for (number, aggregate) in instrument.completed(interval(now_ms)) {
                 lines.insert((number, instrument.kind, name.clone()), aggregate);
@@ -203,26 +216,17 @@ impl Registry {
         let mut snapshot =
             MetricsSnapshot { timestamp: format_interval(last), ..MetricsSnapshot::default() };
         for instrument in self.instruments().sorted() {
-            let name = self.0.names.http_api(&instrument.key);
+            let key = &instrument.key;
+            if is_process_metric(key) {
+                add_process_metric(&mut snapshot.totals, key.name(), instrument.total().1);
+                continue;
+            }
             let label = |label: &metrics::Label| (label.key().to_owned(), label.value().to_owned());
-            let labels: Labels = instrument.key.labels().map(label).collect();
-            let completed = instrument.completed(last + 1);
-            let recent = completed.into_iter().find(|(number, _)| *number == last);
-            let recent = recent.map(|(_, aggregate)| aggregate);
-            let (count, sum) = instrument.total();
-            let totals = &mut snapshot.totals;
-            let (list, total) = match instrument.kind {
-                Kind::Gauge => {
-                    let gauge = |value| Gauge { name: name.clone(), labels: labels.clone(), value };
-                    snapshot.gauges.extend(recent.map(|recent| gauge(recent.sum)));
-                    totals.gauges.push(gauge(sum));
-                    continue;
-                }
-                Kind::Counter => (&mut snapshot.counters, &mut totals.counters),
-                Kind::Sample => (&mut snapshot.samples, &mut totals.samples),
-            };
-            list.extend(recent.map(|recent| sampled(&name, &labels, &recent)));
-            total.push(Total { name, labels, count, sum });
+            let labels = key.labels().map(label).collect();
+            add(&mut snapshot, &instrument, self.0.names.http_api(key), labels, last);
+            if let Some(name) = self.0.names.http_api_with_node(key) {
+                add(&mut snapshot, &instrument, name, Labels::new(), last);
+            }
         }
         // The API's names sort differently from the internal keys.
         sort(&mut snapshot.gauges, |gauge| (&gauge.name, &gauge.labels));
@@ -236,11 +240,15 @@ impl Registry {
     }
 
     fn instrument(&self, kind: Kind, key: &Key) -> Option<Arc<Instrument>> {
+        let reduced = if self.0.later_labels { None } else { without_later_labels(key) };
+        let key = reduced.as_ref().unwrap_or(key);
         let mut instruments = self.instruments();
         if let Some(known) = instruments.by_kind(kind).get(key) {
             return Some(Arc::clone(known));
         }
-        if !self.0.filter.allows(&self.0.names.http_api(key)) {
+        let (names, is_process) = (&self.0.names, is_process_metric(key));
+        let name = names.http_api_with_node(key).unwrap_or_else(|| names.http_api(key));
+        if !is_process && !self.0.filter.allows(&name) {
             return None;
         }
         if !instruments.has_room(key, interval(now_ms())) {
@@ -252,7 +260,8 @@ impl Registry {
         }
         let key = key.to_retained();
         instruments.labelled += usize::from(key.labels().len() > 0);
-        let instrument = Instrument::new(kind, key.clone(), self.0.queue.clone());
+        let instrument =
+            Instrument::new(kind, key.clone(), self.0.queue.clone().filter(|_| !is_process));
         instruments.by_kind(kind).insert(key, Arc::clone(&instrument));
         Some(instrument)
     }
@@ -269,8 +278,14 @@ impl Registry {
 
 /// Resolves and opens the configured sinks.
 fn sinks(telemetry: &Telemetry) -> Result<Vec<Sink>, StartError> {
-    let resolve = |key, address: &Address| {
-        address.resolve().map_err(|error| StartError::Sink(key, address.clone(), error))
+    let resolve = |key, address: &Address| match address.resolve() {
+        Err(error) if telemetry.retries_sinks => {
+            tracing::warn!(
+                "telemetry.{key}: cannot resolve {address}, and will try again: {error}"
+            );
+            Ok(Vec::new())
+        }
+        resolved => resolved.map_err(|error| StartError::Sink(key, address.clone(), error)),
     };
     let mut sinks = Vec::new();
     if let Some(address) = &telemetry.statsite {
@@ -278,15 +293,55 @@ fn sinks(telemetry: &Telemetry) -> Result<Vec<Sink>, StartError> {
         sinks.push(Sink::Tcp(TcpSink::start(address.clone(), resolved)?));
     }
     if let Some(address) = &telemetry.statsd {
-        let resolved = resolve("statsd_address", address)?;
-        sinks.push(Sink::Udp(UdpSink::statsd(resolved[0])?));
+        let to = Destination::udp(address, &resolve("statsd_address", address)?)?;
+        sinks.push(Sink::Datagram(DatagramSink::statsd(to)));
     }
     if let Some(address) = &telemetry.dogstatsd {
-        let resolved = resolve("dogstatsd_addr", address)?;
-        let sink = UdpSink::dogstatsd(resolved[0], &telemetry.dogstatsd_tags)?;
-        sinks.push(Sink::Udp(sink));
+        let to = match address {
+            DatagramAddress::Udp(address) => {
+                Destination::udp(address, &resolve("dogstatsd_addr", address)?)
+            }
+            DatagramAddress::Unix(path) => Destination::unix(path),
+        };
+        sinks.push(Sink::Datagram(DatagramSink::dogstatsd(to?, &telemetry.dogstatsd_tags)));
     }
     Ok(sinks)
+}
+
+/// Adds an instrument's total, and its values in the interval `last`.
+fn add(
+    snapshot: &mut MetricsSnapshot,
+    instrument: &Instrument,
+    name: String,
+    labels: Labels,
+    last: i64,
+) {
+    let recent = instrument.completed(last + 1).into_iter().find(|(number, _)| *number == last);
+    let recent = recent.map(|(_, aggregate)| aggregate);
+    let (count, sum) = instrument.total();
+    let totals = &mut snapshot.totals;
+    let (list, total) = match instrument.kind {
+        Kind::Gauge => {
+            let gauge = |value| Gauge { name: name.clone(), labels: labels.clone(), value };
+            snapshot.gauges.extend(recent.map(|recent| gauge(recent.sum)));
+            totals.gauges.push(gauge(sum));
+            return;
+        }
+        Kind::Counter => (&mut snapshot.counters, &mut totals.counters),
+        Kind::Sample => (&mut snapshot.samples, &mut totals.samples),
+    };
+    list.extend(recent.map(|recent| sampled(&name, &labels, &recent)));
+    total.push(Total { name, labels, count, sum, quantiles: instrument.quantiles(last + 1) });
+}
+
+/// Adds a metric of the process. The facade's counters have no fractions, so a gauge carries the seconds of a `_total`.
+fn add_process_metric(totals: &mut Totals, name: &str, value: f64) {
+    let (name, labels) = (name.to_owned(), Labels::new());
+    if name.ends_with("_total") {
+        totals.counters.push(Total { name, labels, count: 1, sum: value, quantiles: Vec::new() });
+    } else {
+        totals.gauges.push(Gauge { name, labels, value });
+    }
 }
 
 fn sort<T>(list: &mut [T], key: fn(&T) -> (&String, &Labels)) {

@@ -24,7 +24,7 @@ use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion, version};
 use rustls_pki_types::{ServerName, UnixTime};
 
-use crate::{Authorities, ClientVerifier, ExpectedName, ServerVerifier, provider};
+use crate::{Authorities, Certificate, ClientVerifier, ExpectedName, ServerVerifier, provider};
 
 pub use config::{Config, MinVersion, UnknownVersion};
 pub use handshake::{Acceptor, Connector, HANDSHAKE_TIMEOUT, HandshakeError, Stream};
@@ -55,6 +55,7 @@ struct TlsConfigs {
     client: Option<Arc<ClientConfig>>,
     authorities: Option<Authorities>,
     certificate: Option<Arc<dyn ResolvesClientCert>>,
+    certificate_fields: Option<Certificate>,
 }
 
 /// Validated configurations that are not in use yet.
@@ -151,6 +152,11 @@ impl Tls {
         (current.authorities.clone(), current.certificate.clone())
     }
 
+    /// Returns the certificate that new connections use: that for members, or else that for HTTPS.
+    pub fn certificate(&self) -> Option<Certificate> {
+        self.0.current.load().certificate_fields.clone()
+    }
+
     /// Whether members may call this agent without TLS. If not, listeners close unencrypted
     /// connections.
     pub fn accepts_plaintext(&self) -> bool {
@@ -211,6 +217,7 @@ impl TlsConfigs {
         Ok(Self {
             authorities: material.roots.clone(),
             certificate: material.identity.as_ref().map(|own| Arc::clone(&own.client_resolver)),
+            certificate_fields: material.certificate().or_else(|| https_material.certificate()),
             rpc_server: (config.server)
                 .then(|| server_config(&material, ClientAuth::rpc(config), &provider, versions))
                 .transpose()?

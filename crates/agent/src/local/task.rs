@@ -534,6 +534,7 @@ impl RunningTask {
             }
             Err(error) if is_denied(&error) => {
                 tracing::warn!("{subject}: registration blocked by ACLs: {error}");
+                count_denial(&push.command);
             }
             Err(error) if outcome == Outcome::Rejected => {
                 tracing::warn!("the servers rejected {subject}: {error}");
@@ -607,6 +608,24 @@ async fn write(
         };
         tracing::warn!("syncing {} without {fields}: {error}", describe(&command));
     }
+}
+
+/// Counts a write that the ACLs denied, by its subject.
+fn count_denial(command: &Command) {
+    let counter = match command {
+        Command::Register(it) if it.service.is_some() => {
+            metrics::counter!("consul.acl.blocked.service.registration")
+        }
+        Command::Register(it) if it.checks.is_empty() => {
+            metrics::counter!("consul.acl.blocked.node.registration")
+        }
+        Command::Register(_) => metrics::counter!("consul.acl.blocked.check.registration"),
+        Command::Deregister(it) if matches!(it.target, DeregisterTarget::Check(_)) => {
+            metrics::counter!("consul.acl.blocked.check.deregistration")
+        }
+        _ => metrics::counter!("consul.acl.blocked.service.deregistration"),
+    };
+    counter.increment(1);
 }
 
 /// Whether the ACLs denied it.

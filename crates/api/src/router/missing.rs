@@ -52,7 +52,6 @@ const UNSUPPORTED: &[(&str, &[&str])] = &[
         "the templates of policies can't be listed or previewed",
         &["/v1/acl/templated-policies", "/v1/acl/templated-policy"],
     ),
-    ("metrics are not streamed; poll /v1/agent/metrics", &["/v1/agent/metrics/stream"]),
     (
         "it belongs to HashiCorp's web interface; /v1/internal/ui/services has the counts",
         &["/v1/internal/ui/catalog-overview"],

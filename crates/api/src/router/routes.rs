@@ -141,6 +141,7 @@ pub(super) const ROUTES: &[Route] = &[
     route(Put, Exact("/v1/agent/reload"), Write, agent::reload),
     route(Get, Exact("/v1/agent/monitor"), Read, agent::monitor),
     route(Get, Exact("/v1/agent/metrics"), Read, agent::metrics::metrics),
+    route(Get, Exact("/v1/agent/metrics/stream"), Read, agent::metrics::stream),
     route(Any, Exact("/v1/agent/services"), Read, agent::services::services),
     route(Any, Exact("/v1/agent/checks"), Read, agent::services::checks),
     route(Any, Exact("/v1/agent/check/register"), Write, agent::services::register_check),

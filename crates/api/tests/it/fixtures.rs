@@ -646,7 +646,13 @@ fn metrics() -> MetricsSnapshot {
         mean: 2.0,
         deviation: 0.5,
     };
-    let total = |name: &str, labels| Total { name: name.to_owned(), labels, count: 40, sum: 80.25 };
+    let total = |name: &str, labels| Total {
+        name: name.to_owned(),
+        labels,
+        count: 40,
+        sum: 80.25,
+        quantiles: Vec::new(),
+    };
     MetricsSnapshot {
         timestamp: "2016-11-22 06:33:40 +0000 UTC".to_owned(),
         gauges: vec![gauge()],

@@ -40,6 +40,11 @@ pub(super) const DELIBERATE: &[(&str, Scope, &str)] = &[
         "with fewer than 16 members, failures are detected at double speed",
     ),
     (
+        known("telemetry.disable_hostname"),
+        Scope::All,
+        "gauges in /v1/agent/metrics have no host name in their names",
+    ),
+    (
         known("server_rejoin_age_max"),
         Scope::Servers,
         "a server may return after any time, instead of 7 days",

@@ -1,6 +1,7 @@
 //! Metric names and sinks.
 
-use telemetry::metrics::{self, PrefixFilter, Telemetry};
+use model::{BehaviorChange, BehaviorVersion};
+use telemetry::metrics::{self, DatagramAddress, PrefixFilter, Telemetry};
 
 use crate::Host;
 use crate::field::Text;
@@ -9,6 +10,7 @@ use crate::location::Problem;
 
 pub(super) fn read(
     values: &Values<'_>,
+    behavior: BehaviorVersion,
     host: &Host,
     warnings: &mut Vec<String>,
 ) -> Result<Telemetry, Problem> {
@@ -17,14 +19,21 @@ pub(super) fn read(
             metrics::Address::parse(text).map_err(|error| format!("{}: {error}", field.path))
         })
     };
+    let dogstatsd = values.telemetry_dogstatsd_addr;
+    let dogstatsd = dogstatsd.parse(|text| {
+        DatagramAddress::parse(text).map_err(|error| format!("{}: {error}", dogstatsd.path))
+    });
     let tags = values.telemetry_dogstatsd_tags.strings();
     Ok(Telemetry {
         prefix: values.telemetry_statsite_prefix.get().to_owned(),
         single_prefix: values.telemetry_single_prefix.get(),
+        later_labels: behavior.has(BehaviorChange::Defaults),
+        host_metrics: values.telemetry_enable_host_metrics.get(),
+        retries_sinks: values.telemetry_retry_failed_connection.get(),
         hostname: (!values.telemetry_disable_hostname.get()).then(|| host.name.clone()),
         statsite: address(values.telemetry_statsite_address)?,
         statsd: address(values.telemetry_statsd_address)?,
-        dogstatsd: address(values.telemetry_dogstatsd_addr)?,
+        dogstatsd: dogstatsd?,
         dogstatsd_tags: tags.map(str::to_owned).collect(),
         filter: filter(values, warnings),
     })
@@ -34,6 +43,11 @@ fn filter(values: &Values<'_>, warnings: &mut Vec<String>) -> PrefixFilter {
     let drops_others = !values.telemetry_filter_default.get();
     let mut filter = PrefixFilter { drops_others, ..PrefixFilter::default() };
     for rule in values.telemetry_prefix_filter.strings() {
+        if rule.starts_with('+') && rule.ends_with(".rpc.server.call") {
+            warnings.push(format!(
+                "telemetry.prefix_filter: {rule:?} has no effect; this metric doesn't exist, but traces show each call"
+            ));
+        }
         match rule.split_at_checked(1) {
             Some(("+", prefix)) => filter.allowed.push(prefix.to_owned()),
             Some(("-", prefix)) => filter.blocked.push(prefix.to_owned()),

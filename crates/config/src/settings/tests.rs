@@ -364,6 +364,19 @@ fn remote_exec_is_opt_in() {
 }
 
 #[test]
+fn the_behavior_version_chooses_the_names_of_metrics() {
+    for (text, expected) in [
+        ("{}", (false, false)),
+        (r#"{"telemetry": {"single_prefix": true}}"#, (true, false)),
+        (r#"{"behavior_version": "1.22"}"#, (true, true)),
+        (r#"{"behavior_version": "1.22", "telemetry": {"single_prefix": false}}"#, (false, true)),
+    ] {
+        let telemetry = server(text).unwrap().telemetry;
+        assert_eq!((telemetry.single_prefix, telemetry.later_labels), expected, "{text}");
+    }
+}
+
+#[test]
 fn telemetry_and_syslog() {
     let settings = server(
         r#"{"statsd_addr": "a:1", "telemetry": {"statsite_address": "b:2", "dogstatsd_tags": ["x"]},

@@ -48,6 +48,8 @@ pub(crate) struct Writer {
     header: Header,
     file: Arc<dyn File>,
     end: u64,
+    /// When this process began to write to it.
+    opened: Instant,
     spare: Spare,
     /// The directory for small files, which may take all of the reserve.
     small_files: Arc<dyn Disk>,
@@ -72,6 +74,7 @@ pub(crate) fn start(log: &Log, tasks: &Tasks) -> io::Result<()> {
         header,
         file,
         end,
+        opened: Instant::now(),
         spare: Spare::default(),
         small_files: log.space().reserve.disk(0),
     };
@@ -273,6 +276,9 @@ impl Writer {
         metrics::record(&metrics::DISPATCH, began);
         self.end += self.group.len() as u64;
         let bytes = self.group.len() as u64;
+        if !self.group_offsets.is_empty() {
+            metrics::record_written(self.group_offsets.len(), bytes);
+        }
         self.group.clear();
         if self.group.capacity() > GROUP_BYTES / 4 {
             self.group = Vec::new();
@@ -386,6 +392,9 @@ impl Writer {
         self.when_space(|writer| writer.small_files.rename(name, &target)).await?;
         self.pause().await;
         disk.sync_dir()?;
+        metrics::ROTATIONS.increment(1);
+        metrics::SEGMENT_AGE
+            .set(mem::replace(&mut self.opened, Instant::now()).elapsed().as_secs_f64());
         self.header = header;
         self.file = Arc::clone(&file);
         self.end = SEGMENT_HEADER as u64;

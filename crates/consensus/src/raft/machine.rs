@@ -436,6 +436,7 @@ fn install(
     file: Arc<dyn File>,
     name: &str,
 ) -> Result<checkpoint::Meta, LoadError> {
+    let began = Instant::now();
     let damaged = |reason: String| LoadError::Damaged { file: String::from(name), reason };
     let reader = checkpoint::Reader::new(checkpoint::FileSource { file, offset: 0 })
         .map_err(|error| damaged(error.to_string()))?;
@@ -446,7 +447,9 @@ fn install(
     }
     outcome.map_err(LoadError::Machine)?;
     // Verifies what the state machine has not read.
-    capture.inner.check().map_err(|error| damaged(error.to_string()))
+    let meta = capture.inner.check().map_err(|error| damaged(error.to_string()))?;
+    metrics::LAST_RESTORE.set(began.elapsed().as_secs_f64() * 1000.0);
+    Ok(meta)
 }
 
 fn to_snapshot_meta(meta: &checkpoint::Meta) -> Result<SnapshotMeta, &'static str> {
@@ -531,7 +534,7 @@ impl RaftStateMachine<Types> for Machine {
                     .apply(std::mem::take(&mut batch))
                     .await
                     .map_err(|error| io::Error::other(error.reason))?;
-                metrics::record(&metrics::FSM_APPLY, began);
+                metrics::record_applied(count, began);
                 if replies.len() != count {
                     return Err(io::Error::other(
                         "the state machine did not return a response for each entry",

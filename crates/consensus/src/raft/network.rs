@@ -215,6 +215,9 @@ impl RaftNetworkV2<Types> for Connection {
         let answer = self.network.call(&self.peer, Request::Append(rpc), timeout).await;
         if count == 0 {
             metrics::record(&self.metrics.heartbeat, began);
+            if answer.is_ok() {
+                metrics::record(&metrics::LAST_CONTACT, began);
+            }
         } else {
             metrics::record(&self.metrics.append, began);
             self.metrics.entries.increment(count as u64);

@@ -176,7 +176,9 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
         ("PUT", "/v1/agent/leave") => vec![(Stops, ("PUT", path.to_owned(), String::new()))],
         ("PUT", "/v1/agent/reload" | "/v1/acl/replication/accept-loss") => vec![put(path, "")],
         ("GET", "/v1/agent/profile") => vec![send("GET", "/v1/agent/profile?sample=0s", "")],
-        ("GET", "/v1/agent/monitor") => vec![(Streams, ("GET", path.to_owned(), String::new()))],
+        ("GET", "/v1/agent/monitor" | "/v1/agent/metrics/stream") => {
+            vec![(Streams, ("GET", path.to_owned(), String::new()))]
+        }
         ("ANY", "/v1/agent/check/register") => vec![
             put(path, r#"{"Name":"node-check","TTL":"1h"}"#),
             put(path, r#"{"Name":"web-check","TTL":"1h","ServiceID":"web"}"#),

@@ -122,6 +122,8 @@ impl Node {
                 &stopped,
                 runtime_metrics::watch_leadership(Arc::clone(&server)),
             ));
+            let sampled = Arc::clone(&server);
+            tasks.push(spawn_until(&stopped, async move { sampled.sample_metrics().await }));
             (server.cluster(), Role::Server(server), reporter)
         } else {
             let remote =
@@ -140,7 +142,8 @@ impl Node {
             );
             tasks.push(spawn_until(&stopped, updates));
         }
-        tasks.push(spawn_until(&stopped, runtime_metrics::sample(gossip.clone())));
+        let sources = runtime_metrics::Sources::new(settings, &gossip, wan.as_ref(), tls);
+        tasks.push(spawn_until(&stopped, runtime_metrics::sample(sources)));
         let (published, outage) = watch::channel(None);
         tasks.push(spawn_until(&stopped, outage::watch(role.clone(), published)));
         Ok(Self {

@@ -90,6 +90,7 @@ fn export(contact: Contact, role: &Role) {
         Contact::Server { is_leader, has_leader, is_disk_full } => {
             metrics::gauge!("raft.diskFull").set(f64::from(is_disk_full));
             metrics::gauge!("raft.isLeader").set(f64::from(is_leader));
+            metrics::gauge!("consul.server.isLeader").set(f64::from(is_leader));
             metrics::gauge!("raft.hasLeader").set(f64::from(has_leader));
         }
         Contact::Client { known_servers } => {

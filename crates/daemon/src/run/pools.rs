@@ -66,7 +66,7 @@ impl BoundPool {
             return Ok(None);
         }
         let pool = &settings.gossip.wan;
-        let sockets = match Sockets::bind(pool.bind).await {
+        let sockets = match Sockets::bind_for(gossip::PoolKind::Wan, pool.bind).await {
             Ok(sockets) => sockets,
             Err(error) => {
                 say(&format!(

@@ -1,9 +1,10 @@
 //! Process-wide metrics under the original's names: memory, tasks, RPC requests and leadership.
 
 use std::sync::{Arc, LazyLock};
-use std::time::Duration;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use config::Settings;
 use consensus::Leadership;
 use futures::future::BoxFuture;
 use gossip::Gossip;
@@ -14,18 +15,43 @@ use rpc::{
 };
 use server::Server;
 use spans::Tracer;
+use tls::Tls;
 use tokio::runtime::Handle;
 
+use super::host_metrics::HostMetrics;
+use super::process_metrics;
 use super::thread_cpu::ThreadCpu;
 use crate::doctor::Reporter;
 
 /// The sampling period: once per aggregation interval of the registry.
 pub(super) const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Samples the runtime and gossip gauges periodically. Never returns.
-pub(super) async fn sample(gossip: Gossip) {
+/// What the periodic metrics describe.
+pub(super) struct Sources {
+    pools: Vec<Gossip>,
+    tls: Tls,
+    is_server: bool,
+    host: Option<HostMetrics>,
+}
+
+impl Sources {
+    pub(super) fn new(settings: &Settings, lan: &Gossip, wan: Option<&Gossip>, tls: &Tls) -> Self {
+        let Settings { telemetry, node, server, .. } = settings;
+        // Without the label `network`, the values of both pools would mix.
+        let wan = wan.filter(|_| telemetry.later_labels);
+        Self {
+            pools: wan.into_iter().chain([lan]).cloned().collect(),
+            tls: tls.clone(),
+            is_server: server.enabled,
+            host: telemetry.host_metrics.then(|| HostMetrics::new(node.data_dir.clone())),
+        }
+    }
+}
+
+/// Samples the gauges of the process, its pools and its host periodically. Never returns.
+pub(super) async fn sample(mut sources: Sources) {
     let tasks = Handle::current().metrics();
-    let mut cpu = ThreadCpu::default();
+    let (mut cpu, started) = (ThreadCpu::default(), SystemTime::now());
     loop {
         metrics::gauge!("runtime.num_goroutines").set(to_f64(tasks.num_alive_tasks()));
         if let Some(bytes) = memory("VmRSS:") {
@@ -34,14 +60,45 @@ pub(super) async fn sample(gossip: Gossip) {
         if let Some(bytes) = memory("RssAnon:") {
             metrics::gauge!("runtime.alloc_bytes").set(to_f64(bytes));
         }
-        let stats = gossip.stats();
-        metrics::gauge!("memberlist.health.score").set(f64::from(stats.health_score));
-        metrics::histogram!("serf.queue.Event").record(to_f64(stats.event_queue));
-        metrics::histogram!("serf.queue.Intent").record(to_f64(stats.intent_queue));
-        metrics::histogram!("serf.queue.Query").record(to_f64(stats.query_queue));
+        sources.pools.iter().for_each(sample_pool);
+        if let Some(certificate) = sources.tls.certificate() {
+            let left = Duration::from_secs(certificate.not_after).as_secs_f64()
+                - unix_seconds(SystemTime::now());
+            metrics::gauge!("consul.agent.tls.cert.expiry").set(left.floor());
+        }
+        process_metrics::sample(started).await;
+        if let Some(host) = &mut sources.host {
+            host.sample().await;
+        }
         cpu.sample().await;
+        let (since, busy) = (Instant::now(), tasks.worker_total_busy_duration(0));
         tokio::time::sleep(INTERVAL).await;
+        if sources.is_server {
+            let busy = tasks.worker_total_busy_duration(0).saturating_sub(busy);
+            let share = busy.div_duration_f64(since.elapsed());
+            metrics::histogram!("raft.thread.main.saturation").record(share.min(1.0));
+        }
     }
+}
+
+fn sample_pool(gossip: &Gossip) {
+    let (stats, network) = (gossip.stats(), gossip.kind().name());
+    metrics::gauge!("memberlist.health.score", "network" => network).set(stats.health_score);
+    metrics::histogram!("serf.queue.Event", "network" => network).record(to_f64(stats.event_queue));
+    metrics::histogram!("serf.queue.Intent", "network" => network)
+        .record(to_f64(stats.intent_queue));
+    metrics::histogram!("serf.queue.Query", "network" => network).record(to_f64(stats.query_queue));
+    let queued = stats.event_queue + stats.intent_queue;
+    metrics::histogram!("memberlist.queue.broadcasts", "network" => network).record(to_f64(queued));
+    let alive = stats.members.saturating_sub(stats.failed + stats.left);
+    for (state, count) in [("alive", alive), ("dead", stats.failed), ("left", stats.left)] {
+        metrics::gauge!("memberlist.node.instances", "network" => network, "node_state" => state)
+            .set(to_f64(count));
+    }
+}
+
+pub(super) fn unix_seconds(time: SystemTime) -> f64 {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }
 
 /// Converts a count to a metric value.
@@ -51,9 +108,13 @@ pub(super) fn to_f64(count: usize) -> f64 {
 }
 
 /// Reads a memory field of `/proc/self/status`, in bytes.
-fn memory(field: &str) -> Option<usize> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix(field))?;
+pub(super) fn memory(field: &str) -> Option<usize> {
+    size_field(&std::fs::read_to_string("/proc/self/status").ok()?, field)
+}
+
+/// Finds a line such as `VmRSS: 12 kB`, and returns its bytes.
+pub(super) fn size_field(text: &str, field: &str) -> Option<usize> {
+    let line = text.lines().find_map(|line| line.strip_prefix(field))?;
     let kibibytes: usize = line.trim().strip_suffix(" kB")?.parse().ok()?;
     kibibytes.checked_mul(1024)
 }
@@ -62,8 +123,6 @@ fn memory(field: &str) -> Option<usize> {
 pub(super) async fn watch_leadership(server: Arc<Server>) {
     let mut leadership = server.consensus().leadership();
     let mut before = Leadership::default();
-    // A rate misses the first value of a counter.
-    metrics::counter!("raft.state.leader").increment(0);
     loop {
         let now = leadership.borrow_and_update().clone();
         if let Some(line) = describe_change(&before, &now) {

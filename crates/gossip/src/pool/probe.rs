@@ -22,7 +22,6 @@ use crate::exchange::Request;
 use crate::fields::Reader;
 use crate::identity::{Codec, Id, Identity, decode_header, encode_header};
 use crate::item::{Item, Suspect};
-use crate::metrics;
 use crate::network::DATAGRAM_SIZE_MAX;
 use crate::packet;
 
@@ -358,7 +357,7 @@ impl Pool {
         match &header.message {
             Message::Ping(number) => {
                 if self.health > 0 {
-                    metrics::DEGRADED_PROBE.increment(1);
+                    self.metrics.degraded_probe.increment(1);
                 }
                 self.probe = Some(Probe {
                     target: header.dst,
@@ -404,7 +403,7 @@ impl Pool {
                 }
                 probe.is_answered = true;
                 let round_trip = now.saturating_duration_since(probe.sent);
-                metrics::record_probe(round_trip);
+                self.metrics.record_probe(round_trip);
                 if let Some(coordinate) = coordinate {
                     self.update_coordinate(header.src.id, coordinate, round_trip);
                 }
@@ -437,7 +436,7 @@ impl Pool {
             && probe.number == number
             && !probe.is_answered
         {
-            metrics::record_probe(now.saturating_duration_since(probe.sent));
+            self.metrics.record_probe(now.saturating_duration_since(probe.sent));
             probe.is_answered = true;
         }
     }
@@ -467,7 +466,7 @@ impl Pool {
             self.health = self.health.saturating_sub(1);
             return;
         }
-        metrics::record_probe(now.saturating_duration_since(probe.sent));
+        self.metrics.record_probe(now.saturating_duration_since(probe.sent));
         // Healthy members respond to an indirect probe in any case. If none does, the fault is probably this
         // member's own.
         if probe.asked == 0 {
@@ -521,8 +520,9 @@ impl Pool {
         let (Some(client), Some(entry)) = (&mut self.coordinates, self.entries.get_mut(&id)) else {
             return;
         };
+        let before = client.coordinate().clone();
         match client.update(&entry.record.name, &coordinate, round_trip) {
-            Ok(_) => {}
+            Ok(after) => self.metrics.record_adjustment(before.distance(after)),
             Err(error) => tracing::debug!(%error, "ignored a round-trip time"),
         }
         entry.coordinate = Some(coordinate.clone());

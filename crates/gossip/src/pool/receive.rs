@@ -9,8 +9,8 @@ use super::Pool;
 use crate::coordinate::Coordinate;
 use crate::fields::DecodeError;
 use crate::item::Item;
+use crate::packet;
 use crate::packet::Section;
-use crate::{metrics, packet};
 
 impl Pool {
     /// Handles a received datagram.
@@ -75,9 +75,9 @@ impl Pool {
         }
         let item = Item::decode(kind, content)?;
         if let Some(item) = &item {
-            metrics::count_message(item);
+            self.metrics.count_message(item);
             if matches!(item, Item::Leave(_) | Item::User(_)) {
-                metrics::record_received(content.len());
+                self.metrics.record_received(content.len());
             }
         }
         match item {

@@ -9,7 +9,6 @@ use super::entry::{Entry, Liveness};
 use super::queue::Subject;
 use super::{Output, Pool, Purpose, suspicion};
 use crate::item::{Down, Item};
-use crate::metrics;
 
 impl Pool {
     pub(super) fn request(&mut self, to: SocketAddr, request: &[u8], purpose: Purpose) {
@@ -40,7 +39,7 @@ impl Pool {
     pub(super) fn broadcast(&mut self, subject: Subject, item: &Item) {
         let section = item.encode();
         if matches!(subject, Subject::Leave(_) | Subject::User(..)) {
-            metrics::record_sent(section.len());
+            self.metrics.record_sent(section.len());
         }
         self.queue.push(subject, section);
     }
@@ -53,12 +52,14 @@ impl Pool {
         if self.queue.is_empty() {
             return;
         }
+        let began = Instant::now();
         // Suspected members are notified separately.
         for id in self.random_members(self.timing.gossip_fan_out, |entry| !entry.is_suspect()) {
             if let Some(entry) = self.entries.get(&id) {
                 self.send_with_updates(entry.identity.address, Vec::new());
             }
         }
+        self.metrics.record_gossip(began.elapsed());
     }
 
     /// Notifies a random member that was declared down recently, so that it can rejoin if it is alive.

@@ -21,7 +21,6 @@ use crate::handle::PublishedMember;
 use crate::identity::{Id, Identity};
 use crate::item::{Alive, AliveVersion, Down, Item, Leave, Suspect};
 use crate::member::Status;
-use crate::metrics;
 
 /// Number of refused members that are remembered, so that each refusal is logged once.
 const REFUSED_REMEMBERED: usize = 256;
@@ -309,7 +308,7 @@ impl Pool {
             && suspicion.deadline() <= attention
         {
             if suspicion.lacks_confirmations() {
-                metrics::DEGRADED_TIMEOUT.increment(1);
+                self.metrics.degraded_timeout.increment(1);
             }
             let down =
                 Down { identity: entry.identity, incarnation: entry.incarnation, left: false };

@@ -85,11 +85,11 @@ pub(super) async fn resolve(resolver: &Resolver, token: &Text) -> Result<Resolve
     if let Some(answer) = remote.cache.get(token, now) {
         let resolved = answer.at(now)?;
         if !resolved.ttl.is_zero() || (answer.is_within_grace(now) && remote.is_reachable()) {
-            metrics::TOKEN_HITS.increment(1);
+            metrics::TOKEN_HITS.iter().for_each(|counter| counter.increment(1));
             return Ok(resolved);
         }
     }
-    metrics::TOKEN_MISSES.increment(1);
+    metrics::TOKEN_MISSES.iter().for_each(|counter| counter.increment(1));
     let result = match remote.known_failure() {
         Some(cause) => Err(LookupError::Unreachable(cause)),
         // Boxed so that it doesn't enlarge the future of a cache hit.

@@ -79,7 +79,7 @@ pub(super) async fn resolve(
     } else {
         Box::pin(resolve_in_secondary(resolver, hop, view, token)).await
     };
-    metrics::record(&metrics::TOKENS, started);
+    metrics::TOKENS.iter().for_each(|timing| metrics::record(timing, started));
     resolved
 }
 

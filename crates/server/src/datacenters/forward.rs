@@ -195,7 +195,7 @@ impl<'a> WanRequest<'a> {
             let probed = datacenter.demand.probed.notified();
             match self.choose(datacenter) {
                 Choice::Use(path) => {
-                    metrics::CROSS_DATACENTER.increment(1);
+                    metrics::count_cross_datacenter(self.datacenter);
                     return Ok((Arc::clone(path), demand));
                 }
                 Choice::WaitForProbes => {}

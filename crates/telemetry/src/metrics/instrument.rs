@@ -8,9 +8,9 @@ use metrics::{CounterFn, GaugeFn, HistogramFn, Key};
 
 use super::aggregate::Aggregate;
 use super::export::ExportQueue;
+use super::quantiles::Window;
 
-/// The length of an aggregation interval, as in the original.
-pub(super) const INTERVAL_SECONDS: i64 = 10;
+pub(super) const INTERVAL_SECONDS: i64 = agent::METRICS_INTERVAL_SECONDS as i64;
 
 /// The number of intervals kept, including the current one.
 pub(super) const INTERVALS_MAX: usize = 7;
@@ -18,7 +18,7 @@ pub(super) const INTERVALS_MAX: usize = 7;
 /// The type of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
-    /// Keeps the last value.
+    /// Keeps the last value. NaN says that there is none, and only Prometheus gets it.
     Gauge,
     /// Sums its values.
     Counter,
@@ -49,6 +49,10 @@ struct State {
     pending: f64,
     /// Whether this instrument is in the export queue.
     is_queued: bool,
+    /// Whether Prometheus gets it before its first value.
+    is_predefined: bool,
+    /// The recent values of a sample.
+    window: Option<Box<Window>>,
 }
 
 /// Returns the Unix time in milliseconds.
@@ -74,7 +78,19 @@ impl Instrument {
     }
 
     pub(super) fn record_at(&self, value: f64, now_ms: i64) {
-        let mut state = self.state();
+        self.record_locked(self.state(), value, now_ms);
+    }
+
+    fn record_locked(&self, mut state: MutexGuard<'_, State>, value: f64, now_ms: i64) {
+        if value.is_nan() {
+            if self.kind == Kind::Gauge {
+                state.sum = value;
+            }
+            return;
+        }
+        if self.kind == Kind::Sample {
+            state.window.get_or_insert_default().add(value, interval(now_ms));
+        }
         let current = state.current(interval(now_ms));
         match self.kind {
             Kind::Gauge => {
@@ -138,6 +154,30 @@ impl Instrument {
         (state.count, state.sum)
     }
 
+    /// Returns the quantiles of a sample in the interval `current` and the one before it. Other kinds have none.
+    pub(super) fn quantiles(&self, current: i64) -> Vec<(f64, f64)> {
+        match (self.kind, &self.state().window) {
+            (Kind::Gauge | Kind::Counter, _) => Vec::new(),
+            (Kind::Sample, Some(window)) => window.quantiles(current),
+            (Kind::Sample, None) => Window::default().quantiles(current),
+        }
+    }
+
+    /// Shows `value` as the total until the first value is recorded.
+    pub(super) fn predefine(&self, value: f64) {
+        let mut state = self.state();
+        state.is_predefined = true;
+        if state.count == 0 {
+            state.sum = value;
+        }
+    }
+
+    /// Whether it is predefined or has recorded a value.
+    pub(super) fn is_shown(&self) -> bool {
+        let state = self.state();
+        state.is_predefined || state.count > 0
+    }
+
     /// Whether no retained interval has a value.
     pub(super) fn is_idle(&self, current: i64) -> bool {
         let newest = self.state().recent.back().map(|(number, _)| *number);
@@ -185,8 +225,9 @@ impl CounterFn for Instrument {
 
 impl GaugeFn for Instrument {
     fn increment(&self, value: f64) {
-        let (_, before) = self.total();
-        self.set(before + value);
+        let state = self.state();
+        let sum = state.sum + value;
+        self.record_locked(state, sum, now_ms());
     }
 
     fn decrement(&self, value: f64) {

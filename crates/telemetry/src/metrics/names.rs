@@ -1,18 +1,35 @@
 //! The external names of metrics.
 
-use metrics::Key;
+use metrics::{Key, Label};
 
 use super::instrument::Kind;
 
 /// The prefix of Consul's own metrics, as opposed to `raft.`, `serf.` or `runtime.`.
 const CONSUL_PREFIX: &str = "consul.";
 
+/// The metrics whose label `node` is part of the name in the original. The HTTP API shows them in both forms.
+const NAMED_BY_NODE: [&str; 2] = ["consul.dns.domain_query", "consul.dns.ptr_query"];
+
+/// Whether this is a standard metric of Prometheus's client libraries. Those have no prefix, and no other output gets them.
+pub(super) fn is_process_metric(key: &Key) -> bool {
+    key.name().starts_with("process_")
+}
+
+/// Removes the labels that the original's metric lacks, because they would change its names and series.
+pub(super) fn without_later_labels(key: &Key) -> Option<Key> {
+    let is_later = |label: &Label| label.key() == "network" || key.name() == "consul.rpc.cross-dc";
+    key.labels().any(is_later).then(|| {
+        let kept = key.labels().filter(|label| !is_later(label)).cloned();
+        Key::from_parts(key.name().to_owned(), Vec::from_iter(kept))
+    })
+}
+
 /// The naming options, shared by all outputs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Names {
     /// The prefix of every name.
     pub(super) prefix: String,
-    /// Whether to drop the second `consul` of the original's `consul.consul.*` names.
+    /// Whether to drop the second `consul` of the original's `consul.consul.*` names, and to send labels as tags.
     pub(super) single_prefix: bool,
     /// The host name to insert into the names of gauges.
     pub(super) host: Option<String>,
@@ -25,9 +42,22 @@ impl Names {
         self.flatten(host, key)
     }
 
-    /// Like [`Self::wire`], for sinks that add the host themselves.
-    pub(super) fn without_host(&self, key: &Key) -> String {
-        self.flatten(None, key)
+    /// Returns the name and the tags for Datadog, which adds the host itself.
+    pub(super) fn datadog(&self, key: &Key) -> (String, Vec<String>) {
+        if !self.single_prefix {
+            return (sanitize(&self.flatten(None, key)), Vec::new());
+        }
+        let tag = |label: &Label| match label.value() {
+            "" => label.key().to_owned(),
+            value => format!("{}:{}", label.key(), sanitize(value)),
+        };
+        (sanitize(&self.http_api(key)), key.labels().map(tag).collect())
+    }
+
+    /// Returns the second name of a metric in `/v1/agent/metrics`, which includes its label, if it has one.
+    pub(super) fn http_api_with_node(&self, key: &Key) -> Option<String> {
+        let node = key.labels().next().filter(|_| NAMED_BY_NODE.contains(&key.name()))?;
+        Some(format!("{}.{}", self.http_api(key), node.value()))
     }
 
     /// Returns the name for `/v1/agent/metrics`, as in later releases: labels are separate.
@@ -42,7 +72,7 @@ impl Names {
             Some(rest) if self.single_prefix => rest,
             _ => key.name(),
         };
-        let labels = key.labels().map(metrics::Label::value);
+        let labels = key.labels().map(Label::value);
         for part in host.into_iter().chain([base]).chain(labels) {
             name.push('.');
             name.push_str(part);
@@ -64,8 +94,6 @@ pub(super) fn sanitize(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use metrics::Label;
-
     use super::*;
 
     #[test]
@@ -86,7 +114,7 @@ mod tests {
         assert_eq!(old.wire(Kind::Sample, &apply), "consul.consul.kvs.apply");
         assert_eq!(old.wire(Kind::Gauge, &alloc), "consul.h.local.runtime.alloc_bytes");
         assert_eq!(old.wire(Kind::Gauge, &active), "consul.h.local.consul.session_ttl.active");
-        assert_eq!(old.without_host(&alloc), "consul.runtime.alloc_bytes");
+        assert_eq!(old.datadog(&alloc).0, "consul.runtime.alloc_bytes");
         assert_eq!(
             old.wire(Kind::Counter, &query),
             "consul.consul.catalog.service.query-tag.web.v1"
@@ -97,6 +125,9 @@ mod tests {
         assert_eq!(new.wire(Kind::Sample, &apply), "consul.kvs.apply");
         assert_eq!(new.wire(Kind::Gauge, &active), "consul.session_ttl.active");
         assert_eq!(new.wire(Kind::Gauge, &alloc), "consul.runtime.alloc_bytes");
+        let (name, tags) = new.datadog(&query);
+        assert_eq!(name, "consul.catalog.service.query-tag");
+        assert_eq!(tags, ["service:web", "tag:v1"]);
         assert_eq!(new.http_api(&alloc), "consul.runtime.alloc_bytes");
     }
 

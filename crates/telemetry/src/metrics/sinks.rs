@@ -1,12 +1,14 @@
 //! Metrics sinks, with the original's wire formats.
 //!
 //! statsd receives lines over UDP. statsite receives the same lines over TCP, with reconnection.
-//! The Datadog agent receives lines with tags over UDP.
+//! The Datadog agent receives lines with tags over UDP or a Unix domain socket.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
+use std::os::unix::net::UnixDatagram;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -30,11 +32,17 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// The initial and the longest delay between attempts to connect to statsite.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
+/// The delay between attempts to resolve the name of statsd or Datadog.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long a datagram waits for room in a Unix domain socket.
+const UNIX_TIMEOUT: Duration = Duration::from_millis(1);
+
 /// A destination for metrics.
 #[derive(Debug)]
 pub(super) enum Sink {
     /// statsd or Datadog.
-    Udp(UdpSink),
+    Datagram(DatagramSink),
     /// statsite.
     Tcp(TcpSink),
 }
@@ -43,7 +51,7 @@ impl Sink {
     /// Adds a value to the current batch.
     pub(super) fn write(&mut self, names: &Names, instrument: &Instrument, value: f64) {
         match self {
-            Self::Udp(sink) => sink.write(names, instrument, value),
+            Self::Datagram(sink) => sink.write(names, instrument, value),
             Self::Tcp(sink) => sink.write(names, instrument, value),
         }
     }
@@ -51,7 +59,7 @@ impl Sink {
     /// Sends the batch. Returns the number of lines lost since the last flush.
     pub(super) fn flush(&mut self) -> u64 {
         match self {
-            Self::Udp(sink) => sink.flush(),
+            Self::Datagram(sink) => sink.flush(),
             Self::Tcp(sink) => sink.flush(),
         }
     }
@@ -59,50 +67,79 @@ impl Sink {
     /// Closes the sink, and waits a bounded time for its backlog to be sent.
     pub(super) fn finish(self) {
         match self {
-            Self::Udp(_) => {}
+            Self::Datagram(_) => {}
             Self::Tcp(sink) => sink.finish(),
+        }
+    }
+}
+
+/// Where datagrams go.
+#[derive(Debug)]
+pub(super) enum Destination {
+    Udp(UdpSocket, SocketAddr),
+    Unix(UnixDatagram, PathBuf),
+    /// A name that did not resolve, and when to try it again.
+    Unresolved(Address, Instant),
+}
+
+impl Destination {
+    /// Opens a socket for the first of the addresses that `address` has resolved to, if there is one.
+    pub(super) fn udp(address: &Address, resolved: &[SocketAddr]) -> io::Result<Self> {
+        // On a connected socket, every second send would fail while the daemon is down.
+        let (socket, to) = match resolved.first() {
+            None => {
+                return Ok(Self::Unresolved(address.clone(), Instant::now() + RESOLVE_INTERVAL));
+            }
+            Some(to @ SocketAddr::V4(_)) => (UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?, to),
+            Some(to @ SocketAddr::V6(_)) => (UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?, to),
+        };
+        socket.set_nonblocking(true)?;
+        Ok(Self::Udp(socket, *to))
+    }
+
+    pub(super) fn unix(path: &Path) -> io::Result<Self> {
+        let socket = UnixDatagram::unbound()?;
+        // By default Linux queues only a few datagrams, so a burst has to wait for the daemon.
+        socket.set_write_timeout(Some(UNIX_TIMEOUT))?;
+        Ok(Self::Unix(socket, path.to_owned()))
+    }
+
+    fn send(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Self::Unresolved(address, due) = self
+            && Instant::now() >= *due
+        {
+            *self = Self::udp(address, &address.resolve().unwrap_or_default())?;
+        }
+        match self {
+            Self::Udp(socket, to) => socket.send_to(bytes, *to),
+            Self::Unix(socket, path) => socket.send_to(bytes, path),
+            Self::Unresolved(..) => Err(io::ErrorKind::NotFound.into()),
         }
     }
 }
 
 /// A sink for statsd or Datadog.
 #[derive(Debug)]
-pub(super) struct UdpSink {
-    socket: UdpSocket,
-    to: SocketAddr,
-    /// The tag suffix of each Datadog line; `None` for statsd.
-    tags: Option<String>,
+pub(super) struct DatagramSink {
+    to: Destination,
+    /// The tags of every Datadog line; `None` for statsd.
+    tags: Option<Vec<String>>,
     packet: String,
     lines: u64,
     lost: u64,
 }
 
-impl UdpSink {
-    pub(super) fn statsd(to: SocketAddr) -> io::Result<Self> {
-        Self::new(to, None)
+impl DatagramSink {
+    pub(super) fn statsd(to: Destination) -> Self {
+        Self { to, tags: None, packet: String::new(), lines: 0, lost: 0 }
     }
 
     /// Creates a Datadog sink that appends `tags` to each line.
     ///
     /// As in the original, the host is in neither names nor tags: the Datadog agent adds it.
-    pub(super) fn dogstatsd(to: SocketAddr, tags: &[String]) -> io::Result<Self> {
+    pub(super) fn dogstatsd(to: Destination, tags: &[String]) -> Self {
         let clean = |tag: &String| tag.replace([',', '|', '\n', '\r'], "_");
-        let tags: Vec<String> = tags.iter().map(clean).collect();
-        let suffix = match &tags[..] {
-            [] => String::new(),
-            tags => format!("|#{}", tags.join(",")),
-        };
-        Self::new(to, Some(suffix))
-    }
-
-    fn new(to: SocketAddr, tags: Option<String>) -> io::Result<Self> {
-        // On a connected socket, every second send would fail while the daemon is down.
-        let socket = match to {
-            SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?,
-            SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?,
-        };
-        socket.set_nonblocking(true)?;
-        Ok(Self { socket, to, tags, packet: String::new(), lines: 0, lost: 0 })
+        Self { tags: Some(tags.iter().map(clean).collect()), ..Self::statsd(to) }
     }
 
     fn write(&mut self, names: &Names, instrument: &Instrument, value: f64) {
@@ -110,14 +147,14 @@ impl UdpSink {
         let line = match &self.tags {
             None => statsd_line(&names.wire(*kind, key), *kind, value),
             Some(tags) => {
-                let name = sanitize(&names.without_host(key));
-                let statsd_type = statsd_type(*kind);
-                match kind {
-                    Kind::Counter => format!("{name}:{value:.0}|{statsd_type}{tags}\n"),
-                    Kind::Gauge | Kind::Sample => {
-                        format!("{name}:{value:.6}|{statsd_type}{tags}\n")
-                    }
+                let (mut line, labels) = names.datadog(key);
+                let decimals = if *kind == Kind::Counter { 0 } else { 6 };
+                let _ = write!(line, ":{value:.decimals$}|{}", statsd_type(*kind));
+                for (at, tag) in tags.iter().chain(&labels).enumerate() {
+                    line.push_str(if at == 0 { "|#" } else { "," });
+                    line.push_str(tag);
                 }
+                line + "\n"
             }
         };
         if line.len() > DATAGRAM_MAX {
@@ -145,7 +182,7 @@ impl UdpSink {
             None => self.packet.as_bytes(),
             Some(_) => self.packet.trim_end().as_bytes(),
         };
-        if self.socket.send_to(bytes, self.to).is_err() {
+        if self.to.send(bytes).is_err() {
             self.lost += self.lines;
         }
         self.packet.clear();
@@ -331,4 +368,17 @@ fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
         }
     }
     Err(last_error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unresolved_name_is_tried_again_when_it_is_due() {
+        let daemon = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let address = Address::parse(&daemon.local_addr().unwrap().to_string()).unwrap();
+        assert!(Destination::udp(&address, &[]).unwrap().send(b"early").is_err());
+        assert_eq!(Destination::Unresolved(address, Instant::now()).send(b"due").unwrap(), 3);
+    }
 }

@@ -84,6 +84,7 @@ fn snapshot_has_the_last_interval_and_totals() {
         labels: labels.clone(),
         count,
         sum,
+        quantiles: Vec::new(),
     };
     let [recent] = &snapshot.counters[..] else {
         panic!("{snapshot:?}");
@@ -177,21 +178,25 @@ fn gauges_go_up_and_down_and_counters_up() {
 fn the_manual_lists_every_name() {
     const MANUAL: &str = include_str!("../../../../docs/reference/telemetry.md");
     /// Names that are not string literals at their call sites.
-    const COMPUTED: [&str; 14] = [
-        "consul.dns.domain_query.<node> sample –",
-        "consul.dns.ptr_query.<node> sample –",
+    const COMPUTED: [&str; 18] = [
+        "consul.client.api.<endpoint> counter node",
+        "consul.client.api.success.<endpoint> counter node",
+        "consul.client.rpc.error.<endpoint> counter node",
+        "consul.client.rpc.failed counter server",
         "consul.http.<VERB>.<path> sample –",
         "consul.telemetry.lost counter –",
         "raft.state.follower counter –",
         "raft.state.leader counter –",
-        "serf.events counter –",
-        "serf.member.failed counter –",
-        "serf.member.join counter –",
-        "serf.member.leaving counter –",
-        "serf.member.left counter –",
-        "serf.member.reap counter –",
-        "serf.member.update counter –",
-        "serf.missed counter –",
+        "serf.events counter network",
+        "serf.events.<name> counter network",
+        "serf.member.failed counter network",
+        "serf.member.flap counter network",
+        "serf.member.join counter network",
+        "serf.member.leaving counter network",
+        "serf.member.left counter network",
+        "serf.member.reap counter network",
+        "serf.member.update counter network",
+        "serf.missed counter network",
     ];
     let listed: BTreeSet<String> = MANUAL
         .lines()
@@ -212,8 +217,11 @@ fn the_manual_lists_every_name() {
                 [("counter!(", "counter"), ("gauge!(", "gauge"), ("histogram!(", "sample")]
             {
                 for rest in text.split(call).skip(1) {
-                    let ends = [").", ");", "),\n"];
-                    let end = ends.iter().filter_map(|end| rest.find(end)).min();
+                    let mut depth = 1;
+                    let end = rest.find(|c| {
+                        depth += i32::from(c == '(') - i32::from(c == ')');
+                        depth == 0
+                    });
                     let arguments = &rest[..end.unwrap_or(rest.len())];
                     let mut quoted = arguments.trim_start().split('"');
                     if quoted.next() != Some("") {
@@ -235,6 +243,10 @@ fn the_manual_lists_every_name() {
     let missing: Vec<_> = used.difference(&listed).collect();
     let unused: Vec<_> = listed.difference(&used).collect();
     assert!(missing.is_empty() && unused.is_empty(), "missing: {missing:#?}, unused: {unused:#?}");
+    for (kind, name, _) in predefined::all(true).filter(|it| !it.1.contains(".catalog_")) {
+        let start = format!("{name} {} ", format!("{kind:?}").to_lowercase());
+        assert!(listed.iter().any(|row| row.starts_with(&start)), "{start}");
+    }
 }
 
 /// Calls `visit` with the text of each Rust file except `tests.rs`.
@@ -301,7 +313,7 @@ fn each_sink_receives_its_own_format() {
     let statsite = TcpListener::bind("127.0.0.1:0").unwrap();
     let registry = exporting(Telemetry {
         statsd: statsd_address,
-        dogstatsd: dogstatsd_address,
+        dogstatsd: dogstatsd_address.map(DatagramAddress::Udp),
         dogstatsd_tags: vec!["env:prod".to_owned(), "rack,7".to_owned()],
         statsite: address(statsite.local_addr().unwrap()),
         ..Telemetry::default()
@@ -421,15 +433,15 @@ fn unreachable_statsite_does_not_block_shutdown() {
 }
 
 #[test]
-fn unresolvable_sink_error_names_the_setting() {
-    let telemetry = Telemetry {
-        statsd: Some(Address::parse("no-such-host.invalid:8125").unwrap()),
-        ..Telemetry::default()
-    };
-    let error = Registry::start(&telemetry).unwrap_err();
-    let expected = "telemetry.statsd_address: cannot resolve no-such-host.invalid:8125";
-    assert_eq!(error.to_string(), expected);
-    for invalid in ["", "host", "host:", ":8125", "host:0", "host:99999"] {
+fn an_unresolvable_sink_is_retried_or_named() {
+    // This name fails before any resolver is asked.
+    let statsd = Some(Address::parse("no\0host:8125").unwrap());
+    let telemetry = Telemetry { statsd, ..Telemetry::default() };
+    Registry::start(&telemetry).unwrap().finish();
+    let error = Registry::start(&Telemetry { retries_sinks: false, ..telemetry }).unwrap_err();
+    assert_eq!(error.to_string(), "telemetry.statsd_address: cannot resolve no\0host:8125");
+    assert_eq!(Address::parse(":8125"), Address::parse("127.0.0.1:8125"));
+    for invalid in ["", "host", "host:", "host:0", "host:99999"] {
         assert!(Address::parse(invalid).is_err(), "{invalid}");
     }
 }
@@ -449,4 +461,69 @@ fn the_longest_prefix_decides_what_is_recorded() {
             [true, false, !drops_others]
         );
     }
+}
+
+#[test]
+fn predefined_series_are_totals_without_values() {
+    let registry = without_sinks();
+    registry.predefine(true);
+    let snapshot = registry.snapshot_at(at(10));
+    assert!(
+        snapshot.gauges.is_empty() && snapshot.counters.is_empty() && snapshot.samples.is_empty()
+    );
+    let commits = |registry: &Registry| {
+        let samples = registry.snapshot_at(at(10)).totals.samples;
+        samples.into_iter().find(|it| it.name == "consul.raft.commitTime").unwrap()
+    };
+    assert!(commits(&registry).count == 0 && commits(&registry).quantiles[0].1.is_nan());
+    record(&registry, Kind::Sample, &key("raft.commitTime"), 1.5, 0);
+    assert_eq!(commits(&registry).quantiles, [(0.5, 1.5), (0.9, 1.5), (0.99, 1.5)]);
+    let gauge = |name| snapshot.totals.gauges.iter().find(|it| it.name == name).unwrap().value;
+    assert!(
+        gauge("consul.server.isLeader") == 0.0 && gauge("consul.agent.tls.cert.expiry").is_nan()
+    );
+}
+
+#[test]
+fn released_series_stay_beside_current_ones() {
+    for (later_labels, expected) in [(false, "{}"), (true, r#"{"network": "wan"}"#)] {
+        let registry =
+            Registry::start(&Telemetry { later_labels, ..Telemetry::default() }).unwrap();
+        record(&registry, Kind::Sample, &labelled("consul.dns.ptr_query", "node", "n1"), 1.0, 0);
+        record(&registry, Kind::Sample, &labelled("memberlist.gossip", "network", "wan"), 1.0, 0);
+        let samples = registry.snapshot_at(at(10)).samples;
+        let series =
+            Vec::from_iter(samples.iter().map(|it| format!("{} {:?}", it.name, it.labels)));
+        let gossip = format!("consul.memberlist.gossip {expected}");
+        assert_eq!(
+            series,
+            [r#"consul.dns.ptr_query {"node": "n1"}"#, "consul.dns.ptr_query.n1 {}", &gossip]
+        );
+    }
+}
+
+/// The first line is that of Consul 1.7.3.
+#[test]
+fn datadog_gets_labels_as_tags_and_only_real_values() {
+    let dir = tempfile::tempdir().unwrap();
+    let daemon = std::os::unix::net::UnixDatagram::bind(dir.path().join("d")).unwrap();
+    daemon.set_read_timeout(Some(DEADLINE)).unwrap();
+    let telemetry = Telemetry {
+        dogstatsd: DatagramAddress::parse(&format!("unix://{}/d", dir.path().display())).ok(),
+        dogstatsd_tags: vec!["env:x".to_owned()],
+        single_prefix: true,
+        ..Telemetry::default()
+    };
+    let registry = Registry::start_with(&telemetry, DEADLINE).unwrap();
+    let query = labelled("consul.catalog.service.query", "service", "a:b");
+    record(&registry, Kind::Counter, &query, 1.0, 0);
+    record(&registry, Kind::Gauge, &key("unknown"), f64::NAN, 0);
+    record(&registry, Kind::Gauge, &key("process_cpu_seconds_total"), 0.5, 0);
+    record(&registry, Kind::Gauge, &labelled("consul.version", "pre_release", ""), 1.0, 0);
+    registry.finish();
+    let mut buffer = [0; 1400];
+    let length = daemon.recv(&mut buffer).unwrap();
+    let expected = "consul.catalog.service.query:1|c|#env:x,service:a_b\nconsul.version:1.000000|g|#env:x,pre_release";
+    assert_eq!(String::from_utf8_lossy(&buffer[..length]), expected);
+    assert_eq!(registry.snapshot().totals.counters[1].name, "process_cpu_seconds_total");
 }

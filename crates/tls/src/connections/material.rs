@@ -112,6 +112,11 @@ pub(super) struct Identity {
 }
 
 impl Material {
+    /// Returns the fields of the agent's own certificate.
+    pub(super) fn certificate(&self) -> Option<Certificate> {
+        Certificate::read(self.identity.as_ref()?.chain.first()?)
+    }
+
     pub(super) fn read(config: &Config, provider: &CryptoProvider) -> Result<Self, TlsError> {
         let mut authorities = Vec::new();
         let mut roots = None;

@@ -3,22 +3,27 @@
 //! Consul 0.7.1 doesn't have this endpoint. The JSON is that of later releases.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fmt::Write;
+use std::time::{Duration, UNIX_EPOCH};
 
-use agent::{Gauge, Labels, MetricsSnapshot, SampledValue, Totals};
+use agent::{Gauge, Labels, METRICS_INTERVAL_SECONDS, MetricsSnapshot, SampledValue, Totals};
+use bytes::Bytes;
+use futures::StreamExt as _;
 use http_server::{Response, StatusCode};
 use model::Access;
 
 use crate::call::{Call, ResponseFuture, json};
-use crate::json::{Encode, object};
+use crate::json::{Encode, object, render};
 
 /// The content type of the Prometheus text format. Without the version Prometheus guesses the format.
 const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Returns the metrics of the last complete interval as JSON, or with `?format=prometheus` the totals since the start.
+/// Returns the metrics of the last complete interval as JSON, or for Prometheus the totals since the start.
 pub(crate) fn metrics(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (agent, pretty) = (call.api.agent.clone(), call.pretty());
-    let for_prometheus = call.query.get("format") == Some(b"prometheus");
+    let for_prometheus = call.query.get("format") == Some(b"prometheus")
+        || call.request.header("accept").is_some_and(accepts_prometheus);
     Ok(call.with_agent_access(Access::Read, async move {
         let metrics = agent.metrics().snapshot();
         if for_prometheus {
@@ -28,6 +33,39 @@ pub(crate) fn metrics(call: Call<'_>) -> Result<ResponseFuture, Response> {
         }
         Ok(json(&metrics, pretty))
     }))
+}
+
+/// Whether an `Accept` header is that of a scraper. A current Consul knows the text format as version 0.4.0.
+fn accepts_prometheus(header: &[u8]) -> bool {
+    String::from_utf8_lossy(header).to_ascii_lowercase().split(',').any(|range| {
+        let mut parts = range.split(';').map(str::trim);
+        match parts.next() {
+            Some("application/openmetrics-text") => true,
+            Some("text/plain") => parts.any(|it| matches!(it, "version=0.0.4" | "version=0.4.0")),
+            _ => false,
+        }
+    })
+}
+
+/// Streams the JSON of each interval when it is complete, until the client disconnects or loses access.
+pub(crate) fn stream(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let (agent, lost) = (call.api.agent.clone(), call.read_access_lost());
+    Ok(call.with_agent_access(Access::Read, async move {
+        let documents = futures::stream::unfold(agent, |agent| async move {
+            tokio::time::sleep(until_next_interval(UNIX_EPOCH.elapsed().unwrap_or_default())).await;
+            let document = Bytes::from(render(&agent.metrics().snapshot(), true));
+            Some((Ok::<_, Infallible>(document), agent))
+        });
+        Ok(Response::new(StatusCode::OK)
+            .with_header("Content-Type", "application/json")
+            .with_stream(documents.take_until(lost).boxed()))
+    }))
+}
+
+/// Returns the wait from this Unix time until just after the next interval has begun, even if the clock is being slewed.
+fn until_next_interval(now: Duration) -> Duration {
+    let length = u64::from(METRICS_INTERVAL_SECONDS);
+    Duration::from_secs((now.as_secs() / length + 1) * length) - now + Duration::from_millis(20)
 }
 
 impl Encode for MetricsSnapshot {
@@ -71,14 +109,24 @@ impl Encode for SampledValue {
 fn prometheus(totals: &Totals) -> String {
     let mut families = Families::default();
     for gauge in &totals.gauges {
-        families.add("gauge", &gauge.name, &gauge.labels, (gauge.value, 0));
+        families.add(
+            "gauge",
+            &gauge.name,
+            &gauge.labels,
+            Row { value: gauge.value, ..Row::default() },
+        );
     }
     for counter in &totals.counters {
-        families.add("counter", &counter.name, &counter.labels, (counter.sum, 0));
+        families.add(
+            "counter",
+            &counter.name,
+            &counter.labels,
+            Row { value: counter.sum, ..Row::default() },
+        );
     }
     for sample in &totals.samples {
-        let value = (sample.sum, sample.count);
-        families.add("summary", &sample.name, &sample.labels, value);
+        let row = Row { value: sample.sum, count: sample.count, quantiles: &sample.quantiles };
+        families.add("summary", &sample.name, &sample.labels, row);
     }
     let mut out = String::new();
     for (name, family) in &families.0 {
@@ -95,18 +143,20 @@ struct Family<'a> {
     kind: &'static str,
     /// The original name of the metric.
     origin: &'a str,
-    /// The value (or sum) and the number of samples, by encoded labels.
-    rows: BTreeMap<String, (f64, u64)>,
+    /// The series by their encoded labels.
+    rows: BTreeMap<String, Row<'a>>,
+}
+
+#[derive(Default)]
+struct Row<'a> {
+    /// The value, or the sum of the samples.
+    value: f64,
+    count: u64,
+    quantiles: &'a [(f64, f64)],
 }
 
 impl<'a> Families<'a> {
-    fn add(
-        &mut self,
-        kind: &'static str,
-        origin: &'a str,
-        labels: &Labels,
-        (value, count): (f64, u64),
-    ) {
+    fn add(&mut self, kind: &'static str, origin: &'a str, labels: &Labels, new: Row<'a>) {
         let mut name = sanitize_name(origin, true);
         while self.0.get(&name).is_some_and(|other| other.kind != kind) {
             name.push('_');
@@ -114,10 +164,11 @@ impl<'a> Families<'a> {
         }
         let family =
             self.0.entry(name).or_insert_with(|| Family { kind, origin, rows: BTreeMap::new() });
-        let row = family.rows.entry(encode_labels(labels)).or_insert((0.0, 0));
+        let row = family.rows.entry(encode_labels(labels)).or_default();
         // Different names can have the same Prometheus name.
-        row.0 = if kind == "gauge" { value } else { row.0 + value };
-        row.1 = row.1.saturating_add(count);
+        row.value = if kind == "gauge" { new.value } else { row.value + new.value };
+        row.count = row.count.saturating_add(new.count);
+        row.quantiles = new.quantiles;
     }
 }
 
@@ -129,7 +180,13 @@ impl Family<'_> {
             out.write_fmt(line).expect("writing to a string doesn't fail");
         };
         line(format_args!("# HELP {name} {origin}\n# TYPE {name} {kind}\n"));
-        for (labels, (value, count)) in &self.rows {
+        for (labels, Row { value, count, quantiles }) in &self.rows {
+            for (quantile, value) in *quantiles {
+                let (start, comma) =
+                    labels.strip_suffix('}').map_or(("{", ""), |start| (start, ","));
+                let value = Number(*value);
+                line(format_args!("{name}{start}{comma}quantile=\"{quantile}\"}} {value}\n"));
+            }
             let value = Number(*value);
             if kind == "summary" {
                 line(format_args!("{name}_sum{labels} {value}\n{name}_count{labels} {count}\n"));
@@ -210,7 +267,25 @@ mod tests {
     }
 
     fn total(name: &str, pairs: &[(&str, &str)], count: u64, sum: f64) -> Total {
-        Total { name: name.to_owned(), labels: labels(pairs), count, sum }
+        Total { name: name.to_owned(), labels: labels(pairs), count, sum, quantiles: Vec::new() }
+    }
+
+    #[test]
+    fn scrapers_are_recognized_by_what_they_accept() {
+        for (header, expected) in [
+            ("Application/OpenMetrics-Text;version=1.0.0,*/*;q=0.1", true),
+            ("application/vnd.google.protobuf;q=0.7, text/plain; version=0.0.4;q=0.3", true),
+            ("text/plain;version=0.4.0", true),
+            ("application/json, text/plain, */*", false),
+        ] {
+            assert_eq!(accepts_prometheus(header.as_bytes()), expected, "{header}");
+        }
+    }
+
+    #[test]
+    fn the_stream_waits_for_the_end_of_the_interval() {
+        let wait = |ms| until_next_interval(Duration::from_millis(ms)).as_millis();
+        assert_eq!([30_000, 30_020, 39_999].map(wait), [10_020, 10_000, 21]);
     }
 
     #[test]
@@ -237,17 +312,22 @@ mod tests {
                 total("twice", &[], 1, 1.0),
             ],
             samples: vec![
-                total("0weird", &[], 0, 0.0),
-                total("consul.http.GET.v1.kv._", &[("dc", "dc1")], 3, 0.75),
+                Total { quantiles: vec![(0.5, f64::NAN)], ..total("0weird", &[], 0, 0.0) },
+                Total {
+                    quantiles: vec![(0.99, 0.5)],
+                    ..total("consul.http.GET.v1.kv._", &[("dc", "dc1")], 3, 0.75)
+                },
             ],
         };
         let expected = "\
 # HELP _0weird 0weird
 # TYPE _0weird summary
+_0weird{quantile=\"0.5\"} NaN
 _0weird_sum 0
 _0weird_count 0
 # HELP consul_http_GET_v1_kv__ consul.http.GET.v1.kv._
 # TYPE consul_http_GET_v1_kv__ summary
+consul_http_GET_v1_kv__{dc=\"dc1\",quantile=\"0.99\"} 0.5
 consul_http_GET_v1_kv___sum{dc=\"dc1\"} 0.75
 consul_http_GET_v1_kv___count{dc=\"dc1\"} 3
 # HELP consul_n1_runtime_alloc_bytes consul.n1.runtime.alloc_bytes

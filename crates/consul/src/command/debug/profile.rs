@@ -6,8 +6,19 @@ use tokio::time::Instant;
 
 use crate::command::table::Table;
 
-/// Parts of the names of samples that are sizes, or that measure the event loop itself.
-const NOT_OPERATIONS: [&str; 3] = [".serf.msgs.", ".serf.queue.", ".runtime."];
+/// Parts of the names of samples that are no durations, that measure the event loop itself, or that repeat another one.
+const NOT_OPERATIONS: [&str; 10] = [
+    ".serf.msgs.",
+    ".queue.",
+    ".coordinate.adjustment",
+    ".saturation",
+    ".leader.lastContact",
+    ".runtime.",
+    ".api.http",
+    ".ResolveToken",
+    ".dns.query",
+    "_query{",
+];
 
 /// The value and the count of each series, by its name in the manual and its labels.
 type Totals = BTreeMap<String, [f64; 2]>;
