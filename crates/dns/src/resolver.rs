@@ -353,19 +353,16 @@ impl Resolver {
                 zone.service(query, ttl, &instances, source, &chains)
             }
             Lookup::PreparedQuery { name, datacenter } => {
-                let is_local = datacenter.as_ref().is_none_or(|name| *name == zone.datacenter);
                 let request = QueryExecute {
                     query: name.clone(),
                     options: ExecuteOptions {
                         datacenter: self.source(datacenter.as_ref()).datacenter.clone(),
-                        source: self.source.clone(),
+                        source: QuerySource { client: Some(query.client), ..self.source.clone() },
                         // In prepared queries, 0 means no limit.
                         limit: self.limit(query).max(1),
                         detail: ResultDetail::Endpoints {
                             record_type: answer::service_record_type(query.record_type),
                             translate_wan: zone.translate_wan_addrs,
-                            // Distances are unknown in other datacenters.
-                            client: is_local.then_some(query.client),
                         },
                         seed: self.next_seed(),
                     },
@@ -375,7 +372,7 @@ impl Resolver {
                     // The server limits one failover, but a result that is too stale causes a second one.
                     scope.deadline = Some(limits.deadline);
                 }
-                let result = match self.execute(request, scope).await? {
+                let result = match self.read(request, scope).await? {
                     Err(Error::NotFound(_)) => {
                         // `_tcp` is above `_<query>._tcp`.
                         let last_label = name.rsplit(|byte| *byte == b'.').next();

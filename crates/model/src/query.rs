@@ -161,9 +161,9 @@ pub struct QuerySource {
     /// The node from which to sort by distance, which overrides the query's own setting unless empty; [`THIS_AGENT`] for
     /// the agent's node.
     pub near: Text,
-    /// The IP address of the client, for [`THIS_CLIENT`]; empty if it is unknown.
-    #[serde(default, skip_serializing_if = "crate::is_default")]
-    pub address: Text,
+    /// The IP address of the client, for [`THIS_CLIENT`]. Servers below level 5 don't get it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client: Option<IpAddr>,
 }
 
 /// The level of detail of the instances that a query returns.
@@ -179,29 +179,7 @@ pub enum ResultDetail {
         record_type: RecordType,
         /// Whether nodes outside of the caller's datacenter are returned with their WAN address if they have one.
         translate_wan: bool,
-        /// The address of the DNS client, for [`THIS_CLIENT`].
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        client: Option<IpAddr>,
     },
-}
-
-impl ResultDetail {
-    /// Returns the address of the DNS client, if it is known.
-    pub fn client(self) -> Option<IpAddr> {
-        match self {
-            Self::Full => None,
-            Self::Endpoints { client, .. } => client,
-        }
-    }
-
-    /// Removes the client's address, which older servers can't decode and other datacenters don't use.
-    #[must_use]
-    pub fn without_client(mut self) -> Self {
-        if let Self::Endpoints { client, .. } = &mut self {
-            *client = None;
-        }
-        self
-    }
 }
 
 /// The response to [`QueryExecute`].

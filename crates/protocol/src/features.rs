@@ -236,12 +236,6 @@ impl Leveled for ReadRequest {
     fn level(&self) -> FeatureLevel {
         match self {
             Self::TxnRead(read) if has_new_verb(&read.ops) => FeatureLevel::Three,
-            Self::QueryExecute(model::QueryExecute { options, .. })
-            | Self::QueryExecuteRemote(model::QueryExecuteRemote { options, .. })
-                if options.detail.client().is_some() =>
-            {
-                FeatureLevel::Five
-            }
             Self::ReverseLookup(_) => FeatureLevel::Five,
             Self::QueryExecuteRemote(read) if read.service.details.is_some() => FeatureLevel::Four,
             Self::KvGet(_)

@@ -363,8 +363,7 @@ fn execution(portion: ResultDetail) -> ExecuteOptions {
 }
 
 fn read_requests() -> Vec<ReadRequest> {
-    let places =
-        ResultDetail::Endpoints { record_type: RecordType::Srv, translate_wan: true, client: None };
+    let places = ResultDetail::Endpoints { record_type: RecordType::Srv, translate_wan: true };
     vec![
         KvGet { key: "a".into() }.into(),
         KvList { prefix: "a/".into() }.into(),
@@ -836,11 +835,7 @@ fn parts() -> Vec<Messages> {
         [QueryInstances::Full(Vec::new()), QueryInstances::Endpoints(ServiceEndpoints::default())];
     let portions = [
         ResultDetail::Full,
-        ResultDetail::Endpoints {
-            record_type: RecordType::Other,
-            translate_wan: false,
-            client: None,
-        },
+        ResultDetail::Endpoints { record_type: RecordType::Other, translate_wan: false },
     ];
     let access = [Access::Deny, Access::Read, Access::List, Access::Write];
     let behaviors = [Behavior::Release, Behavior::Delete];

@@ -67,11 +67,7 @@ async fn execute_remotely(
         let request = QueryExecuteRemote {
             service: query.service.for_failover(),
             dns_ttl: query.dns_ttl.clone(),
-            options: ExecuteOptions {
-                datacenter: datacenter.clone(),
-                detail: execute.options.detail.without_client(),
-                ..execute.options.clone()
-            },
+            options: ExecuteOptions { datacenter: datacenter.clone(), ..execute.options.clone() },
         };
         let options = ReadOptions { token: token.clone(), datacenter, index: 0, ..options.clone() };
         // The read pipeline routes the request to that datacenter.

@@ -143,9 +143,7 @@ fn execute(call: &Call<'_>, query: &[u8]) -> Result<ResponseFuture, Response> {
                 datacenter: here.clone(),
                 node: Text::from(agent.node()),
                 near: call.query.non_empty("near").map(Text::from).unwrap_or_default(),
-                address: client_address(call.request)
-                    .map(|address| Text::from(address.to_string()))
-                    .unwrap_or_default(),
+                client: client_address(call.request),
             },
             limit: limit(call)?,
             detail: ResultDetail::Full,

@@ -235,7 +235,7 @@ fn describe_request(received: &ReceivedRequest) -> String {
             let mut text = match read {
                 // Its `Debug` output omits the id.
                 ReadRequest::AclInfo(info) => format!("AclInfo(AclInfo {{ id: {:?} }})", info.id),
-                read => format!("{read:?}").replace(r#"", address: "" }, limit"#, r#"" }, limit"#),
+                read => format!("{read:?}").replace(", client: None", ""),
             };
             if *consistency != Consistency::Default {
                 write!(text, " {consistency:?}").unwrap();

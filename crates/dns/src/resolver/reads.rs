@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use model::{
-    AddressLookup, AddressOwner, CatalogNodes, Error, QueryExecute, QueryList, QueryResult,
-    ReverseLookup, ServiceLookup, Text, TypedRead,
+    AddressLookup, AddressOwner, CatalogNodes, Error, QueryList, ReverseLookup, ServiceLookup,
+    Text, TypedRead,
 };
 use rpc::{Consistency, ReadOptions};
 
@@ -76,21 +76,6 @@ impl Resolver {
             self.stale_queries.increment(1);
         }
         Ok(result.response)
-    }
-
-    /// Executes a prepared query; without the client's address while a server is older.
-    pub(super) async fn execute(
-        &self,
-        mut request: QueryExecute,
-        scope: Scope<'_>,
-    ) -> Result<Result<QueryResult, Error>, Error> {
-        match self.read(request.clone(), scope).await {
-            Err(error) if error.is_server_too_old() => {
-                request.options.detail = request.options.detail.without_client();
-                self.read(request, scope).await
-            }
-            result => result,
-        }
     }
 
     /// Returns the node or service with an address; `None` if there is none or the catalog can't be read.

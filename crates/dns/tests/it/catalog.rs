@@ -126,8 +126,7 @@ impl State {
         {
             return Err(Error::NoPath);
         }
-        let is_new = matches!(question, ReadRequest::ReverseLookup(_))
-            || matches!(question, ReadRequest::QueryExecute(it) if it.options.detail.client().is_some());
+        let is_new = matches!(question, ReadRequest::ReverseLookup(_));
         if self.is_old && is_new {
             let (name, lacks) = ("s1".to_owned(), Lacks::Release("0.4.0".to_owned()));
             return Err(Error::ServerTooOld(Box::new(OlderServer {
@@ -189,7 +188,7 @@ impl State {
             return Err(Error::invalid("a template that can't be filled in"));
         }
         let ExecuteOptions { datacenter, source, limit, detail: portion, seed } = &question.options;
-        let ResultDetail::Endpoints { record_type: shown, translate_wan: translates_wan, .. } =
+        let ResultDetail::Endpoints { record_type: shown, translate_wan: translates_wan } =
             *portion
         else {
             panic!("names show places");

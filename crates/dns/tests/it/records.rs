@@ -154,7 +154,7 @@ async fn only_prepared_queries_depend_on_the_client() {
     server.ask("q.query.consul A").await;
     let requests = std::mem::take(&mut catalog.state().requests);
     let clients = requests.iter().filter_map(|(request, _)| match request {
-        ReadRequest::QueryExecute(it) => Some(it.options.detail.client()?.to_string()),
+        ReadRequest::QueryExecute(it) => Some(it.options.source.client?.to_string()),
         _ => None,
     });
     assert_eq!(Vec::from_iter(clients), ["10.1.2.0", "fd00:1::", "127.0.0.1"]);

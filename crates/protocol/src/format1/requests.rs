@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use model::{BehaviorVersion, Command, QueryExecute, QueryExecuteRemote, ReadRequest, Text};
+use model::{BehaviorVersion, Command, QueryExecute, QueryExecuteRemote, ReadRequest};
 
 use crate::Request;
 
@@ -25,7 +25,7 @@ pub(super) fn reduce(request: &Request) -> Cow<'_, Request> {
             if let ReadRequest::QueryExecute(QueryExecute { options, .. })
             | ReadRequest::QueryExecuteRemote(QueryExecuteRemote { options, .. }) = read
             {
-                options.source.address = Text::default();
+                options.source.client = None;
             }
         }
         Request::Write(command, options) => {
@@ -53,10 +53,10 @@ mod tests {
             lists: is_new.then_some(CheckLists { checks: 1, node_checks: 1 }),
             ..Session::default()
         };
-        let address = if is_new { "10.0.0.1" } else { "" }.into();
+        let client = is_new.then(|| [10, 0, 0, 1].into());
         let options = ExecuteOptions {
             datacenter: "dc1".into(),
-            source: QuerySource { address, ..QuerySource::default() },
+            source: QuerySource { client, ..QuerySource::default() },
             limit: 0,
             detail: ResultDetail::Full,
             seed: 1,

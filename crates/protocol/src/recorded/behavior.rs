@@ -12,11 +12,11 @@ pub(super) fn fields() -> Messages {
     }
     let behavior = BehaviorVersion::V1_22;
     let lists = Some(CheckLists { checks: 1, node_checks: 0 });
-    let address = "10.0.0.1".into();
+    let client = Some([10, 0, 0, 1].into());
     vec![
         sample("ReadOptions.behavior", &ReadOptions { behavior, ..ReadOptions::default() }),
         sample("WriteOptions.behavior", &WriteOptions { behavior, ..WriteOptions::default() }),
         sample("Session.lists", &Session { lists, ..session() }),
-        sample("QuerySource.address", &QuerySource { address, ..QuerySource::default() }),
+        sample("QuerySource.client", &QuerySource { client, ..QuerySource::default() }),
     ]
 }

@@ -44,9 +44,6 @@ pub(super) fn fields() -> Messages {
     let registrations = [&registrations[..], &[("Registration.Keeps".to_owned(), keeps)]].concat();
     let bound = Session { service_checks: Some(Arc::new(vec!["c".into()])), ..session() };
     let endpoint = Endpoint::new(Arc::default(), Arc::new(weighted_service(service())), true);
-    let client = Some([10, 0, 0, 1].into());
-    let detail =
-        ResultDetail::Endpoints { record_type: RecordType::A, translate_wan: false, client };
     [
         coded(registrations, encode_registration, decode_registration),
         super::only(
@@ -55,7 +52,6 @@ pub(super) fn fields() -> Messages {
         ),
         encoded(vec![("Session.service_checks".to_owned(), bound)]),
         encoded(vec![("Endpoint.weight".to_owned(), endpoint)]),
-        encoded(vec![("ResultDetail.client".to_owned(), detail)]),
     ]
     .concat()
 }

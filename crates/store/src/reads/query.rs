@@ -9,7 +9,7 @@ use std::sync::Arc;
 use model::{
     Error, ExecuteOptions, ExplainedQuery, PreparedQuery, QueryExecute, QueryExecuteRemote,
     QueryExplain, QueryGet, QueryInstances, QueryList, QueryResult, QueryService, ResultDetail,
-    Row, THIS_AGENT, THIS_CLIENT, Text, parse_address,
+    Row, THIS_AGENT, THIS_CLIENT, Text,
 };
 
 use crate::budget::RowBudget;
@@ -116,8 +116,7 @@ fn execute(
     let near = match near {
         near if *near == THIS_AGENT => &options.source.node,
         near if *near == THIS_CLIENT => {
-            let client = options.detail.client().or_else(|| parse_address(&options.source.address));
-            let node = client.and_then(|ip| catalog.nodes_at(ip).next());
+            let node = options.source.client.and_then(|ip| catalog.nodes_at(ip).next());
             node.map_or(&no_node, |node| &node.name)
         }
         near => near,
@@ -171,7 +170,7 @@ fn take_instances<'a>(
 fn endpoint_filter(options: &ExecuteOptions) -> Option<EndpointFilter> {
     match options.detail {
         ResultDetail::Full => None,
-        ResultDetail::Endpoints { record_type, translate_wan, client: _ } => {
+        ResultDetail::Endpoints { record_type, translate_wan } => {
             Some(EndpointFilter { record_type, prefer_wan: translate_wan && !options.is_local() })
         }
     }

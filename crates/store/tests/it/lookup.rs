@@ -113,9 +113,9 @@ fn a_query_near_the_client_begins_with_its_node() {
     apply(&mut store, Command::QuerySet(Box::new(QuerySet { query, create: true })));
     for (name, address) in nodes {
         let client = address.parse::<IpAddr>().ok();
-        let detail =
-            ResultDetail::Endpoints { record_type: RecordType::A, translate_wan: false, client };
-        let (datacenter, source) = Default::default();
+        let detail = ResultDetail::Endpoints { record_type: RecordType::A, translate_wan: false };
+        let (datacenter, source) =
+            (Text::default(), QuerySource { client, ..QuerySource::default() });
         let options = ExecuteOptions { datacenter, source, limit: 1, detail, seed: 1 };
         let result = read(&store, &QueryExecute { query: "q".into(), options }).unwrap();
         let QueryInstances::Endpoints(found) = result.instances else { panic!("{result:?}") };

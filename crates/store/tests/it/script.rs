@@ -775,13 +775,12 @@ fn execution(named: &Arguments<'_>, words: &[String]) -> ExecuteOptions {
             datacenter: Text::from("dc1"),
             node: text("from", "agent"),
             near: text("near", ""),
-            address: text("address", ""),
+            client: named.get("client").map(|address| address.parse().unwrap()),
         },
         limit: named.get("limit").unwrap_or("0").parse().unwrap(),
         detail: shown.map_or(ResultDetail::Full, |shown| ResultDetail::Endpoints {
             record_type: shown,
             translate_wan: words.iter().any(|word| word == "translating"),
-            client: named.get("client").map(|address| address.parse().unwrap()),
         }),
         seed: named.get("seed").unwrap_or("1").parse().unwrap(),
     }
