@@ -392,13 +392,13 @@ impl Writer {
         self.when_space(|writer| writer.small_files.rename(name, &target)).await?;
         self.pause().await;
         disk.sync_dir()?;
-        metrics::ROTATIONS.increment(1);
-        metrics::SEGMENT_AGE
-            .set(mem::replace(&mut self.opened, Instant::now()).elapsed().as_secs_f64());
         self.header = header;
         self.file = Arc::clone(&file);
         self.end = SEGMENT_HEADER as u64;
         self.last = previous;
+        metrics::ROTATIONS.increment(1);
+        metrics::SEGMENT_AGE
+            .set(mem::replace(&mut self.opened, Instant::now()).elapsed().as_secs_f64());
         {
             let mut state = self.log.state();
             for segment in &mut state.segments {
