@@ -230,6 +230,13 @@ fn harmless_settings_cause_a_warning_that_names_them() {
 }
 
 #[test]
+fn a_gossip_key_that_is_meant_to_be_optional_causes_a_warning() {
+    let text = r#"encrypt = "MDEyMzQ1Njc4OWFiY2RlZg==" encrypt_verify_outgoing = false"#;
+    let warnings = from_hcl(text).unwrap().diagnostics.warnings;
+    assert!(warnings[0].ends_with("with agents that lack its key"), "{warnings:?}");
+}
+
+#[test]
 fn values_are_as_weakly_typed_as_in_a_current_consul() {
     for (weak, plain) in [
         (

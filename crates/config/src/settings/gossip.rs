@@ -12,8 +12,9 @@ use serde_json::Value;
 
 use super::gossip_timing::{self, TimingKeys};
 use super::network::{NetworkConfig, host_port, ip};
+use crate::Document;
 use crate::field::{self, Int, List, Text};
-use crate::keys::Values;
+use crate::keys::{Values, known};
 
 use crate::location::Problem;
 
@@ -132,6 +133,17 @@ pub(super) fn read(
         encrypt: values.encrypt.parse(EncryptKey::parse)?,
         disable_keyring_file: values.disable_keyring_file.get(),
         disable_coordinates: values.disable_coordinates.get(),
+    })
+}
+
+/// Returns a warning if the keys ask for the unencrypted gossip with which a current Consul introduces a key.
+pub(super) fn unverified(document: &Document, config: &GossipConfig) -> Option<String> {
+    let switches = const { [known("encrypt_verify_incoming"), known("encrypt_verify_outgoing")] };
+    let off = switches.into_iter().find(|path| document.get(path) == Some(&Value::Bool(false)))?;
+    config.encrypt.is_some().then(|| {
+        format!(
+            "{off} = false has no effect: this agent can't gossip with agents that lack its key"
+        )
     })
 }
 

@@ -72,7 +72,10 @@ impl Reload<'_> {
     }
 
     async fn apply(&mut self, tokens: &mut TokenStore) -> Result<(), ReloadError> {
-        let new = config::load(self.arguments.clone(), &Host::detect())?;
+        // Looking up the name of a recursor may ask this agent's own DNS interface.
+        let arguments = self.arguments.clone();
+        let load = tokio::task::spawn_blocking(move || config::load(arguments, &Host::detect()));
+        let new = load.await.expect("loading the configuration doesn't panic")?;
         let changes = differences(&self.current, &new);
         // The files may have changed even if their paths have not.
         let files = self.tls.prepare(&new.tls)?;
