@@ -34,6 +34,12 @@ pub(super) const DELIBERATE: &[(&str, Scope, &str)] = &[
         Scope::All,
         "the head of a request may have 64 KiB instead of 1 MiB",
     ),
+    (known("disable_kv_key_validation"), Scope::All, "keys are not validated as in Consul 1.22"),
+    (
+        known("disable_http_unprintable_char_filter"),
+        Scope::All,
+        "paths may have unprintable characters",
+    ),
     (
         known("gossip_lan.probe_interval"),
         Scope::All,
