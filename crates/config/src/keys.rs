@@ -193,7 +193,7 @@ declare! {
                 since_1_22(Defaults, "200"), zero_disables;
         /// bytes of a value that is written through this agent, at most 2 MiB
         limits_kv_max_value_size "limits.kv_max_value_size": Int = "524288" => restart!(api.limits.value_bytes_max);
-        /// bytes of a transaction's body, at most 4 MiB; by default its values together count as one value
+        /// bytes of a transaction's body, at most 4 MiB; [the default](limits.md) depends on `behavior_version`
         limits_txn_max_req_len "limits.txn_max_req_len": Int => restart!(api.limits.txn_bytes_max);
         /// wait of a blocking query without `?wait` at this agent
         default_query_time: Duration = "5m" => restart!(api.limits.wait_default);

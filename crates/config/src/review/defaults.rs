@@ -25,11 +25,6 @@ pub(super) const DELIBERATE: &[(&str, Scope, &str)] = &[
         "HTTP checks don't connect to link-local addresses or metadata services",
     ),
     (
-        known("limits.txn_max_req_len"),
-        Scope::All,
-        "the values of a transaction may have 512 KiB together, instead of its body",
-    ),
-    (
         known("http_config.max_header_bytes"),
         Scope::All,
         "the head of a request may have 64 KiB instead of 1 MiB",
