@@ -12,7 +12,7 @@ use crate::config::Config;
 use crate::rng::Rng;
 
 /// The number of query parameters that are accepted and have no effect.
-pub(crate) const HARMLESS_PARAMETERS: usize = 5;
+pub(crate) const HARMLESS_PARAMETERS: usize = 4;
 
 /// What a handler needs besides its request.
 #[derive(Debug)]

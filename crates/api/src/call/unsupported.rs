@@ -33,7 +33,6 @@ const HEADERS: [(&str, &str); 2] =
 
 /// The parameters without effect, each with the prefix of its paths and the reason.
 const HARMLESS: [(&str, &str, &str); HARMLESS_PARAMETERS] = [
-    ("cached", "/", "every read goes to a server"),
     ("merge-central-config", "/", "there are no configuration entries"),
     // A current Consul documents these and ignores them.
     ("node", "/v1/event/list", "select events with ?name or ?filter"),
