@@ -98,16 +98,6 @@ impl Call<'_> {
         })
     }
 
-    /// Like [`read`](Self::read), with the resulting list as JSON.
-    pub(crate) fn read_json<Q, T>(&self, request: Q, options: ReadOptions) -> ResponseFuture
-    where
-        Q: TypedRead<Response = Vec<T>> + 'static,
-        T: Encode + Send + 'static,
-    {
-        let pretty = self.pretty();
-        self.read(request, options, move |rows| json_list(rows, pretty))
-    }
-
     /// The path parameter. If it is empty, the error is a 400 with the text `missing`.
     pub(crate) fn required_path_param(&self, missing: &str) -> Result<&[u8], Response> {
         if self.path_param.is_empty() {

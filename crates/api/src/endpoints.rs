@@ -27,7 +27,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     query::fuzz(bytes);
     txn::fuzz(bytes);
     operator::fuzz(bytes);
-    let _ = operator::autopilot::decode_config(bytes);
+    let _ = operator::autopilot::decode_config(bytes, model::BehaviorVersion::default());
     let _ = operator::lanes::decode_limits(bytes);
     agent::definition::fuzz(bytes);
     agent::services::fuzz(bytes);

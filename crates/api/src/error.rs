@@ -22,6 +22,7 @@ pub(crate) fn acl_error(error: &Error) -> Response {
     match error.kind() {
         Error::AclsDisabled => Response::text(StatusCode::UNAUTHORIZED, ACLS_DISABLED),
         Error::NotFound(text) => not_found(text),
+        Error::PermissionDeniedBecause(text) if text == model::NOT_BOOTSTRAPPED => forbidden(text),
         _ => cluster_error(error),
     }
 }

@@ -674,6 +674,9 @@ impl PendingKeyOperation {
         if !reply.error.is_empty() {
             self.report.errors.insert(name, reply.error);
         }
+        if let Some(primary) = reply.keys.first() {
+            *self.report.primary_keys.entry(primary.clone()).or_default() += 1;
+        }
         for key in reply.keys {
             *self.report.keys.entry(key).or_default() += 1;
         }

@@ -79,6 +79,8 @@ pub struct KeyReport {
     pub errors: BTreeMap<String, String>,
     /// Number of members that have each key, by the key in base64.
     pub keys: BTreeMap<String, usize>,
+    /// Number of members that encrypt with each key.
+    pub primary_keys: BTreeMap<String, usize>,
 }
 
 /// Statistics for operators.

@@ -108,6 +108,8 @@ changes! {
     ScriptChecks => "script checks",
     /// The lifetime of a token has bounds.
     TokenLifetime => "a token's lifetime",
+    /// The ACL endpoints merge identities, limit filters and word denials as a current Consul does.
+    AclRequests => "the ACL endpoints",
     /// Commands print what those of a current Consul print.
     CommandOutput => "the output of commands",
     /// A server doesn't list `consul` among its own services.

@@ -197,7 +197,7 @@ pub struct CatalogService {
 /// Reads one node and its services.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatalogNode {
-    /// The node's name, ignoring case.
+    /// The node's name, ignoring case; if no node has that name, its id or a unique prefix of it.
     pub node: Text,
 }
 

@@ -42,8 +42,8 @@ pub use acl::replication::{
 };
 pub use acl::rules::{Policy, Rule};
 pub use acl::token::{
-    ANONYMOUS_ACCESSOR, AclOp, AclWritten, OwnToken, RULES_ELSEWHERE, Token, TokenDetails,
-    TokenGet, TokenList, TokenSelf,
+    ANONYMOUS_ACCESSOR, AclOp, AclWritten, NOT_BOOTSTRAPPED, OwnToken, RULES_ELSEWHERE, TimeDetail,
+    Token, TokenDetails, TokenGet, TokenList, TokenSelf,
 };
 pub use acl::{
     ANONYMOUS, AclInfo, AclList, AclToken, DefaultPolicy, DownPolicy, Grant, ResolvedToken,

@@ -24,7 +24,7 @@ pub enum Operation {
     Peers,
     /// Returns the Raft configuration, as [`OperationResponse::RaftConfiguration`].
     RaftConfiguration,
-    /// Removes the server with this `ip:port` from the Raft configuration. Returns [`OperationResponse::Nothing`].
+    /// Removes the server with this node id or `ip:port` from the Raft configuration. Returns [`OperationResponse::Nothing`].
     RaftRemovePeer(String),
     /// Lists or changes the gossip encryption keys of all pools. Returns [`OperationResponse::Keyring`].
     Keyring(KeyringVerb),
@@ -56,7 +56,7 @@ pub enum Operation {
         /// The id of the server that the request is for, since another server may use its address by now.
         server: u64,
     },
-    /// Transfers leadership to the server with this `ip:port`, or to the most suitable one. Returns
+    /// Transfers leadership to the server with this node id or `ip:port`, or to the most suitable one. Returns
     /// [`OperationResponse::Nothing`].
     TransferLeader(Option<String>),
     /// The part of [`Operation::Keyring`] for one pool of the receiving server. Returns
@@ -229,12 +229,18 @@ pub struct RaftConfiguration {
 pub struct RaftServer {
     /// The name of its node; `(unknown)` if it is not a gossip member.
     pub node: String,
-    /// Its `ip:port`, which the original also shows as its id.
+    /// Its `ip:port`.
     pub address: String,
     /// Whether it is the leader.
     pub leader: bool,
     /// Whether it is a voter.
     pub voter: bool,
+    /// The id of its node; empty if it has none or it is unknown.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub node_id: String,
+    /// The log index of the last entry that it has acknowledged; 0 unless the leader answers.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub last_index: u64,
 }
 
 /// An operation on the gossip encryption keys. Keys are in base64.
@@ -277,6 +283,9 @@ pub struct KeyringPool {
     pub members: u64,
     /// The error of the operation as a whole; empty on success.
     pub error: String,
+    /// The keys with which members encrypt, with the number of those members.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub primary_keys: BTreeMap<String, u64>,
 }
 
 impl std::fmt::Debug for KeyringPool {

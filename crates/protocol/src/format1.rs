@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | the mode of a registration, and whether an unchanged node is kept | in the indexes of its node |
 //! | the type of a check | in its create index; in a checkpoint, in the name of a change |
+//! | the zone of a token's expiration time, `DisableUpgradeMigration` | likewise |
 //! | overload, limits, servers that are too old, disabled ACLs | in the text of an error |
 //! | the warnings of a restore | among the skipped records |
 //! | the sender's level | in the hop |
@@ -15,6 +16,7 @@
 
 pub(crate) mod call;
 mod check_types;
+pub(crate) mod echoed;
 pub(crate) mod errors;
 pub(crate) mod registration;
 mod requests;
@@ -22,6 +24,7 @@ mod responses;
 pub(crate) mod restore;
 
 pub use check_types::{HiddenType, hides_type};
+pub use echoed::Echoed;
 pub use errors::Limit;
 pub use registration::adapt_registration;
 pub use responses::{reduce, reduce_acl_objects, reduce_token};

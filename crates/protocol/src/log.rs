@@ -22,6 +22,7 @@ pub fn encode(entry: LogEntry) -> Result<Vec<u8>, EncodeError> {
 pub(crate) fn encode_as(format: Format, mut entry: LogEntry) -> Result<Vec<u8>, EncodeError> {
     if format == Format::One {
         format1::registration::hide(&mut entry.command);
+        format1::echoed::hide(&mut entry.command);
     }
     format.encode(&entry)
 }
@@ -34,6 +35,7 @@ pub fn decode(bytes: &[u8]) -> Result<LogEntry, DecodeError> {
     let mut entry: LogEntry = compact::from_slice(bytes)?;
     if bytes.first() == Some(&FORMAT_1_START) {
         format1::registration::reveal(&mut entry.command);
+        format1::echoed::reveal(&mut entry.command);
     }
     Ok(entry)
 }

@@ -563,6 +563,7 @@ fn operated() -> Vec<OperationResponse> {
                 address: "10.0.0.1:8300".to_owned(),
                 leader: true,
                 voter: false,
+                ..RaftServer::default()
             }],
             index: 36,
         }),
@@ -573,6 +574,7 @@ fn operated() -> Vec<OperationResponse> {
             keys: [("key".to_owned(), 37)].into(),
             members: 38,
             error: "1/38 nodes reported failure".to_owned(),
+            ..KeyringPool::default()
         }]),
         OperationResponse::Policy(Box::new(ResolvedToken {
             grant: Grant::Rules(Policy::new(rules, Access::Deny)),

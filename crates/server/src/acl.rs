@@ -1,6 +1,7 @@
 //! The management of tokens, policies and roles. `access/` evaluates them.
 
 mod bootstrap;
+pub(crate) mod denial;
 pub(crate) mod older_senders;
 mod prepare;
 mod route;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use model::{AutopilotConfig, DefaultPolicy, DownPolicy};
+use model::{AutopilotConfig, BehaviorVersion, DefaultPolicy, DownPolicy};
 
 /// Settings of a server.
 #[derive(Clone)]
@@ -23,6 +23,8 @@ pub struct Config {
     pub acl: Acl,
     /// The keys that the leader copies from other datacenters.
     pub kv_replication: Vec<crate::KvReplication>,
+    /// The release of Consul to follow in this server's own duties. A request brings that of its agent.
+    pub behavior: BehaviorVersion,
     /// The rules of autopilot while this server leads, until an operator writes others.
     pub autopilot: AutopilotConfig,
     /// Whether a new server takes the vote of a dead one, until an operator writes rules of autopilot. True unless

@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | `role` | `consul` for a server, `node` for a client agent |
 //! | `dc` | the datacenter |
+//! | `id` | the node id |
 //! | `port` | the server's RPC port, at the member's IP address |
 //! | `bootstrap` | `1` in bootstrap mode |
 //! | `expect` | the value of `-bootstrap-expect` |
@@ -156,6 +157,30 @@ pub(crate) fn level_of(local: &LocalServer, name: &str) -> Option<FeatureLevel> 
 /// Returns the Consul version in a member's `build` tag; empty without one.
 pub(crate) fn version(member: &Member) -> &str {
     member.tags.get("build").and_then(|build| build.split(':').next()).unwrap_or_default()
+}
+
+/// Returns the node id in a member's tags, if it is valid.
+pub(crate) fn node_id(member: &Member) -> Option<&str> {
+    member
+        .tags
+        .get("id")
+        .map(String::as_str)
+        .filter(|id| model::parse_uuid(id.as_bytes()).is_some())
+}
+
+/// Returns the node id of a Raft member; empty if it has none.
+pub(crate) fn node_id_of_peer(local: &LocalServer, peer: &Peer) -> String {
+    let members = local.gossip.as_ref().map(server_members).unwrap_or_default();
+    let is_peer =
+        |it: &&Member| ServerInfo::<&str>::parse(it).is_some_and(|it| it.id == Some(peer.id));
+    if let Some(member) = members.iter().filter(is_peer).min_by_key(|it| it.status != Status::Alive)
+    {
+        return node_id(member).unwrap_or_default().to_owned();
+    }
+    // Gossip forgets failed members at a restart. The catalog has the id, unless a successor has taken the name.
+    let node = model::StateLookup::node(&local.state.view(), &peer.name.as_str().into());
+    let node = node.filter(|_| members.iter().all(|member| member.name != peer.name));
+    node.map(|node| node.id.to_string()).unwrap_or_default()
 }
 
 /// Whether this member is a server or client agent of the datacenter.

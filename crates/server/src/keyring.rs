@@ -54,13 +54,14 @@ pub(crate) async fn own_pool(
         KeyringVerb::Use(key) => KeyOperation::Use(key.clone()),
         KeyringVerb::Remove(key) => KeyOperation::Remove(key.clone()),
     };
-    let KeyReport { members, responded, errors, keys } =
+    let KeyReport { members, responded, errors, keys, primary_keys } =
         gossip.keys(operation, MEMBERS_TIMEOUT).await;
     let mut pool = KeyringPool {
         wan,
         datacenter: local.config.datacenter.clone(),
         messages: errors,
         keys: keys.into_iter().map(|(key, count)| (key, count as u64)).collect(),
+        primary_keys: primary_keys.into_iter().map(|(key, count)| (key, count as u64)).collect(),
         members: members as u64,
         error: String::new(),
     };
@@ -130,9 +131,13 @@ async fn wan_of(
 fn merge(mut total: KeyringPool, other: KeyringPool) -> KeyringPool {
     total.members = total.members.saturating_add(other.members);
     total.messages.extend(other.messages);
-    for (key, count) in other.keys {
-        let sum = total.keys.entry(key).or_default();
-        *sum = sum.saturating_add(count);
+    for (sums, counts) in
+        [(&mut total.keys, other.keys), (&mut total.primary_keys, other.primary_keys)]
+    {
+        for (key, count) in counts {
+            let sum = sums.entry(key).or_default();
+            *sum = sum.saturating_add(count);
+        }
     }
     if total.error.is_empty() {
         total.error = other.error;

@@ -33,6 +33,7 @@ mod local;
 mod machine;
 mod metrics;
 mod no_peers;
+mod node_identity;
 mod node_locks;
 mod operate;
 mod prepare;

@@ -6,7 +6,7 @@
 use model::Text;
 use tokio::sync::RwLock;
 
-/// One lock for each value of a one-byte hash of the node's name.
+/// One lock for each value of a one-byte hash of a node's name or id.
 pub(crate) struct NodeLocks(Vec<RwLock<()>>);
 
 impl NodeLocks {
@@ -18,5 +18,13 @@ impl NodeLocks {
     pub(crate) fn of(&self, node: &Text) -> &RwLock<()> {
         let mix = |hash: u8, byte: &u8| hash.wrapping_mul(31).wrapping_add(*byte);
         &self.0[usize::from(node.to_lowercase().iter().fold(0, mix))]
+    }
+
+    /// Returns the locks of several nodes, each once, in the order in which every task must take them.
+    pub(crate) fn of_all<'a>(&self, nodes: impl Iterator<Item = &'a Text>) -> Vec<&RwLock<()>> {
+        let mut locks: Vec<_> = nodes.map(|node| self.of(node)).collect();
+        locks.sort_by_key(|lock| std::ptr::from_ref(*lock));
+        locks.dedup_by_key(|lock| std::ptr::from_ref(*lock));
+        locks
     }
 }

@@ -127,13 +127,10 @@ async fn operate_local(
             Ok(OperationResponse::Verdict(Box::new(verdict)))
         }
         Operation::RaftRemovePeer(address) => {
-            remove_peer(&core.local, &resolve_node_id(&core.local, address))
-                .await
-                .map(|()| OperationResponse::Nothing)
+            remove_peer(&core.local, address).await.map(|()| OperationResponse::Nothing)
         }
         Operation::TransferLeader(address) => {
             directory::require_level(&core.local, operation.level())?;
-            let address = address.as_deref().map(|address| resolve_node_id(&core.local, address));
             transfer_leader(&core.local, address.as_deref())
                 .await
                 .map(|()| OperationResponse::Nothing)
@@ -222,6 +219,8 @@ fn configuration(local: &LocalServer, leadership: &LeaderTracker) -> RaftConfigu
     let server = |peer: Peer, voter: bool| RaftServer {
         leader: Some(peer.id) == leader,
         node: name(&peer),
+        node_id: directory::node_id_of_peer(local, &peer),
+        last_index: local.consensus.progress(peer.id).index,
         address: peer.address,
         voter,
     };
@@ -265,48 +264,47 @@ async fn fire_event(local: &LocalServer, event: &NewEvent) -> Result<Uuid, Error
     Ok(id)
 }
 
-/// Returns the address of the server with this node ID, which is the Raft id in a current Consul. Other texts stay as they are.
-fn resolve_node_id(local: &LocalServer, text: &str) -> String {
-    let find = || {
-        let members = directory::server_members(local.gossip.as_ref()?);
-        let member = members.iter().find(|it| it.tags.get("id").is_some_and(|id| id == text))?;
-        let (id, status) = (ServerInfo::from_member(member)?.id?, local.consensus.status());
-        let peer = status.voters.into_iter().chain(status.learners).find(|peer| peer.id == id)?;
-        Some(local.addresses.resolve(peer).address)
+/// Returns the one of `peers` that has this node id or `ip:port`. `place` describes them in the error.
+fn find_peer<'a>(
+    local: &LocalServer,
+    peers: &'a [Peer],
+    wanted: &str,
+    place: &str,
+) -> Result<&'a Peer, Error> {
+    let is_id = model::parse_uuid(wanted.as_bytes()).is_some();
+    // Prefer current addresses: the log may still list another member at this one.
+    let is_wanted = |peer: &&Peer| {
+        if is_id {
+            directory::node_id_of_peer(local, peer).eq_ignore_ascii_case(wanted)
+        } else {
+            local.addresses.resolve((*peer).clone()).address == wanted
+        }
     };
-    find().unwrap_or_else(|| text.to_owned())
+    let in_log = || peers.iter().find(|peer| peer.address == wanted);
+    peers.iter().find(is_wanted).or_else(in_log).ok_or_else(|| {
+        let kind = if is_id { "id" } else { "address" };
+        Error::NotFound(format!("{kind} {wanted:?} was not found {place} the Raft configuration"))
+    })
 }
 
-/// Removes the server at `address` from the Raft configuration.
-async fn remove_peer(local: &LocalServer, address: &str) -> Result<(), Error> {
+/// Removes the server with this node id or address from the Raft configuration.
+async fn remove_peer(local: &LocalServer, server: &str) -> Result<(), Error> {
     let status = local.consensus.status();
-    let members = || status.voters.iter().chain(&status.learners);
-    // Prefer current addresses: the log may still list another member at this one.
-    let is_there = |peer: &&Peer| local.addresses.resolve((*peer).clone()).address == address;
-    let in_log = || members().find(|peer| peer.address == address);
-    let Some(peer) = members().find(is_there).or_else(in_log) else {
-        return Err(Error::NotFound(format!(
-            "address {address:?} was not found in the Raft configuration"
-        )));
-    };
-    tracing::info!("removing the server at {address} from Raft on operator request");
+    let members = [status.voters, status.learners].concat();
+    let peer = find_peer(local, &members, server, "in")?;
+    tracing::info!("removing the server at {} from Raft on operator request", peer.address);
     local.consensus.remove(peer.id).await.map_err(membership_error)
 }
 
-/// Transfers leadership to the voter at `address`, or else to the most up-to-date voter.
-async fn transfer_leader(local: &LocalServer, address: Option<&str>) -> Result<(), Error> {
-    let Some(address) = address else {
+/// Transfers leadership to the voter with this node id or address, or else to the most up-to-date voter.
+async fn transfer_leader(local: &LocalServer, server: Option<&str>) -> Result<(), Error> {
+    let Some(server) = server else {
         let transferred = local.consensus.transfer_to_any().await;
         return transferred.map(drop).map_err(transfer_error);
     };
-    let status = local.consensus.status();
-    let Some(peer) = status.voters.iter().find(|peer| peer.address == address) else {
-        return Err(Error::NotFound(format!(
-            "address {address:?} was not found among the voters of the Raft configuration"
-        )));
-    };
-    let transferred = local.consensus.transfer_leadership(peer.id).await;
-    transferred.map_err(transfer_error)
+    let voters = local.consensus.status().voters;
+    let peer = find_peer(local, &voters, server, "among the voters of")?;
+    local.consensus.transfer_leadership(peer.id).await.map_err(transfer_error)
 }
 
 fn transfer_error(error: MembershipError) -> Error {

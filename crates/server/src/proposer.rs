@@ -21,12 +21,15 @@ pub(crate) struct Proposer {
     clock: LogClock,
     pub(crate) lanes: Lanes,
     pub(crate) node_locks: NodeLocks,
+    /// Orders the writes that move a node id after all others with that id.
+    pub(crate) id_locks: NodeLocks,
 }
 
 impl Proposer {
     pub(crate) fn new(local: Arc<LocalServer>, leadership: Arc<LeaderTracker>) -> Self {
         let clock = LogClock::new(Arc::clone(&local.clock));
-        Self { local, leadership, clock, lanes: Lanes::default(), node_locks: NodeLocks::new() }
+        let (node_locks, id_locks) = (NodeLocks::new(), NodeLocks::new());
+        Self { local, leadership, clock, lanes: Lanes::default(), node_locks, id_locks }
     }
 
     /// Resumes the log clock. A new leader calls it once it has caught up.

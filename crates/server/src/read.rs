@@ -117,17 +117,20 @@ async fn read_local(
             return Box::pin(acl::forward_read(core, request, options)).await;
         }
         let token = registry::query_token(request, &view).unwrap_or(&options.token);
+        let reword =
+            |error| acl::denial::reword(&core.local.config, &view, request, options, error);
         let permissions = match core.resolver.authorize(&view, token, request.token_check()).await {
             Ok(permissions) => permissions,
             Err(error) => {
-                let response = registry::missing_query(request, &view).ok_or(error)?;
+                let response =
+                    registry::missing_query(request, &view).ok_or_else(|| reword(error))?;
                 let meta = meta(core, view.index());
                 return Ok(WithMeta { response, meta });
             }
         };
         let checked = match request.authorize(&permissions) {
             Ok(None) => behavior::authorize_read(&view, request, options.behavior, &permissions),
-            refused => refused,
+            refused => refused.map_err(reword),
         };
         if let Some(response) = access::log_denial(checked, request.name())? {
             let meta = meta(core, view.index());

@@ -12,6 +12,7 @@ use crate::core::Core;
 use crate::directory;
 use crate::lanes::Claim;
 use crate::metrics;
+use crate::node_identity;
 use crate::prepare;
 use crate::read::ensure_consistency;
 use crate::registration;
@@ -71,6 +72,7 @@ async fn write_local(
     let view = core.local.state.view();
     let permissions = core.resolver.authorize(&view, &options.token, command.token_check()).await?;
     prepare::resolve_key_path(&view, &mut command, &permissions);
+    node_identity::resolve_deleted_ids(&view, &mut command, &permissions);
     let checked = command.authorize(&permissions, &view);
     registration::resolve_kept_node(&view, &mut command);
     let claim = Claim::of_client(&command, &view);
@@ -91,13 +93,14 @@ async fn write_local(
         return Ok(CommandResponse::Nothing);
     }
     let timing = metrics::write_timer(&command);
-    let command = behavior::for_log(&core.local, command, options.behavior);
-    let committed = core.proposer.commit(command, &claim).await;
+    let (permissions, behavior) = (&permissions, options.behavior);
+    let write = node_identity::Write { core, claim: &claim, permissions, behavior };
+    let committed = write.commit(command).await;
     for timing in timing.into_iter().chain(&acl_timing) {
         metrics::record(timing, started);
     }
     let mut reply = committed??;
-    reply.filter(&permissions);
+    reply.filter(permissions);
     Ok(reply)
 }
 

@@ -9,13 +9,14 @@
 //! The state keeps format 1 until it first holds something that only format 2 can express. An unknown field is an error in both.
 
 use std::io::{self, BufReader, Read, Write};
+use std::sync::Arc;
 
 use model::{
-    AclPolicy, AclRole, AclToken, Check, Index, KvEntry, Node, NodeCoordinate, PreparedQuery,
-    Service, Session, Text,
+    AclPolicy, AclRole, AclToken, AutopilotConfig, Check, Index, KvEntry, Node, NodeCoordinate,
+    PreparedQuery, Service, Session, Text,
 };
 use protocol::Format;
-use protocol::format1::HiddenType;
+use protocol::format1::{Echoed, HiddenType};
 use serde::{Deserialize, Serialize};
 use wire::compact;
 use wire::frame::{FrameReader, FrameWriter};
@@ -24,6 +25,7 @@ use wire::msgpack::{RecordError, RecordReader};
 use crate::changes::ChangeKey;
 use crate::state::State;
 use crate::tables::Table;
+use crate::tables::acl_accessor::accessor;
 use crate::tables::catalog::CatalogRows;
 use crate::tables::lock_delay::Delay;
 use crate::view::View;
@@ -188,7 +190,7 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
     }
     write_kv_replicas(state, &mut out)?;
     if let Some(config) = &state.autopilot {
-        out.record(kind::AUTOPILOT, config)?;
+        write_autopilot(config, &mut out)?;
     }
     if state.lane_limits.iter().any(|limit| *limit != 0) {
         out.record(kind::LANE_LIMITS, &state.lane_limits)?;
@@ -206,9 +208,28 @@ fn write_check(check: &Check, out: &mut CheckpointWriter<'_>) -> io::Result<()> 
     out.record(kind::CHECK, check)
 }
 
+fn write_autopilot(rules: &AutopilotConfig, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
+    if out.format != Format::One || !rules.disable_upgrade_migration {
+        return out.record(kind::AUTOPILOT, rules);
+    }
+    out.record(kind::AUTOPILOT, &AutopilotConfig { disable_upgrade_migration: false, ..*rules })?;
+    out.echoed(&Echoed::UpgradeMigrationDisabled(rules.modify_index))
+}
+
+fn write_token(token: &AclToken, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
+    let split = token.split_expiry_detail().filter(|_| out.format == Format::One);
+    let Some((plain, detail)) = split else { return out.record(kind::ACL, token) };
+    out.record(kind::ACL, &plain)?;
+    out.echoed(&Echoed::Expiry {
+        accessor: accessor(token),
+        expires_ms: token.expires_ms(),
+        detail,
+    })
+}
+
 fn write_acls(state: &State, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
     for row in state.acls.iter() {
-        out.record(kind::ACL, &**row)?;
+        write_token(row, out)?;
     }
     if state.acl_replica.modify_index > 0 {
         out.record(kind::ACL_REPLICA, &state.acl_replica)?;
@@ -240,6 +261,10 @@ impl CheckpointWriter<'_> {
         self.records += 1;
         self.buffer.push(kind);
         self.value(row)
+    }
+
+    fn echoed(&mut self, value: &Echoed) -> io::Result<()> {
+        self.record(kind::CHANGE, &(value.to_change().map_err(io::Error::other)?, 0_u64))
     }
 
     fn value(&mut self, value: &impl Serialize) -> io::Result<()> {
@@ -290,6 +315,7 @@ pub(crate) fn read(source: &mut dyn Read) -> Result<State, LoadError> {
     };
     let mut state = State { format, ..State::default() };
     let mut catalog = CatalogRows::default();
+    let mut echoed = Vec::new();
     let mut number = 0;
     let mut ended = false;
     while let Some(record) = records.next_record()? {
@@ -305,13 +331,35 @@ pub(crate) fn read(source: &mut dyn Read) -> Result<State, LoadError> {
             continue;
         }
         number = record.number;
-        insert(&mut state, &mut catalog, &record)?;
+        insert(&mut state, &mut catalog, &mut echoed, &record)?;
     }
     if !ended {
         return Err(LoadError::Incomplete(number));
     }
     state.catalog = catalog.build();
+    // An older release may have moved a value before its row.
+    for value in &echoed {
+        restore_echoed(&mut state, value);
+    }
     Ok(state)
+}
+
+/// Gives a value back to its row, unless an older release has replaced the row.
+fn restore_echoed(state: &mut State, value: &Echoed) {
+    match *value {
+        Echoed::Expiry { accessor, expires_ms, detail } => {
+            let token = state.acls.by_accessor(accessor).filter(|it| it.expires_ms() == expires_ms);
+            if let Some(mut token) = token.map(|token| AclToken::clone(token)) {
+                token.details.get_or_insert_default().expiry_detail = detail;
+                state.acls.insert(token);
+            }
+        }
+        Echoed::UpgradeMigrationDisabled(index) => {
+            if let Some(rules) = state.autopilot.as_mut().filter(|it| it.modify_index == index) {
+                Arc::make_mut(rules).disable_upgrade_migration = true;
+            }
+        }
+    }
 }
 
 fn row<'a, T: Deserialize<'a>>(record: &wire::msgpack::Record<'a>) -> Result<T, LoadError> {
@@ -325,6 +373,7 @@ fn row<'a, T: Deserialize<'a>>(record: &wire::msgpack::Record<'a>) -> Result<T, 
 fn insert(
     state: &mut State,
     catalog: &mut CatalogRows,
+    echoed: &mut Vec<Echoed>,
     record: &wire::msgpack::Record<'_>,
 ) -> Result<(), LoadError> {
     match record.kind {
@@ -369,6 +418,8 @@ fn insert(
             if let Some(hidden) = HiddenType::from_change(&subject) {
                 let check = catalog.check_mut(&hidden.node, &hidden.check_id);
                 check.into_iter().for_each(|check| hidden.restore(check));
+            } else if let Some(value) = Echoed::from_change(&subject) {
+                echoed.push(value);
             } else {
                 state.changes.insert(ChangeKey::from_text(subject), index);
             }
@@ -436,6 +487,28 @@ mod tests {
         let mut bytes = Vec::new();
         write_state(state, &mut bytes).unwrap();
         bytes
+    }
+
+    #[test]
+    fn format_1_keeps_what_clients_read_back() {
+        let state = |expiry_detail, disable_upgrade_migration| {
+            let plain = model::TokenDetails::with_accessor(model::Uuid::from_u128(900));
+            let details = model::TokenDetails { expires_ms: Some(5), expiry_detail, ..plain };
+            let rules = AutopilotConfig { disable_upgrade_migration, ..AutopilotConfig::default() };
+            let mut state = State { autopilot: Some(Arc::new(rules)), ..State::default() };
+            let details = Some(Box::new(details));
+            state.acls.insert(AclToken { id: "t".into(), details, ..AclToken::default() });
+            state
+        };
+        let given = state(model::TimeDetail { offset_minutes: 120, nanos: 7 }, true);
+        let loaded = read(&mut &written(&given)[..]).unwrap();
+        assert_eq!(
+            (loaded.acls.get(b"t"), &loaded.autopilot),
+            (given.acls.get(b"t"), &given.autopilot)
+        );
+        // A server that has applied the entries with an older release lacks the values.
+        let older = state(model::TimeDetail::default(), false);
+        assert_eq!(View::new(0, loaded).digest(), View::new(0, older).digest());
     }
 
     #[test]

@@ -6,13 +6,13 @@
 //!
 //! The digest omits what may differ between correct servers (see "Downgrade" in `docs/guides/upgrades.md`):
 //!
-//! - the modify index of a node, and the standard type of a check;
+//! - the modify index of a node, the standard type of a check, and what [`protocol::format1::Echoed`] holds;
 //! - the indexes of the last changes, which only decide when a blocking query returns;
 //! - the secondary indexes, which are derived from the rows.
 
 use std::sync::Arc;
 
-use model::{Check, KvEntry, KvParts, Node, Text};
+use model::{AclToken, AutopilotConfig, Check, KvEntry, KvParts, Node, Text};
 use rapidhash::v3::rapidhash_v3;
 use serde::Serialize;
 
@@ -93,6 +93,11 @@ pub(crate) fn hash_check(check: &Check) -> u64 {
     hash_row(&(texts, create_index, modify_index, details))
 }
 
+/// Hashes a token without the zone of its expiration time, which releases before 0.4.0 drop.
+pub(crate) fn hash_token(token: &AclToken) -> u64 {
+    token.split_expiry_detail().map_or_else(|| hash_row(token), |(plain, _)| hash_row(&plain))
+}
+
 /// A table with a digest: its name, its running sum, and the sum that its rows have.
 struct Part {
     name: &'static str,
@@ -155,7 +160,7 @@ const PARTS: [Part; 15] = [
     Part {
         name: "tokens",
         running: |state| state.acls.sum,
-        from_rows: |state| sum_rows(state.acls.iter()),
+        from_rows: |state| state.acls.iter().map(|token| hash_token(token)).collect(),
     },
     Part {
         name: "policies",
@@ -197,7 +202,9 @@ fn kv_replicas(state: &State, copies: fn(&Replica) -> RowSum) -> RowSum {
 }
 
 fn settings(state: &State) -> RowSum {
-    let autopilot = state.autopilot.as_ref().map_or(0, hash_row);
+    let autopilot = (state.autopilot.as_deref()).map_or(0, |rules| {
+        hash_row(&AutopilotConfig { disable_upgrade_migration: false, ..*rules })
+    });
     let limits = hash_numbers(state.lane_limits);
     RowSum(hash_numbers([state.index_offset, state.restore_index, autopilot, limits]))
 }

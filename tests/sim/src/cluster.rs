@@ -269,6 +269,7 @@ impl Cluster {
             scratch_dir: std::env::temp_dir(),
             kv_replication: Vec::new(),
             autopilot: model::AutopilotConfig::default(),
+            behavior: model::BehaviorVersion::default(),
             replace_dead_servers: true,
             compress_threads: 1,
             snapshot_execution: SnapshotExecution::InPlace,

@@ -77,6 +77,7 @@ fn refusal(path: &[u8], name: &[u8], value: &[u8]) -> Option<&'static str> {
     let is_below = |prefix: &str| path.starts_with(prefix.as_bytes());
     Some(match name {
         _ if value.is_empty() => return None,
+        b"authmethod-ns" if value != b"default" => "there are no namespaces; omit it",
         b"ns" if value != b"default" => "there are no namespaces; omit it or use \"default\"",
         b"partition" if value != b"default" => {
             "there are no admin partitions; omit it or use \"default\""
@@ -86,9 +87,6 @@ fn refusal(path: &[u8], name: &[u8], value: &[u8]) -> Option<&'static str> {
         }
         b"segment" if value != b"_all" => "there are no network segments; omit it",
         b"connect" if is_below("/v1/query/") && !is_false(value) => "there is no service mesh",
-        b"local-only" if is_below("/v1/operator/keyring") && !is_false(value) => {
-            "the keys of all datacenters are listed; omit it"
-        }
         b"filter" if path != b"/v1/query" && !FILTERED_PATHS.into_iter().any(is_below) => {
             "only lists of the catalog, members, sessions, ACLs, queries and events can be filtered"
         }

@@ -3,12 +3,14 @@
 pub(crate) mod agent_token;
 pub(crate) mod authorize;
 mod body;
+mod expanded;
 pub(crate) mod policy;
 pub(crate) mod replication;
 mod requests;
 pub(crate) mod role;
 mod rows;
 mod selectors;
+mod time;
 pub(crate) mod token;
 pub(crate) mod why;
 

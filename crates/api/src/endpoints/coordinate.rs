@@ -6,39 +6,38 @@ use model::{
     Operation, Text,
 };
 
-use crate::call::{Call, ResponseFuture, collect_json, decode_body, json_list};
+use crate::call::{Call, ResponseFuture, collect_json, decode_body, json_rows};
 use crate::endpoints::catalog::skip_or_refuse;
 use crate::error::cluster_error;
-use crate::json::{DecodeError, Encode, Reader, decode, object};
+use crate::json::{DecodeError, Encode, Envelope, Reader, decode, object};
 
 /// The most dimensions that are decoded. Servers check the exact number.
 const DIMENSIONS_MAX: usize = 64;
 
 /// Returns the LAN coordinates of all nodes.
 pub(crate) fn nodes(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let options = call.read_options()?;
-    Ok(call.read_json(CoordinateNodes, options))
+    let (options, output) = (call.read_options()?, Output::of(&call));
+    Ok(call.read(CoordinateNodes, options, move |rows| output.nodes(rows)))
 }
 
 /// Returns a list with the LAN coordinate of one node, or 404 if it has none.
 pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let (options, pretty) = (call.read_options()?, call.pretty());
+    let (options, output) = (call.read_options()?, Output::of(&call));
     let nodes = vec![Text::from(call.required_path_param("Missing node name")?)];
     Ok(call.read(CoordinateLookup { nodes }, options, move |found| {
-        if found.is_empty() {
-            Response::new(StatusCode::NOT_FOUND)
-        } else {
-            json_list(found, pretty)
-        }
+        if found.is_empty() { Response::new(StatusCode::NOT_FOUND) } else { output.nodes(found) }
     }))
 }
 
 /// Sets the LAN coordinate of a node without an agent. The leader stores it with its next batch.
 pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let options = call.leader_options();
+    let mut options = call.leader_options();
     let api = call.api.clone();
     Ok(ResponseFuture::new(async move {
-        let update = decode_body(&collect_json(&api, call.body).await?, read_update)?;
+        let (update, datacenter) = decode_body(&collect_json(&api, call.body).await?, read_update)?;
+        if options.datacenter.is_empty() {
+            options.datacenter = datacenter;
+        }
         let operation = Operation::UpdateCoordinate(Box::new(update));
         api.cluster.operate(operation, options).await.map_err(|error| cluster_error(&error))?;
         Ok(Response::new(StatusCode::OK))
@@ -47,21 +46,29 @@ pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Returns the WAN coordinates of the servers of each datacenter.
 pub(crate) fn datacenters(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let (api, pretty) = (call.api.clone(), call.pretty());
+    let (api, output) = (call.api.clone(), Output::of(&call));
     Ok(ResponseFuture::new(async move {
         let lists = api.cluster.datacenter_coordinates().await;
         let lists = lists.map_err(|error| cluster_error(&error))?.unwrap_or_else(|| {
             let datacenter = api.agent.datacenter().into();
             vec![DatacenterCoordinates { datacenter, coordinates: Vec::new() }]
         });
-        Ok(json_list(lists, pretty))
+        Ok(json_rows(
+            Envelope::array(),
+            lists,
+            move |it, out| Shown(&it, output).encode(out),
+            output.pretty,
+        ))
     }))
 }
 
-fn read_update(reader: &mut Reader<'_>) -> Result<NodeCoordinate, DecodeError> {
+/// Decodes a coordinate, and returns it with its datacenter.
+fn read_update(reader: &mut Reader<'_>) -> Result<(NodeCoordinate, Text), DecodeError> {
+    let mut datacenter = Text::default();
     let mut update = NodeCoordinate { node: Text::default(), coord: Coordinate::default() };
     reader.object(|reader, name| match name {
         b"node" => reader.text().map(|node| update.node = node.unwrap_or_default()),
+        b"datacenter" => reader.text().map(|name| datacenter = name.unwrap_or_default()),
         b"coord" => read_coordinate(reader).map(|coord| update.coord = coord),
         b"segment" => match reader.text()?.filter(|segment| !segment.is_empty()) {
             Some(_) => Err(DecodeError::Value("there are no network segments; omit it".to_owned())),
@@ -69,7 +76,7 @@ fn read_update(reader: &mut Reader<'_>) -> Result<NodeCoordinate, DecodeError> {
         },
         _ => skip_or_refuse(reader, name),
     })?;
-    Ok(update)
+    Ok((update, datacenter))
 }
 
 fn read_coordinate(reader: &mut Reader<'_>) -> Result<Coordinate, DecodeError> {
@@ -102,18 +109,53 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     let _ = decode(bytes, read_update);
 }
 
-impl Encode for DatacenterCoordinates {
+/// How coordinates are encoded.
+#[derive(Clone, Copy)]
+struct Output {
+    /// Whether they have only the fields of Consul 0.7.1.
+    is_legacy: bool,
+    pretty: bool,
+}
+
+impl Output {
+    fn of(call: &Call<'_>) -> Self {
+        Self { is_legacy: call.api.config.legacy_responses, pretty: call.pretty() }
+    }
+
+    fn nodes(self, rows: Vec<NodeCoordinate>) -> Response {
+        json_rows(
+            Envelope::array(),
+            rows,
+            move |row, out| Shown(&row, self).encode(out),
+            self.pretty,
+        )
+    }
+}
+
+struct Shown<'a, T>(&'a T, Output);
+
+impl Encode for Shown<'_, DatacenterCoordinates> {
     fn encode(&self, out: &mut Vec<u8>) {
+        let Self(list, output) = *self;
+        let rows: Vec<_> = list.coordinates.iter().map(|row| Shown(row, output)).collect();
         object(out, |o| {
-            o.field("Datacenter", &self.datacenter).field("Coordinates", &self.coordinates);
+            o.field("Datacenter", &list.datacenter);
+            if !output.is_legacy {
+                o.field("AreaID", "wan");
+            }
+            o.field("Coordinates", &rows);
         });
     }
 }
 
-impl Encode for NodeCoordinate {
+impl Encode for Shown<'_, NodeCoordinate> {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
-            o.field("Node", &self.node).field("Coord", &self.coord);
+            o.field("Node", &self.0.node);
+            if !self.1.is_legacy {
+                o.field("Segment", "");
+            }
+            o.field("Coord", &self.0.coord);
         });
     }
 }

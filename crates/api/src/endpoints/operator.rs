@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 
 use http_server::{Response, StatusCode};
 use model::{
-    KeyringPool, KeyringVerb, Operation, OperationResponse, RaftConfiguration, RaftServer,
+    BehaviorChange, KeyringPool, KeyringVerb, Operation, OperationResponse, RaftConfiguration,
+    RaftServer,
 };
 use rpc::OperateOptions;
 
@@ -18,18 +19,55 @@ pub(crate) mod kv_replication;
 pub(crate) mod lanes;
 pub(crate) mod usage;
 
+/// The version of HashiCorp's Raft protocol whose features servers have: ids, learners and autopilot.
+const RAFT_PROTOCOL: &str = "3";
+
+/// The fields and ids of responses.
+#[derive(Clone, Copy)]
+struct Format {
+    /// Whether they have only the fields of Consul 0.7.1.
+    is_legacy: bool,
+    has_node_ids: bool,
+}
+
+/// A value in a [`Format`].
+struct Shown<'a, T>(&'a T, Format);
+
+impl Format {
+    fn of(call: &Call<'_>) -> Self {
+        let config = &call.api.config;
+        let has_node_ids = config.behavior.has(BehaviorChange::ServerIds);
+        Self { is_legacy: config.legacy_responses, has_node_ids }
+    }
+
+    /// Returns the id under which a server is shown. One without a known node id has its address.
+    fn id(self, server: &RaftServer) -> &str {
+        if self.has_node_ids && !server.node_id.is_empty() {
+            &server.node_id
+        } else {
+            &server.address
+        }
+    }
+
+    fn list<T>(self, rows: &[T]) -> Vec<Shown<'_, T>> {
+        rows.iter().map(|row| Shown(row, self)).collect()
+    }
+}
+
 /// Returns the Raft configuration.
 pub(crate) fn raft_configuration(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let pretty = call.pretty();
+    let (format, pretty) = (Format::of(&call), call.pretty());
     Ok(operate(&call, Operation::RaftConfiguration, move |result| match result {
-        OperationResponse::RaftConfiguration(configuration) => json(&configuration, pretty),
+        OperationResponse::RaftConfiguration(configuration) => {
+            json(&Shown(&configuration, format), pretty)
+        }
         other => unexpected_response(&other),
     }))
 }
 
 /// Removes a server from the Raft configuration.
 pub(crate) fn raft_remove_peer(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    // The Raft id of a server is its address.
+    // The leader tells a node id from an address.
     let address = match (call.query.non_empty("address"), call.query.non_empty("id")) {
         (Some(address), Some(id)) if address != id => {
             return Err(bad_request("Must specify only one of ?id or ?address"));
@@ -43,7 +81,7 @@ pub(crate) fn raft_remove_peer(call: Call<'_>) -> Result<ResponseFuture, Respons
     Ok(operate(&call, Operation::RaftRemovePeer(address), |_| Response::new(StatusCode::OK)))
 }
 
-/// Transfers leadership, as in Consul after 0.7.1. The optional `?id` is the `ip:port` of the new leader.
+/// Transfers leadership, as in Consul after 0.7.1. The optional `?id` is the node id or the `ip:port` of the new leader.
 pub(crate) fn raft_transfer_leader(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let address = call.query.non_empty("id");
     let address = address.map(|address| String::from_utf8_lossy(address).into_owned());
@@ -57,9 +95,14 @@ struct TransferResponse;
 /// Returns the gossip keys with the number of members that have each.
 pub(crate) fn keys(call: Call<'_>) -> Result<ResponseFuture, Response> {
     check_relay_factor(&call)?;
-    let pretty = call.pretty();
-    Ok(operate(&call, Operation::Keyring(KeyringVerb::List), move |result| match result {
-        OperationResponse::Keyring(pools) => json(&pools, pretty),
+    let (format, pretty, verb) = (Format::of(&call), call.pretty(), KeyringVerb::List);
+    let operation = if is_local_only(&call)? {
+        Operation::PoolKeyring { wan: false, verb }
+    } else {
+        Operation::Keyring(verb)
+    };
+    Ok(operate(&call, operation, move |result| match result {
+        OperationResponse::Keyring(pools) => json(&format.list(&pools), pretty),
         other => unexpected_response(&other),
     }))
 }
@@ -84,6 +127,9 @@ fn change_keys(
     verb: fn(String) -> KeyringVerb,
 ) -> Result<ResponseFuture, Response> {
     check_relay_factor(&call)?;
+    if is_local_only(&call)? {
+        return Err(bad_request("Invalid use of local-only: it can only be set for list requests"));
+    }
     let options = options(&call);
     let api = call.api.clone();
     Ok(ResponseFuture::new(async move {
@@ -120,6 +166,16 @@ fn pool_errors(pools: &[KeyringPool]) -> Option<String> {
         }
     }
     Some(text)
+}
+
+/// Whether `?local-only` asks for the LAN pool of one datacenter.
+fn is_local_only(call: &Call<'_>) -> Result<bool, Response> {
+    let Some(text) = call.query.non_empty("local-only").map(String::from_utf8_lossy) else {
+        return Ok(false);
+    };
+    gocompat::strconv::parse_bool(&text).ok_or_else(|| {
+        bad_request(format!("Error parsing local-only: {text:?} is not true or false"))
+    })
 }
 
 /// Validates `?relay-factor`, which clients of Consul after 0.7.1 send. It has no effect: responses are not relayed.
@@ -177,10 +233,10 @@ fn read_key(reader: &mut Reader<'_>) -> Result<String, DecodeError> {
     Ok(key)
 }
 
-impl Encode for RaftConfiguration {
+impl Encode for Shown<'_, RaftConfiguration> {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
-            o.field("Servers", &self.servers).field("Index", &self.index);
+            o.field("Servers", &self.1.list(&self.0.servers)).field("Index", &self.0.index);
         });
     }
 }
@@ -193,28 +249,36 @@ impl Encode for TransferResponse {
     }
 }
 
-impl Encode for RaftServer {
+impl Encode for Shown<'_, RaftServer> {
     fn encode(&self, out: &mut Vec<u8>) {
+        let Self(server, format) = *self;
         object(out, |o| {
-            o.field("ID", &self.address)
-                .field("Node", &self.node)
-                .field("Address", &self.address)
-                .field("Leader", &self.leader)
-                .field("Voter", &self.voter);
+            o.field("ID", format.id(server))
+                .field("Node", &server.node)
+                .field("Address", &server.address)
+                .field("Leader", &server.leader)
+                .field("Voter", &server.voter);
+            if !format.is_legacy {
+                o.field("ProtocolVersion", RAFT_PROTOCOL).field("LastIndex", &server.last_index);
+            }
         });
     }
 }
 
-impl Encode for KeyringPool {
+impl Encode for Shown<'_, KeyringPool> {
     fn encode(&self, out: &mut Vec<u8>) {
+        let Self(pool, format) = *self;
         object(out, |o| {
-            o.field("WAN", &self.wan).field("Datacenter", &self.datacenter);
-            if !self.messages.is_empty() {
-                o.field("Messages", &self.messages);
+            o.field("WAN", &pool.wan).field("Datacenter", &pool.datacenter);
+            if !pool.messages.is_empty() {
+                o.field("Messages", &pool.messages);
             }
-            o.field("Keys", &self.keys).field("NumNodes", &self.members);
-            if !self.error.is_empty() {
-                o.field("Error", &self.error);
+            o.field("Keys", &pool.keys).field("NumNodes", &pool.members);
+            if !format.is_legacy {
+                o.field("Segment", "").field("PrimaryKeys", &pool.primary_keys);
+            }
+            if !pool.error.is_empty() {
+                o.field("Error", &pool.error);
             }
         });
     }

@@ -51,7 +51,7 @@ pub(crate) fn txn(call: Call<'_>) -> Result<ResponseFuture, Response> {
             operations.validate_services();
         }
         let is_write = operations.is_write();
-        match operations.into_ops() {
+        match operations.into_ops().map(|ops| catalog_op::prefer_ids(ops, api.config.behavior)) {
             Err(errors) => Ok(to_response::<TxnResult>(
                 TxnOutcome { results: Vec::new(), errors },
                 None,

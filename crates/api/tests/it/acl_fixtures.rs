@@ -51,6 +51,7 @@ pub(crate) fn describe(op: &AclOp) -> String {
     let text = format!("{op:#?}");
     let set = text.lines().filter(|line| !unset.iter().any(|end| line.ends_with(end)));
     let text = set.map(str::trim).collect::<Vec<_>>().join(" ");
+    let text = text.replace(" expiry_detail: TimeDetail { },", "");
     let text = text.replace(", }", " }").replace(", ]", " ]").replace(", )", " )");
     match op {
         AclOp::Bootstrap { token, .. }

@@ -158,6 +158,8 @@ fn raft() -> RaftConfiguration {
         address: address.to_owned(),
         leader,
         voter: true,
+        node_id: if leader { "bbbbbbbb-0000-4000-8000-000000000001" } else { "" }.to_owned(),
+        last_index: 46,
     };
     RaftConfiguration {
         servers: vec![
@@ -172,6 +174,7 @@ fn keyring(variant: &str) -> Vec<KeyringPool> {
     let mut pool = KeyringPool {
         datacenter: "dc1".to_owned(),
         keys: [("pUqJrVyVRj5jsiYEkM/tFQ==".to_owned(), 2)].into(),
+        primary_keys: [("pUqJrVyVRj5jsiYEkM/tFQ==".to_owned(), 2)].into(),
         members: 2,
         ..KeyringPool::default()
     };
@@ -554,6 +557,7 @@ pub(crate) fn grant(text: &str) -> Grant {
         Resource::Node,
         Resource::Session,
         Resource::Agent,
+        Resource::Operator,
     ];
     let rules = text.split_whitespace().filter(|rule| *rule != "nothing");
     let rules = rules.map(|rule| {
@@ -749,7 +753,10 @@ fn autopilot(servers: &str) -> OperationResponse {
             address: format!("10.0.0.{number}:8300"),
             leader: kind == "leader",
             voter: kind != "learner",
+            node_id: format!("bbbbbbbb-0000-4000-8000-00000000000{number}"),
+            last_index: 46,
         },
+        meta: [("rack".into(), "r1".into())].into(),
         serf_status: if kind == "failed" { kind } else { "alive" }.to_owned(),
         version: "1.8.0".to_owned(),
         last_contact: (kind != "failed").then_some(Duration::ZERO),
@@ -766,7 +773,7 @@ fn comparison() -> OperationResponse {
     use model::{ComparedServer, NotCompared, RaftServer, StateComparison, StateStatus};
     let server = |number: u8, status, tables| {
         let (node, address) = (format!("s{number}"), format!("10.0.0.{number}:8300"));
-        let server = RaftServer { node, address, leader: false, voter: true };
+        let server = RaftServer { node, address, voter: true, ..RaftServer::default() };
         ComparedServer { server, status, tables }
     };
     let servers = vec![

@@ -252,6 +252,7 @@ fn describe_request(received: &ReceivedRequest) -> String {
                 Command::Acl(op) => crate::acl_fixtures::describe(op),
                 // Fields that Consul 0.7.1 lacks appear only if they are set.
                 command => format!("{command:?}")
+                    .replace(", disable_upgrade_migration: false", "")
                     .replace(", details: None", "")
                     .replace(", service_checks: None", "")
                     .replace(", lists: None", ""),

@@ -248,6 +248,7 @@ fn server_config(settings: &Settings, scratch_dir: PathBuf) -> server::Config {
         rpc_hold_timeout: server::Config::RPC_HOLD_TIMEOUT,
         scratch_dir,
         kv_replication: settings.server.kv_replication.clone(),
+        behavior: settings.behavior,
         autopilot: settings.server.autopilot,
         replace_dead_servers: settings.server.replace_dead_servers,
         compress_threads: thread::available_parallelism().map_or(1, usize::from).min(2),

@@ -1,5 +1,6 @@
 //! ACL policies and roles, and the privileges that link tokens to them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use serde::{Deserialize, Serialize};
@@ -134,6 +135,28 @@ impl Privileges {
     pub fn has_policy(&self, id: Uuid) -> bool {
         self.policies.iter().any(|link| link.id == id)
     }
+
+    /// Merges the identities of the same service or node into the first of them. The others keep their order.
+    ///
+    /// If only one of two identities names datacenters, a current Consul limits the result to those. With `may_narrow`
+    /// this does too; otherwise both stay.
+    pub fn merge_identities(&mut self, may_narrow: bool) {
+        let mut positions = BTreeMap::new();
+        for service in std::mem::take(&mut self.service_identities) {
+            let key = (service.name.clone(), !may_narrow && service.datacenters.is_empty());
+            let position = *positions.entry(key).or_insert(self.service_identities.len());
+            match self.service_identities.get_mut(position) {
+                Some(first) => first.datacenters.extend(service.datacenters),
+                None => self.service_identities.push(service),
+            }
+        }
+        for service in &mut self.service_identities {
+            let mut seen = BTreeSet::new();
+            service.datacenters.retain(|name| seen.insert(name.clone()));
+        }
+        let mut seen = BTreeSet::new();
+        self.node_identities.retain(|it| seen.insert((it.name.clone(), it.datacenter.clone())));
+    }
 }
 
 /// A reference to a policy or role. Responses have both fields.
@@ -213,5 +236,37 @@ impl Row for Arc<AclPolicy> {
 impl Row for Arc<AclRole> {
     fn is_visible(&self, permissions: &Permissions) -> bool {
         permissions.allows(Resource::Acl, b"", Access::Read)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Parses identities such as `web web:dc1:dc2`.
+    fn services(text: &str) -> Privileges {
+        let identity = |text: &str| {
+            let mut parts = text.split(':').map(Text::from);
+            ServiceIdentity { name: parts.next().unwrap(), datacenters: parts.collect() }
+        };
+        Privileges {
+            service_identities: text.split(' ').map(identity).collect(),
+            ..Privileges::default()
+        }
+    }
+
+    #[test]
+    fn identities_of_one_service_are_merged_in_place() {
+        for (given, may_narrow, expected) in [
+            ("web:b:a db", true, "web:b:a db"),
+            ("web db web", false, "web db"),
+            ("web:b db web:a:b", false, "web:b:a db"),
+            ("web web:a", false, "web web:a"),
+            ("web web:a", true, "web:a"),
+        ] {
+            let mut privileges = services(given);
+            privileges.merge_identities(may_narrow);
+            assert_eq!(privileges, services(expected), "{given}");
+        }
     }
 }

@@ -21,6 +21,18 @@ pub const ANONYMOUS_ACCESSOR: Uuid = Uuid::from_u128(2);
 /// rejected, so that a copy through that API can't drop the limits.
 pub const RULES_ELSEWHERE: &str = "# see /v1/acl/token for the policies of this token";
 
+/// The reason of a denial while no token has been created yet. Tools match the text.
+pub const NOT_BOOTSTRAPPED: &str = "ACL system must be bootstrapped before making any requests that require authorization: ACL not found";
+
+/// What a time in RFC 3339 says beyond its milliseconds since 1970. It decides nothing, but clients expect to read it back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TimeDetail {
+    /// The offset of its zone, in minutes east of UTC.
+    pub offset_minutes: i16,
+    /// The nanoseconds after the millisecond; below 1,000,000.
+    pub nanos: u32,
+}
+
 /// The fields of a token that Consul 0.7.1 doesn't have.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TokenDetails {
@@ -36,6 +48,9 @@ pub struct TokenDetails {
     pub expires_ms: Option<u64>,
     /// The auth method that issued it in a later Consul release.
     pub auth_method: Text,
+    /// The zone and the precision in which its expiration time was written.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub expiry_detail: TimeDetail,
 }
 
 impl TokenDetails {
@@ -69,6 +84,16 @@ impl AclToken {
     /// Returns when it expires, in milliseconds since 1970.
     pub fn expires_ms(&self) -> Option<u64> {
         self.details.as_ref()?.expires_ms
+    }
+
+    /// Returns a copy without [`TokenDetails::expiry_detail`], and that value; `None` if it is not set.
+    pub fn split_expiry_detail(&self) -> Option<(Self, TimeDetail)> {
+        let detail = self.details.as_ref()?.expiry_detail;
+        (detail != TimeDetail::default()).then(|| {
+            let mut plain = self.clone();
+            plain.details.get_or_insert_default().expiry_detail = TimeDetail::default();
+            (plain, detail)
+        })
     }
 
     /// Returns whether Consul 0.7.1 has all of its fields except the accessor.

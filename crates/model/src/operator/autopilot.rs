@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Index, RaftServer};
+use crate::{BehaviorChange, BehaviorVersion, Index, RaftServer, TextMap};
 
 /// The rules of autopilot. The default removes no server and delays no promotion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +23,20 @@ pub struct AutopilotConfig {
     pub create_index: Index,
     /// The index of the last write.
     pub modify_index: Index,
+    /// Only stored, so that clients read it back: there are no upgrade migrations.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub disable_upgrade_migration: bool,
+}
+
+impl AutopilotConfig {
+    /// Returns the rules that apply where none are given.
+    pub fn defaults(behavior: BehaviorVersion) -> Self {
+        if !behavior.has(BehaviorChange::AutopilotDefaults) {
+            return Self::default();
+        }
+        let server_stabilization_time = Duration::from_secs(10);
+        Self { cleanup_dead_servers: true, server_stabilization_time, ..Self::default() }
+    }
 }
 
 impl Default for AutopilotConfig {
@@ -35,6 +49,7 @@ impl Default for AutopilotConfig {
             server_stabilization_time: Duration::ZERO,
             create_index: 0,
             modify_index: 0,
+            disable_upgrade_migration: false,
         }
     }
 }
@@ -67,6 +82,9 @@ pub struct ServerHealth {
     pub healthy: bool,
     /// When `healthy` last changed or the leader was elected, in milliseconds since 1970.
     pub stable_since_ms: u64,
+    /// The metadata of its node in the catalog.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub meta: TextMap,
 }
 
 /// The health of all members of the Raft configuration.

@@ -6,7 +6,7 @@ use model::Command;
 use serde::{Deserialize, Serialize};
 use wire::compact::{self, DecodeError, EncodeError};
 
-use super::{registration, requests};
+use super::{echoed, registration, requests};
 use crate::{Call, FeatureLevel, Format, Request, Source, SpanIds};
 
 /// A [`crate::Hop`], in the later variants with the level of the sender.
@@ -60,10 +60,13 @@ pub(crate) struct Message<'a> {
 pub(crate) fn encode(call: &Call, server: FeatureLevel) -> Result<Vec<u8>, EncodeError> {
     let Call { hop, request, source, trace } = call;
     let mut request = requests::reduce(request);
-    if matches!(*request, Request::Write(Command::Register(_), _))
-        && let Request::Write(command, _) = request.to_mut()
+    if matches!(
+        *request,
+        Request::Write(Command::Register(_) | Command::Acl(_) | Command::AutopilotSet(_), _)
+    ) && let Request::Write(command, _) = request.to_mut()
     {
         registration::hide(command);
+        echoed::hide(command);
     }
     let has_envelope = server >= FeatureLevel::Four && (source.is_some() || trace.is_some());
     let envelope = has_envelope.then(|| (source.clone(), *trace));
@@ -76,6 +79,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<(Call, FeatureLevel), DecodeError> 
     let mut request = request.into_owned();
     if let Request::Write(command, _) = &mut request {
         registration::reveal(command);
+        echoed::reveal(command);
     }
     let ((hop, level), (source, trace)) = (hop.split(), envelope.unwrap_or_default());
     Ok((Call { hop, request, source, trace }, level))

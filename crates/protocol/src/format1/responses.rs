@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use model::{
     AclObject, AclPolicy, AclWritten, CatalogTxnOutcome, Check, CommandResponse, Endpoint,
-    ExplainedQuery, Grant, Instance, OperationResponse, PreparedQuery, QueryInstances,
-    ReadResponse, ResolvedToken, Service, Session, TxnRow,
+    ExplainedQuery, Grant, Instance, OperationResponse, PreparedQuery, QueryInstances, RaftServer,
+    ReadResponse, ResolvedToken, Service, Session, TimeDetail, Token, TxnRow,
 };
 
-use crate::FeatureLevel::{self, Four, Three};
+use crate::FeatureLevel::{self, Five, Four, Three};
 use crate::{Leveled as _, Response};
 
 /// Reduces a response to what a member of this level decodes. It takes time for each row.
@@ -22,9 +22,11 @@ pub fn reduce(response: &mut Response, level: FeatureLevel) {
             read_response(&mut read.response, level);
         }
         Response::Write(CommandResponse::Acl(AclWritten::Policy(row))) => policy(row, level),
+        Response::Write(CommandResponse::Acl(AclWritten::Token(row))) => token(row, level),
         Response::Write(CommandResponse::CatalogTxn(outcome)) => transaction(outcome, level),
         Response::Operate(OperationResponse::Session(Some(row))) => session(row, level),
         Response::Operate(OperationResponse::Policy(resolved)) => grant(&mut resolved.grant, level),
+        Response::Operate(outcome) if level < Five => operator(outcome),
         Response::Write(_) | Response::Operate(_) | Response::Ping => {}
     }
 }
@@ -32,8 +34,14 @@ pub fn reduce(response: &mut Response, level: FeatureLevel) {
 /// Reduces the objects of an ACL replica to what servers of this level can store.
 pub fn reduce_acl_objects(objects: &mut [AclObject], level: FeatureLevel) {
     for object in objects {
-        if let AclObject::Policy(row) = object {
-            policy(row, level);
+        match object {
+            AclObject::Policy(row) => policy(row, level),
+            AclObject::Token(row) => {
+                if let Some((plain, _)) = row.split_expiry_detail().filter(|_| level < Five) {
+                    *row = Arc::new(plain);
+                }
+            }
+            AclObject::Role(_) => {}
         }
     }
 }
@@ -77,6 +85,8 @@ fn read_response(response: &mut ReadResponse, level: FeatureLevel) {
         }
         R::QueryGet(Ok(row)) | R::QueryExplain(Ok(ExplainedQuery(row))) => query(row, level),
         R::QueryList(rows) => each(rows, level, query),
+        R::TokenGet(Some(row)) | R::TokenSelf(Some(model::OwnToken(row))) => token(row, level),
+        R::TokenList(rows) => each(rows, level, token),
         R::PolicyGet(Some(row)) => policy(row, level),
         R::PolicyList(rows) => each(rows, level, policy),
         R::AclObjects(objects) => reduce_acl_objects(objects, level),
@@ -161,6 +171,31 @@ fn query(row: &mut Arc<PreparedQuery>, level: FeatureLevel) {
 fn policy(row: &mut Arc<AclPolicy>, level: FeatureLevel) {
     if row.enforce.is_some() && level < Four {
         Arc::make_mut(row).enforce = None;
+    }
+}
+
+fn token(row: &mut Arc<Token>, level: FeatureLevel) {
+    if row.details.expiry_detail != TimeDetail::default() && level < Five {
+        Arc::make_mut(row).details.expiry_detail = TimeDetail::default();
+    }
+}
+
+/// Removes the fields of level 5 from what `/v1/operator/` shows.
+fn operator(response: &mut OperationResponse) {
+    let server = |row: &mut RaftServer| (row.node_id, row.last_index) = (String::new(), 0);
+    match response {
+        OperationResponse::RaftConfiguration(raft) => raft.servers.iter_mut().for_each(server),
+        OperationResponse::AutopilotHealth(health) => {
+            for row in &mut health.servers {
+                server(&mut row.server);
+                row.meta.clear();
+            }
+        }
+        OperationResponse::AutopilotConfig(rules) => rules.disable_upgrade_migration = false,
+        OperationResponse::Keyring(pools) => {
+            pools.iter_mut().for_each(|pool| pool.primary_keys.clear());
+        }
+        _ => {}
     }
 }
 

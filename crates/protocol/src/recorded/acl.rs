@@ -37,6 +37,7 @@ fn token() -> Token {
         created_ms: Some(1),
         expires_ms: Some(2),
         auth_method: "jwt".into(),
+        ..TokenDetails::default()
     };
     Token {
         secret: TokenId("s".into()),

@@ -12,6 +12,7 @@ pub(super) const CONFIG: AutopilotConfig = AutopilotConfig {
     server_stabilization_time: Duration::from_secs(4),
     create_index: 5,
     modify_index: 6,
+    disable_upgrade_migration: false,
 };
 
 pub(super) fn health() -> ClusterHealth {
@@ -24,6 +25,7 @@ pub(super) fn health() -> ClusterHealth {
         last_index: 3,
         healthy: true,
         stable_since_ms: 4,
+        ..ServerHealth::default()
     };
     ClusterHealth { servers: vec![server] }
 }

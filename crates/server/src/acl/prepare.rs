@@ -41,7 +41,10 @@ pub(crate) async fn prepare(
             *checked_at = bootstrap::check(local).await?;
         }
         AclOp::TokenCreate { token, ttl } => prepare_new_token(local, token, ttl.take())?,
-        AclOp::TokenUpdate(token) => check_token(token)?,
+        AclOp::TokenUpdate(token) => {
+            check_token(token)?;
+            check_auth_method(local, &token.details)?;
+        }
         AclOp::TokenClone { token, .. } => assign_identity(local, token)?,
         AclOp::TokenDelete(accessor) => return deletion(local, *accessor, caller),
         AclOp::TokensExpire { .. } => {
@@ -144,6 +147,16 @@ fn check_token(token: &Token) -> Result<(), Error> {
     let error = "Service identities cannot specify a list of datacenters on a local token";
     ensure(!(*is_local && is_scoped), error)?;
     check_privileges(privileges)
+}
+
+/// Refuses an update that names another auth method than the token has.
+fn check_auth_method(local: &LocalServer, given: &TokenDetails) -> Result<(), Error> {
+    let view = local.state.view();
+    let is_kept = view.token_by_accessor(given.accessor).is_none_or(|stored| {
+        stored.details.as_ref().is_some_and(|it| it.auth_method == given.auth_method)
+    });
+    let error = format!("Cannot change AuthMethod of {}", given.accessor);
+    ensure(is_kept || given.auth_method.is_empty(), &error)
 }
 
 fn check_privileges(privileges: &Privileges) -> Result<(), Error> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use consensus::{NodeId, Peer};
 use gossip::{Gossip, Member, Status};
-use model::{AutopilotConfig, ClusterHealth, RaftServer, ServerHealth};
+use model::{AutopilotConfig, ClusterHealth, RaftServer, ServerHealth, StateLookup as _};
 use tokio::time::Instant;
 
 use crate::directory::{self, ServerInfo};
@@ -187,9 +187,14 @@ impl Autopilot {
             .filter(is_peer)
             .min_by_key(|it| (it.status != Status::Alive, it.name != peer.name));
         let progress = self.local.consensus.progress(peer.id);
+        let name = member.map_or(&peer.name, |member| &member.name);
+        let node = self.local.state.view().node(&name.as_str().into());
         ServerHealth {
+            meta: node.map(|node| node.shown_meta().into_owned()).unwrap_or_default(),
             server: RaftServer {
-                node: member.map_or(&peer.name, |member| &member.name).clone(),
+                node: name.clone(),
+                node_id: directory::node_id_of_peer(&self.local, peer),
+                last_index: progress.index,
                 address: self.local.addresses.resolve(peer.clone()).address,
                 leader: peer.id == self.local.consensus.id(),
                 voter: status.voters.contains(peer),

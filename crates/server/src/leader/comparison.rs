@@ -178,6 +178,7 @@ impl Duty<'_> {
             address: self.local.addresses.resolve(peer.clone()).address,
             leader,
             voter,
+            ..RaftServer::default()
         };
         let (report, channel) = match located {
             _ if leader => {

@@ -21,9 +21,9 @@ use std::time::Duration;
 use consensus::Peer;
 use gossip::{Gossip, Member, Status};
 use model::{
-    CONSUL, CRITICAL, CatalogNode, Check, Command, DeregisterTarget, Deregistration, Error,
-    HealthNode, HealthState, Node, NodeServices, PASSING, Permissions, Registration, SERF_HEALTH,
-    Service, Text, TextMap,
+    BehaviorChange, CONSUL, CRITICAL, CatalogNode, Check, Command, DeregisterTarget,
+    Deregistration, Error, HealthNode, HealthState, Node, NodeServices, PASSING, Permissions,
+    Registration, SERF_HEALTH, Service, Text, TextMap,
 };
 use scheduler::{Priority, offload};
 use store::{Read, ReadContext, RowBudget, View, WatchSet};
@@ -35,6 +35,7 @@ use crate::Config;
 use crate::directory::{self, ServerInfo};
 use crate::local::LocalServer;
 use crate::metrics;
+use crate::node_identity;
 use crate::proposer::Proposer;
 
 /// Members that a sweep reconciles in one step of the event loop. Each costs a read of its node's
@@ -48,6 +49,8 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CatalogMember {
     name: String,
+    /// The node id that it announces; empty for none.
+    id: Text,
     address: IpAddr,
     /// The RPC port, if the member is a server.
     server_port: Option<u16>,
@@ -74,6 +77,7 @@ impl CatalogMember {
             tagged.map(|(kind, address)| (Text::from(kind), Text::from(address.to_string())));
         Self {
             name: config.node_name.clone(),
+            id: Text::default(),
             address: config.advertise_address,
             server_port: Some(config.server_port),
             version: String::new(),
@@ -94,12 +98,14 @@ impl CatalogMember {
             Status::Leaving => return None,
         };
         let version = directory::version(member).to_owned();
+        let id = Text::from(directory::node_id(member).unwrap_or_default());
         if member.name == config.node_name {
             // The next leader deregisters this server.
-            return (state == State::Alive).then(|| Self { version, ..Self::local(config) });
+            return (state == State::Alive).then(|| Self { id, version, ..Self::local(config) });
         }
         Some(Self {
             name: member.name.clone(),
+            id,
             address: member.address.ip(),
             server_port: ServerInfo::from_member(member).map(|server| server.address.port()),
             tagged_addresses: None,
@@ -113,12 +119,18 @@ impl CatalogMember {
         let address: SocketAddr = peer.address.parse().ok()?;
         Some(Self {
             name: peer.name.clone(),
+            id: Text::default(),
             address: address.ip(),
             server_port: Some(address.port()),
             version: String::new(),
             tagged_addresses: None,
             state: State::Failed,
         })
+    }
+
+    /// Returns the other name under which the catalog has its id.
+    fn former_name(&self, view: &View) -> Option<Text> {
+        node_identity::former_name(view, &self.name.as_str().into(), &self.id)
     }
 
     /// Returns the desired state of a reaped member.
@@ -139,8 +151,15 @@ impl Catalog<'_> {
     /// Updates the catalog for one member.
     pub(super) async fn reconcile_member(&self, subject: &CatalogMember) -> Result<(), Error> {
         let started = Instant::now();
+        // As in a current Consul, a failure creates no node. The name may be the former one of a renamed node.
+        if subject.state == State::Failed
+            && self.local.config.behavior.has(BehaviorChange::NodeIdentity)
+            && stored(&subject.name, &self.local.state.view()).0.is_none()
+        {
+            return Ok(());
+        }
         let mut planned = plan(subject, &self.local.state.view());
-        let mut node_lock = None;
+        let (mut node_lock, mut takes_id) = (None, false);
         if planned.is_some()
             && subject.state == State::Alive
             && let Some(gossip) = &self.local.gossip
@@ -151,10 +170,14 @@ impl Catalog<'_> {
             if subject.server_port.is_none() && gossip.requires_proof() {
                 self.deregister_server_service(&subject.name).await?;
             }
+            takes_id = self.free_id(subject).await?;
         }
         if let Some(Command::Register(registration)) = &planned {
             node_lock = Some(self.proposer.node_locks.of(&registration.node.name).write().await);
             planned = plan(subject, &self.local.state.view());
+        }
+        if let Some(Command::Register(registration)) = planned.as_mut().filter(|_| takes_id) {
+            registration.node.id = subject.id.clone();
         }
         if let Some(command) = planned {
             match &command {
@@ -173,6 +196,22 @@ impl Catalog<'_> {
         Ok(())
     }
 
+    /// Deregisters the former name of a member whose id is its identity. Returns whether its node may have the id now.
+    async fn free_id(&self, subject: &CatalogMember) -> Result<bool, Error> {
+        let CatalogMember { name, id, .. } = subject;
+        if id.is_empty() || !node_identity::applies(self.local, self.local.config.behavior) {
+            return Ok(false);
+        }
+        let Some(former) = subject.former_name(&self.local.state.view()) else { return Ok(true) };
+        if node_identity::is_running(self.local, &former, id).await {
+            tracing::warn!("member '{name}' has conflicting node ID '{id}' with member '{former}'");
+            return Ok(false);
+        }
+        tracing::info!("member '{former}' is now called '{name}', deregistering");
+        let former = Deregistration { node: former, target: DeregisterTarget::Node };
+        self.proposer.propose(Command::Deregister(former)).await.map(|_| true)
+    }
+
     /// Whether gossip is reason enough to register this member as alive.
     async fn may_mark_alive(&self, gossip: &Gossip, subject: &CatalogMember) -> bool {
         if subject.name == self.local.config.node_name {
@@ -183,8 +222,14 @@ impl Catalog<'_> {
         }
         // An agent that restarts at another address registers there before gossip has noticed its end at the former one.
         let (node, health) = stored(&subject.name, &self.local.state.view());
-        let is_disputed = health.is_some_and(|check| check.is_passing())
-            && node.is_some_and(|row| row.node.address != Text::from(subject.address.to_string()));
+        let is_disputed = match node {
+            Some(row) => {
+                health.is_some_and(|check| check.is_passing())
+                    && row.node.address != Text::from(subject.address.to_string())
+            }
+            // So does one that restarts under another name.
+            None => subject.former_name(&self.local.state.view()).is_some(),
+        };
         !is_disputed || gossip.ping(&subject.name, CONFIRM_TIMEOUT).await
     }
 
@@ -246,6 +291,8 @@ impl Catalog<'_> {
 fn stored(name: &str, view: &View) -> (Option<NodeServices>, Option<Arc<Check>>) {
     let node = Text::from(name);
     let row = (CatalogNode { node: node.clone() }).read(view, &mut WatchSet::disabled()).response;
+    // A name may look like the id of another node.
+    let row = row.filter(|row| row.node.name.to_lowercase() == node.to_lowercase());
     let checks = (HealthNode { node }).read(view, &mut WatchSet::disabled()).response;
     (row, checks.into_iter().find(|check| check.check_id == SERF_HEALTH))
 }
@@ -276,7 +323,8 @@ fn plan(subject: &CatalogMember, view: &View) -> Option<Command> {
             }));
         }
         State::Failed => {
-            if health.is_some_and(|check| check.is_critical()) {
+            let is_renamed = row.is_none() && subject.former_name(view).is_some();
+            if is_renamed || health.is_some_and(|check| check.is_critical()) {
                 return None;
             }
             (CRITICAL, "Agent not live or unreachable", None)
@@ -492,6 +540,7 @@ mod tests {
             scratch_dir: std::path::PathBuf::new(),
             kv_replication: Vec::new(),
             autopilot: model::AutopilotConfig::default(),
+            behavior: model::BehaviorVersion::default(),
             replace_dead_servers: true,
             compress_threads: 1,
             snapshot_execution: crate::SnapshotExecution::InPlace,
@@ -603,6 +652,19 @@ mod tests {
         }
         // Its name in another case is the same node.
         assert_eq!(catalog.reconcile_member("A", at, Left, CLIENT_TAGS), "gone");
+    }
+
+    #[test]
+    fn the_failure_of_a_former_name_registers_nothing() {
+        let id = "bbbbbbbb-0000-4000-8000-000000000001";
+        let mut catalog = Catalog::new();
+        let node = Node { name: "new".into(), id: id.into(), ..Node::default() };
+        catalog.write(Command::Register(Box::new(Registration { node, ..Default::default() })));
+        let tags = [CLIENT_TAGS, &[("id", id)]].concat();
+        for (name, expected) in [("old", "nothing"), ("new", "critical")] {
+            let planned = catalog.reconcile_member(name, "10.0.0.1:8301", Status::Failed, &tags);
+            assert_eq!(planned, expected);
+        }
     }
 
     #[test]

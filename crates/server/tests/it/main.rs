@@ -19,6 +19,7 @@ mod keyring;
 mod kv_replication;
 mod lanes;
 mod members;
+mod node_ids;
 mod partial_restores;
 mod pipelines;
 mod policies;

@@ -32,6 +32,7 @@ pub(crate) fn config(node: &str) -> Config {
         scratch_dir: std::env::temp_dir(),
         kv_replication: Vec::new(),
         autopilot: model::AutopilotConfig::default(),
+        behavior: model::BehaviorVersion::default(),
         replace_dead_servers: true,
         compress_threads: 1,
         snapshot_execution: server::SnapshotExecution::OnAThread,

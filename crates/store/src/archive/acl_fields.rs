@@ -1,6 +1,8 @@
 //! The fields that the records of tokens, policies and roles share: privileges, times and hashes.
 
-use model::{AclLink, NodeIdentity, Privileges, ServiceIdentity, TemplatedPolicy, Text, Uuid};
+use model::{
+    AclLink, NodeIdentity, Privileges, ServiceIdentity, TemplatedPolicy, Text, TimeDetail, Uuid,
+};
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 use wire::msgpack::{Decoder, Encoder};
@@ -13,6 +15,9 @@ const UNIX_EPOCH: u64 = 62_135_596_800;
 
 /// The last second of the year 9999, counted from 1970.
 const SECONDS_MAX: u64 = 253_402_300_799;
+
+/// The offset in minutes by which Go marks UTC.
+const UTC: i16 = -1;
 
 pub(super) fn invalid(fault: RowError) -> InvalidRecord {
     InvalidRecord::Row { step: "failed restoring acl", fault }
@@ -179,28 +184,41 @@ pub(super) fn put_hash(out: &mut Encoder<'_>, content: &impl Serialize) {
 }
 
 /// Decodes the result of Go's `Time.MarshalBinary` to milliseconds since 1970; `None` for nil and the zero time.
-pub(super) fn time(value: &mut Decoder<'_>) -> Result<Option<u64>, InvalidRecord> {
+pub(super) fn time(value: &mut Decoder<'_>) -> Result<(Option<u64>, TimeDetail), InvalidRecord> {
     let bytes = value.raw()?;
     let number = |bytes: &[u8]| bytes.iter().fold(0, |sum, byte| (sum << 8) | u64::from(*byte));
     match (bytes, bytes.len()) {
-        ([], _) => Ok(None),
+        ([], _) => Ok((None, TimeDetail::default())),
         // A version, signed seconds, nanoseconds, and a zone that doesn't affect the instant.
         ([1, 0..0x80, ..], 15) | ([2, 0..0x80, ..], 16) => {
             let (seconds, nanos) = (number(&bytes[1..9]), number(&bytes[9..13]));
             let since_1970 = seconds.saturating_sub(UNIX_EPOCH).min(SECONDS_MAX);
             let ms = since_1970 * 1000 + (nanos / 1_000_000).min(999);
-            Ok((seconds != 0 || nanos != 0).then_some(ms))
+            if seconds == 0 && nanos == 0 {
+                return Ok((None, TimeDetail::default()));
+            }
+            let offset = i16::from_be_bytes([bytes[13], bytes[14]]);
+            let detail = TimeDetail {
+                offset_minutes: if offset == UTC { 0 } else { offset },
+                nanos: u32::try_from(nanos % 1_000_000).unwrap_or_default(),
+            };
+            Ok((Some(ms), detail))
         }
         _ => Err(InvalidRecord::Other("failed restoring acl: invalid time".to_owned())),
     }
 }
 
-/// Encodes a time in UTC, or nil.
-pub(super) fn put_time(out: &mut Encoder<'_>, ms: Option<u64>) {
+/// Encodes a time, or nil.
+pub(super) fn put_time(out: &mut Encoder<'_>, ms: Option<u64>, detail: TimeDetail) {
     let Some(ms) = ms else {
         out.nil();
         return;
     };
-    let (seconds, nanos) = (ms / 1000 + UNIX_EPOCH, ms % 1000 * 1_000_000);
-    out.raw(&[&[1][..], &seconds.to_be_bytes(), &nanos.to_be_bytes()[4..], &[0xff; 2]].concat());
+    let (seconds, nanos) =
+        (ms / 1000 + UNIX_EPOCH, ms % 1000 * 1_000_000 + u64::from(detail.nanos));
+    let zone = if detail.offset_minutes == 0 { UTC } else { detail.offset_minutes };
+    out.raw(
+        &[&[1][..], &seconds.to_be_bytes(), &nanos.to_be_bytes()[4..], &zone.to_be_bytes()]
+            .concat(),
+    );
 }

@@ -1,6 +1,6 @@
 //! Records of the ACL tokens of Consul 1.4 and later (type 17).
 
-use model::{ANONYMOUS, AclToken, Text, TokenDetails, TokenKind};
+use model::{ANONYMOUS, AclToken, Text, TimeDetail, TokenDetails, TokenKind};
 use wire::msgpack::{Decoder, Encoder};
 
 use super::acl_fields::{
@@ -33,8 +33,8 @@ fn encode(out: &mut Vec<u8>, token: &AclToken, details: &TokenDetails) {
     }
     out.raw(b"Local").bool(details.is_local);
     out.raw(b"AuthMethod").raw(&details.auth_method);
-    put_time(out.raw(b"ExpirationTime"), details.expires_ms);
-    put_time(out.raw(b"CreateTime"), details.created_ms);
+    put_time(out.raw(b"ExpirationTime"), details.expires_ms, details.expiry_detail);
+    put_time(out.raw(b"CreateTime"), details.created_ms, TimeDetail::default());
     put_hash(out, &(&token.name, &token.kind, &token.rules, details));
     out.raw(b"CreateIndex").uint(token.create_index);
     out.raw(b"ModifyIndex").uint(token.modify_index);
@@ -53,8 +53,8 @@ pub(super) fn decode(bytes: &[u8]) -> Result<AclToken, InvalidRecord> {
             b"Rules" => token.rules = text(value)?,
             b"Local" => details.is_local = value.bool()?,
             b"AuthMethod" => details.auth_method = text(value)?,
-            b"ExpirationTime" => details.expires_ms = time(value)?,
-            b"CreateTime" => details.created_ms = time(value)?,
+            b"ExpirationTime" => (details.expires_ms, details.expiry_detail) = time(value)?,
+            b"CreateTime" => details.created_ms = time(value)?.0,
             b"CreateIndex" => token.create_index = value.uint()?,
             b"ModifyIndex" => token.modify_index = value.uint()?,
             _ => privileges_field(&mut details.privileges, name, value)?,

@@ -9,7 +9,7 @@ use model::{
 
 use crate::changes::{ChangeKey, ChangeKind};
 use crate::tables::Table;
-use crate::tables::catalog::eq_lowercase;
+use crate::tables::catalog::{eq_lowercase, is_id_prefix};
 use crate::view::{IndexedResponse, Read, ReadContext, View};
 
 impl Read for CatalogNodes {
@@ -55,14 +55,19 @@ impl Read for CatalogNode {
     fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let state = view.state();
         let lower = self.node.to_lowercase();
-        let response = state.catalog.node(&lower).map(|node| NodeServices {
+        let response = state.catalog.node_by_name_or_id(&lower).map(|node| NodeServices {
             node: Arc::clone(node),
             services: cx
                 .budget
-                .take(state.catalog.services_of(&lower))
+                .take(state.catalog.services_of(&node.name.to_lowercase()))
                 .map(|(_, service)| Arc::clone(service))
                 .collect(),
         });
+        if is_id_prefix(&lower) && state.catalog.node(&lower).is_none() {
+            // Any node may get or lose the id.
+            let tables = [Table::Nodes, Table::Services];
+            return IndexedResponse::for_tables(view, cx.watch, &tables, response);
+        }
         // For a node that never existed, the original returns index 0, on which clients can't block.
         let is_missing = response.is_none() && !cx.permissions.hides(Resource::Node, &self.node);
         let header =

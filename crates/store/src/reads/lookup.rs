@@ -12,7 +12,7 @@ use crate::view::{IndexedResponse, Read, ReadContext, View};
 
 impl Read for NodeLookup {
     fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
-        let node = view.state().catalog.node(&self.node.to_lowercase()).cloned();
+        let node = view.state().catalog.node_by_name_or_id(&self.node.to_lowercase()).cloned();
         IndexedResponse::for_tables(view, cx.watch, &[Table::Nodes], node)
     }
 }

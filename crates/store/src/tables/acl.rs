@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::apply::Applier;
 use crate::changes::ChangeKind;
-use crate::digest::{RowSum, hash_row};
+use crate::digest::{RowSum, hash_token};
 use crate::restore::deletes_missing;
 use crate::tables::Table;
 use crate::tables::acl_accessor::accessor;
@@ -42,7 +42,7 @@ impl Acls {
     /// Inserts or replaces a token.
     pub(crate) fn insert(&mut self, token: AclToken) {
         self.remove(&token.id);
-        self.sum.add(hash_row(&token));
+        self.sum.add(hash_token(&token));
         let (digest, token) = (digest(&token.id), Arc::new(token));
         self.by_digest.insert(digest, Arc::clone(&token));
         self.accessors.insert((accessor(&token), digest));
@@ -56,7 +56,7 @@ impl Acls {
     pub(crate) fn remove(&mut self, id: &[u8]) -> Option<Arc<AclToken>> {
         let digest = digest(id);
         let token = self.by_digest.remove(&digest)?;
-        self.sum.subtract(hash_row(&*token));
+        self.sum.subtract(hash_token(&token));
         self.accessors.remove(&(accessor(&token), digest));
         if let Some(at_ms) = token.expires_ms() {
             self.expiring.remove(&(token.is_local(), at_ms, digest));

@@ -120,7 +120,10 @@ impl Applier<'_> {
             (row.kind, row.rules) = (TokenKind::Privileged, Text::default());
         }
         row.name = token.description;
-        let details = TokenDetails { privileges, ..*row.details.take().unwrap_or_default() };
+        let mut details = TokenDetails { privileges, ..*row.details.take().unwrap_or_default() };
+        if token.details.expires_ms.is_some() {
+            details.expiry_detail = token.details.expiry_detail;
+        }
         Ok(self.write_token(row, details))
     }
 

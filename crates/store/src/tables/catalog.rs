@@ -13,6 +13,7 @@ mod apply;
 mod derived;
 mod failing;
 mod healthy;
+mod ids;
 mod instances;
 mod names;
 mod part;
@@ -23,6 +24,7 @@ mod unchanged;
 
 use addresses::AddressIndex;
 pub(crate) use healthy::{AddressGroup, HealthyInstance, HealthyInstances};
+pub(crate) use ids::is_id_prefix;
 use instances::InstanceRow;
 use names::ServiceNames;
 pub(crate) use rows::CatalogRows;
@@ -48,6 +50,7 @@ pub(crate) struct Catalog {
     healthy: OrdMap<Text, HealthyInstances>,
     service_names: ServiceNames,
     addresses: AddressIndex,
+    node_ids: ids::NodeIds,
     /// The checks by exact status.
     by_status: OrdSet<IndexKey>,
     /// The checks of services by lower-case service name.
@@ -71,6 +74,7 @@ impl Catalog {
         if !is_equal {
             self.addresses.replace_node(&key, [self.nodes.get(&key).map(Arc::as_ref), Some(&node)]);
         }
+        self.node_ids.replace(&key, self.nodes.get(&key).map(Arc::as_ref), Some(&node));
         let before = self.nodes.insert(key.clone(), Arc::new(node));
         self.sums.nodes.subtract(before.as_deref().map(hash_node));
         if !(is_equal && self.has_many_services(&key)) {
@@ -114,6 +118,7 @@ impl Catalog {
         let node = self.nodes.remove(node_lower)?;
         self.sums.nodes.subtract(hash_node(&node));
         self.addresses.replace_node(node_lower, [Some(&node), None]);
+        self.node_ids.replace(node_lower, Some(&node), None);
         Some(node)
     }
 

@@ -97,6 +97,7 @@ fn objects(secret: &str, id: u128) -> [Record<'static>; 3] {
         created_ms: Some(0),
         expires_ms: Some(1_800_000_000_123),
         auth_method: "k8s".into(),
+        expiry_detail: model::TimeDetail { offset_minutes: -210, nanos: 456_789 },
     }));
     [
         Record::Acl(AclToken { id: secret.into(), details, ..AclToken::default() }),

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use jiff::Timestamp;
 use model::{
-    AclLink, AclPolicy, AclRole, NodeIdentity, Privileges, ServiceIdentity, Text, Token, Uuid,
-    parse_uuid,
+    AclLink, AclPolicy, AclRole, NodeIdentity, Privileges, ServiceIdentity, Text, Token,
+    TokenDetails, Uuid, parse_uuid,
 };
 
-use super::rows::ZERO_TIME;
+use super::time::{self, ZERO_TIME};
 use crate::endpoints::catalog::fields::skip_or_refuse;
 use crate::json::{DecodeError, Reader, decode};
 
@@ -38,7 +37,7 @@ pub(super) fn read_token(reader: &mut Reader<'_>) -> Result<TokenBody, DecodeErr
         b"rules" => read_text(reader, &mut token.legacy_rules),
         b"authmethod" => read_text(reader, &mut token.details.auth_method),
         b"local" => reader.bool().map(|it| token.details.is_local = it.unwrap_or(false)),
-        b"expirationtime" => read_time(reader).map(|it| token.details.expires_ms = it),
+        b"expirationtime" => read_expiry(reader, &mut token.details),
         b"expirationttl" => read_ttl(reader).map(|it| *ttl = it),
         _ => read_privilege(reader, name, &mut token.details.privileges),
     })
@@ -152,14 +151,14 @@ fn read_id(reader: &mut Reader<'_>, field: &mut Uuid) -> Result<(), DecodeError>
     Ok(())
 }
 
-/// Decodes a time in RFC 3339 as milliseconds since 1970. Go's zero time is no time.
-fn read_time(reader: &mut Reader<'_>) -> Result<Option<u64>, DecodeError> {
-    let Some(text) = reader.string()?.filter(|text| !text.is_empty() && text != ZERO_TIME) else {
-        return Ok(None);
-    };
-    let time: Timestamp =
-        text.parse().map_err(|_| invalid("expected a time such as 2030-01-31T12:00:00Z"))?;
-    Ok(Some(u64::try_from(time.as_millisecond()).unwrap_or(0)))
+/// Decodes an expiration time. Go's zero time is no time.
+fn read_expiry(reader: &mut Reader<'_>, to: &mut TokenDetails) -> Result<(), DecodeError> {
+    let text = reader.string()?.filter(|text| !text.is_empty() && text != ZERO_TIME);
+    let expected = || invalid("expected a time such as 2030-01-31T12:00:00Z");
+    let (ms, detail) =
+        text.map(|text| time::parse(&text).ok_or_else(expected)).transpose()?.unzip();
+    (to.expires_ms, to.expiry_detail) = (ms, detail.unwrap_or_default());
+    Ok(())
 }
 
 fn read_ttl(reader: &mut Reader<'_>) -> Result<Option<Duration>, DecodeError> {

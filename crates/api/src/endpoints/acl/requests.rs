@@ -5,8 +5,8 @@ use std::sync::Arc;
 use filter::Schema;
 use http_server::Response;
 use model::{
-    AclLink, AclOp, AclPolicy, Command, CommandResponse, Error, PolicyGet, TypedRead, Uuid,
-    parse_uuid,
+    AclLink, AclOp, AclPolicy, BehaviorChange, Command, CommandResponse, Error, PolicyGet,
+    TypedRead, Uuid, parse_uuid,
 };
 use rpc::{Cluster, ReadOptions, WriteOptions};
 
@@ -80,7 +80,7 @@ pub(super) fn read_list<T: Send + Sync + 'static>(
     }))
 }
 
-/// Reads one object. Clients recognize a missing one by the words `ACL not found`.
+/// Reads one object.
 pub(super) fn read_one<T: Encode, Q: TypedRead<Response = Option<T>> + 'static>(
     call: &Call<'_>,
     request: Q,
@@ -88,8 +88,13 @@ pub(super) fn read_one<T: Encode, Q: TypedRead<Response = Option<T>> + 'static>(
 ) -> Result<ResponseFuture, Response> {
     read(call, request, move |found, pretty| match found {
         Some(object) => json(&object, pretty),
-        None => not_found(format!("Requested {kind} does not exist: ACL not found")),
+        None => missing(kind),
     })
+}
+
+/// The response for an object that doesn't exist. Clients recognize it by the words `ACL not found`.
+pub(super) fn missing(kind: &str) -> Response {
+    not_found(format!("Requested {kind} does not exist: ACL not found"))
 }
 
 /// Executes the change that `decode` makes of the body, and returns the written object.
@@ -99,7 +104,12 @@ pub(super) fn write(
 ) -> ResponseFuture {
     let (api, options, pretty) = (call.api.clone(), call.write_options(), call.pretty());
     ResponseFuture::new(async move {
-        let op = Box::new(decode(&collect_json(&api, call.body).await?)?);
+        let mut op = Box::new(decode(&collect_json(&api, call.body).await?)?);
+        let behavior = api.config.behavior;
+        merge_identities(&mut op, behavior.has(BehaviorChange::AclRequests));
+        if behavior.has(BehaviorChange::TokenLifetime) {
+            Box::pin(super::token::check_lifetime(&api, &op, &options.token)).await?;
+        }
         let is_bootstrap = op.is_bootstrap();
         match execute(&api.cluster, op, options).await {
             Ok(CommandResponse::Acl(model::AclWritten::Token(token))) if is_bootstrap => {
@@ -110,6 +120,14 @@ pub(super) fn write(
             Err(error) => Err(acl_error(&error)),
         }
     })
+}
+
+fn merge_identities(op: &mut AclOp, may_narrow: bool) {
+    if let AclOp::TokenCreate { token, .. } | AclOp::TokenUpdate(token) = op {
+        token.details.privileges.merge_identities(may_narrow);
+    } else if let AclOp::RoleCreate(role) | AclOp::RoleUpdate(role) = op {
+        role.privileges.merge_identities(may_narrow);
+    }
 }
 
 /// Sends a change. If older servers can't take an update with `"Enforce": true`, and it is redundant, it is left out.

@@ -1,16 +1,13 @@
 //! Tokens, policies and roles as JSON. Empty lists are omitted, as in Consul.
 
-use jiff::Timestamp;
 use model::{
     AclLink, AclPolicy, AclRole, AclWritten, Index, NodeIdentity, Privileges, REDACTED_TOKEN,
-    ServiceIdentity, TemplatedPolicy, Token,
+    ServiceIdentity, TemplatedPolicy, TimeDetail, Token,
 };
 use sha2::{Digest, Sha256};
 
+use super::time;
 use crate::json::{Base64, Encode, Lossy, Object, object};
-
-/// Go's zero time, which stands for an unknown one.
-pub(super) const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
 
 /// The response of `/v1/acl/bootstrap`, which repeats the secret for clients of the legacy API.
 pub(super) struct Bootstrapped<'a>(pub(super) &'a Token);
@@ -34,12 +31,15 @@ impl Encode for AclWritten {
 
 impl Encode for Token {
     fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            token_fields(o, self, &self.secret.0);
-            if self.legacy_type.is_legacy() {
-                o.field("Rules", &self.legacy_rules);
-            }
-        });
+        object(out, |o| write_token(o, self));
+    }
+}
+
+/// Writes all fields of a token.
+pub(super) fn write_token(o: &mut Object<'_>, token: &Token) {
+    token_fields(o, token, &token.secret.0);
+    if token.legacy_type.is_legacy() {
+        o.field("Rules", &token.legacy_rules);
     }
 }
 
@@ -63,9 +63,9 @@ fn token_fields(o: &mut Object<'_>, token: &Token, secret: &[u8]) {
         o.field("AuthMethod", &details.auth_method);
     }
     if details.expires_ms.is_some() {
-        o.field("ExpirationTime", &rfc3339(details.expires_ms));
+        o.field("ExpirationTime", &time::format(details.expires_ms, details.expiry_detail));
     }
-    o.field("CreateTime", &rfc3339(details.created_ms));
+    o.field("CreateTime", &time::format(details.created_ms, TimeDetail::default()));
     version_fields(o, content, &token.legacy_rules, [token.create_index, token.modify_index]);
 }
 
@@ -176,11 +176,4 @@ impl Encode for TemplatedPolicy {
             list_field(o, "Datacenters", &self.datacenters);
         });
     }
-}
-
-/// Keeps the milliseconds, since clients send an expiration time back with an update.
-pub(super) fn rfc3339(ms: Option<u64>) -> String {
-    let Some(ms) = ms else { return ZERO_TIME.to_owned() };
-    let time = Timestamp::from_millisecond(i64::try_from(ms).unwrap_or(i64::MAX));
-    time.unwrap_or(Timestamp::MAX).to_string()
 }

@@ -5,10 +5,11 @@
 use filter::values::{boolean, formatted, objects, text, texts, uuid};
 use filter::{Compiled, Condition, fields};
 use model::{
-    AclLink, AclPolicy, AclRole, AclToken, NodeIdentity, ServiceIdentity, TemplatedPolicy, Token,
+    AclLink, AclPolicy, AclRole, AclToken, NodeIdentity, ServiceIdentity, TemplatedPolicy,
+    TimeDetail, Token, TokenDetails,
 };
 
-use super::rows::rfc3339;
+use super::time;
 
 /// A token of `/v1/acl/list`, whose `ID` is its secret.
 pub(super) fn legacy_token(condition: Condition<'_>) -> Compiled<AclToken> {
@@ -32,8 +33,8 @@ pub(super) fn token(condition: Condition<'_>) -> Compiled<Token> {
         "Legacy" => computed(boolean, token.legacy_type.is_legacy()),
         "Type" => field(text, token.legacy_type.name()),
         "AuthMethod" => field(text, &token.details.auth_method),
-        "ExpirationTime" => field(optional_time, &token.details.expires_ms),
-        "CreateTime" => field(time, &token.details.created_ms),
+        "ExpirationTime" => field(expiry, &token.details),
+        "CreateTime" => field(creation, &token.details.created_ms),
     })
 }
 
@@ -59,12 +60,14 @@ pub(super) fn role(condition: Condition<'_>) -> Compiled<AclRole> {
     })
 }
 
-fn time(condition: Condition<'_>) -> Compiled<Option<u64>> {
-    formatted(condition, |ms: &Option<u64>| rfc3339(*ms))
+fn creation(condition: Condition<'_>) -> Compiled<Option<u64>> {
+    formatted(condition, |ms: &Option<u64>| time::format(*ms, TimeDetail::default()))
 }
 
-fn optional_time(condition: Condition<'_>) -> Compiled<Option<u64>> {
-    formatted(condition, |ms: &Option<u64>| if ms.is_some() { rfc3339(*ms) } else { String::new() })
+fn expiry(condition: Condition<'_>) -> Compiled<TokenDetails> {
+    formatted(condition, |it: &TokenDetails| {
+        it.expires_ms.map(|ms| time::format(Some(ms), it.expiry_detail)).unwrap_or_default()
+    })
 }
 
 fn links(condition: Condition<'_>) -> Compiled<[AclLink]> {

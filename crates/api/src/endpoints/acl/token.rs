@@ -1,15 +1,28 @@
 //! `/v1/acl/token`, `/v1/acl/tokens` and `/v1/acl/bootstrap`.
 
+use std::time::{Duration, SystemTime};
+
+use gocompat::GoDuration;
 use http_server::Response;
-use model::{AclOp, Error, Text, Token, TokenGet, TokenId, TokenList, TokenSelf};
+use model::{
+    Access, AclOp, BehaviorChange, Error, Resource, Text, Token, TokenGet, TokenId, TokenList,
+    TokenSelf,
+};
 
 use super::body::{TokenBody, read_bootstrap, read_token};
 use super::requests::{self, link_filter, parse_id, same_id};
 use super::rows::encode_listed_token;
-use super::selectors;
+use super::{expanded, selectors};
 use crate::call::{Call, ResponseFuture, decode_body, decode_optional_body, json, json_rows};
-use crate::error::{bad_request, cluster_error};
+use crate::error::{acl_error, bad_request, cluster_error, internal_error};
 use crate::json::Envelope;
+use crate::state::Api;
+
+/// The shortest lifetime of a new token in a current Consul. Its maximum of 24 hours ended with release 1.16.
+const LIFETIME_MIN: Duration = Duration::from_secs(60);
+
+/// The parameters that select tokens. A current Consul takes one of them at a time.
+const SELECTORS: [&str; 4] = ["policy", "role", "authmethod", "servicename"];
 
 /// Creates the first management token.
 pub(crate) fn bootstrap(call: Call<'_>) -> Result<ResponseFuture, Response> {
@@ -24,6 +37,26 @@ pub(crate) fn create(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let TokenBody { token, ttl } = decode_optional_body(body, read_token)?;
         Ok(AclOp::TokenCreate { token, ttl })
     }))
+}
+
+/// Refuses a new token that would expire too soon. A `caller` that may not create tokens is denied instead.
+pub(super) async fn check_lifetime(api: &Api, op: &AclOp, caller: &Text) -> Result<(), Response> {
+    let AclOp::TokenCreate { token, ttl } = op else { return Ok(()) };
+    let until_expiry = || {
+        let expiry = Duration::from_millis(token.details.expires_ms?);
+        expiry.checked_sub(SystemTime::UNIX_EPOCH.elapsed().ok()?)
+    };
+    let Some(lifetime) = ttl.or_else(until_expiry).filter(|it| *it < LIFETIME_MIN) else {
+        return Ok(());
+    };
+    (api.agent.acl().resolve(caller).await)
+        .and_then(|authorization| authorization.require(Resource::Acl, b"", Access::Write))
+        .map_err(|error| acl_error(&error))?;
+    Err(internal_error(format!(
+        "ExpirationTime cannot be less than {} in the future (was {})",
+        GoDuration::from(LIFETIME_MIN),
+        GoDuration::from(lifetime)
+    )))
 }
 
 /// Replaces a token, or copies it if the path ends in `/clone`.
@@ -56,10 +89,11 @@ pub(crate) fn delete(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Returns a token by its accessor.
 pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let request = TokenGet(parse_id(call.path_param, "token")?);
     if call.query.has("expanded") {
-        return Err(bad_request("?expanded is not supported; read the token's policies and roles"));
+        return expanded::get(&call, request);
     }
-    requests::read_one(&call, TokenGet(parse_id(call.path_param, "token")?), "token")
+    requests::read_one(&call, request, "token")
 }
 
 /// Returns the token of the request.
@@ -78,6 +112,12 @@ pub(crate) fn own(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Lists the tokens that match all parameters.
 pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let given = SELECTORS.into_iter().filter(|name| call.query.non_empty(name).is_some());
+    if call.api.config.behavior.has(BehaviorChange::AclRequests) && given.count() > 1 {
+        return Err(bad_request(
+            "can only filter by one of policy, role, serviceName, or authMethod at a time",
+        ));
+    }
     let has_policy = link_filter(call.query.non_empty("policy"), "policy")?;
     let has_role = link_filter(call.query.non_empty("role"), "role")?;
     let service = call.query.non_empty("servicename").map(Text::from);

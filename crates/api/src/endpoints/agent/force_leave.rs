@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use agent::{Member, MemberStatus, Membership};
+use agent::{Authorization, Member, MemberStatus, Membership};
 use http_server::{Response, StatusCode};
-use model::{Access, Error, Operation, OperationResponse};
+use model::{Access, BehaviorChange, Error, Operation, OperationResponse, Resource};
 use rpc::{Cluster, OperateOptions};
 use tokio::time::{sleep, timeout};
 
 use crate::call::{Call, ResponseFuture};
-use crate::error::{cluster_error, internal_error, not_found};
+use crate::error::{cluster_error, internal_error, not_found, permission_denied};
+use crate::state::Api;
 
 /// How long the request waits for the leader if gossip knows the server. The leader then usually removes it by itself.
 const REMOVAL_WAIT: Duration = Duration::from_secs(2);
@@ -26,7 +27,11 @@ pub(crate) fn force_leave(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let node = String::from_utf8_lossy(call.path_param).into_owned();
     let (prunes, only_wan) = (call.query.has("prune"), call.query.has("wan"));
     let options = OperateOptions { token: call.token(), ..OperateOptions::default() };
-    Ok(call.with_agent_access(Access::Write, async move {
+    let (api, authorization) = (call.api.clone(), call.authorization());
+    Ok(ResponseFuture::new(async move {
+        authorize(&api, &authorization.await?, &options)
+            .await
+            .map_err(|error| permission_denied(&error))?;
         let lan: Option<&dyn Membership> = (!only_wan).then(|| agent.membership());
         let in_lan = lan.and_then(|pool| pool.member(&node));
         let mut is_known = false;
@@ -42,6 +47,12 @@ pub(crate) fn force_leave(call: Call<'_>) -> Result<ResponseFuture, Response> {
                 }
             }
         }
+        let wan_name = format!("{node}.{}", agent.datacenter());
+        if let Some(wan) = agent.membership().wan().filter(|_| !only_wan)
+            && wan.member(&wan_name).is_some_and(|it| it.status != MemberStatus::Alive)
+        {
+            if prunes { wan.prune(wan_name) } else { wan.force_leave(wan_name) }.await;
+        }
         if in_lan.as_ref().is_some_and(is_dead_server) {
             // The leader may have restarted since the failure, and know the server only from its log.
             let remove = async {
@@ -50,17 +61,45 @@ pub(crate) fn force_leave(call: Call<'_>) -> Result<ResponseFuture, Response> {
             };
             let _ = timeout(REMOVAL_WAIT, remove).await;
         } else if !is_known {
-            let found = if only_wan { Ok(None) } else { find_peer(&cluster, &node, &options).await };
+            let found =
+                if only_wan { Ok(None) } else { find_peer(&cluster, &node, &options).await };
             let Some(address) = found.map_err(|error| lookup_failed(&node, &error))? else {
-                return Err(not_found(format!(
-                    "no member is named {node:?}; `consul members` lists the names, with -wan those of other datacenters"
-                )));
+                return Err(unknown_member(&api, &node));
             };
             let removed = cluster.operate(Operation::RaftRemovePeer(address), options).await;
             removed.map_err(|error| cluster_error(&error))?;
         }
         Ok(Response::new(StatusCode::OK))
     }))
+}
+
+/// Requires `operator` write. Write access to this agent is enough only where it was in Consul 0.7.
+async fn authorize(
+    api: &Api,
+    authorization: &Authorization,
+    options: &OperateOptions,
+) -> Result<(), Error> {
+    let operator = |it: &Authorization| it.require(Resource::Operator, b"", Access::Write);
+    if !api.config.behavior.has(BehaviorChange::ForceLeave) {
+        let agent =
+            authorization.require(Resource::Agent, api.agent.node().as_bytes(), Access::Write);
+        return agent.or_else(|denial| operator(authorization).map_err(|_| denial));
+    }
+    // Before version 8 of the rules an agent enforces nothing on its own endpoints, but `operator` rules apply.
+    if matches!(authorization, Authorization::Unenforced) && !api.config.acl_datacenter.is_empty() {
+        let grant = api.cluster.resolve_token(options.token.clone()).await?.grant;
+        return operator(&Authorization::Enforced(grant.permissions(false)?));
+    }
+    operator(authorization)
+}
+
+fn unknown_member(api: &Api, node: &str) -> Response {
+    if api.config.behavior.has(BehaviorChange::ForceLeave) {
+        return internal_error(format!("agent: No node found with name '{node}'"));
+    }
+    not_found(format!(
+        "no member is named {node:?}; `consul members` lists the names, with -wan those of other datacenters"
+    ))
 }
 
 /// Whether the member returns to the alive state. One that has died unnoticed doesn't, and leaves when it is found dead.

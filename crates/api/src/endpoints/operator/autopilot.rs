@@ -6,14 +6,14 @@ use std::time::Duration;
 use gocompat::GoDuration;
 use http_server::{Response, StatusCode};
 use model::{
-    AutopilotConfig, AutopilotSet, ClusterHealth, Command, CommandResponse, Operation,
-    OperationResponse, ServerHealth,
+    AutopilotConfig, AutopilotSet, BehaviorVersion, ClusterHealth, Command, CommandResponse,
+    Operation, OperationResponse, ServerHealth,
 };
 
 use crate::call::options::parse_u64;
 use crate::call::{Call, ResponseFuture, collect_json, json};
 use crate::endpoints::acl::replication::rfc3339;
-use crate::endpoints::operator::{operate, unexpected_response};
+use crate::endpoints::operator::{Format, Shown, operate, unexpected_response};
 use crate::error::{bad_request, cluster_error};
 use crate::json::{DecodeError, Encode, Object, Reader, decode, object};
 
@@ -37,7 +37,7 @@ pub(crate) fn configure(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (api, options, pretty) = (call.api.clone(), call.write_options(), call.pretty());
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
-        let config = decode_config(&body)
+        let config = decode_config(&body, api.config.behavior)
             .map_err(|cause| bad_request(format!("Error parsing autopilot config: {cause}")))?;
         let command = Command::AutopilotSet(Box::new(AutopilotSet { config, cas }));
         let result = api.cluster.write(command, options).await;
@@ -49,8 +49,8 @@ pub(crate) fn configure(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Returns the health of the servers, with status 429 if one is unhealthy.
 pub(crate) fn health(call: Call<'_>) -> Result<ResponseFuture, Response> {
     Ok(with_health(&call, |health, pretty| {
-        let mut response = json(health, pretty);
-        if !health.is_healthy() {
+        let mut response = json(&health, pretty);
+        if !health.0.is_healthy() {
             response.status = StatusCode::TOO_MANY_REQUESTS;
         }
         response
@@ -59,15 +59,21 @@ pub(crate) fn health(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Returns the health of the servers by id.
 pub(crate) fn state(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    Ok(with_health(&call, |health, pretty| json(&State(health), pretty)))
+    Ok(with_health(&call, |Shown(health, format), pretty| json(&State(health, format), pretty)))
 }
 
-fn with_health(call: &Call<'_>, show: fn(&ClusterHealth, bool) -> Response) -> ResponseFuture {
+fn with_health(
+    call: &Call<'_>,
+    show: fn(Shown<'_, ClusterHealth>, bool) -> Response,
+) -> ResponseFuture {
+    let format = Format::of(call);
     let (cluster, options, pretty) =
         (call.api.cluster.clone(), call.leader_options(), call.pretty());
     ResponseFuture::new(async move {
         match cluster.operate(Operation::AutopilotHealth, options).await {
-            Ok(OperationResponse::AutopilotHealth(health)) => Ok(show(&health, pretty)),
+            Ok(OperationResponse::AutopilotHealth(health)) => {
+                Ok(show(Shown(&health, format), pretty))
+            }
             Ok(other) => Err(unexpected_response(&other)),
             Err(error) => Err(cluster_error(&error)),
         }
@@ -75,12 +81,18 @@ fn with_health(call: &Call<'_>, show: fn(&ClusterHealth, bool) -> Response) -> R
 }
 
 /// Decodes the rules. Missing fields have their defaults.
-pub(crate) fn decode_config(body: &[u8]) -> Result<AutopilotConfig, DecodeError> {
-    let (mut config, mut refused) = (AutopilotConfig::default(), None);
+pub(crate) fn decode_config(
+    body: &[u8],
+    behavior: BehaviorVersion,
+) -> Result<AutopilotConfig, DecodeError> {
+    let (mut config, mut refused) = (AutopilotConfig::defaults(behavior), None);
     let field = |reader: &mut Reader<'_>, name: &[u8]| {
         match name {
             b"cleanupdeadservers" => {
-                config.cleanup_dead_servers = reader.bool()?.unwrap_or_default()
+                config.cleanup_dead_servers = reader.bool()?.unwrap_or(config.cleanup_dead_servers)
+            }
+            b"disableupgrademigration" => {
+                config.disable_upgrade_migration = reader.bool()?.unwrap_or_default();
             }
             b"lastcontactthreshold" => read_duration(reader, &mut config.last_contact_threshold)?,
             b"maxtrailinglogs" => {
@@ -125,7 +137,7 @@ impl Encode for AutopilotConfig {
                 .field("MinQuorum", &self.min_quorum)
                 .field("ServerStabilizationTime", &text(self.server_stabilization_time))
                 .field("RedundancyZoneTag", "")
-                .field("DisableUpgradeMigration", &false)
+                .field("DisableUpgradeMigration", &self.disable_upgrade_migration)
                 .field("UpgradeVersionTag", "")
                 .field("CreateIndex", &self.create_index)
                 .field("ModifyIndex", &self.modify_index);
@@ -133,31 +145,33 @@ impl Encode for AutopilotConfig {
     }
 }
 
-impl Encode for ClusterHealth {
+impl Encode for Shown<'_, ClusterHealth> {
     fn encode(&self, out: &mut Vec<u8>) {
+        let Self(health, format) = *self;
         object(out, |o| {
-            o.field("Healthy", &self.is_healthy())
-                .field("FailureTolerance", &self.failure_tolerance())
-                .field("Servers", &self.servers);
+            o.field("Healthy", &health.is_healthy())
+                .field("FailureTolerance", &health.failure_tolerance())
+                .field("Servers", &format.list(&health.servers));
         });
     }
 }
 
-impl Encode for ServerHealth {
+impl Encode for Shown<'_, ServerHealth> {
     fn encode(&self, out: &mut Vec<u8>) {
+        let Self(health, format) = *self;
         object(out, |o| {
-            write_server(self, o);
-            o.field("SerfStatus", &self.serf_status)
-                .field("Leader", &self.server.leader)
-                .field("Voter", &self.server.voter);
+            write_server(health, format, o);
+            o.field("SerfStatus", &health.serf_status)
+                .field("Leader", &health.server.leader)
+                .field("Voter", &health.server.voter);
         });
     }
 }
 
 /// Writes the fields that `health` and `state` share. The id is that of the Raft configuration.
-fn write_server(health: &ServerHealth, o: &mut Object<'_>) {
+fn write_server(health: &ServerHealth, format: Format, o: &mut Object<'_>) {
     let last_contact = health.last_contact.map_or(GoDuration(-1), GoDuration::from);
-    o.field("ID", &health.server.address)
+    o.field("ID", format.id(&health.server))
         .field("Name", &health.server.node)
         .field("Address", &health.server.address)
         .field("Version", &health.version)
@@ -169,19 +183,21 @@ fn write_server(health: &ServerHealth, o: &mut Object<'_>) {
 }
 
 /// A value in the form of `/v1/operator/autopilot/state`.
-struct State<'a, T>(&'a T);
+struct State<'a, T>(&'a T, Format);
 
 impl Encode for State<'_, ClusterHealth> {
     fn encode(&self, out: &mut Vec<u8>) {
+        let Self(health, format) = *self;
         let servers: BTreeMap<_, _> =
-            self.0.servers.iter().map(|it| (&it.server.address, State(it))).collect();
-        let voters: Vec<_> = self.0.voters().map(|it| &it.server.address).collect();
-        let leader = self.0.servers.iter().find(|it| it.server.leader);
+            health.servers.iter().map(|it| (format.id(&it.server), State(it, format))).collect();
+        let voters: Vec<_> = health.voters().map(|it| format.id(&it.server)).collect();
+        let leader = health.servers.iter().find(|it| it.server.leader);
         object(out, |o| {
-            o.field("Healthy", &self.0.is_healthy())
-                .field("FailureTolerance", &self.0.failure_tolerance())
+            o.field("Healthy", &health.is_healthy())
+                .field("FailureTolerance", &health.failure_tolerance())
+                .field("OptimisticFailureTolerance", &health.failure_tolerance())
                 .field("Servers", &servers)
-                .field("Leader", leader.map_or("", |it| &it.server.address))
+                .field("Leader", leader.map_or("", |it| format.id(&it.server)))
                 .field("Voters", &voters);
         });
     }
@@ -189,16 +205,19 @@ impl Encode for State<'_, ClusterHealth> {
 
 impl Encode for State<'_, ServerHealth> {
     fn encode(&self, out: &mut Vec<u8>) {
-        let status = match (self.0.server.leader, self.0.server.voter) {
+        let Self(health, format) = *self;
+        let status = match (health.server.leader, health.server.voter) {
             (true, _) => "leader",
             (false, true) => "voter",
             (false, false) => "non-voter",
         };
         object(out, |o| {
-            write_server(self.0, o);
-            o.field("NodeStatus", &self.0.serf_status)
+            write_server(health, format, o);
+            o.field("NodeStatus", &health.serf_status)
                 .field("Status", status)
-                .field("NodeType", "voter");
+                .field("NodeType", "voter")
+                .field("ReadReplica", &false)
+                .field("Meta", &health.meta);
         });
     }
 }

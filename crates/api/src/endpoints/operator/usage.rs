@@ -9,6 +9,16 @@ use rpc::{Cluster, ReadOptions, WithMeta};
 use crate::call::{Call, ResponseFuture, json, read_error, with_meta};
 use crate::json::{Encode, object};
 
+/// The kinds of service mesh instances that Consul counts. There are none.
+const MESH_KINDS: [&str; 6] = [
+    "api-gateway",
+    "connect-native",
+    "connect-proxy",
+    "ingress-gateway",
+    "mesh-gateway",
+    "terminating-gateway",
+];
+
 /// Returns the usage of one datacenter, or with `?global` of all. Only the first one blocks.
 pub(crate) fn usage(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (cluster, options) = (call.read_cluster(), call.read_options()?);
@@ -54,6 +64,10 @@ impl Encode for Usage {
             o.field("Nodes", &self.nodes)
                 .field("Services", &self.services)
                 .field("ServiceInstances", &self.instances)
+                .field(
+                    "ConnectServiceInstances",
+                    &BTreeMap::from(MESH_KINDS.map(|kind| (kind, 0_u64))),
+                )
                 .field("BillableServiceInstances", &self.instances.saturating_sub(self.servers));
         });
     }

@@ -1,8 +1,10 @@
 //! The decoder of operations on nodes, services and checks.
 
-use model::{CatalogRow, CatalogVerb, Check, Node, Service, TxnOp};
+use model::{
+    BehaviorChange, BehaviorVersion, CatalogRow, CatalogVerb, Check, Node, Service, Text, TxnOp,
+};
 
-use super::body::DecodedOp;
+use super::body::{DecodedOp, Ops};
 use crate::endpoints::catalog::{read_check, read_node, read_service};
 use crate::json::{DecodeError, Reader};
 
@@ -45,4 +47,21 @@ pub(super) fn read(
         verb => (CatalogVerb::Get, Some(format!("unknown {kind} verb {verb:?}"))),
     };
     Ok(Some(DecodedOp { op: TxnOp::Catalog(verb, Box::new(row)), error }))
+}
+
+/// Drops the name from reads of a node that also give its id, if that is the node's identity.
+pub(super) fn prefer_ids(mut ops: Ops, behavior: BehaviorVersion) -> Ops {
+    if let Ops::Catalog(ops) = &mut ops
+        && behavior.has(BehaviorChange::NodeIdentity)
+    {
+        for op in ops {
+            if let TxnOp::Catalog(CatalogVerb::Get, row) = op
+                && let CatalogRow::Node(node) = &mut **row
+                && !node.id.is_empty()
+            {
+                node.name = Text::default();
+            }
+        }
+    }
+    ops
 }
