@@ -68,7 +68,7 @@ pub use catalog::service_details::{ServiceAddress, ServiceAddresses, ServiceDeta
 pub use catalog::service_ports::ServicePort;
 pub use catalog::service_tags::ServiceTags;
 pub use catalog::stored_definition::{
-    DEFINITION_FIELDS, DefinitionType, DefinitionValue, StoredDefinition,
+    DEFINITION_FIELDS, DefinitionType, DefinitionValue, SESSION_NAME, StoredDefinition,
 };
 pub use catalog::summary::{
     ChangeTime, CheckSummary, FailingChecks, Health, HealthCounts, KeyMetadata, KeySummaries,

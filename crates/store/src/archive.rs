@@ -36,6 +36,7 @@ mod kind;
 mod kv;
 mod kv_replication;
 mod loader;
+mod mark;
 mod part;
 mod query;
 mod selection;

@@ -107,7 +107,8 @@ pub const DEFINITION_FIELDS: [(&str, DefinitionType); 26] = [
     ("DeregisterCriticalServiceAfter", DefinitionType::Duration),
 ];
 
-const SESSION_NAME: &str = "SessionName";
+/// The field of a definition that names the sessions which its check follows.
+pub const SESSION_NAME: &str = "SessionName";
 
 impl Check {
     /// Returns the name of the sessions that set its status, if it has the type `session`.

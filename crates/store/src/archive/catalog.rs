@@ -1,11 +1,11 @@
 //! Records of nodes, services and checks (type 0). The original writes one record for each, which also contains the node.
 
-use model::{Check, Locality, Node, Registration, Service, Weights};
+use model::{Check, Locality, Node, Registration, SESSION_NAME, Service, Weights};
 use wire::msgpack::{Decoder, Encoder};
 
 use super::fields::{list, pairs, put_pairs, put_texts, text, texts};
 use super::invalid_record::{InvalidRecord, RowError};
-use super::{catalog_details, health};
+use super::{catalog_details, health, mark};
 
 /// The fields, in the order of the original's declaration, then those of newer releases.
 const FIELDS: [&str; 11] = [
@@ -47,7 +47,43 @@ pub(super) fn encode(
     service: Option<&Service>,
     check: Option<&Check>,
 ) {
-    encode_in(out, b"", node, service, check);
+    encode_in(out, b"", node, service, check.map(std::slice::from_ref).unwrap_or_default());
+}
+
+/// Returns a snapshot's record as the leader writes it to a chunk. One with a locality, a socket path, named ports or a
+/// session's name is encoded into `room`, with the [`mark`].
+pub(super) fn to_chunk<'r>(
+    object: &'r [u8],
+    room: &'r mut Vec<u8>,
+) -> Result<&'r [u8], InvalidRecord> {
+    if !names_level_5_field(object) {
+        return Ok(object);
+    }
+    let full = decode(object)?;
+    if full == decode_with(object, false)? {
+        return Ok(object);
+    }
+    room.clear();
+    encode_in(room, b"", &full.node, full.service.as_ref(), &full.checks);
+    mark::add(room);
+    Ok(room)
+}
+
+/// Returns a chunk's record without those fields; `None` if it has none, has the [`mark`], or is invalid.
+pub(super) fn strip_unmarked(object: &[u8]) -> Option<Vec<u8>> {
+    if mark::is_set(object) || !names_level_5_field(object) {
+        return None;
+    }
+    let Registration { node, service, checks, .. } = decode_with(object, false).ok()?;
+    let mut stripped = Vec::new();
+    encode_in(&mut stripped, b"", &node, service.as_ref(), &checks);
+    Some(stripped)
+}
+
+/// Spares most records a second decoding.
+fn names_level_5_field(object: &[u8]) -> bool {
+    let names = ["Locality", "SocketPath", "Ports", SESSION_NAME];
+    names.iter().any(|name| memchr::memmem::find(object, name.as_bytes()).is_some())
 }
 
 /// Like [`encode`], with the name of the node's datacenter.
@@ -56,7 +92,7 @@ pub(super) fn encode_in(
     datacenter: &[u8],
     node: &Node,
     service: Option<&Service>,
-    check: Option<&Check>,
+    checks: &[Check],
 ) {
     let (id, meta) = (!node.id.is_empty(), !node.meta.is_empty());
     // It stays in the metadata too, so that servers of all releases restore the same node.
@@ -65,13 +101,20 @@ pub(super) fn encode_in(
     out.map_len(8 + usize::from(id) + usize::from(meta) + usize::from(locality.is_some()));
     out.raw(b"Address").raw(&node.address);
     out.raw(b"Check");
-    match check {
+    match checks.first() {
         Some(check) => health::put_check(&mut out, check),
-        None => {
-            out.nil();
+        None => _ = out.nil(),
+    }
+    out.raw(b"Checks");
+    match checks {
+        [] | [_] => _ = out.nil(),
+        [_, further @ ..] => {
+            out.array_len(further.len());
+            for check in further {
+                health::put_check(&mut out, check);
+            }
         }
     }
-    out.raw(b"Checks").nil();
     out.raw(b"Datacenter").raw(datacenter);
     if id {
         out.raw(b"ID").raw(&node.id);
@@ -147,6 +190,11 @@ fn put_service(out: &mut Encoder<'_>, service: &Service) {
 
 /// Decodes a node with its service and checks. The caller validates references to earlier records.
 pub(super) fn decode(bytes: &[u8]) -> Result<Registration, InvalidRecord> {
+    decode_with(bytes, true)
+}
+
+/// Without `has_level_5`, it reads only the fields that earlier releases read.
+fn decode_with(bytes: &[u8], has_level_5: bool) -> Result<Registration, InvalidRecord> {
     let mut registration = Registration::default();
     let Registration { node, service, checks, .. } = &mut registration;
     // Like the original, put the single check first, independent of the order of the fields.
@@ -158,7 +206,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Registration, InvalidRecord> {
             1 => node.name = text(value)?,
             2 => node.address = text(value)?,
             3 => node.tagged_addresses = pairs(value, "TaggedAddresses")?,
-            4 => *service = decode_service(value)?,
+            4 => *service = decode_service(value, has_level_5)?,
             5 => single = health::decode_check(value)?,
             6 => {
                 let all = list(value, "Checks", |value| {
@@ -168,7 +216,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Registration, InvalidRecord> {
             }
             8 => node.id = text(value)?,
             9 => node.meta = pairs(value, "NodeMeta")?.unwrap_or_default(),
-            10 => locality = catalog_details::locality(value)?,
+            10 if has_level_5 => locality = catalog_details::locality(value)?,
             // The datacenter and the token of the request are not needed.
             _ => value.skip()?,
         }
@@ -178,6 +226,11 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Registration, InvalidRecord> {
     locality.add_to(&mut node.meta);
     if let Some(single) = single {
         checks.insert(0, single);
+    }
+    for check in checks.iter_mut().filter(|_| !has_level_5) {
+        let mut definition = check.definition().clone();
+        definition.remove(SESSION_NAME.as_bytes());
+        check.set_definition(definition);
     }
     let no_key = |step| InvalidRecord::Row { step, fault: RowError::NoKey };
     if node.name.is_empty() {
@@ -189,7 +242,10 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Registration, InvalidRecord> {
     Ok(registration)
 }
 
-fn decode_service(value: &mut Decoder<'_>) -> Result<Option<Service>, InvalidRecord> {
+fn decode_service(
+    value: &mut Decoder<'_>,
+    has_level_5: bool,
+) -> Result<Option<Service>, InvalidRecord> {
     let mut service = Service::default();
     let mut ports = Vec::new();
     let present = value.fields(&SERVICE_FIELDS, |value, field| {
@@ -205,6 +261,7 @@ fn decode_service(value: &mut Decoder<'_>) -> Result<Option<Service>, InvalidRec
             8 => service.meta = pairs(value, "Meta")?.unwrap_or_default(),
             9 => service.set_tagged_addresses(catalog_details::addresses(value)?),
             10 => service.set_weights(catalog_details::weights(value)?),
+            11.. if !has_level_5 => value.skip()?,
             11 => service.set_socket_path(text(value)?),
             12 => ports = catalog_details::ports(value)?,
             13 => service.set_locality(catalog_details::locality(value)?),
@@ -232,6 +289,27 @@ mod tests {
         encode(&mut record, &node, Some(&service), None);
         let read = decode(&record).unwrap();
         assert_eq!((read.node, read.service), (node, Some(service)));
+    }
+
+    #[test]
+    fn later_fields_count_only_if_the_leader_knew_them() {
+        let node = Node { name: "n".into(), ..Node::default() };
+        let plain = weighted_service(Service { id: "web".into(), port: 1, ..Service::default() });
+        let check =
+            |id: &str| Check { check_id: id.into(), status: "passing".into(), ..Check::default() };
+        let mut follower = check("b");
+        let name = model::DefinitionValue::Text("esm".into());
+        follower.set_definition([(SESSION_NAME.into(), name)].into());
+        let mut placed = plain.clone();
+        placed.set_socket_path("/run/web".into());
+        let (mut record, mut room) = (Vec::new(), Vec::new());
+        encode_in(&mut record, b"", &node, Some(&placed), &[check("a"), follower]);
+
+        let marked = to_chunk(&record, &mut room).unwrap();
+        assert_eq!(strip_unmarked(marked), None);
+        assert_eq!(decode(marked).unwrap(), decode(&record).unwrap());
+        let copied = decode(&strip_unmarked(&record).unwrap()).unwrap();
+        assert_eq!((copied.service, copied.checks), (Some(plain), vec![check("a"), check("b")]));
     }
 
     #[test]

@@ -90,8 +90,11 @@ impl Loader {
                 return Err(StateError::Invalid { error: refusal, position });
             }
             let (object, rest) = rest.split_at(object.position());
-            let is_query = RecordKind::from_byte(*kind) == Some(RecordKind::Query);
-            let stripped = is_query.then(|| query::strip_unmarked(object)).flatten();
+            let stripped = match RecordKind::from_byte(*kind) {
+                Some(RecordKind::Query) => query::strip_unmarked(object),
+                Some(RecordKind::Register) => super::catalog::strip_unmarked(object),
+                _ => None,
+            };
             self.add(*kind, stripped.as_deref().unwrap_or(object))?;
             records = rest;
         }

@@ -4,7 +4,7 @@ use model::{KvParts, RestorePart, Section};
 
 use super::invalid_record::{InvalidRecord, RowError};
 use super::kind::RecordKind;
-use super::{kv, query};
+use super::{catalog, kv, query};
 
 /// Returns the section of a record type. Tombstones belong to none: a partial restore creates its own, and those of the
 /// snapshot don't apply to the current state. Nor do the records of replicated keys.
@@ -32,6 +32,9 @@ pub(super) fn convert_record<'r>(
 ) -> Result<Option<&'r [u8]>, InvalidRecord> {
     if part.is_some_and(|part| !section(kind).is_some_and(|section| part.includes(section))) {
         return Ok(None);
+    }
+    if kind == RecordKind::Register {
+        return catalog::to_chunk(object, room).map(Some);
     }
     if kind == RecordKind::Query {
         return query::to_chunk(object, room).map(Some);

@@ -5,6 +5,7 @@ use wire::msgpack::{Decoder, Encoder};
 
 use super::fields::{list, pairs, put_pairs, put_texts, put_uuid, text, texts};
 use super::invalid_record::{InvalidRecord, key_uuid, reference_uuid};
+use super::mark;
 use crate::template::check_saved_template;
 
 /// The fields, in the order of the original's declaration.
@@ -24,12 +25,6 @@ const SERVICE_FIELDS: [&str; 8] = [
 const FAILOVER_FIELDS: [&str; 3] = ["NearestN", "Datacenters", "Targets"];
 const TEMPLATE_FIELDS: [&str; 3] = ["Type", "Regexp", "RemoveEmptyTags"];
 
-/// The start of a record whose details count in a chunk: a map with `"Details": true` before the nine [`FIELDS`].
-///
-/// Leaders below level 4 copy records to the log with details that their release ignores. All servers must get the same
-/// state from such an entry.
-const DETAILS_MARK: &[u8] = b"\x8a\xa7Details\xc3";
-
 /// Returns a snapshot's record as the leader writes it to a chunk. A changed record is encoded into `room`.
 pub(super) fn to_chunk<'r>(
     object: &'r [u8],
@@ -41,13 +36,13 @@ pub(super) fn to_chunk<'r>(
     }
     room.clear();
     encode(room, &query);
-    room.splice(..1, DETAILS_MARK.iter().copied());
+    mark::add(room);
     Ok(room)
 }
 
-/// Returns a chunk's record without its details; `None` if it has the [`DETAILS_MARK`] or is invalid.
+/// Returns a chunk's record without its details; `None` if it has the [`mark`] or is invalid.
 pub(super) fn strip_unmarked(object: &[u8]) -> Option<Vec<u8>> {
-    if object.starts_with(DETAILS_MARK) {
+    if mark::is_set(object) {
         return None;
     }
     let mut stripped = Vec::new();

@@ -72,11 +72,11 @@ impl Record<'_> {
             Self::Register(Registration { node, service, checks, .. }) => {
                 if service.is_some() || checks.is_empty() {
                     let out = begin(out, RecordKind::Register);
-                    catalog::encode_in(out, datacenter, node, service.as_ref(), None);
+                    catalog::encode_in(out, datacenter, node, service.as_ref(), &[]);
                 }
                 for check in checks {
                     let out = begin(out, RecordKind::Register);
-                    catalog::encode_in(out, datacenter, node, None, Some(check));
+                    catalog::encode_in(out, datacenter, node, None, std::slice::from_ref(check));
                 }
             }
             Self::Kv(entry) => kv::encode(begin(out, RecordKind::Kvs), entry),
