@@ -1,5 +1,6 @@
 //! This server's settings and its handles to the layers below. All other parts build on it.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use consensus::Consensus;
@@ -34,12 +35,20 @@ pub(crate) struct LocalServer {
     pub(crate) clock: Arc<dyn WallClock>,
     pub(crate) started: Instant,
     pub(crate) ids: IdGenerator,
+    /// The highest index of the stale reads that the leader has answered in this server's place.
+    pub(crate) relayed_index: AtomicU64,
 }
 
 impl LocalServer {
     /// Whether this server has the cluster's state, however old. Without it, "not found" would mean "unknown".
     pub(crate) fn has_state(&self) -> bool {
         self.consensus.has_state()
+    }
+
+    /// Whether its state is older than a stale read that it has relayed, so that an answer from it would go back.
+    pub(crate) fn is_behind_relayed_reads(&self) -> bool {
+        let relayed = self.relayed_index.load(Ordering::Relaxed);
+        relayed > 0 && self.state.view().index() < relayed
     }
 
     /// Whether a request that names this datacenter is for the server's own.

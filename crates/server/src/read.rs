@@ -1,5 +1,7 @@
 //! The read pipeline: route, authorize, read from a state view, and block on what was read.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use model::{Error, ReadRequest, ReadResponse};
 use rpc::{Consistency, Hop, Meta, ReadOptions, Request, Response, ServerError, WithMeta};
 use tokio::time::{Duration, Instant};
@@ -37,7 +39,8 @@ pub(crate) async fn read(
     }
     let deadline = (options.index > 0).then(|| Instant::now() + options.wait);
     let is_stale = options.consistency == Consistency::Stale;
-    if is_stale && core.local.has_state() {
+    let is_catching_up = || core.local.is_behind_relayed_reads() && core.leadership.knows_leader();
+    if is_stale && core.local.has_state() && !is_catching_up() {
         match read_local(core, request, options, deadline).await {
             // The leader answers for a server that must not use its state.
             Err(Error::NoLeader) if core.repair.is_quarantined() => {}
@@ -63,7 +66,12 @@ pub(crate) async fn read(
                     move || Request::Read(request.clone(), ReadOptions { wait, ..options.clone() });
                 // Boxed so that it doesn't enlarge the future of every local blocking query.
                 match Box::pin(route::forward_read(&core.leadership, leader, forwarded)).await? {
-                    ForwardOutcome::Response(Response::Read(result)) => return Ok(result),
+                    ForwardOutcome::Response(Response::Read(result)) => {
+                        if is_stale {
+                            core.local.relayed_index.fetch_max(result.meta.index, Relaxed);
+                        }
+                        return Ok(result);
+                    }
                     ForwardOutcome::Response(_) => return Err(route::unexpected_response()),
                     ForwardOutcome::NotDone | ForwardOutcome::Unknown => {}
                 }

@@ -163,6 +163,7 @@ impl Server {
             levels: Levels::load(levels_file),
             clock,
             started: Instant::now(),
+            relayed_index: 0.into(),
         };
         let core = Arc::new(Core::new(local, peer_config.election_timeout_max, repair, timers));
         crate::wan::configure(&core.local).map_err(StartError::Tags)?;
