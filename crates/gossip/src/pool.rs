@@ -131,6 +131,8 @@ pub(crate) enum Purpose {
     Join { caller: u64, replay_events: bool },
     /// The last step of a sync: state that the other member wanted, or the refusal of its pool.
     Push,
+    /// That step of a join. The caller waits for it, since only then the other member lists this one.
+    JoinPush { caller: u64 },
     /// A key operation, for a caller with this id.
     Keys { caller: u64, name: String },
 }

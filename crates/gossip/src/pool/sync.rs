@@ -161,10 +161,10 @@ impl Pool {
                 ResponseOutcome::Done
             }
             Purpose::Sync => {
-                if let Err(reason) =
-                    self.handle_sync_response(now, to, response, true, LTIME_STEP_MAX)
-                {
-                    tracing::debug!(%to, %reason, "state sync failed");
+                match self.handle_sync_response(now, response, true, LTIME_STEP_MAX) {
+                    Ok(Some(push)) => self.request(to, &push.encode(), Purpose::Push),
+                    Ok(None) => {}
+                    Err(reason) => tracing::debug!(%to, %reason, "state sync failed"),
                 }
                 ResponseOutcome::Done
             }
@@ -172,13 +172,21 @@ impl Pool {
                 let response =
                     response.and_then(|response| self.check_join_response(now, to, response));
                 // The caller named this address, so its clocks are accepted however far they are ahead.
-                let result = self.handle_sync_response(now, to, response, replay_events, LTIME_MAX);
-                if result.is_ok() {
-                    self.announce();
-                    self.schedule_early_sync(now);
-                }
-                ResponseOutcome::Joined { caller, result }
+                let push = match self.handle_sync_response(now, response, replay_events, LTIME_MAX)
+                {
+                    Ok(push) => push,
+                    Err(error) => return ResponseOutcome::Joined { caller, result: Err(error) },
+                };
+                self.announce();
+                self.schedule_early_sync(now);
+                let Some(push) = push else {
+                    return ResponseOutcome::Joined { caller, result: Ok(()) };
+                };
+                self.request(to, &push.encode(), Purpose::JoinPush { caller });
+                ResponseOutcome::Done
             }
+            // Gossip makes up for a push that failed.
+            Purpose::JoinPush { caller } => ResponseOutcome::Joined { caller, result: Ok(()) },
             Purpose::Push => {
                 if let Ok(Response::Refused(reason)) = response {
                     tracing::debug!(%to, reason, "a member refused the state that it had requested");
@@ -387,19 +395,18 @@ impl Pool {
         })
     }
 
-    /// Handles the response to a state sync.
+    /// Handles the response to a state sync. Returns the push of the state that the other member wants, if any.
     fn handle_sync_response(
         &mut self,
         now: Instant,
-        to: SocketAddr,
         response: Result<Response, SyncError>,
         replay_events: bool,
         step: u64,
-    ) -> Result<(), SyncError> {
+    ) -> Result<Option<Request>, SyncError> {
         let response = match response? {
             Response::Sync(response) => response,
             // The address was this member's own.
-            Response::Accepted => return Ok(()),
+            Response::Accepted => return Ok(None),
             Response::Refused(reason) => return Err(SyncError::Refused(reason)),
             _ => return Err(SyncError::UnexpectedResponse),
         };
@@ -430,11 +437,8 @@ impl Pool {
         for key in &response.wanted_events {
             delta.events.extend(self.events.get(key).cloned());
         }
-        if !delta.members.is_empty() || !delta.events.is_empty() {
-            let request = Request::Push(delta).encode();
-            self.request(to, &request, Purpose::Push);
-        }
-        Ok(())
+        let is_wanted = !delta.members.is_empty() || !delta.events.is_empty();
+        Ok(is_wanted.then_some(Request::Push(delta)))
     }
 
     fn local_member(&self) -> KnownMember {

@@ -27,6 +27,7 @@ async fn three_on_loopback_join_notice_a_crash_and_leave() {
     for member in [&two, &three] {
         let joined = member.join(&[address], false).await;
         assert_eq!(joined.reached, 1, "{joined:?}");
+        assert!(one.member(&member.local().name).is_some(), "both sides know of a join at once");
     }
     // A crash, as far as the others can see.
     two.shutdown().await;
