@@ -16,7 +16,6 @@ use store::{View, check_template_size};
 use crate::access::{ROOT_IDS, check_new_rules, check_rules, parsing};
 use crate::coordinates;
 use crate::local::LocalServer;
-use crate::registration;
 
 /// The longest TTL that a session may have.
 const SESSION_TTL_MAX: GoDuration = GoDuration(24 * 3600 * 1_000_000_000);
@@ -46,7 +45,6 @@ pub(crate) async fn prepare(local: &LocalServer, command: &mut Command) -> Resul
         Command::Deregister(deregistration) => check_deregistration(deregistration),
         Command::SessionCreate(session) => {
             check_session(session, local.config.session_ttl_min.into())?;
-            registration::resolve_derived_checks(&local.state.view(), session);
             session.id = local.ids.generate();
             Ok(())
         }

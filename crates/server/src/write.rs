@@ -89,6 +89,11 @@ async fn write_local(
         command = Box::pin(acl::prepare(&core.local, op, &options.token)).await?;
     }
     prepare::prepare(&core.local, &mut command).await?;
+    if let Command::SessionCreate(session) = &mut command
+        && !options.behavior.has(model::BehaviorChange::Checks)
+    {
+        registration::resolve_derived_checks(&core.local.state.view(), session);
+    }
     if registration::is_redundant(core, &command).await? || repeats_budgets(core, &command).await? {
         return Ok(CommandResponse::Nothing);
     }

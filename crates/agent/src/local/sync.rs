@@ -283,6 +283,12 @@ impl State {
         }
     }
 
+    /// Whether a service takes its tags from the catalog, and they were not read yet.
+    pub(super) fn lacks_catalog_tags(&self) -> bool {
+        !self.was_compared
+            && self.services.values().any(|it| it.service.enable_tag_override && !it.has_new_tags)
+    }
+
     /// Returns the next command, if an item is queued.
     pub(super) fn next_push(&mut self) -> Option<Push> {
         while let Some((position, item)) = self.queue.pop() {
@@ -434,6 +440,8 @@ impl State {
     /// Remembers which items the servers have rejected, and why.
     pub(super) fn record_results(&mut self, push: &Push, outcome: Outcome, error: Option<&Error>) {
         let error = match outcome {
+            // A conflict of node ids is retried, but may well last.
+            Outcome::Failed if error.is_some_and(is_remote_refusal) => error,
             Outcome::Failed => return,
             Outcome::Done => None,
             Outcome::Rejected => error,
@@ -495,6 +503,11 @@ fn is_unknown(error: &Error) -> bool {
     matches!(error.kind(), Error::Invalid(_) | Error::NotFound(_))
 }
 
+/// Whether a server has received a command, and declined it for now.
+fn is_remote_refusal(error: &Error) -> bool {
+    matches!((error, error.kind()), (Error::Remote(_), Error::Unavailable(_)))
+}
+
 /// An upper bound for the encoded size of a check.
 fn size_of_check(check: &Check) -> usize {
     let texts = [
@@ -530,6 +543,8 @@ pub(super) struct Schedule {
     is_compare_requested: bool,
     /// Whether the last comparison failed.
     compare_failed: bool,
+    /// Whether the servers have refused the last failed comparison. Writes with other tokens may still succeed.
+    pub(super) is_comparison_refused: bool,
     /// Whether a server has joined since the last task began.
     servers_changed: bool,
     rng: StdRng,
@@ -553,6 +568,7 @@ impl Schedule {
             is_push_requested: false,
             is_compare_requested: false,
             compare_failed: false,
+            is_comparison_refused: false,
             servers_changed: false,
             rng: StdRng::seed_from_u64(seed),
         }

@@ -24,6 +24,7 @@ use super::results;
 use super::state::{Effect, State};
 use super::sync::{Catalog, Outcome, Push, Schedule, Task, compare};
 use super::{Change, Definitions, LocalConfig, LocalError, Request, Shared};
+use crate::acl::Authorization;
 use crate::checks::{self, Report, Runner};
 use crate::definition::CheckKind;
 
@@ -266,6 +267,13 @@ impl RunningTask {
             let has_pending = !self.state().queue.is_empty();
             self.call = match self.schedule.next(now, has_pending) {
                 Some(Task::Compare) => Some(self.start_comparison()),
+                // The push would overwrite tags that were set in the catalog while the agent was stopped.
+                Some(Task::Push)
+                    if !self.schedule.is_comparison_refused
+                        && self.state().lacks_catalog_tags() =>
+                {
+                    Some(self.start_comparison())
+                }
                 Some(Task::Push) => self.start_push(),
                 None => None,
             };
@@ -389,11 +397,7 @@ impl RunningTask {
     /// catalog.
     fn handle_request(&mut self, request: Request, now: Instant) {
         let Request { mut change, authorization, reply } = request;
-        if let Change::UpdateTtl { id, .. } | Change::DeregisterCheck(id) = &mut change
-            && let Some(renamed) = self.state().renamed_check(id)
-        {
-            *id = renamed;
-        }
+        self.state().resolve_check_id(&mut change, &authorization);
         let is_reload = matches!(change, Change::Reload { .. });
         let outcome = self.change(|state| {
             state.authorize(&change, &authorization)?;
@@ -493,6 +497,7 @@ impl RunningTask {
                 tracing::error!("cannot compare services and checks with the catalog: {error}");
                 let is_refused = Outcome::of(&Err::<(), _>(error)) == Outcome::Rejected;
                 self.schedule.comparison_failed(now, members);
+                self.schedule.is_comparison_refused = is_refused;
                 if !is_refused {
                     // If the servers can't be read, they can't be written either.
                     self.schedule.cancel_push();
@@ -564,6 +569,16 @@ impl RunningTask {
 }
 
 impl State {
+    /// Replaces `service:ID` by the id of that service's check, unless a denial would then reveal that id.
+    fn resolve_check_id(&self, change: &mut Change, authorization: &Authorization) {
+        let (Change::UpdateTtl { id, .. } | Change::DeregisterCheck(id)) = change else { return };
+        if let Some(renamed) = self.renamed_check(id)
+            && self.authorize(&Change::DeregisterCheck(renamed.clone()), authorization).is_ok()
+        {
+            *id = renamed;
+        }
+    }
+
     /// Applies a change, and returns the queue position of its catalog update; 0 for none.
     fn apply_change(&mut self, change: Change, now: Instant) -> Result<u64, LocalError> {
         match change {

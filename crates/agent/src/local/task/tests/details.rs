@@ -73,3 +73,37 @@ async fn a_missing_check_type_is_sent_once_after_a_start() {
         agent.kill().await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_tags_of_the_catalog_survive_a_start_without_servers() {
+    let servers = MockServers::default();
+    let mut web = service("web", 80);
+    web.service.enable_tag_override = true;
+    let primary = Service { tags: Some(vec!["primary".into()]), ..web.service.clone() };
+    let definitions = Definitions { services: vec![web], ..Definitions::default() };
+    let agent = Agent::start_with(&servers, config(), definitions.clone()).await.unwrap();
+    until("synced", || servers.with(|inner| !inner.model.services.is_empty())).await;
+    agent.kill().await;
+    servers.with(|inner| {
+        inner.model.services.insert("web".into(), primary.clone());
+        inner.error = Some(Error::NoServers);
+    });
+    let agent = Agent::start_with(&servers, config(), definitions).await.unwrap();
+    sleep(SECOND).await;
+    servers.with(|inner| inner.error = None);
+    agent.register("other", 81).await.unwrap();
+    let stored = servers.with(|inner| inner.model.services[b"web".as_slice()].clone());
+    assert_eq!(stored.tags, primary.tags);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_that_is_retried_counts_as_a_rejection_until_it_ends() {
+    let servers = MockServers::default();
+    let agent = Agent::start(&servers, config()).await;
+    sleep(SECOND).await;
+    servers.with(|inner| inner.error = Some(Error::Unavailable("taken".into()).into_remote()));
+    agent.register("web", 80).await.unwrap();
+    assert!(agent.local.rejections().iter().any(|it| it.subject == "service web"));
+    servers.with(|inner| inner.error = None);
+    until("accepted", || agent.local.rejections().is_empty()).await;
+}
