@@ -149,6 +149,15 @@ pub(super) fn incomplete_checks(document: &Document) -> impl Iterator<Item = Pro
     })
 }
 
+/// Returns a problem for each check that runs a script, for a configuration that doesn't permit those.
+pub(super) fn script_checks(document: &Document) -> impl Iterator<Item = Problem> {
+    const REASON: &str = "this check stays critical unless enable_local_script_checks is true";
+    keys::in_definitions(document, |definition, _| {
+        let kind = check(definition).ok().and_then(|check| check.kind);
+        Vec::from_iter(kind.is_some_and(|it| it.runs_scripts()).then(|| REASON.to_owned().into()))
+    })
+}
+
 fn check(definition: Definition<'_>) -> Result<CheckDefinition, Problem> {
     definition.refuse_unsupported()?;
     let mut fields = CheckFields::default();

@@ -2,7 +2,7 @@
 //!
 //! `UPDATE_DOCS=1 cargo test -p config reference` writes the texts into `docs/reference/configuration.md`.
 
-use model::BehaviorChange::Defaults;
+use model::BehaviorChange::{AutopilotDefaults, Defaults};
 use serde_json::Value;
 
 use crate::COMPATIBLE_VERSION;
@@ -61,7 +61,8 @@ declare! {
         /// `0.7` or `1.22`: the release of Consul to follow where [they differ](behavior.md)
         behavior_version: Text = "0.7" => restart!(behavior), or_number;
         /// see [autopilot](../guides/cluster.md#autopilot)
-        autopilot_cleanup_dead_servers "autopilot.cleanup_dead_servers": Bool => AUTOPILOT, replaces;
+        autopilot_cleanup_dead_servers "autopilot.cleanup_dead_servers": Bool
+            => AUTOPILOT, replaces, since_1_22(AutopilotDefaults, "true");
         /// see [autopilot](../guides/cluster.md#autopilot)
         autopilot_last_contact_threshold "autopilot.last_contact_threshold": Duration = "200ms" => AUTOPILOT, replaces;
         /// see [autopilot](../guides/cluster.md#autopilot)
@@ -70,7 +71,7 @@ declare! {
         autopilot_min_quorum "autopilot.min_quorum": Int => AUTOPILOT;
         /// see [autopilot](../guides/cluster.md#autopilot)
         autopilot_server_stabilization_time "autopilot.server_stabilization_time": Duration = "0s"
-            => AUTOPILOT, replaces;
+            => AUTOPILOT, replaces, since_1_22(AutopilotDefaults, "10s");
     }
 
     "Log" {
@@ -702,7 +703,8 @@ declare! {
 }
 
 // Keys that a reload compares and reports together.
-const AUTOPILOT: Reload = restart!("autopilot": server.autopilot, server.replace_dead_servers);
+const AUTOPILOT: Reload =
+    restart!("autopilot": server.autopilot, server.replace_dead_servers; unless "behavior_version");
 const DISCOVERY: Reload = restart!("retry_join_ec2 or retry_join_gce": gossip.discovery);
 const DNS_CONFIG: Reload = Live(crate::reload::Live::Dns);
 const GOSSIP_LAN: Reload = restart!("gossip_lan": gossip.lan.timing; unless "behavior_version");

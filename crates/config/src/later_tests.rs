@@ -207,6 +207,23 @@ fn an_incomplete_check_of_a_service_is_an_error_in_hcl() {
 }
 
 #[test]
+fn an_incomplete_check_in_json_is_an_error_in_behavior_version_1_22() {
+    let service = r#"{"data_dir": "d", "service": {"name": "a", "check": {"http": "http://a/"}}}"#;
+    for (version, is_valid) in [("0.7", true), ("1.22", false)] {
+        let behavior = format!(r#"{{"behavior_version": "{version}"}}"#);
+        let (_dir, sources) = directory(&[("a.json", service), ("b.json", &behavior)]);
+        let loaded = crate::load(crate::Arguments { sources, ..Default::default() }, &host());
+        assert_eq!(loaded.is_ok(), is_valid, "{loaded:?}");
+    }
+}
+
+#[test]
+fn a_single_port_may_be_a_block() {
+    let text = r#"service { name = "a" ports { name = "http" port = 80 default = true } }"#;
+    assert_eq!(from_hcl(text).unwrap().local.definitions.services[0].service.ports().len(), 1);
+}
+
+#[test]
 fn harmless_settings_cause_a_warning_that_names_them() {
     for (text, key) in [
         (r#"version = "1.22.0""#, "version"),

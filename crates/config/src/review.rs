@@ -59,8 +59,7 @@ pub struct Finding {
     pub message: String,
 }
 
-/// How an agent treats a key. It does not start with one of the last three, unless they are fields of a
-/// definition in JSON.
+/// How an agent treats a key. It does not start with one of the last three, except for some fields of definitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// The agent behaves as the key says.
@@ -80,6 +79,12 @@ impl Finding {
     pub(crate) fn at(parsed: &Parsed, steps: &[Step], verdict: Verdict, message: String) -> Self {
         let line = parsed.line(steps).unwrap_or(1);
         Self { key: location::format_path(steps), line, verdict, message }
+    }
+
+    /// Creates the finding about a field of a definition.
+    fn of_problem(parsed: &Parsed, problem: &Problem, verdict: Verdict, prefix: &str) -> Self {
+        let (key, line) = location::locate(parsed, problem).unwrap_or(("definition".to_owned(), 1));
+        Self { key, line, verdict, message: format!("{prefix}{problem}") }
     }
 
     /// Whether this is a fault of the key, or of a value inside it.
@@ -119,6 +124,11 @@ pub fn review(sources: &[PathBuf], host: &Host) -> Review {
     for (index, (parsed, (document, accepted))) in loaded.files.iter().zip(contents).enumerate() {
         let findings = &mut review.files[index].findings;
         findings.extend(definition_findings(parsed, &document, parsed.is_hcl() && !is_legacy));
+        if settings.as_ref().is_some_and(|it| !it.local.runs_file_scripts(it.behavior)) {
+            let scripts = definitions::script_checks(&document).take(PROBLEMS_MAX);
+            findings
+                .extend(scripts.map(|it| Finding::of_problem(parsed, &it, Verdict::Refused, "")));
+        }
         for accepted in accepted {
             let reason = effect::reason(&accepted, &written, &reasons);
             let (verdict, message) = reason
@@ -144,16 +154,12 @@ fn definition_findings(parsed: &Parsed, document: &Document, is_strict: bool) ->
             Verdict::Invalid,
             "",
         ),
-        (definitions::mesh_fields(document), Verdict::NoEffect, "the agent ignores "),
+        (definitions::mesh_fields(document), Verdict::Refused, "the agent ignores "),
         (definitions::fields_without_effect(document), Verdict::NoEffect, ""),
     ];
     let mut findings = Vec::new();
     for (problems, verdict, prefix) in classes {
-        for problem in problems {
-            let (key, line) =
-                location::locate(parsed, &problem).unwrap_or(("definition".to_owned(), 1));
-            findings.push(Finding { key, line, verdict, message: format!("{prefix}{problem}") });
-        }
+        findings.extend(problems.iter().map(|it| Finding::of_problem(parsed, it, verdict, prefix)));
     }
     findings
 }

@@ -33,6 +33,8 @@ pub(super) struct Loaded {
     layers: Vec<(Document, bool)>,
     /// Unknown keys and incomplete checks of definitions in HCL.
     refused_keys: Vec<Problem>,
+    /// Incomplete checks of definitions in JSON, which only behaviour version 0.7 accepts.
+    incomplete_checks: Vec<Problem>,
     /// Warnings about unknown keys and other ignored parts of files, which releases before 0.2.0 accepted.
     pub(super) ignored_keys: Vec<String>,
 }
@@ -68,13 +70,14 @@ impl Loaded {
         let unusable = definitions::unusable_fields(&document);
         let mesh = definitions::mesh_fields(&document);
         let is_hcl = parsed.is_hcl();
-        let incomplete = is_hcl.then(|| Vec::from_iter(definitions::incomplete_checks(&document)));
+        let incomplete = Vec::from_iter(definitions::incomplete_checks(&document));
         self.add(path, parsed, document);
         let explain = |problem: &Problem| self.files.explain(problem, &Document::new());
         self.warnings.extend(mesh.iter().map(|it| format!("ignoring {}", explain(it))));
-        if let Some(incomplete) = incomplete {
+        if is_hcl {
             self.refused_keys.extend([unknown, unusable, incomplete].concat());
         } else {
+            self.incomplete_checks.extend(incomplete);
             for (problems, what) in [(unknown, "ignoring"), (unusable, "ignoring a field:")] {
                 self.ignored_keys
                     .extend(problems.iter().map(|it| format!("{what} {}", explain(it))));
@@ -112,6 +115,9 @@ pub(super) fn read(arguments: &Arguments) -> Result<Loaded, ConfigError> {
         return Ok(loaded);
     }
     loaded.warnings.append(&mut loaded.ignored_keys);
+    if loaded.document.behavior().unwrap_or_default().has(BehaviorChange::Registrations) {
+        loaded.refused_keys.append(&mut loaded.incomplete_checks);
+    }
     match loaded.refused_keys.first() {
         Some(problem) => Err(ConfigError::Invalid(loaded.files.explain(problem, &arguments.flags))),
         None => Ok(loaded),

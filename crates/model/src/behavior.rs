@@ -58,10 +58,10 @@ macro_rules! changes {
         }
 
         impl BehaviorChange {
-            /// All changes, in the order of the table in `docs/reference/behavior.md`.
+            /// All changes. Each has rows in the table of `docs/reference/behavior.md`.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
-            /// Returns the first column of its row in that table.
+            /// Returns the first column of its rows in that table.
             pub fn subject(self) -> &'static str {
                 match self {
                     $(Self::$name => $subject,)*
@@ -116,4 +116,19 @@ changes! {
     OwnService => "a server's own services",
     /// Other settings have the defaults of a current Consul.
     Defaults => "other defaults",
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_manual_lists_exactly_these_changes() {
+        let rows = include_str!("../../../docs/reference/behavior.md").lines();
+        let subjects = rows.filter_map(|row| row.strip_prefix("| ")?.split(" | ").next()).skip(2);
+        let declared = BehaviorChange::ALL.iter().map(|change| change.subject());
+        assert_eq!(BTreeSet::from_iter(subjects), BTreeSet::from_iter(declared));
+    }
 }

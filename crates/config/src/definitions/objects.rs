@@ -47,7 +47,11 @@ impl Definition<'_> {
                 Ok(ServicePort { name: entry.text("name")?.into(), port, is_default })
             })
         };
-        let ports: Vec<_> = self.list(name)?.iter().map(port).collect::<Result<_, _>>()?;
+        let entries = match self.member(name) {
+            Some(block @ Value::Object(_)) => std::slice::from_ref(block),
+            _ => self.list(name)?,
+        };
+        let ports: Vec<_> = entries.iter().map(port).collect::<Result<_, _>>()?;
         ServicePort::validate_all(&ports, self.int("port").unwrap_or(0))
             .map_err(|reason| problem(name, format!("invalid ports: {reason}")))?;
         Ok(ports)

@@ -63,7 +63,6 @@ fn keys_without_effect_are_not_supported() {
             &[r#"service { name = "a" check { ttl = "1s" timeout = "1s" } }"#],
             "service.check.timeout",
         ),
-        (&[r#"{"service": [{"name": "a", "connect": [{"native": true}]}]}"#], "service[0].connect"),
     ];
     for (texts, expected) in cases {
         let review = review_of(texts);
@@ -121,5 +120,20 @@ fn conditions_name_only_keys() {
             let mut keys = KEYS.iter().filter(|key| key.into.is_none());
             assert!(keys.any(|key| effect::matches(pattern, key.path)), "{pattern}");
         }
+    }
+}
+
+#[test]
+fn scripts_that_would_not_run_and_sidecars_are_missing() {
+    let service = r#"service { name = "a" check { args = ["true"] interval = "9s" } }"#;
+    let cases = [
+        ("", ""),
+        ("behavior_version = 1.22", "service.check"),
+        ("behavior_version = 1.22 enable_local_script_checks = true", ""),
+        (r#"service { name = "b" connect { sidecar_service {} } }"#, "service.connect"),
+    ];
+    for (other, refused) in cases {
+        let review = review_of(&[service, &format!("ui = true {other}")]);
+        assert_eq!(keys_with(&review, Verdict::Refused), refused, "{other}");
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use agent::Definitions;
+use model::{BehaviorChange, BehaviorVersion};
 
 use crate::definitions;
 use crate::keys::Values;
@@ -37,6 +38,15 @@ pub struct LocalConfig {
     pub enable_agent_tls_for_checks: bool,
     /// Whether the output of checks is dropped. Default: no.
     pub discard_check_output: bool,
+}
+
+impl LocalConfig {
+    /// Whether the scripts of checks in configuration files are run.
+    pub fn runs_file_scripts(&self, behavior: BehaviorVersion) -> bool {
+        self.enable_local_script_checks.unwrap_or(
+            self.enable_script_checks == Some(true) || !behavior.has(BehaviorChange::ScriptChecks),
+        )
+    }
 }
 
 pub(super) fn read(

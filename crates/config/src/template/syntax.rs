@@ -17,7 +17,7 @@ const BYTES_MAX: usize = 4096;
 pub(super) enum Node {
     Text(String),
     Action(Pipeline),
-    Control { control: Control, pipeline: Pipeline, body: Vec<Node>, otherwise: Vec<Node> },
+    Control { control: Control, pipeline: Pipeline, body: Vec<Self>, otherwise: Vec<Self> },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub(super) enum Operand {
     /// The name of a function, or an argument without quotes.
     Word(String),
     Pipeline(Pipeline),
-    Field(Box<Operand>, String),
+    Field(Box<Self>, String),
 }
 
 #[derive(Debug, PartialEq, Eq)]

@@ -151,7 +151,7 @@ pub(super) fn config(
         }),
         hides_own_service: settings.behavior.has(BehaviorChange::OwnService),
         api_scripts: api_scripts(settings),
-        disables_file_scripts: !runs_file_scripts(settings),
+        disables_file_scripts: !settings.local.runs_file_scripts(settings.behavior),
         checks,
         is_legacy: settings.api.legacy_responses,
         seed: rand::random(),
@@ -220,15 +220,6 @@ fn text_pair((name, value): (&String, &String)) -> (Text, Text) {
     (name.as_str().into(), value.as_str().into())
 }
 
-/// Decides whether the scripts of checks in configuration files are run.
-fn runs_file_scripts(settings: &Settings) -> bool {
-    let local = &settings.local;
-    local.enable_local_script_checks.unwrap_or(
-        local.enable_script_checks == Some(true)
-            || !settings.behavior.has(BehaviorChange::ScriptChecks),
-    )
-}
-
 /// Decides whether HTTP clients may register script checks.
 ///
 /// That amounts to shell access. Unless the operator has decided, it is allowed only with the behaviour of 0.7, and
@@ -294,7 +285,11 @@ mod tests {
             let text = format!(r#"{{"behavior_version": "1.22"{keys}}}"#);
             let host = Host { name: "host".to_owned(), ..Host::default() };
             let settings = validate(&decode(text.as_bytes()).unwrap(), true, &host).unwrap();
-            assert_eq!((api_scripts(&settings), runs_file_scripts(&settings)), expected, "{text}");
+            assert_eq!(
+                (api_scripts(&settings), settings.local.runs_file_scripts(settings.behavior)),
+                expected,
+                "{text}"
+            );
         }
     }
 

@@ -44,8 +44,8 @@ pub(crate) fn check(data_dir: &Path) -> anyhow::Result<Option<String>> {
     anyhow::bail!(
         "{original} holds Raft state written by HashiCorp's Consul, which this program cannot read; refusing to \
          start with an empty state. To migrate, start the program that wrote it and \
-         run `consul snapshot save state.snap`; then start this server with an empty data directory and run \
-         `consul snapshot restore state.snap`"
+         run `consul snapshot save state.snap`; then move `raft`, `serf/*.snapshot` and `server_metadata.json` \
+         out of the data directory, keep the rest, start this server and run `consul snapshot restore state.snap`"
     )
 }
 

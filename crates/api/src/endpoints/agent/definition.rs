@@ -26,6 +26,7 @@ pub(crate) struct CheckBody {
     fields: CheckFields,
     /// A field of later releases that changes the result of the check and isn't supported.
     unsupported: Option<&'static str>,
+    unknown: UnknownField,
 }
 
 /// The body of a service registration.
@@ -33,6 +34,36 @@ pub(crate) struct CheckBody {
 pub(crate) struct ServiceBody {
     service: Service,
     checks: Vec<CheckBody>,
+    unknown: UnknownField,
+}
+
+/// The first field with a value that no release of Consul knows, in lower case.
+#[derive(Debug, Default, PartialEq)]
+struct UnknownField(Option<String>);
+
+impl UnknownField {
+    /// Skips a field that is not part of the definition. `skip` gets those that a current Consul knows.
+    fn skip(
+        &mut self,
+        reader: &mut Reader<'_>,
+        name: &[u8],
+        skip: fn(&mut Reader<'_>, &[u8]) -> Result<(), DecodeError>,
+    ) -> Result<(), DecodeError> {
+        // The token of the request is used instead of `Token`.
+        const KNOWN: &str = "token kind proxy proxydestination connect namespace partition peername proxyhttp proxygrpc";
+        if KNOWN.split(' ').any(|known| known.as_bytes() == name) {
+            return skip(reader, name);
+        }
+        if reader.skip_has_set_member(1)? && self.0.is_none() {
+            self.0 = Some(String::from_utf8_lossy(name).into_owned());
+        }
+        Ok(())
+    }
+
+    fn reject(&self) -> Result<(), Response> {
+        let Some(name) = &self.0 else { return Ok(()) };
+        Err(bad_request(format!("Request decode failed: json: unknown field {name:?}")))
+    }
 }
 
 impl CheckBody {
@@ -53,8 +84,9 @@ impl CheckBody {
         Ok(check)
     }
 
-    /// Rejects the combinations of fields that only a current Consul refuses, with its texts.
-    pub(crate) fn reject_contradictions(&self) -> Result<(), Response> {
+    /// Rejects the fields and combinations that only a current Consul refuses, with its texts.
+    pub(crate) fn validate_strictly(&self) -> Result<(), Response> {
+        self.unknown.reject()?;
         let CheckFields { common, kind } = &self.fields;
         let reason = if kind.interval.0 > 0 && kind.ttl.0 > 0 {
             "Interval and TTL cannot both be specified"
@@ -104,9 +136,10 @@ impl CheckBody {
 
 impl ServiceBody {
     /// Rejects what only a current Consul refuses, with its statuses.
-    pub(crate) fn reject_contradictions(&self) -> Result<(), Response> {
+    pub(crate) fn validate_strictly(&self) -> Result<(), Response> {
+        self.unknown.reject()?;
         validate::service_address(&self.service).map_err(bad_request)?;
-        self.checks.iter().try_for_each(CheckBody::reject_contradictions)?;
+        self.checks.iter().try_for_each(CheckBody::validate_strictly)?;
         validate::address_families(&self.service).map_err(internal_error)
     }
 
@@ -162,8 +195,7 @@ pub(crate) fn read_check(reader: &mut Reader<'_>) -> Result<CheckBody, DecodeErr
                 check.unsupported = reader.skip_is_set()?.then_some(field).or(check.unsupported);
                 Ok(())
             }
-            // This skips `Token`: the token of the request is used.
-            (None, None) => skip_or_refuse(reader, name),
+            (None, None) => check.unknown.skip(reader, name, skip_or_refuse),
         }
     })?;
     // Clients send these for unset fields.
@@ -175,7 +207,7 @@ pub(crate) fn read_check(reader: &mut Reader<'_>) -> Result<CheckBody, DecodeErr
 /// Decodes a service. Its checks are those of `Checks`, followed by `Check`.
 pub(crate) fn read_service(reader: &mut Reader<'_>) -> Result<ServiceBody, DecodeError> {
     let mut fields = ServiceFields::default();
-    let (mut check, mut checks) = (None, Vec::new());
+    let (mut check, mut checks, mut unknown) = (None, Vec::new(), UnknownField::default());
     reader.object(|reader, name| {
         match name {
             b"check" => check = Some(read_check(reader)?),
@@ -193,7 +225,7 @@ pub(crate) fn read_service(reader: &mut Reader<'_>) -> Result<ServiceBody, Decod
             }
             _ => match find(fields.slots(), name) {
                 Some(slot) => read_value(reader, slot)?,
-                None => skip_or_refuse_in_service(reader, name)?,
+                None => unknown.skip(reader, name, skip_or_refuse_in_service)?,
             },
         }
         Ok(())
@@ -204,7 +236,7 @@ pub(crate) fn read_service(reader: &mut Reader<'_>) -> Result<ServiceBody, Decod
         service.id = service.name.clone();
     }
     checks.extend(check);
-    Ok(ServiceBody { service, checks })
+    Ok(ServiceBody { service, checks, unknown })
 }
 
 fn find<'a>(

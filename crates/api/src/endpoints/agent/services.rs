@@ -81,7 +81,7 @@ pub(crate) fn register_service(call: Call<'_>) -> Result<ResponseFuture, Respons
         let service = decode_body(&body, read_service)?;
         drop(body);
         if api.config.behavior.has(BehaviorChange::Registrations) {
-            service.reject_contradictions()?;
+            service.validate_strictly()?;
         }
         let service = service.definition(token, api.config.legacy_responses)?;
         verify_origin(&service.checks)?;
@@ -104,7 +104,7 @@ pub(crate) fn register_check(call: Call<'_>) -> Result<ResponseFuture, Response>
         let check = decode_body(&body, read_check)?;
         drop(body);
         if api.config.behavior.has(BehaviorChange::Registrations) {
-            check.reject_contradictions()?;
+            check.validate_strictly()?;
         }
         let check = check.definition(token)?;
         verify_origin(std::slice::from_ref(&check))?;
