@@ -79,7 +79,9 @@ impl FromStr for Address {
         if !authority.split('/').all(is_valid_part) || (authority.contains('/') && !has_scheme) {
             return Err(invalid());
         }
-        let authority = authority.to_owned();
+        // As in Go, a port without a host is on this machine.
+        let is_local = authority.starts_with(':') && !authority.starts_with("::");
+        let authority = format!("{}{authority}", if is_local { "127.0.0.1" } else { "" });
         Ok(if tls { Self::Https(authority) } else { Self::Http(authority) })
     }
 }
@@ -93,6 +95,7 @@ mod tests {
         let http = |text: &str| Address::Http(text.to_owned());
         let cases = [
             ("127.0.0.1:8500", http("127.0.0.1:8500")),
+            (":8500", http("127.0.0.1:8500")),
             ("localhost", http("localhost")),
             ("[::1]:80", http("[::1]:80")),
             ("http://a:1", http("a:1")),

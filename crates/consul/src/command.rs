@@ -54,11 +54,11 @@ mod watch;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
 use self::acl::AclCommand;
-use crate::console::Console;
+use crate::console::{CheckedOutput, Console};
 use crate::flags::{self, ParseError, Parsed, Syntax};
 use client::AclKind;
 use telemetry::escape::Terminal;
@@ -282,8 +282,10 @@ pub fn main() -> ExitCode {
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect::<BTreeMap<_, _>>();
     // The streams aren't locked permanently: a running agent logs from other threads.
-    let (mut stdin, mut stdout, mut stderr) = (io::stdin(), io::stdout(), io::stderr());
-    let (output_is_terminal, errors_is_terminal) = (stdout.is_terminal(), stderr.is_terminal());
+    let (mut stdin, mut stderr) = (io::stdin(), io::stderr());
+    let mut stdout = CheckedOutput::new(io::stdout());
+    let (output_is_terminal, errors_is_terminal) =
+        (io::stdout().is_terminal(), stderr.is_terminal());
     let (mut shown, mut shown_errors) = (Terminal::new(io::stdout()), Terminal::new(io::stderr()));
     let mut console = Console {
         stdin: &mut stdin,
@@ -306,7 +308,13 @@ pub fn main() -> ExitCode {
     };
     let _ = console.stdout.flush();
     let _ = shown.finish().and_then(|()| shown_errors.finish());
-    ExitCode::from(status)
+    match stdout.finish() {
+        Some(cause) if status == OK => {
+            let _ = writeln!(stderr, "Error writing to standard output: {cause}");
+            ExitCode::from(FAILED)
+        }
+        _ => ExitCode::from(status),
+    }
 }
 
 /// Runs the command that the arguments name and returns the exit status.

@@ -32,7 +32,7 @@ impl Console<'_> {
 
     /// Prints a line to standard output.
     pub fn println(&mut self, line: impl Display) {
-        // A closed pipe is no error; the exit status still reports the outcome.
+        // [`CheckedOutput`] notices a failure.
         let _ = writeln!(self.stdout, "{line}");
     }
 
@@ -66,6 +66,43 @@ impl fmt::Debug for Console<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // The environment contains secrets.
         f.debug_struct("Console").finish_non_exhaustive()
+    }
+}
+
+/// Standard output that remembers a failed write, so that an incomplete result doesn't end with status 0.
+///
+/// A closed pipe doesn't count, since its reader has seen enough.
+#[derive(Debug)]
+pub(crate) struct CheckedOutput<W> {
+    inner: W,
+    failure: Option<String>,
+}
+
+impl<W: Write> CheckedOutput<W> {
+    pub(crate) fn new(inner: W) -> Self {
+        Self { inner, failure: None }
+    }
+
+    /// Flushes the output, and returns the cause of the first failure.
+    pub(crate) fn finish(mut self) -> Option<String> {
+        let _ = self.flush();
+        self.failure
+    }
+
+    fn note(&mut self, error: &io::Error) {
+        if !matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::Interrupted) {
+            self.failure.get_or_insert_with(|| config::reason(error));
+        }
+    }
+}
+
+impl<W: Write> Write for CheckedOutput<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.inner.write(bytes).inspect_err(|error| self.note(error))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.inner.flush().inspect_err(|error| self.note(error))
     }
 }
 

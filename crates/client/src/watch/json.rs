@@ -11,7 +11,7 @@ use crate::{Answer, Client, Error, UserEvent};
 
 /// The fields of an object in the client of Consul 0.7.1, in its order, each with the fields of its own value.
 #[derive(Debug, Clone, Copy)]
-struct Shape(&'static [(&'static str, Option<Shape>)]);
+struct Shape(&'static [(&'static str, Option<Self>)]);
 
 macro_rules! shape {
     ($($name:ident)*) => { Shape(&[$((stringify!($name), None)),*]) };

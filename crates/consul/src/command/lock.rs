@@ -310,6 +310,8 @@ impl LockCommand {
                 self.terminate_child(&mut child, console).await
             }
             StopCause::LockLost => {
+                // The exit status doesn't show this.
+                console.eprintln("The lock was lost; stopping the child");
                 self.log_verbose(console, "Lock lost, killing child");
                 self.terminate_child(&mut child, console).await
             }

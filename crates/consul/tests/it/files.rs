@@ -1,4 +1,4 @@
-//! An agent with a low limit on open files.
+//! A low limit on open files, and output to a full disk.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -23,4 +23,13 @@ fn connections_leave_file_descriptors_for_the_log() {
     let calls: Vec<_> = (0..20).filter_map(|_| call(agent.rpc_address)).collect();
     assert_eq!(calls.len(), 8, "{}", agent.log());
     agent.request_ok("PUT", "/v1/kv/key", b"value");
+}
+
+#[test]
+fn a_result_that_cannot_be_written_is_a_failure() {
+    let mut version = std::process::Command::new(env!("CARGO_BIN_EXE_consul"));
+    let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
+    let output = version.arg("version").stdout(full).output().unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    assert_eq!(output.stderr, b"Error writing to standard output: no space left on device\n");
 }

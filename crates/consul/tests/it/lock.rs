@@ -217,7 +217,8 @@ fn a_lost_lock_terminates_the_child() {
             flag,
             "-verbose",
             "p",
-            "trap 'echo bye; exit 3' TERM; echo in; while :; do read x || sleep 0.01; done",
+            // The shell would report the end of its `sleep`.
+            "exec 2>&-; trap 'echo bye; exit 3' TERM; echo in; while :; do read x || sleep 0.01; done",
         ];
         let mut running = Running::start(&agent, &words);
         while running.line() != "in" {}
@@ -228,7 +229,8 @@ fn a_lost_lock_terminates_the_child() {
         running.prints("bye");
         running.prints("Child terminated");
         let ended = running.ended();
-        assert_eq!(ended, Ended { status: Some(0), out: lines(&["Cleanup succeeded"]) });
+        let out = lines(&["Cleanup succeeded", "The lock was lost; stopping the child"]);
+        assert_eq!(ended, Ended { status: Some(0), out });
     }
 }
 

@@ -96,10 +96,11 @@ fn operator_commands() {
         let body = json!({"Node": node, "Address": "127.0.0.1", "Service": {"Service": "web"}});
         agent.request_ok("PUT", "/v1/catalog/register", body.to_string().as_bytes());
     }
-    let usage = r#"{"Nodes":3,"Services":2,"ServiceInstances":3,"BillableServiceInstances":2}"#;
+    let usage = r#"{"Nodes":3,"Services":2,"ServiceInstances":3,"#;
     agent.wait_for_body("/v1/operator/usage?global", usage);
     let counts = consul_json(&agent, "operator usage instances");
-    assert_eq!(counts["dc1"], usage.parse::<Value>().unwrap());
+    assert_eq!(counts["dc1"]["ServiceInstances"], 3);
+    assert_eq!(counts["dc1"]["BillableServiceInstances"], 2);
     let host = get(&agent, "/v1/agent/host?pretty");
     assert!(host["Errors"].is_null() && host["Memory"]["total"].as_u64() > Some(0), "{host}");
 }

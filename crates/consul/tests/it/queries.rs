@@ -31,7 +31,7 @@ fn a_template_selects_by_service_metadata_and_ignores_checks() {
         "Template": {"Type": "name_prefix_match", "Regexp": "", "RemoveEmptyTags": true},
         "Service": {
             "Service": "web", "OnlyPassing": true, "Near": "", "Tags": ["${match(1)}"],
-            "ServiceMeta": {"v": "${name.suffix}"}, "IgnoreCheckIDs": ["disk"],
+            "ServiceMeta": {"v": "${name.suffix}"}, "IgnoreCheckIDs": ["disk"], "NodeMeta": null,
             "Failover": {"NearestN": 0, "Datacenters": null, "Targets": [{"Datacenter": "dc2"}]},
         },
     });
