@@ -25,6 +25,11 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         "deleted" => return FakeResponse::Write(CommandResponse::Nothing),
         "token" => ReadResponse::TokenGet(Some(token())),
         "legacy-token" => ReadResponse::TokenGet(Some(legacy_token())),
+        "lasting-token" => {
+            let mut token = Arc::unwrap_or_clone(token());
+            token.details.expires_ms = None;
+            ReadResponse::TokenGet(Some(Arc::new(token)))
+        }
         "no-token" => ReadResponse::TokenGet(None),
         "self" => ReadResponse::TokenSelf(Some(OwnToken(legacy_token()))),
         "no-self" => ReadResponse::TokenSelf(None),

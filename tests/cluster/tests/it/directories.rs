@@ -76,7 +76,17 @@ fn settings(fixture: &Fixture, more: &Value) -> Value {
     settings
 }
 
-/// Removes the volatile fields from a response and sorts its lists.
+/// Returns whether a field is one that responses have gained since, with the value that old data has.
+fn is_added(name: &str, value: &Value) -> bool {
+    match name {
+        "NodeMeta" | "ServiceMeta" | "IgnoreCheckIDs" | "Targets" => value.is_null(),
+        "RemoveEmptyTags" => *value == false,
+        "consul-network-segment" | "consul-version" | "lan_ipv4" | "wan_ipv4" => true,
+        _ => false,
+    }
+}
+
+/// Removes the volatile and the added fields from a response, and sorts its lists.
 fn normalize(response: &Value, volatile: &[&str]) -> Value {
     match response {
         Value::Object(fields) => {
@@ -84,7 +94,8 @@ fn normalize(response: &Value, volatile: &[&str]) -> Value {
             let is_consul = fields.get("Service") == Some(&json!("consul"));
             let is_volatile =
                 |name: &str| volatile.contains(&name) || (is_consul && name == "Port");
-            let kept = fields.iter().filter(|(name, _)| !is_volatile(name));
+            let kept =
+                fields.iter().filter(|(name, value)| !is_volatile(name) && !is_added(name, value));
             kept.map(|(name, value)| (name.clone(), normalize(value, volatile)))
                 .collect::<serde_json::Map<_, _>>()
                 .into()
