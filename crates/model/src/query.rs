@@ -220,7 +220,10 @@ impl PreparedQuery {
 
     /// Requires read access to its name. The denial omits the name: the request may have an id, or a name that a template matches.
     fn authorize_read(&self, permissions: &Permissions) -> Result<(), Error> {
-        if permissions.allows(Resource::Query, &self.name, Access::Read) {
+        // The list shows every query to a token that manages ACLs.
+        if permissions.is_management()
+            || permissions.allows(Resource::Query, &self.name, Access::Read)
+        {
             return Ok(());
         }
         Err(Error::PermissionDeniedBecause("requires read on this query".to_owned()))

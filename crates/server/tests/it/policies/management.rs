@@ -230,3 +230,16 @@ async fn mixed_line_ends_that_hide_a_rule_are_refused() {
     let error = root.write(Command::AclSet(Box::new(legacy))).await.unwrap_err().to_string();
     assert!(error.contains(expected), "{error}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_manager_of_acls_reads_every_query_that_it_lists() {
+    let (_server, root) = start(settings()).await;
+    let service = model::QueryService { service: "web".into(), ..Default::default() };
+    let query = model::PreparedQuery { name: "q".into(), service, ..Default::default() };
+    root.write(Command::QuerySet(Box::new(model::QuerySet { query, create: true }))).await.unwrap();
+    root.policy(policy("admin", "acl = \"write\"")).await;
+    let admin = root.with(&root.token(create(linking(&["admin"]), None)).await);
+    let listed = admin.read(model::QueryList).await.unwrap();
+    let found = admin.read(model::QueryGet { id: listed[0].id }).await.unwrap();
+    assert_eq!(found.unwrap().name, *"q");
+}
