@@ -81,6 +81,7 @@ fn is_added(name: &str, value: &Value) -> bool {
     match name {
         "NodeMeta" | "ServiceMeta" | "IgnoreCheckIDs" | "Targets" => value.is_null(),
         "RemoveEmptyTags" => *value == false,
+        "Datacenter" => value == "dc1",
         "consul-network-segment" | "consul-version" | "lan_ipv4" | "wan_ipv4" => true,
         _ => false,
     }
