@@ -29,7 +29,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let own_name = query.name.clone();
     let mut store = Store::new();
     let command = Command::QuerySet(Box::new(QuerySet { query, create: true }));
-    let applied = store.apply(1, 1, LogEntry { at_ms: 0, command });
+    let applied = store.apply(1, 1, LogEntry::new(0, command));
     if let Err(error) = applied.result {
         let _ = error.to_string();
         return;

@@ -25,7 +25,7 @@ fn restore_and_save(bytes: &[u8], unknown: UnknownRecords) -> Option<Vec<u8>> {
     let mut index = 0;
     let mut apply = |command| {
         index += 1;
-        store.apply(index, 1, LogEntry { at_ms: 0, command }).result
+        store.apply(index, 1, LogEntry::new(0, command)).result
     };
     let begin = RestoreBegin { id, last_index: verified.last_index, snapshot_index: 0, part: None };
     // An implausibly large index is rejected here. A server checks it before proposing the restore.

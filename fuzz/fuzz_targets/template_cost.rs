@@ -25,7 +25,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     }
     let mut store = Store::new();
     let command = Command::QuerySet(Box::new(QuerySet { query, create: true }));
-    bounded("applying", || drop(store.apply(1, 1, LogEntry { at_ms: 0, command })));
+    bounded("applying", || drop(store.apply(1, 1, LogEntry::new(0, command))));
     let request = QueryExplain { query: name };
     bounded("expanding", || drop(request.read(&store.freeze(), &mut WatchSet::disabled())));
 });

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::history::{HistoryOp, Refusal, Reverted, Stamp};
 use crate::{
     AclOp, AclReplicate, AclToken, AclWritten, AutopilotSet, CONSUL, CatalogTxnOutcome,
     Deregistration, Error, Index, KvOp, KvReplicationOp, KvVerb, Lane, NodeCoordinate, QuerySet,
@@ -71,6 +72,8 @@ pub enum Command {
     ///
     /// Only the leader creates it, for a sender with [`crate::BehaviorChange::UnchangedWrites`].
     KeepUnchanged(Box<Self>),
+    /// Configures or purges history, or writes earlier versions of objects.
+    History(Box<HistoryOp>),
 }
 
 impl Command {
@@ -108,6 +111,7 @@ impl Command {
             | Self::AclSet(_)
             | Self::AclDelete(_)
             | Self::AclReplicate(_)
+            | Self::History(_)
             | Self::RestoreBegin(_)
             | Self::RestoreChunk(_)
             | Self::RestoreCommit(_) => TokenCheck::Management,
@@ -148,6 +152,16 @@ pub struct LogEntry {
     pub at_ms: u64,
     /// The command to apply.
     pub command: Command,
+    /// The author and the wall-clock time, while history is enabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stamp: Option<Stamp>,
+}
+
+impl LogEntry {
+    /// Creates an entry without a stamp.
+    pub fn new(at_ms: u64, command: Command) -> Self {
+        Self { at_ms, command, stamp: None }
+    }
 }
 
 /// The response to a [`Command`].
@@ -165,6 +179,8 @@ pub enum CommandResponse {
     Acl(AclWritten),
     /// The outcome of the transaction on the catalog.
     CatalogTxn(CatalogTxnOutcome),
+    /// The outcome of an undo or a revert.
+    Reverted(Box<Result<Reverted, Refusal>>),
 }
 
 impl std::fmt::Debug for CommandResponse {
@@ -176,6 +192,7 @@ impl std::fmt::Debug for CommandResponse {
             Self::Applied(done) => f.debug_tuple("Applied").field(done).finish(),
             Self::Id(_) => f.debug_tuple("Id").finish_non_exhaustive(),
             Self::CatalogTxn(outcome) => f.debug_tuple("CatalogTxn").field(outcome).finish(),
+            Self::Reverted(outcome) => f.debug_tuple("Reverted").field(outcome).finish(),
             Self::Txn(outcome) => f.debug_tuple("Txn").field(outcome).finish(),
         }
     }

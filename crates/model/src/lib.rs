@@ -19,6 +19,7 @@ mod command;
 mod coordinate;
 mod error;
 mod event;
+pub mod history;
 mod kv;
 mod open_enum;
 mod operator;

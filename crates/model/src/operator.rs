@@ -11,6 +11,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::history::{ArchivePosition, Refusal, RevertRequest, Reverted};
 use crate::{
     AclReplicationStatus, AclVersion, AutopilotConfig, ClusterHealth, DatacenterCoordinates,
     DigestReport, DigestRequest, Index, KvReplicationStatus, LaneUsage, NewEvent, NodeCoordinate,
@@ -87,6 +88,10 @@ pub enum Operation {
     RequestDigests(DigestRequest),
     /// Reports a server's digests to the leader that asked for them. Returns [`OperationResponse::Verdict`].
     ReportDigests(Box<DigestReport>),
+    /// Undoes a record, or returns keys to a point. Returns [`OperationResponse::Reverted`].
+    Revert(Box<RevertRequest>),
+    /// Tells the leader what the snapshot agent has stored. Returns [`OperationResponse::Nothing`].
+    ReportArchives(Vec<ArchivePosition>),
 }
 
 /// The response to an [`Operation`].
@@ -128,6 +133,8 @@ pub enum OperationResponse {
     StateComparison(StateComparison),
     /// What the comparison means for the server that has reported.
     Verdict(Box<Verdict>),
+    /// The outcome of an undo or a revert.
+    Reverted(Box<Result<Reverted, Refusal>>),
 }
 
 impl Operation {
@@ -145,7 +152,7 @@ impl Operation {
             | Self::RequestDigests(_)
             | Self::ReportDigests(_)
             | Self::AclReplication => TokenCheck::Skip,
-            Self::AclReplicationAcceptLoss => TokenCheck::Management,
+            Self::AclReplicationAcceptLoss | Self::ReportArchives(_) => TokenCheck::Management,
             Self::SessionRenew(_) | Self::UpdateCoordinate(_) => TokenCheck::ExistsIfVersion8,
             Self::RaftConfiguration
             | Self::RaftRemovePeer(_)
@@ -157,6 +164,7 @@ impl Operation {
             | Self::CompareStates
             | Self::Keyring(_)
             | Self::PoolKeyring { .. }
+            | Self::Revert(_)
             | Self::FireEvent(_) => TokenCheck::Exists,
         }
     }
@@ -175,6 +183,8 @@ impl Operation {
             | Self::SessionRenew(_)
             | Self::AclVersion(_)
             | Self::AclReplication
+            | Self::Revert(_)
+            | Self::ReportArchives(_)
             | Self::AclReplicationAcceptLoss => true,
             Self::Peers
             | Self::Datacenters

@@ -4,6 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::history::{
+    Changes, Export, HistoryChanges, HistoryExport, HistoryKv, HistoryStatus, Refusal, Status,
+};
 use crate::{
     Access, AclInfo, AclList, AclObject, AclObjects, AclPolicy, AclRole, AclToken, AddressLookup,
     CONSUL, CatalogNode, CatalogNodes, CatalogService, CatalogServices, CatalogTxnOutcome,
@@ -133,6 +136,10 @@ read_requests! {
     NodeSummaries => Summary<NodeSummary>, token Exists;
     FailingChecks => Summary<CheckSummary>, token Exists;
     KeySummaries => Summary<KeySummary>, token Exists;
+    HistoryChanges => Result<Changes, Refusal>, token Exists;
+    HistoryKv => Result<Vec<KvEntry>, Refusal>, token Exists;
+    HistoryStatus => Status, token Exists;
+    HistoryExport => Result<Export, Refusal>, token Management;
 }
 
 /// Implements [`Row`] for rows whose visibility depends on a service and on the node that it runs on.

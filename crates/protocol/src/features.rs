@@ -174,6 +174,7 @@ impl Leveled for Command {
                 Feature::newest([own].into_iter().chain(ops.iter().map(row_feature)))
             }
             Self::Acl(op) => op.feature(),
+            Self::History(_) => FeatureLevel::Five.has("records of history"),
             Self::AutopilotSet(_) => FeatureLevel::Three.has("changes of autopilot"),
             _ => None,
         }
@@ -188,6 +189,7 @@ impl Leveled for Command {
             | Self::QuerySet(_)
             | Self::CatalogTxn(_)
             | Self::Acl(_)
+            | Self::History(_)
             | Self::AutopilotSet(_) => self.feature().map_or(FeatureLevel::One, |it| it.level),
             Self::Deregister(_)
             | Self::Kv(_)
@@ -236,7 +238,11 @@ impl Leveled for ReadRequest {
     fn level(&self) -> FeatureLevel {
         match self {
             Self::TxnRead(read) if has_new_verb(&read.ops) => FeatureLevel::Three,
-            Self::ReverseLookup(_) => FeatureLevel::Five,
+            Self::ReverseLookup(_)
+            | Self::HistoryChanges(_)
+            | Self::HistoryKv(_)
+            | Self::HistoryStatus(_)
+            | Self::HistoryExport(_) => FeatureLevel::Five,
             Self::QueryExecuteRemote(read) if read.service.details.is_some() => FeatureLevel::Four,
             Self::KvGet(_)
             | Self::KvList(_)
@@ -311,9 +317,11 @@ impl Leveled for Operation {
             | Self::AclReplication
             | Self::AclReplicationAcceptLoss => FeatureLevel::Three,
             Self::Limits => FeatureLevel::Four,
-            Self::CompareStates | Self::RequestDigests(_) | Self::ReportDigests(_) => {
-                FeatureLevel::Five
-            }
+            Self::CompareStates
+            | Self::RequestDigests(_)
+            | Self::ReportDigests(_)
+            | Self::Revert(_)
+            | Self::ReportArchives(_) => FeatureLevel::Five,
         }
     }
 }

@@ -93,9 +93,13 @@ fn list_of_read(response: &mut ReadResponse) -> Option<&mut dyn List> {
         }
         R::CoordinateNodes(coordinates) | R::CoordinateLookup(coordinates) => Some(coordinates),
         R::ServiceLookup(service) => Some(&mut service.endpoints),
+        R::HistoryChanges(result) => Some(&mut result.as_mut().ok()?.changes),
+        R::HistoryKv(result) => Some(result.as_mut().ok()?),
         // The list of services is shared, so taking its rows would copy more than their encoding.
         R::CatalogServices(_)
         | R::CatalogUsage(_)
+        | R::HistoryStatus(_)
+        | R::HistoryExport(_)
         | R::KvGet(_)
         | R::SessionInfo(_)
         | R::AclInfo(_)

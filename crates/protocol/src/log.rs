@@ -1,6 +1,6 @@
 //! Entries of the replicated log.
 //!
-//! An entry has the oldest format that its command's level allows. So an upgraded server writes what the release before
+//! An entry has the oldest format that its command and its stamp allow. So an upgraded server writes what the release before
 //! can read, until a user asks for a feature which that release lacks.
 
 use model::LogEntry;
@@ -16,7 +16,8 @@ const FORMAT_1_START: u8 = 0x92;
 /// # Errors
 /// If a value can't be encoded.
 pub fn encode(entry: LogEntry) -> Result<Vec<u8>, EncodeError> {
-    encode_as(entry.command.level().format(), entry)
+    let format = if entry.stamp.is_some() { Format::Two } else { entry.command.level().format() };
+    encode_as(format, entry)
 }
 
 pub(crate) fn encode_as(format: Format, mut entry: LogEntry) -> Result<Vec<u8>, EncodeError> {
@@ -50,7 +51,7 @@ mod tests {
     #[test]
     fn commands_of_earlier_releases_stay_in_format_1() {
         for command in crate::recorded::commands() {
-            let (entry, level) = (LogEntry { at_ms: 1, command: command.clone() }, command.level());
+            let (entry, level) = (LogEntry::new(1, command.clone()), command.level());
             let bytes = encode(entry.clone()).unwrap();
             assert_eq!(bytes[0] == FORMAT_1_START, level <= FeatureLevel::Four, "{command:?}");
             assert_eq!(decode(&bytes).unwrap(), entry);

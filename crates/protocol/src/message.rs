@@ -100,6 +100,7 @@ impl Request {
                 | Operation::AutopilotConfig
                 | Operation::AutopilotHealth
                 | Operation::Limits
+                | Operation::ReportArchives(_)
                 | Operation::CompareStates
                 | Operation::RequestDigests(_)
                 | Operation::Keyring(_)
@@ -115,6 +116,7 @@ impl Request {
                 Operation::RaftRemovePeer(_)
                 | Operation::TransferLeader(_)
                 | Operation::ReportDigests(_)
+                | Operation::Revert(_)
                 | Operation::FireEvent(_) => false,
             },
             Self::Write(..) => false,

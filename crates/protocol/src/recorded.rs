@@ -878,7 +878,7 @@ fn parts() -> Vec<Messages> {
 
 #[test]
 fn messages_match_their_recordings() {
-    let entry = LogEntry { at_ms: 1_480_000_000_000, command: Command::Kv(op(KvVerb::Set)) };
+    let entry = LogEntry::new(1_480_000_000_000, Command::Kv(op(KvVerb::Set)));
     let messages = vec![
         envelopes(),
         envelope::parts(),

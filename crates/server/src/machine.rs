@@ -238,7 +238,7 @@ mod tests {
     async fn other_tasks_run_between_many_small_batches() {
         let replaced = Arc::new(watch::Sender::new(0));
         let mut machine = Machine::new(Store::new(), 8, replaced, Arc::default(), Arc::default());
-        let entry = LogEntry { at_ms: 1, command: Command::TombstoneReap(0) };
+        let entry = LogEntry::new(1, Command::TombstoneReap(0));
         let bytes = protocol::log::encode(entry).unwrap();
         let other = tokio::spawn(async {});
         for index in 1..=16 {

@@ -106,6 +106,9 @@ async fn operate_local(
         Operation::AutopilotConfig => {
             Ok(OperationResponse::AutopilotConfig(core.duties.autopilot.config()))
         }
+        Operation::Revert(_) | Operation::ReportArchives(_) => {
+            Err(Error::invalid("history is not available"))
+        }
         Operation::Limits => {
             Ok(OperationResponse::Limits(core.proposer.lanes.usage(&core.local.state.view())))
         }

@@ -100,6 +100,7 @@ pub(crate) async fn prepare(local: &LocalServer, command: &mut Command) -> Resul
         | Command::Acl(_)
         | Command::QueryDelete(_) => Ok(()),
         Command::Coordinates(batch) => check_coordinates(batch),
+        Command::History(_) => Err(Error::invalid("history is not available")),
         Command::KeepUnchanged(_) => {
             Err(Error::invalid("only the leader decides to keep unchanged rows"))
         }
@@ -311,7 +312,7 @@ mod tests {
             rules: unknown.clone(),
             ..AclToken::default()
         };
-        let entry = LogEntry { at_ms: 1, command: Command::AclSet(Box::new(token)) };
+        let entry = LogEntry::new(1, Command::AclSet(Box::new(token)));
         store.apply(1, 1, entry).result.unwrap();
         store.publish();
         assert_eq!(check(&store, &unknown), Ok(()));

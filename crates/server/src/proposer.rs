@@ -61,7 +61,7 @@ impl Proposer {
                 .then(|| self.node_locks.of(&registration.node.name));
         }
         let needed_space = space::needed_by(&command);
-        let entry = LogEntry { at_ms: self.clock.now_ms(), command };
+        let entry = LogEntry::new(self.clock.now_ms(), command);
         let bytes = protocol::log::encode(entry)
             .map_err(|error| Error::Internal(format!("cannot encode a command: {error}")))?;
         let mut permit = self.lanes.enter(claim, bytes.len())?;

@@ -55,6 +55,10 @@ pub(crate) fn read(
         ReadRequest::NodeSummaries(request) => read_for(request, view, cx),
         ReadRequest::FailingChecks(request) => read_for(request, view, cx),
         ReadRequest::KeySummaries(request) => read_for(request, view, cx),
+        ReadRequest::HistoryChanges(_)
+        | ReadRequest::HistoryKv(_)
+        | ReadRequest::HistoryStatus(_)
+        | ReadRequest::HistoryExport(_) => read_for(&model::SessionList, view, cx),
     }
 }
 

@@ -52,6 +52,7 @@ pub(crate) fn needed_by(command: &Command) -> Space {
         | Command::RestoreChunk(_)
         | Command::KvReplication(_)
         | Command::AutopilotSet(_)
+        | Command::History(_)
         | Command::LimitsSet(_) => false,
     };
     if may_use_reserve { Space::Short } else { Space::Ample }

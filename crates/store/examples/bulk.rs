@@ -32,7 +32,7 @@ fn main() {
             let started = Instant::now();
             for command in batch {
                 log_index += 1;
-                let entry = LogEntry { at_ms: 0, command };
+                let entry = LogEntry::new(0, command);
                 assert!(store.apply(log_index, 1, entry).result.is_ok());
             }
             store.publish();
@@ -65,7 +65,7 @@ fn wait_for_one_key() {
     }
     let each = (resident_kb() - before) * 1024 / 10_000;
     let command = transaction("load", 0, 64);
-    let entry = LogEntry { at_ms: 0, command };
+    let entry = LogEntry::new(0, command);
     assert!(store.apply(1, 1, entry).result.is_ok());
     let started = Instant::now();
     store.publish();
@@ -93,7 +93,7 @@ fn services_of_one_node() {
             ..Default::default()
         };
         let command = Command::Register(Box::new(registration));
-        let entry = LogEntry { at_ms: 0, command };
+        let entry = LogEntry::new(0, command);
         assert!(store.apply(number, 1, entry).result.is_ok());
         store.publish();
     }

@@ -24,7 +24,7 @@ struct Log(Store, u64);
 impl Log {
     fn apply(&mut self, command: Command) -> Applied {
         self.1 += 1;
-        let applied = self.0.apply(self.1, 1, LogEntry { at_ms: 0, command });
+        let applied = self.0.apply(self.1, 1, LogEntry::new(0, command));
         assert!(applied.result.is_ok());
         applied
     }

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use model::history::HistoryOp;
 use model::{ApplyResult, Command, CommandResponse, Error, Index, KvEntry, Text, Uuid};
 
 use crate::changes::{ChangeKey, ChangeKind};
+use crate::history::Recorder;
 use crate::state::State;
 use crate::tables::Table;
 use crate::tables::catalog::Catalog;
@@ -44,6 +46,8 @@ pub(crate) struct Applier<'a> {
     pub(crate) keeps_unchanged: bool,
     /// The services whose tags such an entry has changed, as (lower-case node name, lower-case id).
     pub(crate) retagged: BTreeSet<(Text, Text)>,
+    /// The rows for the entry's record.
+    pub(crate) recorder: Recorder,
     changed: &'a mut ChangeSet,
     effects: &'a mut Vec<Effect>,
     /// Where `effects` has the effect of a deletion, if it has one.
@@ -62,6 +66,7 @@ impl<'a> Applier<'a> {
             index,
             keeps_unchanged: false,
             retagged: BTreeSet::new(),
+            recorder: Recorder::default(),
             changed,
             effects,
             deletion_position: 0,
@@ -73,7 +78,7 @@ impl<'a> Applier<'a> {
 impl Applier<'_> {
     /// Applies a command. If it fails, the state is unchanged.
     ///
-    /// Restore commands are handled in [`crate::restore`] instead.
+    /// Restores and reverts span several entries, so [`crate::Store`] handles them instead.
     pub(crate) fn apply(&mut self, command: Command) -> ApplyResult {
         let result = self.change_rows(command);
         self.state.catalog.update_instances();
@@ -128,6 +133,13 @@ impl Applier<'_> {
                 self.reap(upto);
                 Ok(CommandResponse::Nothing)
             }
+            Command::History(op) => match *op {
+                HistoryOp::Configure(change) => Ok(self.configure_history(change)),
+                HistoryOp::Purge(purge) => Ok(self.purge_history(purge)),
+                HistoryOp::Revert(_) => {
+                    Err(Error::Internal("revert applied to the live state".to_owned()))
+                }
+            },
             Command::RestoreBegin(_) | Command::RestoreChunk(_) | Command::RestoreCommit(_) => {
                 Err(Error::Internal("restore command applied to the live state".to_owned()))
             }

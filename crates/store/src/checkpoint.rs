@@ -59,6 +59,7 @@ mod kind {
     pub(super) const REPLICATED_KEY: u8 = 21;
     pub(super) const AUTOPILOT: u8 = 22;
     pub(super) const LANE_LIMITS: u8 = 23;
+    pub(super) const HISTORY: u8 = 24;
     pub(super) const END: u8 = 255;
 }
 
@@ -194,6 +195,9 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
     }
     if state.lane_limits.iter().any(|limit| *limit != 0) {
         out.record(kind::LANE_LIMITS, &state.lane_limits)?;
+    }
+    if let Some(history) = &state.history {
+        out.record(kind::HISTORY, history)?;
     }
     out.end()
 }
@@ -440,6 +444,7 @@ fn insert(
         }
         kind::AUTOPILOT => state.autopilot = Some(row(record)?),
         kind::LANE_LIMITS => state.lane_limits = row(record)?,
+        kind::HISTORY => state.history = Some(row(record)?),
         kind::REPLICATED_KEY => state.kv_replicas.insert_key(row(record)?),
         kind => {
             return Err(LoadError::UnknownKind { number: record.number, kind });
@@ -519,7 +524,7 @@ mod tests {
         let registration = Registration { node, checks: vec![check], ..Registration::default() };
         let mut store = Store::new();
         let command = Command::Register(Box::new(registration));
-        store.apply(1, 1, LogEntry { at_ms: 1, command }).result.unwrap();
+        store.apply(1, 1, LogEntry::new(1, command)).result.unwrap();
         store.publish();
         let first = store.reader().view().state().clone();
         assert_eq!(first.format, Format::One);

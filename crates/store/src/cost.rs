@@ -2,6 +2,7 @@
 //!
 //! An estimate only decides which thread applies the command. It never affects the result.
 
+use model::history::HistoryOp;
 use model::{
     AclChange, AclOp, Command, DeregisterTarget, KvOp, KvVerb, Registration, Service, Session,
     Text, TxnOp, Uuid,
@@ -55,7 +56,10 @@ pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
         }
         // The size of a template doesn't bound the work of compiling it.
         Command::QuerySet(set) if !set.query.template.kind.is_empty() => estimate.add(usize::MAX),
+        // A revert may complete earlier parts, or compile a template.
+        Command::History(op) if matches!(**op, HistoryOp::Revert(_)) => estimate.add(usize::MAX),
         Command::AclSet(_)
+        | Command::History(_)
         | Command::AutopilotSet(_)
         | Command::LimitsSet(_)
         | Command::AclDelete(_)

@@ -206,7 +206,14 @@ fn settings(state: &State) -> RowSum {
         hash_row(&AutopilotConfig { disable_upgrade_migration: false, ..*rules })
     });
     let limits = hash_numbers(state.lane_limits);
-    RowSum(hash_numbers([state.index_offset, state.restore_index, autopilot, limits]))
+    let mut sum =
+        RowSum(hash_numbers([state.index_offset, state.restore_index, autopilot, limits]));
+    if let Some(history) = &state.history {
+        let ((high, low), last) = (history.timeline.id.as_u64_pair(), history.last);
+        let purge = history.purges.last().map_or(0, |purge| purge.index);
+        sum.add(hash_numbers([history.since, high, low, last.index, last.time_ms, purge]));
+    }
+    sum
 }
 
 /// The digest of a state: one number for each table.

@@ -22,7 +22,7 @@
 //!
 //! // Apply a log entry, and make it visible to readers.
 //! let op = KvOp { verb: KvVerb::Set, key: request.key.clone(), value: Text::from("x"), flags: 0 };
-//! let applied = store.apply(1, 1, LogEntry { at_ms: 0, command: Command::Kv(op) });
+//! let applied = store.apply(1, 1, LogEntry::new(0, Command::Kv(op)));
 //! assert!(applied.result.is_ok());
 //! store.publish();
 //!
@@ -52,6 +52,7 @@ mod watch;
 pub mod archive;
 pub mod checkpoint;
 pub mod diff;
+pub mod history;
 pub mod kv_replication;
 mod template;
 

@@ -114,6 +114,7 @@ impl OpenRestore {
         }
         state.autopilot.clone_from(&live.autopilot);
         state.lane_limits = live.lane_limits;
+        state.history.clone_from(&live.history);
         state.format = state.format.max(live.format);
         // Rows may have higher indexes than the header claims, and blocking queries compare with those.
         let newest = state.indexes.newest();

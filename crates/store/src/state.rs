@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use model::history::HistoryState;
 use model::{AutopilotConfig, Index, Lane};
 
 use crate::changes::Changes;
@@ -55,6 +56,8 @@ pub(crate) struct State {
     pub(crate) lock_delays: LockDelays,
     pub(crate) autopilot: Option<Arc<AutopilotConfig>>,
     pub(crate) lane_limits: [u64; Lane::ALL.len()],
+    /// `None` while history is disabled.
+    pub(crate) history: Option<HistoryState>,
 }
 
 impl State {

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use model::history::{HistoryOp, Origin, Record, Revert};
 use model::{
     ApplyResult, Command, CommandResponse, Error, Index, LogEntry, RestoreBegin, RestoreChunk,
     RestoreCommit, Uuid,
@@ -13,6 +14,7 @@ use crate::budget::RowBudget;
 use crate::checkpoint::{self, LoadError};
 use crate::cost;
 use crate::digest::Digest;
+use crate::history::{self, OpenRevert, Recorder};
 use crate::restore::{OpenRestore, RestoredState};
 use crate::state::State;
 use crate::view::{StoreReader, View};
@@ -27,6 +29,15 @@ pub struct Applied {
     pub result: ApplyResult,
     /// The follow-up work for the leader.
     pub effects: Vec<Effect>,
+    /// The rows that it has changed, while history is enabled.
+    pub record: Option<Record>,
+}
+
+/// What applying an entry collects beside its result.
+#[derive(Default)]
+struct Outputs {
+    effects: Vec<Effect>,
+    recorder: Recorder,
 }
 
 /// The replicated state with its writer. There is one, and it writes; everybody else reads through [`StoreReader`].
@@ -36,6 +47,7 @@ pub struct Store {
     version: u64,
     changed: ChangeSet,
     restore: Option<OpenRestore>,
+    revert: Option<OpenRevert>,
     reader: StoreReader,
 }
 
@@ -55,6 +67,7 @@ impl Store {
             version: 0,
             changed: ChangeSet::default(),
             restore: None,
+            revert: None,
         }
     }
 
@@ -66,38 +79,62 @@ impl Store {
         self.state.lock_delays.expire(self.state.clock_ms);
         self.advance(log_index, term);
         self.state.format = self.state.format.max(entry.command.level().format());
-        let mut effects = Vec::new();
+        let (operation, mut outputs) = (history::operation(&entry.command), Outputs::default());
         let result = match entry.command {
             Command::RestoreBegin(begin) => self.begin_restore(&begin),
             Command::RestoreChunk(chunk) => self.add_restore_chunk(&chunk),
-            Command::RestoreCommit(commit) => self.commit_restore(&commit, &mut effects),
-            command @ (Command::Register(_)
-            | Command::Deregister(_)
-            | Command::KeepUnchanged(_)
-            | Command::Kv(_)
-            | Command::Txn(_)
-            | Command::CatalogTxn(_)
-            | Command::KvReplication(_)
-            | Command::AutopilotSet(_)
-            | Command::LimitsSet(_)
-            | Command::SessionCreate(_)
-            | Command::SessionDestroy(_)
-            | Command::SessionExpire { .. }
-            | Command::LockDelaysBegin(_)
-            | Command::AclSet(_)
-            | Command::AclDelete(_)
-            | Command::AclReplicate(_)
-            | Command::Acl(_)
-            | Command::QuerySet(_)
-            | Command::QueryDelete(_)
-            | Command::Coordinates(_)
-            | Command::TombstoneReap(_)) => {
-                let index = self.state.user_index(log_index);
-                Applier::new(&mut self.state, index, &mut self.changed, &mut effects).apply(command)
-            }
+            Command::RestoreCommit(commit) => self.commit_restore(&commit, &mut outputs),
+            Command::History(op) => match *op {
+                HistoryOp::Revert(part) => self.revert(part, &mut outputs),
+                op => self.apply_command(Command::History(Box::new(op)), &mut outputs),
+            },
+            command => self.apply_command(command, &mut outputs),
         };
         self.changed.coarsen();
-        Applied { index: self.state.user_index(log_index), result, effects }
+        let record = outputs.recorder.finish(&mut self.state, operation, entry.stamp);
+        Applied {
+            index: self.state.user_index(log_index),
+            result,
+            effects: outputs.effects,
+            record,
+        }
+    }
+
+    fn apply_command(&mut self, command: Command, outputs: &mut Outputs) -> ApplyResult {
+        let index = self.state.user_index(self.state.log_index);
+        let mut applier =
+            Applier::new(&mut self.state, index, &mut self.changed, &mut outputs.effects);
+        let result = applier.apply(command);
+        outputs.recorder = applier.recorder;
+        result
+    }
+
+    /// Changes a copy of the state, which shares all unchanged data, so that an error halfway changes nothing.
+    fn apply_to_copy<T>(
+        &mut self,
+        outputs: &mut Outputs,
+        change: impl FnOnce(&mut Applier<'_>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let mut state = self.state.clone();
+        let (mut changed, mut effects) = (ChangeSet::default(), Vec::new());
+        let index = state.user_index(state.log_index);
+        let mut applier = Applier::new(&mut state, index, &mut changed, &mut effects);
+        let result = change(&mut applier)?;
+        *outputs = Outputs { recorder: applier.recorder, effects };
+        self.state = state;
+        self.changed.merge(changed);
+        Ok(result)
+    }
+
+    fn revert(&mut self, part: Revert, outputs: &mut Outputs) -> ApplyResult {
+        let Some(revert) = OpenRevert::collect(&mut self.revert, &self.state, part)? else {
+            return Ok(CommandResponse::Nothing);
+        };
+        let outcome = match self.state.check_revert(&revert) {
+            Ok(()) => Ok(self.apply_to_copy(outputs, |applier| applier.revert(&revert.rows))?),
+            Err(refusal) => Err(refusal),
+        };
+        Ok(CommandResponse::Reverted(Box::new(outcome)))
     }
 
     /// Charges the estimated work of applying a command to a budget.
@@ -112,6 +149,7 @@ impl Store {
         // Abort a restore whose leader has lost its term, or that takes too long.
         let now_ms = self.state.clock_ms;
         self.restore.take_if(|restore| !restore.is_current(term, now_ms));
+        self.revert.take_if(|revert| !revert.is_current(term, now_ms));
     }
 
     fn begin_restore(&mut self, begin: &RestoreBegin) -> ApplyResult {
@@ -128,24 +166,26 @@ impl Store {
         Ok(CommandResponse::Nothing)
     }
 
-    fn commit_restore(&mut self, commit: &RestoreCommit, effects: &mut Vec<Effect>) -> ApplyResult {
+    fn commit_restore(&mut self, commit: &RestoreCommit, outputs: &mut Outputs) -> ApplyResult {
         let restore = self.take_restore(commit.id)?;
         match restore.commit(commit, &self.state)? {
             RestoredState::State(state) => {
                 self.state = state;
                 self.changed.mark_everything();
-                effects.push(Effect::StateReplaced);
+                outputs.effects.push(Effect::StateReplaced);
+                if let Some(history) = &self.state.history {
+                    let (timeline, excluded) =
+                        ((commit.id, Origin::Restore), history.timeline.exclude_prefixes.clone());
+                    history::start_timeline(
+                        &mut self.state,
+                        &mut outputs.recorder,
+                        timeline,
+                        excluded,
+                    );
+                }
             }
             RestoredState::Part(loaded, part) => {
-                // Apply it to a copy, so that an error halfway changes nothing. The copy shares all unchanged data.
-                let mut state = self.state.clone();
-                let (mut changed, mut part_effects) = (ChangeSet::default(), Vec::new());
-                let index = state.user_index(state.log_index);
-                Applier::new(&mut state, index, &mut changed, &mut part_effects)
-                    .restore_part(&loaded, &part)?;
-                self.state = state;
-                self.changed.merge(changed);
-                effects.append(&mut part_effects);
+                self.apply_to_copy(outputs, |applier| applier.restore_part(&loaded, &part))?;
             }
         }
         Ok(CommandResponse::Nothing)
@@ -179,10 +219,10 @@ impl Store {
         self.reader.clone()
     }
 
-    /// Returns whether a restore is in progress. No checkpoint may be taken meanwhile, since checkpoints don't include the
-    /// restored data.
+    /// Returns whether a restore, or a revert with several parts, is in progress. No checkpoint may be taken meanwhile,
+    /// since checkpoints don't include their data.
     pub fn has_open_restore(&self) -> bool {
-        self.restore.is_some()
+        self.restore.is_some() || self.revert.is_some()
     }
 
     /// Returns an immutable view of all applied entries, published or not, in constant time.
@@ -196,7 +236,7 @@ impl Store {
     /// [`LoadError`] if the checkpoint can't be read. The state is unchanged then.
     pub fn install(&mut self, source: &mut dyn io::Read) -> Result<(), LoadError> {
         self.state = checkpoint::read(source)?;
-        self.restore = None;
+        (self.restore, self.revert) = (None, None);
         self.changed.mark_everything();
         self.publish();
         Ok(())

@@ -321,6 +321,7 @@ impl Client {
                 CommandResponse::Nothing
                 | CommandResponse::Id(_)
                 | CommandResponse::Txn(_)
+                | CommandResponse::Reverted(_)
                 | CommandResponse::Acl(_)
                 | CommandResponse::CatalogTxn(_),
             ) => {

@@ -201,6 +201,7 @@ impl Encode for CreatedId<'_> {
             | CommandResponse::Applied(_)
             | CommandResponse::Txn(_)
             | CommandResponse::Acl(_)
+            | CommandResponse::Reverted(_)
             | CommandResponse::CatalogTxn(_) => &none,
         };
         object(out, |o| {

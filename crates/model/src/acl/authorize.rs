@@ -7,6 +7,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::acl::permissions::denied_by_id;
+use crate::history::RevertTarget;
 use crate::{
     Access, CONSUL, Check, Command, CommandResponse, DeregisterTarget, Deregistration, Error,
     Filter, KeyringVerb, KvOp, KvVerb, Node, NodeAccess, Operation, Permissions, PreparedQuery,
@@ -40,6 +41,7 @@ impl Command {
             Self::CatalogTxn(_) => "CatalogTxn",
             Self::AutopilotSet(_) => "AutopilotSet",
             Self::LimitsSet(_) => "LimitsSet",
+            Self::History(_) => "History",
             Self::KvReplication(_) => "KvReplication",
             Self::SessionCreate(_) => "SessionCreate",
             Self::SessionDestroy(_) => "SessionDestroy",
@@ -125,6 +127,7 @@ impl Command {
             | Self::AclSet(_)
             | Self::AclDelete(_)
             | Self::AclReplicate(_)
+            | Self::History(_)
             | Self::RestoreBegin(_)
             | Self::RestoreChunk(_)
             | Self::RestoreCommit(_) => permissions.require_management()?,
@@ -144,7 +147,7 @@ impl Filter for CommandResponse {
         match self {
             Self::CatalogTxn(outcome) => outcome.filter(permissions),
             Self::Txn(outcome) => outcome.filter(permissions),
-            Self::Nothing | Self::Applied(_) | Self::Id(_) | Self::Acl(_) => {}
+            Self::Nothing | Self::Applied(_) | Self::Id(_) | Self::Acl(_) | Self::Reverted(_) => {}
         }
     }
 }
@@ -193,11 +196,14 @@ impl ReadRequest {
             | Self::RoleList(_) => {
                 permissions.require(Resource::Acl, b"", Access::Read).map(|()| None)
             }
-            Self::AclList(_) | Self::AclObjects(_) => {
+            Self::AclList(_) | Self::AclObjects(_) | Self::HistoryExport(_) => {
                 permissions.require_management().map(|()| None)
             }
-            Self::CatalogUsage(_) => {
+            Self::CatalogUsage(_) | Self::HistoryStatus(_) => {
                 permissions.require(Resource::Operator, b"", Access::Read).map(|()| None)
+            }
+            Self::HistoryKv(read) => {
+                authorize_past(&read.key, read.recurse, permissions).map(|()| None)
             }
             Self::KvChanges(read) => read.source.authorize(permissions).map(|()| None),
             // The responses to these are filtered row by row.
@@ -229,6 +235,7 @@ impl ReadRequest {
             | Self::MatchingServices(_)
             | Self::MatchingChecks(_)
             | Self::KeySummaries(_)
+            | Self::HistoryChanges(_)
             | Self::CoordinateLookup(_)
             | Self::NodeLookup(_)
             | Self::AddressLookup(_)
@@ -263,6 +270,8 @@ impl Operation {
             Self::AutopilotConfig => "AutopilotConfig",
             Self::AutopilotHealth => "AutopilotHealth",
             Self::Limits => "Limits",
+            Self::Revert(_) => "Revert",
+            Self::ReportArchives(_) => "ReportArchives",
             Self::CompareStates => "CompareStates",
             Self::RequestDigests(_) => "RequestDigests",
             Self::ReportDigests(_) => "ReportDigests",
@@ -294,7 +303,16 @@ impl Operation {
             | Self::RequestDigests(_)
             | Self::ReportDigests(_)
             | Self::SessionRenew(_) => Ok(()),
-            Self::AclReplicationAcceptLoss => permissions.require_management(),
+            Self::AclReplicationAcceptLoss | Self::ReportArchives(_) => {
+                permissions.require_management()
+            }
+            Self::Revert(request) => match &request.target {
+                RevertTarget::Keys { key, recurse, .. } => {
+                    authorize_past(key, *recurse, permissions)
+                }
+                // The leader authorizes each object when it has read the record.
+                RevertTarget::Record { .. } => permissions.unresolved_denial().map_or(Ok(()), Err),
+            },
             Self::FireEvent(event) => {
                 permissions.require(Resource::Event, &event.name, Access::Write)
             }
@@ -321,6 +339,15 @@ impl Operation {
                 "Modifying keyring denied due to ACLs",
             ),
         }
+    }
+}
+
+/// Earlier versions of keys need write access, so that a reader never sees a password that was replaced.
+fn authorize_past(key: &Text, is_prefix: bool, permissions: &Permissions) -> Result<(), Error> {
+    if is_prefix {
+        permissions.require_prefix(Resource::Key, key, Access::Write)
+    } else {
+        permissions.require(Resource::Key, key, Access::Write)
     }
 }
 

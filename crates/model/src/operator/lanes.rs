@@ -82,7 +82,9 @@ impl Command {
             | Self::AclSet(_)
             | Self::AclDelete(_) => Lane::Catalog,
             Self::KvReplication(_) => Lane::Keys,
+            Self::History(op) if matches!(**op, crate::history::HistoryOp::Revert(_)) => Lane::Keys,
             Self::LimitsSet(_)
+            | Self::History(_)
             | Self::AutopilotSet(_)
             | Self::AclReplicate(_)
             | Self::SessionExpire { .. }

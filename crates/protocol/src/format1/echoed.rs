@@ -137,11 +137,11 @@ mod tests {
         let detail = TimeDetail { offset_minutes: -570, nanos: 999_999 };
         let plain = commands(TimeDetail::default(), false);
         for (command, plain) in commands(detail, true).into_iter().zip(plain) {
-            let entry = LogEntry { at_ms: 1, command: command.clone() };
+            let entry = LogEntry::new(1, command.clone());
             let bytes = log::encode(entry.clone()).unwrap();
             assert_eq!(log::decode(&bytes).unwrap(), entry);
             // Only the create index grows, from one byte to nine.
-            let plain = log::encode(LogEntry { at_ms: 1, command: plain }).unwrap();
+            let plain = log::encode(LogEntry::new(1, plain)).unwrap();
             assert_eq!(bytes.len(), plain.len() + 8, "{command:?}");
 
             if !matches!(command, Command::AclReplicate(_)) {

@@ -566,7 +566,7 @@ mod tests {
 
         fn write(&mut self, command: Command) {
             self.index += 1;
-            let entry = LogEntry { at_ms: self.index, command };
+            let entry = LogEntry::new(self.index, command);
             let applied = self.store.apply(self.index, 1, entry);
             applied.result.unwrap();
             self.store.publish();

@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use model::{
-    ANONYMOUS, AclToken, ApplyResult, CommandResponse, Error, RestoreMode, Text, TokenKind, Uuid,
+    ANONYMOUS, AclToken, ApplyResult, CommandResponse, Error, RestoreMode, Text, TokenId,
+    TokenKind, Uuid,
 };
 use sha2::{Digest as _, Sha256};
 
 use crate::apply::Applier;
 use crate::changes::ChangeKind;
 use crate::digest::{RowSum, hash_token};
+use crate::history::RowKey;
 use crate::restore::deletes_missing;
 use crate::tables::Table;
 use crate::tables::acl_accessor::accessor;
@@ -171,10 +173,11 @@ impl Applier<'_> {
         Ok(())
     }
 
-    pub(super) fn put_token(&mut self, mut token: AclToken) {
+    pub(crate) fn put_token(&mut self, mut token: AclToken) {
         token.modify_index = self.index;
         let id = token.id.clone();
         let is_local = token.is_local() && self.state.acls.get(&id).is_none_or(|it| it.is_local());
+        self.will_write(RowKey::Token(TokenId(id.clone())));
         self.state.acls.insert(token);
         self.touch_acls(is_local);
         self.notify(ChangeKind::Acl, &id);
@@ -198,6 +201,7 @@ impl Applier<'_> {
     }
 
     pub(super) fn remove_token(&mut self, id: &Text) {
+        self.will_write(RowKey::Token(TokenId(id.clone())));
         if let Some(token) = self.state.acls.remove(id) {
             self.touch_acls(token.is_local());
             self.record_change(ChangeKind::Acl, id);

@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use crate::apply::Applier;
 use crate::digest::{RowSum, hash_row};
+use crate::history::RowKey;
 use crate::restore::deletes_missing;
 
 /// The policies and roles. Each change allocates a new value, so its address identifies a version.
@@ -25,6 +26,7 @@ pub(crate) trait Definition: Clone + PartialEq + Serialize + 'static {
     /// The name of the kind in errors.
     const KIND: &str;
     fn id(&self) -> Uuid;
+    fn row_key(id: Uuid) -> RowKey;
     fn name(&self) -> &Text;
     fn create_index(&self) -> Index;
     fn with_indexes(&self, create_index: Index, modify_index: Index) -> Self;
@@ -35,9 +37,12 @@ pub(crate) trait Definition: Clone + PartialEq + Serialize + 'static {
 }
 
 macro_rules! definition {
-    ($row:ty, $kind:literal, $table:ident, $built_in:expr) => {
+    ($row:ty, $kind:ident, $table:ident, $built_in:expr) => {
         impl Definition for $row {
-            const KIND: &str = $kind;
+            const KIND: &str = stringify!($kind);
+            fn row_key(id: Uuid) -> RowKey {
+                RowKey::$kind(id)
+            }
             fn id(&self) -> Uuid {
                 self.id
             }
@@ -63,8 +68,8 @@ macro_rules! definition {
     };
 }
 
-definition!(AclPolicy, "Policy", policies, Self::built_in());
-definition!(AclRole, "Role", roles, &[]);
+definition!(AclPolicy, Policy, policies, Self::built_in());
+definition!(AclRole, Role, roles, &[]);
 
 /// Policies or roles, by id and by name.
 #[derive(Debug, Clone, Default)]
@@ -94,6 +99,11 @@ impl<T: Definition> Definitions<T> {
     /// Returns the stored rows, sorted by id.
     pub(crate) fn stored(&self) -> impl Iterator<Item = &Arc<T>> {
         self.rows.values()
+    }
+
+    /// Returns the stored row with this id.
+    pub(crate) fn get_stored(&self, id: Uuid) -> Option<&Arc<T>> {
+        self.rows.get(&id)
     }
 
     fn implicit(&self) -> impl Iterator<Item = &Arc<T>> {
@@ -143,7 +153,8 @@ impl<T: Definition> Definitions<T> {
         Err(Error::Invalid(format!("No such ACL {} with {key}", T::KIND.to_lowercase())))
     }
 
-    fn check_name(&self, row: &T) -> Result<(), Error> {
+    /// Checks that no other row has the name of this one.
+    pub(crate) fn check_name(&self, row: &T) -> Result<(), Error> {
         if self.named(row.name()).iter().all(|id| *id == row.id()) {
             return Ok(());
         }
@@ -243,15 +254,17 @@ impl Applier<'_> {
         Ok(())
     }
 
-    pub(super) fn put_definition<T: Definition>(&mut self, row: &T) -> T {
+    pub(crate) fn put_definition<T: Definition>(&mut self, row: &T) -> T {
         let before = T::table(&self.state.acl_definitions).get(row.id());
         let row = row.with_indexes(before.map_or(self.index, |row| row.create_index()), self.index);
+        self.will_write(T::row_key(row.id()));
         self.state.acl_definitions.insert(row.clone());
         self.touch_acls(false);
         row
     }
 
-    pub(super) fn remove_definition<T: Definition>(&mut self, id: Uuid) {
+    pub(crate) fn remove_definition<T: Definition>(&mut self, id: Uuid) {
+        self.will_write(T::row_key(id));
         T::table_mut(Arc::make_mut(&mut self.state.acl_definitions)).remove(id);
         self.touch_acls(false);
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use model::{AutopilotConfig, AutopilotSet};
 
 use crate::apply::Applier;
+use crate::history::RowKey;
 use crate::view::View;
 
 impl Applier<'_> {
@@ -16,6 +17,7 @@ impl Applier<'_> {
         }
         let create_index = old.map_or(self.index, |old| old.create_index);
         let new = AutopilotConfig { create_index, modify_index: self.index, ..set.config };
+        self.will_write(RowKey::Autopilot);
         self.state.autopilot = Some(Arc::new(new));
         true
     }

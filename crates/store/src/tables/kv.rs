@@ -60,14 +60,14 @@ impl Kv {
         Some(entry)
     }
 
-    /// Removes the entries with a key prefix, and passes each of their keys to `removed`.
-    fn remove_prefix(&mut self, prefix: &[u8], mut removed: impl FnMut(&[u8])) {
+    /// Removes the entries with a key prefix, and passes each of them to `removed`.
+    fn remove_prefix(&mut self, prefix: &[u8], mut removed: impl FnMut(&KvEntry)) {
         self.rows.remove_prefix(prefix, |entry| {
             self.sum.subtract(hash_entry(entry));
             if let Some(session) = entry.session() {
                 self.locked.remove(&(session, Text::from(entry.key())));
             }
-            removed(entry.key());
+            removed(entry);
         });
     }
 
@@ -273,7 +273,8 @@ impl Applier<'_> {
     }
 
     fn put_entry(&mut self, entry: KvEntry) {
-        self.state.kv.insert(entry.clone());
+        let before = self.state.kv.insert(entry.clone());
+        self.recorder.replaced_key(self.state.history.as_ref(), entry.key(), before);
         self.touch_table(Table::Kvs);
         self.notify_key(entry);
     }
@@ -283,15 +284,21 @@ impl Applier<'_> {
         let Some(entry) = self.state.kv.remove(key) else {
             return;
         };
+        self.recorder.replaced_key(self.state.history.as_ref(), key, Some(entry.clone()));
         self.state.tombstones.insert(key.clone(), self.index);
         self.wrote_deletions();
         self.notify_key(entry);
     }
 
     fn delete_tree(&mut self, prefix: &Text) {
-        let State { kv, tombstones, .. } = &mut *self.state;
+        let State { kv, tombstones, history, .. } = &mut *self.state;
         let before = kv.len();
-        kv.remove_prefix(prefix, |key| tombstones.insert(Text::from(key), self.index));
+        kv.remove_prefix(prefix, |entry| {
+            tombstones.insert(Text::from(entry.key()), self.index);
+            if history.is_some() {
+                self.recorder.replaced_key(history.as_ref(), entry.key(), Some(entry.clone()));
+            }
+        });
         if kv.len() == before {
             return;
         }

@@ -3,11 +3,13 @@
 use model::{CommandResponse, Lane};
 
 use crate::apply::Applier;
+use crate::history::RowKey;
 use crate::view::View;
 
 impl Applier<'_> {
     /// Changes the budgets of these lanes.
     pub(crate) fn set_limits(&mut self, limits: &[(Lane, u64)]) -> CommandResponse {
+        self.will_write(RowKey::Limits);
         for (lane, limit) in limits.iter().filter(|(lane, _)| *lane != Lane::Consensus) {
             self.state.lane_limits[*lane as usize] = *limit;
         }

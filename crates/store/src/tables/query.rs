@@ -14,6 +14,7 @@ use crate::apply::Applier;
 use crate::budget::RowBudget;
 use crate::changes::ChangeKind;
 use crate::digest::{RowSum, hash_row};
+use crate::history::RowKey;
 use crate::restore::deletes_missing;
 use crate::tables::Table;
 use crate::template::{Template, TemplateError, check_template};
@@ -235,8 +236,14 @@ impl Applier<'_> {
                 changed.push(wanted);
             }
         }
+        self.replace_queries(changed)
+    }
+
+    /// Writes earlier versions of queries. After an error the state is inconsistent.
+    pub(crate) fn replace_queries(&mut self, changed: Vec<PreparedQuery>) -> Result<(), Error> {
         // Remove all changed queries first, since they may have exchanged names.
         for query in &changed {
+            self.will_write(RowKey::Query(query.id));
             self.state.queries.remove(query.id);
         }
         for query in changed {
@@ -254,6 +261,7 @@ impl Applier<'_> {
     fn put_query(&mut self, mut query: PreparedQuery) {
         query.modify_index = self.index;
         let id = query.id;
+        self.will_write(RowKey::Query(id));
         self.state.queries.insert(query);
         self.touch_table(Table::Queries);
         self.notify(ChangeKind::Query, id.as_bytes());
@@ -296,6 +304,7 @@ impl Applier<'_> {
 
     /// Deletes a query. Returns whether it existed.
     pub(crate) fn remove_query(&mut self, id: Uuid) -> bool {
+        self.will_write(RowKey::Query(id));
         if self.state.queries.remove(id).is_none() {
             return false;
         }

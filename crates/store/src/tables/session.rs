@@ -12,6 +12,7 @@ use model::{
 use crate::apply::{Applier, Effect};
 use crate::changes::ChangeKind;
 use crate::digest::{RowSum, hash_row};
+use crate::history::RowKey;
 use crate::restore::deletes_missing;
 use crate::tables::Table;
 use crate::tables::lock_delay::Delay;
@@ -113,6 +114,7 @@ impl Applier<'_> {
         session.modify_index = self.index;
         let id = session.id;
         self.set_session_checks(&session, PASSING, "in force");
+        self.will_write(RowKey::Session(id));
         self.state.sessions.insert(session);
         self.touch_table(Table::Sessions);
         self.notify(ChangeKind::Session, id.as_bytes());
@@ -126,6 +128,7 @@ impl Applier<'_> {
         // Such a chain may be too long for recursion.
         let mut ending = vec![id];
         while let Some(id) = ending.pop() {
+            self.will_write(RowKey::Session(id));
             let Some(session) = self.state.sessions.remove(id) else { continue };
             self.end_session(&session);
             let node = session.node.to_lowercase();

@@ -62,7 +62,7 @@ fn an_accessor_never_moves_to_another_token_of_its_restore() {
     merge(&mut store, &["a", "b", "c", "d"].map(|id| legacy(id, 1))).result.unwrap();
     let mut rest = accessors(&store.freeze());
     let mut apply = |log_index, command| {
-        store.apply(log_index, 1, LogEntry { at_ms: 0, command }).result.unwrap();
+        store.apply(log_index, 1, LogEntry::new(0, command)).result.unwrap();
         store.freeze()
     };
     let view = apply(4, Command::AclDelete(TokenId("a".into())));
@@ -214,7 +214,7 @@ fn the_digest_follows_a_replica() {
     for (log_index, (change, table)) in (1..).zip(steps) {
         let before = store.digest().1;
         let command = Command::AclReplicate(AclReplicate { compared_at: 0, changes: vec![change] });
-        store.apply(log_index, 1, LogEntry { at_ms: 0, command }).result.unwrap();
+        store.apply(log_index, 1, LogEntry::new(0, command)).result.unwrap();
         let expected: Vec<_> = table.into_iter().chain(["acl-replication"]).collect();
         assert_eq!(store.digest().1.differing_tables(&before), expected, "{log_index}");
         crate::checkpoint::checkpoint(&store.freeze());

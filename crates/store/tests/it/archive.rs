@@ -50,7 +50,7 @@ fn restore_at(
     let mut log_index = store.freeze().log_index();
     let mut apply = |store: &mut Store, command| {
         log_index += 1;
-        let entry = model::LogEntry { at_ms: 1, command };
+        let entry = model::LogEntry::new(1, command);
         store.apply(log_index, 1, entry).result.unwrap();
     };
     apply(

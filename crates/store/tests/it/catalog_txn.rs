@@ -40,7 +40,7 @@ fn key(verb: KvVerb) -> TxnOp {
 }
 
 fn apply(store: &mut Store, command: Command) -> store::Applied {
-    store.apply(store.freeze().log_index() + 1, 1, LogEntry { at_ms: 1, command })
+    store.apply(store.freeze().log_index() + 1, 1, LogEntry::new(1, command))
 }
 
 /// Returns the errors of a transaction, or the kind and modify index of its results.

@@ -44,6 +44,7 @@ fn a_row_may_be_larger_than_a_frame() {
     let mut store = Store::new();
     let entry = model::LogEntry {
         at_ms: 1,
+        stamp: None,
         command: Command::Kv(KvOp {
             verb: KvVerb::Set,
             key: Text::from("k"),

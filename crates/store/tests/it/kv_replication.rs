@@ -19,7 +19,7 @@ const LIMIT: usize = 2;
 
 fn apply(store: &mut Store, command: Command) -> ApplyResult {
     let log_index = store.freeze().log_index() + 1;
-    store.apply(log_index, 1, LogEntry { at_ms: 0, command }).result
+    store.apply(log_index, 1, LogEntry::new(0, command)).result
 }
 
 fn put(store: &mut Store, key: &str, value: &str) {

@@ -201,7 +201,8 @@ fn command() -> impl Strategy<Value = Command> {
 
 pub(crate) fn entries() -> impl Strategy<Value = Vec<LogEntry>> {
     // The clock of one leader may be behind that of the last.
-    let entry = (0_u64..40_000, command()).prop_map(|(at_ms, command)| LogEntry { at_ms, command });
+    let entry =
+        (0_u64..40_000, command()).prop_map(|(at_ms, command)| LogEntry::new(at_ms, command));
     prop::collection::vec(entry, 1..60)
 }
 
@@ -298,7 +299,10 @@ fn run_read(view: &View, request: &ReadRequest) -> ReadResult {
     }
     macro_rules! each {
         ($($name:ident)*) => {
-            match request { $(ReadRequest::$name(request) => one(view, request),)* }
+            match request {
+                $(ReadRequest::$name(request) => one(view, request),)*
+                other => panic!("the journal answers {}", other.name()),
+            }
         };
     }
     let (response, found, watch) = each!(
@@ -401,6 +405,7 @@ fn may_concern(command: &Command, request: &ReadRequest, before: &Naive, after: 
         | Command::KvReplication(_)
         | Command::AutopilotSet(_)
         | Command::LimitsSet(_)
+        | Command::History(_)
         | Command::KeepUnchanged(_)
         | Command::CatalogTxn(_)
         | Command::RestoreBegin(_)
@@ -557,7 +562,7 @@ proptest! {
                 ..Check::default()
             };
             let registration = Registration { node, service: Some(service), checks: vec![check], ..Default::default() };
-            LogEntry { at_ms: 0, command: Command::Register(Box::new(registration)) }
+            LogEntry::new(0, Command::Register(Box::new(registration)))
         });
         let mut apply = |stores: &mut [Store; 2], entry: LogEntry| {
             log_index += 1;

@@ -156,6 +156,7 @@ impl Naive {
             | Command::KvReplication(_)
             | Command::AutopilotSet(_)
             | Command::LimitsSet(_)
+            | Command::History(_)
             | Command::KeepUnchanged(_)
             | Command::RestoreChunk(_)
             | Command::RestoreCommit(_) => Err(()),
@@ -721,6 +722,10 @@ impl Naive {
             | ReadRequest::FailingChecks(_)
             | ReadRequest::MatchingServices(_)
             | ReadRequest::MatchingChecks(_)
+            | ReadRequest::HistoryChanges(_)
+            | ReadRequest::HistoryKv(_)
+            | ReadRequest::HistoryStatus(_)
+            | ReadRequest::HistoryExport(_)
             | ReadRequest::KeySummaries(_) => return Ok(()),
             ReadRequest::CatalogNodes(_)
             | ReadRequest::NodeLookup(_)

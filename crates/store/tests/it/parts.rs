@@ -26,7 +26,7 @@ pub(crate) fn restore_part(
     let mut last = None;
     for command in commands(state, part, &verified) {
         *log_index += 1;
-        let entry = LogEntry { at_ms: 0, command };
+        let entry = LogEntry::new(0, command);
         last = Some(store.apply(*log_index, 1, entry));
     }
     last.unwrap()

@@ -122,7 +122,7 @@ fn the_same_log_gives_the_state_of_the_first_release() {
             log_index += 1;
             let name = format!("{log_index}.{}", command.name());
             let at_ms = 1_480_000_000_000 + log_index;
-            let applied = store.apply(log_index, 1, LogEntry { at_ms, command });
+            let applied = store.apply(log_index, 1, LogEntry::new(at_ms, command));
             recorded.push((name, compact::to_vec(&applied.result).unwrap()));
         }
         recorded.push((state.to_owned(), checkpoint(&store.freeze())));
@@ -135,7 +135,7 @@ fn the_same_log_gives_the_state_of_the_first_release() {
 fn the_digest_keeps_its_values() {
     let mut store = Store::new();
     for (log_index, command) in (2..).zip(filling()) {
-        store.apply(log_index, 1, LogEntry { at_ms: log_index, command });
+        store.apply(log_index, 1, LogEntry::new(log_index, command));
     }
     let (_, digest) = store.digest();
     let empty = Store::new().digest().1;

@@ -10,7 +10,7 @@ const BUDGET: usize = 50;
 
 pub(crate) fn apply(store: &mut Store, command: Command) {
     let log_index = store.freeze().log_index() + 1;
-    store.apply(log_index, 1, LogEntry { at_ms: 0, command }).result.unwrap();
+    store.apply(log_index, 1, LogEntry::new(0, command)).result.unwrap();
     store.publish();
 }
 
@@ -193,7 +193,7 @@ fn wakeups_can_be_delivered_in_portions() {
     let subscriptions: Vec<_> =
         (0..10).map(|_| subscribe(&store, &KvGet { key: "k".into() })).collect();
     let woken = || subscriptions.iter().filter(|subscription| subscription.has_changed()).count();
-    store.apply(1, 1, LogEntry { at_ms: 0, command: Command::Kv(op(KvVerb::Set, "k")) });
+    store.apply(1, 1, LogEntry::new(0, Command::Kv(op(KvVerb::Set, "k"))));
     let mut wakeups = store.publish();
     assert!(wakeups.wake(4));
     assert_eq!(woken(), 4);

@@ -231,7 +231,7 @@ impl Runner {
 
     fn apply(&mut self, command: Command, out: &mut String) {
         self.log_index += 1;
-        let entry = LogEntry { at_ms: self.now_ms, command };
+        let entry = LogEntry::new(self.now_ms, command);
         let applied = self.store.apply(self.log_index, self.term, entry);
         self.store.publish();
         write!(out, "{}: ", applied.index).unwrap();
@@ -243,6 +243,7 @@ impl Runner {
                 writeln!(out, "{id}").unwrap();
             }
             Ok(CommandResponse::Acl(written)) => writeln!(out, "{written:?}").unwrap(),
+            Ok(CommandResponse::Reverted(outcome)) => writeln!(out, "{outcome:?}").unwrap(),
             Ok(CommandResponse::CatalogTxn(outcome)) => writeln!(out, "{outcome:?}").unwrap(),
             Ok(CommandResponse::Txn(outcome)) => {
                 writeln!(out, "txn").unwrap();

@@ -4,7 +4,7 @@ use model::*;
 use store::{Read, ReadContext, RowBudget, Store, WatchSet};
 
 pub(crate) fn apply(store: &mut Store, command: Command) -> Index {
-    let applied = store.apply(store.freeze().log_index() + 1, 1, LogEntry { at_ms: 0, command });
+    let applied = store.apply(store.freeze().log_index() + 1, 1, LogEntry::new(0, command));
     applied.result.unwrap();
     store.publish();
     applied.index

@@ -26,7 +26,7 @@ fn set(store: &mut Store, log_index: u64, key: &str) {
         value: Text::default(),
         flags: 0,
     });
-    store.apply(log_index, 1, LogEntry { at_ms: 0, command });
+    store.apply(log_index, 1, LogEntry::new(0, command));
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn watchers_of_services_sleep_through_changes_elsewhere() {
             ..Default::default()
         };
         let command = Command::Register(Box::new(registration));
-        let entry = LogEntry { at_ms: 0, command };
+        let entry = LogEntry::new(0, command);
         store.apply(log_index, 1, entry).result.unwrap();
     };
     for number in 1..=5000 {
@@ -226,7 +226,7 @@ fn services_of_crowded_nodes_show_their_node() {
         let mut log_index = 0;
         let mut apply = |store: &mut Store, command| {
             log_index += 1;
-            let entry = LogEntry { at_ms: 0, command };
+            let entry = LogEntry::new(0, command);
             store.apply(log_index, 1, entry).result.unwrap();
             store.publish();
             log_index

@@ -9,6 +9,7 @@ use model::{
 
 use crate::apply::Applier;
 use crate::changes::ChangeKind;
+use crate::history::RowKey;
 use crate::tables::Table;
 
 impl Applier<'_> {
@@ -74,6 +75,7 @@ impl Applier<'_> {
             ..node.clone()
         };
         let is_same = self.state.catalog.has_equal_node(&node);
+        self.will_write(RowKey::Node(key.clone()));
         self.state.catalog.insert_node(node);
         self.touch_table(Table::Nodes);
         self.record_change(ChangeKind::Node, &key);
@@ -97,6 +99,7 @@ impl Applier<'_> {
             return;
         }
         let name = service.name.to_lowercase();
+        self.will_write(RowKey::Service(node_lower.clone(), id));
         self.state.catalog.insert_service(node_lower, service);
         self.touch_table(Table::Services);
         self.record_change(ChangeKind::Node, node_lower);
@@ -147,6 +150,7 @@ impl Applier<'_> {
             }
         }
         self.record_check_change(&node_lower, &check);
+        self.will_write(RowKey::Check(node_lower, id));
         self.state.catalog.insert_check(check);
         self.touch_table(Table::Checks);
     }
@@ -224,6 +228,7 @@ impl Applier<'_> {
         if self.state.coordinates.remove(node_lower) {
             self.touch_table(Table::Coordinates);
         }
+        self.will_write(RowKey::Node(node_lower.clone()));
         self.state.catalog.remove_node(node_lower);
         self.touch_table(Table::Nodes);
         self.record_change(ChangeKind::Node, node_lower);
@@ -243,6 +248,7 @@ impl Applier<'_> {
         for id in checks {
             self.remove_check(node_lower, &id);
         }
+        self.will_write(RowKey::Service(node_lower.clone(), id_lower.clone()));
         self.state.catalog.remove_service(node_lower, id_lower);
         self.touch_table(Table::Services);
         // The original updates this table's index even if the service had no checks.
@@ -258,6 +264,7 @@ impl Applier<'_> {
         };
         self.record_check_change(node_lower, &check);
         self.record_check_removal(node_lower, &check);
+        self.will_write(RowKey::Check(node_lower.clone(), id_lower.clone()));
         self.state.catalog.remove_check(node_lower, id_lower);
         self.touch_table(Table::Checks);
         self.destroy_sessions_of_check(node_lower, id_lower);

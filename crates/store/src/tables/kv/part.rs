@@ -36,7 +36,7 @@ impl Applier<'_> {
     /// A current lock stays, as with any other write. Otherwise the snapshot's lock is restored if its session was restored
     /// as well and no lock-delay is running. The lock index never decreases, and a restored lock increases it, since clients
     /// may use it to distinguish an old holder from a new one.
-    fn restore_key(&mut self, entry: &KvEntry, with_locks: bool) {
+    pub(crate) fn restore_key(&mut self, entry: &KvEntry, with_locks: bool) {
         let wanted = entry.parts();
         let before = self.state.kv.get(wanted.key).map(KvEntry::parts);
         let sessions = &self.state.sessions;

@@ -26,7 +26,7 @@ fn plan(store: &Store, (server, index, restore_index): Source, ids: &str) -> Acl
 
 fn apply(store: &mut Store, command: Command) -> ApplyResult {
     let index = store.reader().view().log_index() + 1;
-    let applied = store.apply(index, 1, LogEntry { at_ms: 0, command });
+    let applied = store.apply(index, 1, LogEntry::new(0, command));
     store.publish();
     applied.result
 }

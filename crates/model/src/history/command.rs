@@ -1,0 +1,142 @@
+//! The commands that configure and purge history, and those that return objects to earlier versions.
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{Image, Kind, Point, Purge};
+use crate::{Index, Text};
+
+/// The maximum number of excluded prefixes.
+pub const EXCLUDED_PREFIXES_MAX: usize = 64;
+
+/// A command about history.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HistoryOp {
+    /// Enables, changes or disables history. Returns [`CommandResponse::Applied`](crate::CommandResponse::Applied) with
+    /// whether history is enabled afterwards.
+    Configure(Configure),
+    /// Removes images from all journals. Returns [`CommandResponse::Applied`](crate::CommandResponse::Applied), with
+    /// `false` while history is disabled.
+    Purge(Purge),
+    /// Writes earlier versions. Only the leader proposes it, for a [`RevertRequest`]. The last part returns
+    /// [`CommandResponse::Reverted`](crate::CommandResponse::Reverted), the others nothing.
+    Revert(Revert),
+}
+
+/// A change of the settings of history. What it leaves out stays as it is.
+///
+/// Enabling, other exclusions and `new_timeline` each start a timeline.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Configure {
+    /// Whether history is recorded. Disabling it erases all journals, and forgets the exclusions.
+    pub enabled: Option<bool>,
+    /// The prefixes of the keys that are not recorded.
+    pub exclude_prefixes: Option<Vec<Text>>,
+    /// Whether to start a timeline with [`Origin::Diverged`](super::Origin::Diverged).
+    pub new_timeline: bool,
+    /// The id of the timeline that it starts, if it does; set by the leader.
+    pub timeline: Uuid,
+    /// Whether the first leader of a new cluster proposes it; set by the leader.
+    pub is_bootstrap: bool,
+}
+
+/// Why earlier versions are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RevertCause {
+    /// One record is reversed.
+    Undo,
+    /// Keys return to a point.
+    Revert,
+}
+
+/// Rows that are written together or not at all. Rows that exceed a log entry are sent in parts, in one leader's term.
+///
+/// The first part of another revert with several parts discards an incomplete one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revert {
+    /// The id that its parts share.
+    pub id: Uuid,
+    /// The part's number, counted from 0 without gaps.
+    pub sequence: u32,
+    /// Whether this part completes it, so that the rows of all parts are written.
+    pub is_last: bool,
+    /// The cause, which names the record's operation.
+    pub cause: RevertCause,
+    /// The timeline in which the leader has computed the rows. In another one nothing is written.
+    pub timeline: Uuid,
+    /// The rows.
+    pub rows: Vec<RowWrite>,
+}
+
+/// The write or deletion of one object of a kind that [can be undone](Kind::can_undo).
+///
+/// It gets the index of the revert. Of a key only value and flags are written, so its lock stays as it is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RowWrite {
+    /// The object's kind.
+    #[serde(rename = "0")]
+    pub kind: Kind,
+    /// The object's name.
+    #[serde(rename = "1")]
+    pub name: Text,
+    /// The modify index that the object must have; `None` if it must not exist.
+    #[serde(rename = "2")]
+    pub expected: Option<Index>,
+    /// The version to write; `None` deletes the object.
+    #[serde(rename = "3")]
+    pub image: Option<Image>,
+}
+
+/// A client's request for an undo or a revert.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevertRequest {
+    /// What to reverse.
+    pub target: RevertTarget,
+    /// Whether to change nothing, and to report what would change.
+    pub dry_run: bool,
+}
+
+/// What a [`RevertRequest`] reverses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RevertTarget {
+    /// The changes of one record.
+    Record {
+        /// The record's index.
+        index: Index,
+        /// Whether later changes are overwritten, and deleted tokens revived.
+        force: bool,
+    },
+    /// All changes of keys after a point.
+    Keys {
+        /// The key, or the prefix.
+        key: Text,
+        /// Whether `key` is a prefix.
+        recurse: bool,
+        /// The point to return to.
+        at: Point,
+        /// Whether keys that were created since are kept.
+        merge: bool,
+    },
+}
+
+/// What an undo or a revert has changed, or would change.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Reverted {
+    /// The index of its record; 0 for a dry run, and if nothing had to change.
+    pub index: Index,
+    /// The number of objects that it creates.
+    pub created: u64,
+    /// The number of objects that it overwrites.
+    pub changed: u64,
+    /// The number of objects that it deletes.
+    pub deleted: u64,
+    /// The number of changes of the undone record that stay, because of their kind.
+    pub skipped: u64,
+    /// For a dry run, the first [`Reverted::OBJECTS_MAX`] objects.
+    pub objects: Vec<(super::Action, Kind, Text)>,
+}
+
+impl Reverted {
+    /// The number of objects that a dry run or a conflict names.
+    pub const OBJECTS_MAX: usize = 100;
+}

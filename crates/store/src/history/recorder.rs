@@ -1,0 +1,162 @@
+//! Collects the rows that a log entry writes, and makes its record.
+
+use model::history::{HistoryOp, HistoryState, Image, Record, RevertCause, RowChange, Slot, Stamp};
+use model::{AclOp, Command, KvEntry, KvVerb, Text};
+
+use super::RowKey;
+use crate::apply::Applier;
+use crate::state::State;
+
+/// The rows that an entry has touched, each with its version before that write.
+#[derive(Debug, Default)]
+pub(crate) struct Recorder {
+    touched: Vec<(RowKey, Option<Image>)>,
+    /// The start of a timeline, or a purge.
+    event: Option<Image>,
+}
+
+impl Recorder {
+    /// Notes the replaced version of a key, unless the key is not recorded.
+    pub(crate) fn replaced_key(
+        &mut self,
+        history: Option<&HistoryState>,
+        key: &[u8],
+        before: Option<KvEntry>,
+    ) {
+        if history.is_some_and(|history| !history.timeline.excludes(key)) {
+            self.touched.push((RowKey::Kv(key.into()), before.map(Image::Kv)));
+        }
+    }
+
+    /// Makes an event of history the entry's change.
+    pub(crate) fn event(&mut self, event: Image) {
+        self.event = Some(event);
+    }
+
+    /// Returns the changes between the first noted version of each row and the state.
+    fn changes(mut self, state: &State) -> Vec<RowChange> {
+        // The sort is stable, so the first version of each row stays.
+        self.touched.sort_by(|(one, _), (other, _)| one.cmp(other));
+        self.touched.dedup_by(|(later, _), (first, _)| later == first);
+        let rows = self.touched.into_iter().map(|(key, before)| {
+            let after = state.row(&key);
+            (key, before, after)
+        });
+        let event = self.event.map(|event| (RowKey::of(&event), None, Some(event)));
+        let mut changes: Vec<RowChange> = rows.chain(event).filter_map(change).collect();
+        changes.sort_by(|one, other| (one.kind, &one.name).cmp(&(other.kind, &other.name)));
+        changes
+    }
+
+    /// Returns the record of the entry that was just applied, and makes it the state's newest.
+    pub(crate) fn finish(
+        self,
+        state: &mut State,
+        operation: &'static str,
+        stamp: Option<Stamp>,
+    ) -> Option<Record> {
+        state.history.as_ref()?;
+        let changes = self.changes(state);
+        let (index, at_ms) = (state.user_index(state.log_index), state.clock_ms);
+        let history = state.history.as_mut().filter(|_| !changes.is_empty())?;
+        let previous = history.last;
+        let record = Record {
+            index,
+            timeline: history.timeline.id,
+            previous,
+            at_ms,
+            // The leader may have accepted the entry before it applied the one that enabled history.
+            stamp: stamp.unwrap_or_else(|| Stamp { time_ms: previous.time_ms, ..Stamp::default() }),
+            operation: Text::from(operation),
+            offset: 0,
+            total: u32::try_from(changes.len()).unwrap_or(u32::MAX),
+            changes,
+        };
+        history.last = record.id();
+        Some(record)
+    }
+}
+
+fn change((key, before, after): (RowKey, Option<Image>, Option<Image>)) -> Option<RowChange> {
+    if let (Some(before), Some(after)) = (&before, &after)
+        && before.is_same_version(after)
+    {
+        return None;
+    }
+    let image = after.as_ref().or(before.as_ref())?;
+    let (kind, name) = (image.kind(), key.into_name(image));
+    Some(RowChange { kind, name, before: Slot::from(before), after: Slot::from(after) })
+}
+
+impl Applier<'_> {
+    /// Notes the current version of a row that is about to be written or removed.
+    pub(crate) fn will_write(&mut self, key: RowKey) {
+        if self.state.history.is_some() {
+            let before = self.state.row(&key);
+            self.recorder.touched.push((key, before));
+        }
+    }
+}
+
+/// Returns the name of the cause in a command's record. The names are part of the API.
+pub(crate) fn operation(command: &Command) -> &'static str {
+    match command {
+        Command::KeepUnchanged(command) => operation(command),
+        Command::Register(_) => "catalog.register",
+        Command::Deregister(_) => "catalog.deregister",
+        Command::Kv(op) => match op.verb {
+            KvVerb::Cas(_) => "kv.cas",
+            KvVerb::Lock(_) => "kv.lock",
+            KvVerb::Unlock(_) => "kv.unlock",
+            KvVerb::Delete => "kv.delete",
+            KvVerb::DeleteCas(_) => "kv.delete-cas",
+            KvVerb::DeleteTree => "kv.delete-tree",
+            // The other verbs write nothing.
+            _ => "kv.set",
+        },
+        Command::Txn(_) | Command::CatalogTxn(_) => "txn",
+        Command::KvReplication(_) => "kv.replicate",
+        Command::SessionCreate(_) => "session.create",
+        Command::SessionDestroy(_) => "session.destroy",
+        Command::SessionExpire { .. } => "session.expire",
+        Command::AclSet(_) => "token.set",
+        Command::AclDelete(_) => "token.delete",
+        Command::AclReplicate(_) => "acl.replicate",
+        Command::Acl(op) => acl_operation(op),
+        Command::QuerySet(set) if set.create => "query.create",
+        Command::QuerySet(_) => "query.update",
+        Command::QueryDelete(_) => "query.delete",
+        Command::AutopilotSet(_) => "operator.autopilot",
+        Command::LimitsSet(_) => "operator.limits",
+        Command::RestoreBegin(_) | Command::RestoreChunk(_) | Command::RestoreCommit(_) => {
+            "restore"
+        }
+        Command::History(op) => match &**op {
+            HistoryOp::Configure(_) => "history.configure",
+            HistoryOp::Purge(_) => "history.purge",
+            HistoryOp::Revert(revert) => match revert.cause {
+                RevertCause::Undo => "undo",
+                RevertCause::Revert => "revert",
+            },
+        },
+        // These change nothing that is recorded.
+        Command::Coordinates(_) | Command::LockDelaysBegin(_) | Command::TombstoneReap(_) => "",
+    }
+}
+
+fn acl_operation(op: &AclOp) -> &'static str {
+    match op {
+        AclOp::Bootstrap { .. } => "acl.bootstrap",
+        AclOp::TokenCreate { .. } => "token.create",
+        AclOp::TokenUpdate(_) => "token.update",
+        AclOp::TokenClone { .. } => "token.clone",
+        AclOp::TokenDelete(_) => "token.delete",
+        AclOp::TokensExpire { .. } => "token.expire",
+        AclOp::PolicyCreate(_) => "policy.create",
+        AclOp::PolicyUpdate(_) => "policy.update",
+        AclOp::PolicyDelete(_) => "policy.delete",
+        AclOp::RoleCreate(_) => "role.create",
+        AclOp::RoleUpdate(_) => "role.update",
+        AclOp::RoleDelete(_) => "role.delete",
+    }
+}

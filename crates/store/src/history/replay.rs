@@ -1,0 +1,195 @@
+//! Builds a later state from a snapshot and the records after it. It puts and removes rows, and runs no rule.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::history::{Image, Kind, Record, RowChange, Slot};
+use model::{Index, Text, parse_uuid};
+
+use super::RowKey;
+use super::digest::hash_image;
+use crate::state::State;
+use crate::tables::Table;
+use crate::tables::acl_accessor::accessor;
+use crate::tables::catalog::CatalogRows;
+use crate::view::View;
+
+/// Why records don't give a state.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ReplayError {
+    /// A change replaces another version than the state has, so a record is missing or belongs to another history.
+    #[error("the change of {} {name:?} at index {index} doesn't follow from the changes before it", kind.name())]
+    Mismatch {
+        /// The record's index.
+        index: Index,
+        /// The object's kind.
+        kind: Kind,
+        /// The object's name.
+        name: Text,
+    },
+    /// The version that an object has at this point was purged.
+    #[error("the version of {} {name:?} that was written at index {index} is purged", kind.name())]
+    Purged {
+        /// The index at which that version was written.
+        index: Index,
+        /// The object's kind.
+        kind: Kind,
+        /// The object's name.
+        name: Text,
+    },
+}
+
+/// A state to which records are applied. What isn't recorded stays as the snapshot has it.
+#[derive(Debug)]
+pub struct Replay {
+    /// The keys, and what isn't recorded.
+    state: State,
+    /// All other rows. Their indexes are built once, since rows refer to each other only after a whole record.
+    rows: BTreeMap<RowKey, Image>,
+    /// The objects whose current version is purged, with the index of that version.
+    unknown: BTreeMap<(Kind, Text), Index>,
+}
+
+impl Replay {
+    /// Starts from a loaded snapshot.
+    pub fn new(base: &View) -> Self {
+        let base = base.state();
+        let State { catalog, sessions, acls, acl_definitions: definitions, queries, .. } = base;
+        let services = catalog.services();
+        let images = (catalog.nodes().cloned().map(Image::Node))
+            .chain(services.map(|(node, row)| Image::Service(node.clone(), Arc::clone(row))))
+            .chain(catalog.checks().cloned().map(Image::Check))
+            .chain(sessions.iter().cloned().map(Image::Session))
+            .chain(definitions.policies.stored().cloned().map(Image::Policy))
+            .chain(definitions.roles.stored().cloned().map(Image::Role))
+            .chain(acls.iter().cloned().map(Image::Token))
+            .chain(queries.iter().cloned().map(Image::Query));
+        let state = State {
+            indexes: base.indexes,
+            kv: base.kv.clone(),
+            kv_replicas: base.kv_replicas.clone(),
+            tombstones: base.tombstones.clone(),
+            coordinates: base.coordinates.clone(),
+            ..State::default()
+        };
+        let rows = images.map(|image| (RowKey::of(&image), image)).collect();
+        Self { state, rows, unknown: BTreeMap::new() }
+    }
+
+    /// Applies a record, or a part of one.
+    ///
+    /// # Errors
+    /// [`ReplayError::Mismatch`]. The replay must not be used afterwards.
+    pub fn apply(&mut self, record: &Record) -> Result<(), ReplayError> {
+        for change in &record.changes {
+            let Some(table) = table_of(change.kind) else { continue };
+            if !self.replace(record.index, change) {
+                let (index, kind, name) = (record.index, change.kind, change.name.clone());
+                return Err(ReplayError::Mismatch { index, kind, name });
+            }
+            self.state.indexes.raise(table, record.index);
+        }
+        Ok(())
+    }
+
+    /// Applies a change. Returns whether the row had the version that it replaces.
+    fn replace(&mut self, index: Index, change: &RowChange) -> bool {
+        let RowChange { kind, name, before, after } = change;
+        let was_unknown =
+            !self.unknown.is_empty() && self.unknown.remove(&(*kind, name.clone())).is_some();
+        let replaced = match after {
+            Slot::Present(Image::Kv(entry)) => self.state.kv.insert(entry.clone()).map(Image::Kv),
+            Slot::Present(image) => self.rows.insert(RowKey::of(image), image.clone()),
+            Slot::Absent => self.remove(index, change),
+            Slot::Purged => {
+                self.unknown.insert((*kind, name.clone()), index);
+                self.take(change)
+            }
+        };
+        match (before, replaced) {
+            (Slot::Absent, replaced) => replaced.is_none() && !was_unknown,
+            (Slot::Present(expected), Some(found)) => hash_image(expected) == hash_image(&found),
+            (Slot::Purged, Some(_)) => true,
+            (Slot::Present(_) | Slot::Purged, None) => was_unknown,
+        }
+    }
+
+    /// Removes a row that was deleted.
+    fn remove(&mut self, index: Index, change: &RowChange) -> Option<Image> {
+        if change.kind == Kind::Kv {
+            self.state.tombstones.insert(change.name.clone(), index);
+        } else if change.kind == Kind::Node {
+            self.state.coordinates.remove(&change.name);
+        }
+        self.take(change)
+    }
+
+    /// Takes the row that a change names out of its table.
+    fn take(&mut self, RowChange { kind, name, before, .. }: &RowChange) -> Option<Image> {
+        let key = match (kind, before.image()) {
+            (Kind::Kv, _) => return self.state.kv.remove(name).map(Image::Kv),
+            (_, Some(image)) => RowKey::of(image),
+            (Kind::Token, None) => {
+                let is_named = |image: &Image| matches!(image, Image::Token(row) if Some(accessor(row)) == parse_uuid(name));
+                let tokens =
+                    RowKey::Token(model::TokenId::default())..RowKey::Query(model::Uuid::nil());
+                self.rows.range(tokens).find(|(_, image)| is_named(image))?.0.clone()
+            }
+            (_, None) => {
+                RowKey::candidates(*kind, name).into_iter().find(|it| self.rows.contains_key(it))?
+            }
+        };
+        self.rows.remove(&key)
+    }
+
+    /// Returns whether the current version of an object is purged, so that [`Self::view`] fails.
+    pub fn has_unknown_rows(&self) -> bool {
+        !self.unknown.is_empty()
+    }
+
+    /// Returns the state, for [`archive::write`](crate::archive::write). The last applied record must be complete.
+    ///
+    /// # Errors
+    /// [`ReplayError::Purged`].
+    pub fn view(&self) -> Result<View, ReplayError> {
+        if let Some(((kind, name), index)) = self.unknown.iter().min_by_key(|(_, index)| **index) {
+            return Err(ReplayError::Purged { index: *index, kind: *kind, name: name.clone() });
+        }
+        let (mut state, mut catalog) = (self.state.clone(), CatalogRows::default());
+        for image in self.rows.values().cloned() {
+            match image {
+                Image::Node(row) => catalog.insert_node(Arc::unwrap_or_clone(row)),
+                Image::Service(node, row) => {
+                    catalog.insert_service(&node, Arc::unwrap_or_clone(row))
+                }
+                Image::Check(row) => catalog.insert_check(Arc::unwrap_or_clone(row)),
+                Image::Session(row) => state.sessions.insert(Arc::unwrap_or_clone(row)),
+                Image::Policy(row) => state.acl_definitions.insert(Arc::unwrap_or_clone(row)),
+                Image::Role(row) => state.acl_definitions.insert(Arc::unwrap_or_clone(row)),
+                Image::Token(row) => state.acls.insert(Arc::unwrap_or_clone(row)),
+                Image::Query(row) => state.queries.insert(Arc::unwrap_or_clone(row)),
+                Image::Kv(_)
+                | Image::Autopilot(_)
+                | Image::Limits(_)
+                | Image::Timeline(_)
+                | Image::Purge(_) => {}
+            }
+        }
+        state.catalog = catalog.build();
+        Ok(View::new(0, state))
+    }
+}
+
+/// Returns the table of a kind; `None` for what snapshots omit.
+fn table_of(kind: Kind) -> Option<Table> {
+    match kind {
+        Kind::Kv => Some(Table::Kvs),
+        Kind::Node => Some(Table::Nodes),
+        Kind::Service => Some(Table::Services),
+        Kind::Check => Some(Table::Checks),
+        Kind::Session => Some(Table::Sessions),
+        Kind::Policy | Kind::Role | Kind::Token => Some(Table::Acls),
+        Kind::Query => Some(Table::Queries),
+        Kind::Operator | Kind::History => None,
+    }
+}

@@ -1,0 +1,151 @@
+//! Undo and revert: writes earlier versions of rows, all or none.
+//!
+//! Only log entries have an effect, so all servers complete or discard a revert with several parts at the same entry.
+
+use model::history::{
+    Gap, Image, Kind, Missing, MissingReason, Refusal, Revert, Reverted, RowWrite,
+};
+use model::{
+    ANONYMOUS, AclPolicy, AclRole, AclToken, Error, PreparedQuery, RESTORE_OPEN_MAX_MS, Uuid,
+};
+
+use crate::apply::Applier;
+use crate::state::State;
+use crate::tables::acl_accessor::accessor;
+
+/// A revert whose last part is not applied yet.
+#[derive(Debug)]
+pub(crate) struct OpenRevert {
+    id: Uuid,
+    term: u64,
+    begun_ms: u64,
+    parts: u32,
+    rows: Vec<RowWrite>,
+}
+
+impl OpenRevert {
+    /// Returns whether an entry with this term and time can continue it.
+    pub(crate) fn is_current(&self, term: u64, now_ms: u64) -> bool {
+        self.term == term && now_ms.saturating_sub(self.begun_ms) <= RESTORE_OPEN_MAX_MS
+    }
+
+    /// Adds a part. Returns the whole revert if this was its last part.
+    pub(crate) fn collect(
+        open: &mut Option<Self>,
+        state: &State,
+        mut part: Revert,
+    ) -> Result<Option<Revert>, Error> {
+        let Revert { id, sequence, is_last, .. } = part;
+        if sequence > 0 {
+            let earlier = open.take_if(|it| it.id == id).filter(|it| it.parts == sequence);
+            let mut earlier = earlier.ok_or_else(|| {
+                Error::Unavailable("the revert was interrupted; nothing was changed".to_owned())
+            })?;
+            earlier.rows.append(&mut part.rows);
+            if !is_last {
+                *open = Some(Self { parts: sequence.saturating_add(1), ..earlier });
+                return Ok(None);
+            }
+            part.rows = earlier.rows;
+        } else if !is_last {
+            let (term, begun_ms) = (state.term, state.clock_ms);
+            *open = Some(Self { id, term, begun_ms, parts: 1, rows: part.rows });
+            return Ok(None);
+        }
+        Ok(Some(part))
+    }
+}
+
+impl State {
+    /// Checks that nothing has changed since the leader computed the rows.
+    pub(crate) fn check_revert(&self, revert: &Revert) -> Result<(), Refusal> {
+        let history = self.history.as_ref().ok_or(Refusal::Disabled)?;
+        if history.timeline.id != revert.timeline {
+            let range = Gap { from: history.since, to: history.timeline.first_index };
+            let (reason, cursor) = (MissingReason::Timeline, history.end());
+            return Err(Refusal::Missing(Missing { reason, range, cursor }));
+        }
+        let mut changed = revert.rows.iter().filter(|row| {
+            self.named_row(row.kind, &row.name).map(|it| it.modify_index()) != row.expected
+        });
+        let first = changed.by_ref().take(Reverted::OBJECTS_MAX);
+        let first: Vec<_> = first.map(|row| (row.kind, row.name.clone())).collect();
+        let count = (first.len() + changed.count()) as u64;
+        if count == 0 { Ok(()) } else { Err(Refusal::Changed(first, count)) }
+    }
+}
+
+impl Applier<'_> {
+    /// Writes the rows of a revert that [`State::check_revert`] has accepted. After an error the state is inconsistent,
+    /// so it has to be a copy.
+    pub(crate) fn revert(&mut self, rows: &[RowWrite]) -> Result<Reverted, Error> {
+        let mut done = Reverted { index: self.index, ..Reverted::default() };
+        // Rows may have exchanged names, so deletions come first and names are checked last.
+        for row in rows {
+            match (&row.image, self.state.named_row(row.kind, &row.name)) {
+                (None, None) => {}
+                (None, Some(current)) => {
+                    self.delete_reverted(&current)?;
+                    done.deleted += 1;
+                }
+                (Some(_), None) => done.created += 1,
+                (Some(_), Some(_)) => done.changed += 1,
+            }
+        }
+        let images = || rows.iter().filter_map(|row| row.image.as_ref());
+        let mut queries = Vec::new();
+        for image in images() {
+            match image {
+                Image::Kv(entry) => self.restore_key(entry, false),
+                Image::Policy(row) => drop(self.put_definition(&**row)),
+                Image::Role(row) => drop(self.put_definition(&**row)),
+                Image::Token(row) => self.revert_token(row)?,
+                Image::Query(row) => {
+                    let before = self.state.queries.get(row.id);
+                    let create_index = before.map_or(self.index, |it| it.create_index);
+                    queries.push(PreparedQuery { create_index, ..PreparedQuery::clone(row) });
+                }
+                other => return Err(cannot_undo(other.kind())),
+            }
+        }
+        self.replace_queries(queries)?;
+        let definitions = &self.state.acl_definitions;
+        images().try_for_each(|image| match image {
+            Image::Policy(row) => definitions.policies.check_name(row),
+            Image::Role(row) => definitions.roles.check_name(row),
+            _ => Ok(()),
+        })?;
+        Ok(done)
+    }
+
+    fn delete_reverted(&mut self, current: &Image) -> Result<(), Error> {
+        match current {
+            Image::Kv(entry) => self.delete_key(&entry.key().into()),
+            Image::Policy(row) => self.remove_definition::<AclPolicy>(row.id),
+            Image::Role(row) => self.remove_definition::<AclRole>(row.id),
+            Image::Token(row) => drop(self.delete_token(&row.id)?),
+            Image::Query(row) => drop(self.remove_query(row.id)),
+            other => return Err(cannot_undo(other.kind())),
+        }
+        Ok(())
+    }
+
+    fn revert_token(&mut self, token: &AclToken) -> Result<(), Error> {
+        let (acls, own) = (&self.state.acls, accessor(token));
+        let before = acls.get(&token.id);
+        let is_secret_taken = before.is_some_and(|it| accessor(it) != own);
+        let is_accessor_taken = acls.by_accessor(own).is_some_and(|it| it.id != token.id);
+        if token.id != ANONYMOUS && (is_secret_taken || is_accessor_taken) {
+            return Err(Error::Invalid(format!(
+                "another token has the secret or the accessor of token {own}; nothing was changed"
+            )));
+        }
+        let create_index = before.map_or(self.index, |it| it.create_index);
+        self.put_token(AclToken { create_index, ..token.clone() });
+        Ok(())
+    }
+}
+
+fn cannot_undo(kind: Kind) -> Error {
+    Error::Invalid(format!("changes of the kind {} can't be undone", kind.name()))
+}
