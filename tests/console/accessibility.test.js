@@ -6,7 +6,7 @@ import { test } from "node:test";
 import axe from "axe-core";
 import { ACL_SETTINGS, Agent, MASTER_TOKEN, TARGET, until } from "./support/agent.js";
 import { DESKTOP, PHONE } from "./support/browser.js";
-import { CONFIG, CONFIG_KEY, seedShop } from "./support/seed.js";
+import { CONFIG, CONFIG_KEY, register, seedShop } from "./support/seed.js";
 import { visit } from "./support/user.js";
 
 const agent = await Agent.start(ACL_SETTINGS);
@@ -14,19 +14,32 @@ await seedShop(agent);
 await agent.put("acl/create", { Name: "Deploy", Rules: 'key "deploy/" {\n  policy = "write"\n}' });
 await agent.put("acl/role", { Name: "auditors", Policies: [{ Name: "builtin/global-read-only" }] });
 await agent.put("event/fire/deploy", "v214");
-agent.spawn("snapshot", "agent", "-local-path=backups");
+agent.spawn("snapshot", "agent", "-continuous", "-local-path=backups");
 await until(() => agent.value("consul-snapshot/status"));
 const snapshot = await agent.snapshot();
-await agent.request("DELETE", "kv/app/web/?recurse");
+const { SecretID } = await agent.createToken("deploy job", 'key_prefix "app/" { policy = "write" }');
+await agent.request("DELETE", "kv/app/web/?recurse", undefined, SecretID);
+const deletion = await agent.lastChange("app/web/theme");
+await register(agent, {
+  Service: "web",
+  ID: "web-1",
+  Node: "web-1",
+  Address: "10.0.1.11",
+  Port: 8080,
+  Tags: ["v215", "eu"],
+  Status: "critical",
+  Output: "no theme",
+});
 
 /** Each view is reached from the one before. @type {[name: string, text: string, reach: (user: import("./support/user.js").User) => Promise<unknown>][]} */
 const VIEWS = [
   ["sign-in", "You need a token", (user) => user.click("Sign in")],
-  ["overview", "Verified", (user) => user.signIn(MASTER_TOKEN).then(() => user.click("Overview"))],
+  ["overview", "Just before", (user) => user.signIn(MASTER_TOKEN).then(() => user.click("Overview"))],
   ["datacenters", "failing checks", (user) => user.click("Datacenter dc1")],
   ["palette", CONFIG_KEY, (user) => user.press("Control+k", "c", "h", "e")],
   ["services", "Healthy instances", (user) => user.click("Services")],
   ["service", "4 instances", (user) => user.click("checkout")],
+  ["service-history", "+ Tags: v215", (user) => user.go("dc1/services/web?tab=history")],
   ["nodes", "Healthy services", (user) => user.click("Nodes")],
   ["node", "Disk space", (user) => user.click("db-2")],
   ["keys", "replicas", (user) => user.go("dc1/kv?key=app/checkout/")],
@@ -37,6 +50,14 @@ const VIEWS = [
     "Their changes",
     (user) => agent.setKeys({ [CONFIG_KEY]: CONFIG.replace("2000", "5000") }).then(() => user.click("Review changes")),
   ],
+  ["key-history", '+     "timeout_ms": 5000', (user) => user.click(user.tab("History"))],
+  ["key-revert", "Dry run", (user) => user.click("Revert…")],
+  ["keys-deleted", "by deploy job", (user) => user.go("dc1/kv?key=app/&deleted=1")],
+  ["keys-as-of", "A local time", (user) => user.click("As of…")],
+  ["keys-past", "listen", (user) => user.go(`dc1/kv?key=app/web/&at=${deletion - 1}`)],
+  ["key-past", "winter", (user) => user.click("theme")],
+  ["history", "- winter", (user) => user.click("History", user.record("deleted 2 keys"))],
+  ["history-undo", "Dry run", (user) => user.click("Undo…")],
   ["locks", "reports leader", (user) => user.click("Sessions and locks")],
   ["session", "Time left", (user) => user.click("reports leader")],
   ["queries", "nearest-web", (user) => user.click("Prepared queries")],
@@ -46,15 +67,30 @@ const VIEWS = [
   ["log", "[INFO]", (user) => user.click("Log")],
   ["metrics", "agent.checks", (user) => user.click("Metrics")],
   ["events", "v214", (user) => user.click("Events")],
-  ["snapshots", "Verified Restore", (user) => user.click("Snapshots")],
+  ["snapshots", "Restorable from", (user) => user.click("Snapshots")],
   ["restore", "+ app/web/theme", (user) => user.upload("Restore from file…", "monday.snap", snapshot)],
   ["tokens", "Anonymous Token", (user) => user.click("Tokens")],
   ["token", "Copy rules", (user) => user.click("Deploy")],
   ["token-editor", "Expires after", (user) => user.click("Tokens", "New token")],
   ["role", "Linked by", (user) => user.click("Roles", "auditors")],
   ["policy", "Linked by 1 role", (user) => user.click("builtin/global-read-only")],
+  ["role-history", "+ Name: auditors", (user) => user.click("auditors", user.tab("History"))],
   ["policies", "global-management", (user) => user.click("Policies")],
   ["roles", "auditors", (user) => user.click("Roles")],
+  [
+    "history-conflict",
+    "~ app/web/theme",
+    async (user) => {
+      await agent.setKeys({ "app/web/theme": "spring" });
+      await user.go(`dc1/history/${deletion}`);
+      await user.click("Undo…", user.page.getByLabel("Overwrite the later changes"));
+    },
+  ],
+  [
+    "history-disabled",
+    "consul history enable",
+    (user) => agent.put("history/config", { Enabled: false }).then(() => user.click("History")),
+  ],
 ];
 
 /** Runs in the page. The dark scheme changes only colours, so only their rules are repeated. @param {boolean} isDark */

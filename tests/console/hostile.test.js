@@ -31,6 +31,12 @@ test("markup stays text on pages, in file names and in commands", async (t) => {
     await staysText();
   }
   assert.equal((await user.download("Download")).name, "_img_src_x_onerror_alert_1_echo_x_2F_");
+  await user.click(user.tab("History"), "Revert…");
+  await user.sees("Dry run");
+  await staysText();
+  await user.click("Cancel", "History", user.record("created key"), user.record("created node"));
+  await user.sees(`+ Tags: ${MARKUP}`);
+  await staysText();
   await user.click("Snapshots");
   await user.upload("Restore from file…", "empty.snap", empty);
   await staysText();

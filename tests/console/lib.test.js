@@ -5,6 +5,7 @@ import { execFileSync } from "node:child_process";
 import { test } from "node:test";
 import { diff, merge } from "../../crates/ui/web/lib/diff.js";
 import { duration, fileName, plural, shellQuote, size } from "../../crates/ui/web/lib/format.js";
+import { imageText, parsePoint, summarize } from "../../crates/ui/web/lib/history.js";
 import { describeQuorum } from "../../crates/ui/web/lib/problems.js";
 import { decodeText, encodeText, jsonError } from "../../crates/ui/web/lib/value.js";
 
@@ -88,4 +89,45 @@ test("failure tolerance counts voters that are alive", () => {
     describeQuorum(peers, (peer) => peer.Node > "b"),
     "3 of 5 servers, can lose none",
   );
+});
+
+test("a record is summarized by its cause, and keys by their deepest folder", () => {
+  for (const [changes, expected] of [
+    ["delete kv app/db/a, delete kv app/dba", "deleted 2 keys in app/"],
+    ["create kv a, delete kv /b/c", "changed 2 keys"],
+    ["update kv a//b, update kv a//c", "changed 2 keys in a//"],
+    ["delete kv lock, delete check db/up, delete node db", "deleted node db and 2 more"],
+    ["create policy 0123456789", "created policy 01234567"],
+    ["create future x", "created future x"],
+  ]) {
+    const parsed = changes.split(", ").map((it) => it.split(" "));
+    const record = { changes: parsed.map(([Action, Kind, Name]) => ({ Action, Kind, Name })) };
+    const { verb, what, name, rest } = summarize(/** @type {any} */ (record));
+    assert.equal([verb, what, name, rest].filter(Boolean).join(" "), expected);
+  }
+});
+
+test("a point is an index or a fixed time", () => {
+  const now = Date.parse("2027-01-12T09:00:00Z");
+  for (const [text, expected] of [
+    [" 4711 ", "4711"],
+    ["-1h30m", "2027-01-12T07:30:00.000Z"],
+    ["2027-01-12T09:14:03+01:00", "2027-01-12T08:14:03.000Z"],
+    ["2027-01-12 09:14", new Date(2027, 0, 12, 9, 14).toISOString()],
+    ...["", "10m", "-10", "May 5", "2027-13-40 09:14", "-99999999999d"].map((invalid) => [invalid, ""]),
+  ])
+    assert.equal(parsePoint(text, now), expected, text);
+});
+
+test("an image has a line for each value, and none for indexes and secrets", () => {
+  const image = {
+    Tags: ["a", "b"],
+    Meta: { v: "1" },
+    Rules: "x\ny",
+    Port: 0,
+    Notes: "",
+    ModifyIndex: 7,
+    SecretID: "s",
+  };
+  assert.equal(imageText(image), "Tags: a\nTags: b\nMeta.v: 1\nRules:\n  x\n  y\nPort: 0");
 });

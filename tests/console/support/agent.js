@@ -130,10 +130,10 @@ export class Agent {
   }
 
   /** Returns the body, or null for 404. @param {string} method @param {string} path @param {unknown} [content] */
-  async request(method, path, content) {
+  async request(method, path, content, token = MASTER_TOKEN) {
     const body = typeof content === "string" || content instanceof Buffer ? content : JSON.stringify(content);
     // `fetch` would take most of the time of seeding.
-    const sent = request(`${this.url}/v1/${path}`, { method, headers: { "X-Consul-Token": MASTER_TOKEN } });
+    const sent = request(`${this.url}/v1/${path}`, { method, headers: { "X-Consul-Token": token } });
     sent.setTimeout(DEADLINE_MS, () => sent.destroy(new Error(`${method} ${path}: timed out`)));
     const [response] = await once(sent.end(body), "response");
     const bytes = Buffer.concat(await response.toArray());
@@ -165,6 +165,18 @@ export class Agent {
   /** @param {string} key @param {BufferEncoding} [encoding] */
   async value(key, encoding) {
     return (await this.request("GET", `kv/${encodeURIComponent(key)}?raw`))?.toString(encoding);
+  }
+
+  /** Returns the index of a key's last change. @param {string} key @returns {Promise<number>} */
+  async lastChange(key) {
+    const path = `history/changes?kind=kv&name=${encodeURIComponent(key)}&order=desc&limit=1`;
+    return (await this.get(path)).Changes[0].Index;
+  }
+
+  /** Creates a token with a policy of its own. @param {string} Description @param {string} Rules */
+  async createToken(Description, Rules) {
+    const { ID } = await this.put("acl/policy", { Name: Description.replaceAll(" ", "-"), Rules });
+    return this.put("acl/token", { Description, Policies: [{ ID }] });
   }
 
   async snapshot() {

@@ -97,6 +97,16 @@ export class User {
       .first();
   }
 
+  /** Finds the newest row of history with this text. @param {string} text */
+  record(text) {
+    return this.page.locator(".records summary", { hasText: text }).first();
+  }
+
+  /** @param {string} name */
+  tab(name) {
+    return this.page.getByRole("navigation", { name: "Views" }).getByRole("link", { name });
+  }
+
   /** @param {...(string | Locator)} targets */
   async click(...targets) {
     for (const target of targets) {

@@ -25,6 +25,7 @@ export const SECTIONS = [
   { id: "kv", title: "Key/Value", shortcut: "k", list: () => import("../pages/keys.js") },
   { id: "locks", title: "Sessions and locks", shortcut: "l", list: () => import("../pages/locks.js") },
   { id: "queries", title: "Prepared queries", shortcut: "q", list: () => import("../pages/queries.js") },
+  { id: "history", title: "History", shortcut: "h", list: () => import("../pages/history.js") },
   { id: "servers", title: "Servers", shortcut: "r", list: () => import("../pages/servers.js") },
   { id: "snapshots", title: "Snapshots", shortcut: "b", list: () => import("../pages/snapshots.js") },
   { id: "tokens", title: "Tokens", shortcut: "t", list: () => import("../pages/tokens.js") },

@@ -77,5 +77,8 @@ export async function exportTree(page, prefix) {
 /** @param {string} key */
 export const folderOf = (key) => key.slice(0, key.lastIndexOf("/") + 1);
 
+/** Returns the entry of a folder that is or contains this key. @param {string} folder @param {string} key */
+export const childOf = (folder, key) => key.slice(0, key.indexOf("/", folder.length) + 1) || key;
+
 /** @param {string} key */
 export const baseName = (key) => key.slice(folderOf(key).length) || key;

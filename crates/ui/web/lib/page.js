@@ -7,7 +7,7 @@ import { mayBlock, POLL_MS, UpdateLoop } from "./live.js";
 import { href } from "./router.js";
 
 /** Below the minute after which most proxies give up. */
-const WAIT_SECONDS = 50;
+export const WAIT_SECONDS = 50;
 const UPDATE_INTERVAL_MIN_MS = 50;
 const PROBE_TIMEOUT_MS = 15_000;
 

@@ -2,7 +2,7 @@
  * The key browser: a folder or a search beside the selected key.
  *
  * The parameter `key` is a folder if it ends in a slash. With `in`, it is always a key, and `in` is the length of the
- * prefix that the list shows.
+ * prefix that the list shows. `deleted` adds the deleted keys, and `at` shows the keys as of a point.
  *
  * @import { KeySummary } from "../lib/kv.js"
  * @import { Page } from "../lib/page.js"
@@ -11,12 +11,14 @@
 import {
   actions,
   button,
+  checkbox,
   command,
   crumb,
   emptyState,
   heading,
   loading,
   noMatches,
+  notice,
   searchBox,
   writeButton,
 } from "../components/controls.js";
@@ -25,11 +27,18 @@ import { icon, tags } from "../components/status.js";
 import { table } from "../components/table.js";
 import { h } from "../lib/dom.js";
 import { number, plural, shellQuote, size } from "../lib/format.js";
+import { describePoint, parsePoint } from "../lib/history.js";
 import { folderOf } from "../lib/kv.js";
 import { requires } from "../lib/permissions.js";
+import { href, navigate } from "../lib/router.js";
+import { openPoint } from "./history/point.js";
+import { openRevertFolder, openRevertKey } from "./history/revert.js";
+import { HistoryTab } from "./history/tab.js";
+import { DeletedKeys } from "./keys/deleted.js";
 import { openDeleteFolder, openNewKey } from "./keys/dialogs.js";
 import { draftKeys } from "./keys/drafts.js";
 import { KeyPanel, modifiedAt } from "./keys/panel.js";
+import { PastFolder } from "./keys/past.js";
 
 const PAGE_SIZE = 500;
 const LIMIT_MAX = 100_000;
@@ -49,10 +58,19 @@ class KeyBrowser {
   listing = null;
   /** @type {KeyPanel | null} */
   panel = null;
+  /** @type {PastFolder | null} */
+  past = null;
 
   /** @param {Page} page */
   constructor(page) {
     this.page = page;
+    this.deleted = new DeletedKeys(page, (Key, Folder, query) => this.link({ Key, Folder }, query));
+    this.history = new HistoryTab(page, ({ Index, changes: [{ Name }] }) =>
+      writeButton(page, "Revert…", () => openRevertKey(page, Name, Index - 1), {
+        title: "Return the key to its state before this change",
+        ...requires(page, "key", Name),
+      }),
+    );
     this.readRoute();
     const query = () => ({
       prefix: this.folder,
@@ -64,6 +82,7 @@ class KeyBrowser {
       (listing) => {
         this.listing = listing;
         this.listing?.Keys.sort((a, b) => +!a.Folder - +!b.Folder);
+        for (const { feed } of [this.deleted, this.history]) feed.check();
         return this.panel?.load();
       },
       query,
@@ -85,38 +104,94 @@ class KeyBrowser {
     if (folder !== this.folder) [this.folder, this.listing, this.limit] = [folder, null, PAGE_SIZE];
     if (key === folder && !length) this.panel = null;
     else if (key !== this.panel?.key) this.panel = new KeyPanel(this.page, key);
+    const { at: written = "", deleted } = this.page.route.query;
+    // An age becomes a time, so that a revert means the state that is shown.
+    const at = parsePoint(written) || written;
+    if (at !== written) this.page.setQuery({ at });
+    if (at !== this.past?.at || folder !== this.past.folder)
+      this.past = at ? new PastFolder(this.page, folder, at) : null;
+    this.deleted.feed.select(deleted && !at ? { kind: "kv", prefix: folder } : null);
+    if (!this.panel || at) this.history.feed.select(null);
+  }
+
+  /** Opens this address with other parameters. @param {Record<string, string>} change */
+  go(change) {
+    const { route } = this.page;
+    navigate(href({ ...route, query: { ...route.query, ...change } }));
+  }
+
+  /** Returns an address that keeps showing the past or deleted keys. @param {Record<string, string>} query */
+  href(query) {
+    const { at, deleted } = this.page.route.query;
+    return this.page.href("kv", "", { ...query, at, deleted });
   }
 
   view() {
-    const { page, folder, listing, panel, filter } = this;
-    const count =
-      listing && (filter ? plural(listing.Total, "match", "matches") : plural(listing.Total, "entry", "entries"));
+    const { page, folder, panel, past, filter } = this;
+    const { deleted, at } = page.route.query;
+    const choose = (/** @type {string} */ point) => this.go({ at: point });
     return [
-      heading(
-        this.breadcrumbs(),
-        count,
-        writeButton(page, "New key", () => openNewKey(page, folder), { class: !panel && "primary" }),
-        folder &&
-          !panel &&
-          !filter &&
-          Boolean(listing?.Total) &&
-          writeButton(page, "Delete folder…", () => openDeleteFolder(page, folder), {
-            class: "danger",
-            ...requires(page, "key", folder, "write-prefix"),
-          }),
-      ),
+      past ? this.pastHeading(past) : this.heading(),
       h(
         "div",
         { key: "keys", class: panel ? "keys split" : "keys" },
         h(
           "div",
           "listing",
-          h("div", "toolbar", searchBox(page, folder ? `Search keys in ${folder}` : "Search all keys", this.reload)),
-          this.list(),
+          h(
+            "div",
+            "toolbar",
+            searchBox(page, folder ? `Search keys in ${folder}` : "Search all keys", this.reload),
+            button("As of…", () => openPoint("Show the keys as of", at, choose)),
+            !past && checkbox("Show deleted keys", Boolean(deleted), (isOn) => this.go({ deleted: isOn ? "1" : "" })),
+          ),
+          deleted &&
+            !past && [
+              this.deleted.view(folder, filter, { isNarrow: Boolean(panel), isEmpty: !this.listing?.Total }),
+              Boolean(this.listing?.Total) && h("h2", null, "Existing"),
+            ],
+          past ? past.list(filter, (rows) => this.table(rows), choose) : this.list(),
         ),
-        panel?.view(),
+        panel && (past ? past.panel(panel.key) : panel.view(this.history)),
       ),
     ];
+  }
+
+  /** @param {PastFolder} past */
+  pastHeading({ at, entries }) {
+    const { page, folder } = this;
+    return [
+      heading(this.breadcrumbs()),
+      notice(
+        "warning",
+        h("span", null, "You are looking at the past: ", h("b", null, `as of ${describePoint(at)}`)),
+        actions(
+          entries &&
+            !this.panel &&
+            writeButton(page, "Revert folder to this state…", () => openRevertFolder(page, folder, at)),
+          button("Back to the present", () => this.go({ at: "" })),
+        ),
+      ),
+    ];
+  }
+
+  heading() {
+    const { page, folder, listing, panel, filter } = this;
+    const count =
+      listing && (filter ? plural(listing.Total, "match", "matches") : plural(listing.Total, "entry", "entries"));
+    return heading(
+      this.breadcrumbs(),
+      count,
+      writeButton(page, "New key", () => openNewKey(page, folder), { class: !panel && "primary" }),
+      folder &&
+        !panel &&
+        !filter &&
+        Boolean(listing?.Total) &&
+        writeButton(page, "Delete folder…", () => openDeleteFolder(page, folder), {
+          class: "danger",
+          ...requires(page, "key", folder, "write-prefix"),
+        }),
+    );
   }
 
   breadcrumbs() {
@@ -127,7 +202,7 @@ class KeyBrowser {
         .map((part) => `${part}/`)
         .join("");
       const label = name || "(empty)";
-      return depth === names.length && !this.panel ? label : crumb(label, this.page.href("kv", "", { key }));
+      return depth === names.length && !this.panel ? label : crumb(label, this.href({ key }));
     });
   }
 
@@ -143,23 +218,12 @@ class KeyBrowser {
         "Choose New key, or run:",
         command(`consul kv put -datacenter=${shellQuote(page.dc)} -- ${shellQuote(`${this.folder}greeting`)} hello`),
       );
-    const drafts = draftKeys(page.dc);
-    /** @type {import("../components/table.js").Column<KeySummary>[]} */
-    const columns = [
-      {
-        title: "Name",
-        slot: "name",
-        cell: (row) => [this.link(row), row.Session && tags(["locked"]), drafts.includes(row.Key) && tags(["unsaved"])],
-      },
-      { title: "Size", width: "16%", slot: "aside", cell: (row) => !row.Folder && h("span", "quiet", size(row.Size)) },
-      { title: "Modified", width: "24%", cell: (row) => h("span", "quiet", modifiedAt(row.Modified)) },
-    ];
     const showMore = () => {
       this.limit = Math.min(this.limit * 10, LIMIT_MAX);
       this.reload();
     };
     return [
-      table({ label: "Keys", rows, columns: this.panel ? columns.slice(0, 1) : columns, key: (row) => row.Key }),
+      this.table(rows),
       rows.length < Total &&
         actions(
           h("span", "quiet", `Showing ${number(rows.length)} of ${number(Total)}`),
@@ -168,15 +232,35 @@ class KeyBrowser {
     ];
   }
 
-  /** @param {KeySummary} row */
-  link({ Key: key, Folder }) {
+  /** @param {KeySummary[]} rows */
+  table(rows) {
+    const drafts = draftKeys(this.page.dc);
+    /** @type {import("../components/table.js").Column<KeySummary>[]} */
+    const columns = [
+      {
+        title: "Name",
+        slot: "name",
+        cell: (row) => [this.link(row), row.Session && tags(["locked"]), drafts.includes(row.Key) && tags(["unsaved"])],
+      },
+      { title: "Size", width: "16%", slot: "aside", cell: (row) => !row.Folder && h("span", "quiet", size(row.Size)) },
+      {
+        title: "Modified",
+        width: "24%",
+        cell: (row) =>
+          h("span", "quiet", this.past ? !row.Folder && `at index ${row.ModifyIndex}` : modifiedAt(row.Modified)),
+      },
+    ];
+    return table({ label: "Keys", rows, columns: this.panel ? columns.slice(0, 1) : columns, key: (row) => row.Key });
+  }
+
+  /** @param {Pick<KeySummary, "Key" | "Folder">} row @param {Record<string, string>} [query] */
+  link({ Key: key, Folder }, query) {
     const { folder, filter } = this;
     const needsPrefix = !Folder && (key === folder || folderOf(key) !== folder);
-    const href = this.page.href("kv", "", { key, filter, in: needsPrefix ? String(folder.length) : "" });
     return h(
       "a",
       {
-        href,
+        href: this.href({ key, filter, in: needsPrefix ? String(folder.length) : "", ...query }),
         title: key,
         class: Folder && "folder",
         "data-row": true,

@@ -19,6 +19,7 @@ import { failsNode, healthyShare, isDown, isUnreachable, statusOf } from "../lib
 import { describeQuorum, groupProblems, isPeerAlive } from "../lib/problems.js";
 import { assess, parseStatus, statusPath } from "../lib/snapshot-status.js";
 import { Doctor } from "./overview/doctor.js";
+import { Timeline } from "./overview/timeline.js";
 
 const PAGE_SIZE = 30;
 const AFFECTED_MAX = 12;
@@ -36,11 +37,13 @@ export function open(page) {
   /** @type {StableList<Problem>} */
   const list = new StableList();
   let limit = PAGE_SIZE;
+  const timeline = new Timeline(page);
 
   page.watch("internal/ui/services", async (/** @type {ServiceSummary[]} */ data) => {
     health = (await page.readList("internal/ui/problems")).data;
     services = new Map(data.map((service) => [service.Name, service]));
     problems = groupProblems(health.Checks, data);
+    timeline.feed.check();
   });
   const leader = pollSummary(page, "operator/raft/configuration", "operator:read", (data) =>
     leaderSummary(data.Servers, health.Checks),
@@ -74,15 +77,25 @@ export function open(page) {
         summaryCard("Last snapshot", page.href("snapshots"), snapshot()),
       ),
       doctor.isUrgent && diagnosis(),
-      list.view(problems, (shown) => shown.slice(0, limit).map((problem) => problemCard(page, problem, services))),
-      problems.length > limit && button(`Show more (${number(problems.length - limit)})`, () => (limit += PAGE_SIZE)),
-      !doctor.isUrgent && diagnosis(),
-      needsToken && tokenNeeded(),
-      isCalm &&
-        isComplete &&
-        (isEmpty
-          ? firstSteps()
-          : emptyState("All checks are passing", "A check that fails appears here, with its output.")),
+      h(
+        "div",
+        { key: "problems", class: timeline.isShown && "beside" },
+        h(
+          "div",
+          null,
+          list.view(problems, (shown) => shown.slice(0, limit).map((problem) => problemCard(page, problem, services))),
+          problems.length > limit &&
+            button(`Show more (${number(problems.length - limit)})`, () => (limit += PAGE_SIZE)),
+          !doctor.isUrgent && diagnosis(),
+          needsToken && tokenNeeded(),
+          isCalm &&
+            isComplete &&
+            (isEmpty
+              ? firstSteps()
+              : emptyState("All checks are passing", "A check that fails appears here, with its output.")),
+        ),
+        timeline.view(),
+      ),
     ];
   };
 }

@@ -14,6 +14,8 @@ import { addressesOf } from "../lib/addresses.js";
 import { h } from "../lib/dom.js";
 import { number, pairs, plural } from "../lib/format.js";
 import { checksOf, endpoint, splitAtServices, statusOf, worstFirst } from "../lib/health.js";
+import { HistoryTab } from "./history/tab.js";
+import { revertControl } from "./service/revert.js";
 
 const PAGE_SIZE = 50;
 const MENTIONED_MAX = 4;
@@ -27,9 +29,11 @@ export function open(page) {
   let mentioned = new Map();
   let limit = PAGE_SIZE;
   const mentions = page.poll(async () => (mentioned = await readMentioned(page, all)));
+  const history = new HistoryTab(page, (_, changes) => revertControl(page, changes, all));
   const receive = (/** @type {CatalogNode[]} */ nodes) => {
     all = nodes.flatMap((node) => node.Services.map((instance) => toRow(node, instance)));
     mentions.refresh();
+    history.feed.check();
   };
   page.watch("internal/ui/nodes", receive, () => ({ service: name }));
   const draw = (/** @type {Row[]} */ rows) => [
@@ -40,9 +44,11 @@ export function open(page) {
   return () => [
     heading([crumb("Services", page.href("services")), name], plural(all.length, "instance")),
     all.length > 0 && all.every((row) => row.status === "critical") && notice("critical", "No instance is healthy."),
-    all.length
-      ? list(all)
-      : emptyState("No instances registered", h("a", { href: page.href("services") }, "All services")),
+    history.links("Instances"),
+    history.view({ service: name }) ??
+      (all.length
+        ? list(all)
+        : emptyState("No instances registered", h("a", { href: page.href("services") }, "All services"))),
   ];
 }
 

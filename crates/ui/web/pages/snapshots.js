@@ -16,6 +16,7 @@ import { navigate } from "../lib/router.js";
 import { assess, parseStatus, statusKey, statusPath } from "../lib/snapshot-status.js";
 import { browserStorage } from "../lib/storage.js";
 import { saveSnapshot } from "./snapshots/archive.js";
+import { openContinuous } from "./snapshots/continuous.js";
 import { Restore, undoNotice } from "./snapshots/restore.js";
 
 /** @param {Page} page */
@@ -28,6 +29,7 @@ export function open(page) {
   let restore = null;
   page.watch(statusPath(), (entries) => (status = parseStatus(entries)), undefined, true);
   page.poll(async () => (checks = await page.get("health/checks/consul-snapshot")));
+  const continuous = openContinuous(page);
   const choose = (/** @type {File} */ file) => {
     restore = new Restore(page, file, () => (restore = null));
     return restore.preview();
@@ -41,6 +43,7 @@ export function open(page) {
     ),
     !restore && undoNotice(page),
     restore?.view() ?? (status ? agentCard(page, status, checks) : noAgent()),
+    !restore && continuous(),
   ];
 }
 

@@ -30,6 +30,8 @@ import { h } from "../../lib/dom.js";
 import { matcher, plural } from "../../lib/format.js";
 import { requires } from "../../lib/permissions.js";
 import { navigate } from "../../lib/router.js";
+import { openUndo } from "../history/revert.js";
+import { HistoryTab } from "../history/tab.js";
 import { privilegeNames } from "./privileges.js";
 
 /** The parameters of a list without secrets. */
@@ -81,18 +83,28 @@ export function openList(page, { one, many, title, columns: own, edit }) {
 }
 
 /**
- * Opens the object in the address.
- * @param {Page} page @param {Kind} kind @param {(object: AclObject, title: Child) => Child} view @returns {View}
+ * Opens the object in the address. `view` returns its heading, then what the tab Details shows.
+ * @param {Page} page @param {Kind} kind @param {(object: AclObject, title: Child) => Child[]} view @returns {View}
  */
 export function openObject(page, kind, view) {
   /** @type {AclObject | null} */
   let object = null;
-  if (/^[\da-f-]{36}$/i.test(page.route.name)) page.watch(pathOf(kind, page.route.name), (found) => (object = found));
+  const { name } = page.route;
+  /** @type {HistoryTab} */
+  const history = new HistoryTab(page, ({ Index }) =>
+    aclButton(page, "Revert…", () => openUndo(page, Index, history.feed.names, "Revert")),
+  );
+  const receive = (/** @type {AclObject | null} */ found) => {
+    object = found;
+    history.feed.check();
+  };
+  if (/^[\da-f-]{36}$/i.test(name)) page.watch(pathOf(kind, name), receive);
   else page.isLoaded = true;
   return () => {
     const list = page.href(kind.many);
-    const title = [crumb(kind.title, list), object ? nameOf(object) : page.route.name];
-    return object ? view(object, title) : [heading(title), notFound(`All ${kind.many}`, list)];
+    const title = [crumb(kind.title, list), object ? nameOf(object) : history.feed.names.get(name) || name];
+    const [top, ...details] = object ? view(object, title) : [heading(title), notFound(`All ${kind.many}`, list)];
+    return [top, history.links("Details"), history.view({ kind: kind.one, name }) ?? details];
   };
 }
 
@@ -107,7 +119,8 @@ export function deleteButton(page, kind, object, consequence) {
     navigate(page.href(kind.many));
     toast(`Deleted ${nameOf(object)}`);
   };
-  const ask = () => confirmAction(`Delete ${kind.one}`, `${consequence} This can't be undone.`, action);
+  const ask = () =>
+    confirmAction(`Delete ${kind.one}`, `${consequence} Only history, if it is enabled, can undo this.`, action);
   return aclButton(page, "Delete…", ask, { class: "danger" });
 }
 

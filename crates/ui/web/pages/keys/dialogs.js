@@ -60,7 +60,7 @@ export async function openDeleteFolder(page, folder) {
       h(
         "p",
         null,
-        "The keys are downloaded first. To bring them back, run ",
+        "The keys are downloaded first. To bring them back, undo the deletion in History, or run ",
         h("code", null, "consul kv import @FILE"),
         ".",
       ),

@@ -1,31 +1,18 @@
 /** The editor of a text value: edit, review the difference, resolve a conflict, save. @import { Entry } from "../../lib/kv.js" */
 
-import { actions, button, codeBlock, notice, writeButton } from "../../components/controls.js";
+import { actions, button, notice, writeButton } from "../../components/controls.js";
+import { diffBlock } from "../../components/diff.js";
 import { clearUndo, offerUndo } from "../../components/toast.js";
 import { messageOf } from "../../lib/api.js";
-import { diff, excerpt, merge } from "../../lib/diff.js";
+import { merge } from "../../lib/diff.js";
 import { focus, h } from "../../lib/dom.js";
-import { plural } from "../../lib/format.js";
 import { ConflictError } from "../../lib/kv.js";
 import { decodeText, encodeText, fromBase64 } from "../../lib/value.js";
 import { storeDraft } from "./drafts.js";
 import { ValueInput } from "./input.js";
 
-const DIFF_LINES_MAX = 2000;
-const SIGNS = { same: " ", skipped: " ", added: "+", removed: "-" };
 /** The attributes of the button that Enter presses. */
 const DEFAULT_BUTTON = { class: "primary", hint: "↵", created: focus };
-
-/** @param {string} before @param {string} after */
-export function diffBlock(before, after) {
-  if (before === after) return h("p", "quiet", "No changes");
-  const lines = excerpt(diff(before, after));
-  const shown = lines.slice(0, DIFF_LINES_MAX).map(({ kind, text }) => h("span", kind, `${SIGNS[kind]} ${text}\n`));
-  return codeBlock(
-    [shown, lines.length > shown.length && `… and ${plural(lines.length - shown.length, "more line")}`],
-    "diff",
-  );
-}
 
 export class Editor {
   isReviewing = false;

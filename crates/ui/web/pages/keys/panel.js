@@ -18,6 +18,7 @@ import {
   writeButton,
 } from "../../components/controls.js";
 import { confirmAction, openForm } from "../../components/dialog.js";
+import { diffBlock } from "../../components/diff.js";
 import { clearUndo, offerUndo } from "../../components/toast.js";
 import { h } from "../../lib/dom.js";
 import { ago, clock, size } from "../../lib/format.js";
@@ -26,7 +27,7 @@ import { requires } from "../../lib/permissions.js";
 import { navigate } from "../../lib/router.js";
 import { decodeText, fromBase64, HEX_BYTES_MAX, hexDump, toBase64 } from "../../lib/value.js";
 import { findDraft } from "./drafts.js";
-import { diffBlock, Editor } from "./editor.js";
+import { Editor } from "./editor.js";
 
 const LOCK_WARNING = "Writing to a locked key can break the application that holds the lock.";
 
@@ -36,6 +37,10 @@ export function modifiedAt(change) {
   const elapsed = Date.now() - Date.parse(change.Time) < 60_000 ? "just now" : ago(change.Time);
   return h("time", { title: change.Time }, change.Exact ? elapsed : `before ${clock(change.Time)}`);
 }
+
+/** @param {Uint8Array} bytes @param {ReturnType<typeof decodeText>} decoded */
+export const valueBlock = (bytes, decoded) =>
+  decoded ? codeBlock(decoded.text || h("i", "quiet", "Empty value")) : codeBlock(hexDump(bytes), "hex");
 
 export class KeyPanel {
   /** Undefined while loading, null if the key doesn't exist. @type {Entry | null | undefined} */
@@ -127,14 +132,21 @@ export class KeyPanel {
     return this.page.href("kv", "", { key: folderOf(this.key) });
   }
 
-  view() {
+  /** @param {import("../history/tab.js").HistoryTab} history */
+  view(history) {
     const draft = !this.editor && findDraft(this.page.dc, this.key);
     if (draft) this.editor = new Editor(this, draft.base, draft.text);
     const { page, entry, editor, holder } = this;
     return h(
       "section",
       { key: this.key, class: "panel stack", "aria-label": "Selected key" },
-      h("header", null, h("h2", { title: this.key }, this.name), entry && !editor && this.#actions(entry)),
+      h(
+        "header",
+        null,
+        h("h2", { title: this.key }, this.name),
+        entry && !editor && !history.isChosen && this.#actions(entry),
+      ),
+      history.links("Value"),
       entry?.Session &&
         notice(
           "warning",
@@ -146,7 +158,8 @@ export class KeyPanel {
             holder && [" on ", page.link("nodes", holder.Node)],
           ),
         ),
-      entry === undefined ? loading() : (editor?.view() ?? this.#value(entry)),
+      history.view({ kind: "kv", name: this.key }) ??
+        (entry === undefined ? loading() : (editor?.view() ?? this.#value(entry))),
     );
   }
 
@@ -177,7 +190,7 @@ export class KeyPanel {
     const textKind = decoded?.newline === "\r\n" ? "Text, CRLF line endings" : "Text";
     const binaryKind = `Binary, ${bytes.length > HEX_BYTES_MAX ? `first ${size(HEX_BYTES_MAX)} ` : ""}shown as hex`;
     return [
-      decoded ? codeBlock(decoded.text || h("i", "quiet", "Empty value")) : codeBlock(hexDump(bytes), "hex"),
+      valueBlock(bytes, decoded),
       h(
         "small",
         null,

@@ -1,0 +1,177 @@
+/**
+ * Undo and revert. Each shows its dry run, and writes only if a second dry run has the same result.
+ *
+ * @import { Query } from "../../lib/api.js"
+ * @import { Child } from "../../lib/dom.js"
+ * @import { Refusal } from "../../lib/feed.js"
+ * @import { Page } from "../../lib/page.js"
+ * @typedef {{ Created: number, Changed: number, Deleted: number, Skipped: number,
+ *   Objects: { Action: "create" | "update" | "delete", Kind: string, Name: string }[] | null }} Plan
+ */
+
+import { checkbox, codeBlock, loading, notice } from "../../components/controls.js";
+import { openForm } from "../../components/dialog.js";
+import { clearUndo, toast } from "../../components/toast.js";
+import { hasStatus, segment } from "../../lib/api.js";
+import { h, redraw } from "../../lib/dom.js";
+import { refusalOf } from "../../lib/feed.js";
+import { abridge, number, plural } from "../../lib/format.js";
+import { describePoint, nameOf, nounsOf } from "../../lib/history.js";
+import { readKey } from "../../lib/kv.js";
+import { difference } from "./difference.js";
+import { explain } from "./refusal.js";
+
+const LINES = { create: ["added", "+"], update: ["changed", "~"], delete: ["removed", "-"] };
+
+/** @param {Plan} plan */
+const total = (plan) => plan.Created + plan.Changed + plan.Deleted;
+
+/** @param {Plan} plan */
+const counts = ({ Created, Changed, Deleted }) =>
+  `${number(Created)} created, ${number(Changed)} changed, ${number(Deleted)} deleted`;
+
+/** @param {unknown} error */
+const sentence = (error) => explain(error).join(". ");
+
+class DryRun {
+  /** @type {Plan | null} */
+  plan = null;
+  /** @type {unknown} */
+  error = null;
+  /** The later changes or deleted tokens that only `force` overrides. @type {Refusal | null} */
+  conflict = null;
+
+  /** @param {Page} page @param {string} path @param {Query} query @param {Map<string, string>} [names] */
+  constructor(page, path, query, names) {
+    this.page = page;
+    this.path = path;
+    this.query = query;
+    this.names = names;
+  }
+
+  async load() {
+    const { query } = this;
+    const [plan, error] = await this.page
+      .read(this.path, { ...query, "dry-run": "", stale: undefined }, { method: "PUT" })
+      .then(
+        ({ data }) => [data, null],
+        (cause) => [null, cause],
+      );
+    if (query !== this.query) return;
+    const isConflict = ["changed", "revives-token"].includes(refusalOf(error).Reason ?? "");
+    if (isConflict) this.conflict = refusalOf(error);
+    [this.plan, this.error] = [plan, isConflict ? null : error];
+    redraw();
+  }
+
+  /** A checkbox for a parameter of the request. @param {string} label @param {string} name */
+  option(label, name) {
+    return checkbox(label, this.query[name] === "", (isOn) => {
+      [this.query, this.plan, this.error] = [{ ...this.query, [name]: isOn ? "" : undefined }, null, null];
+      this.load();
+    });
+  }
+
+  /** @param {string} title @param {string} submit @param {() => Child} intro @param {string} done */
+  open(title, submit, intro, done) {
+    this.load();
+    openForm({
+      title,
+      submit,
+      isDestructive: true,
+      isReady: () => this.plan !== null && total(this.plan) > 0,
+      body: () => [intro(), h("div", { class: "stack", "aria-live": "polite" }, this.#result())],
+      action: async () => {
+        const seen = JSON.stringify(this.plan);
+        await this.load();
+        if (seen !== JSON.stringify(this.plan)) throw new Error("The preview was out of date. Nothing was written.");
+        const result = await this.page.write(this.path, { query: this.query }).catch((error) => {
+          throw new Error(sentence(error));
+        });
+        clearUndo();
+        toast(`${done}: ${counts(result)}`);
+      },
+    });
+  }
+
+  /** @param {{ Kind: string, Name: string }} object */
+  label(object) {
+    return object.Kind === "kv" ? object.Name : `${nounsOf(object.Kind)[0]} ${nameOf(object, this.names)}`;
+  }
+
+  #result() {
+    const { plan, error } = this;
+    if (error)
+      return notice("critical", hasStatus(error, 404) ? "History has no record with this index." : sentence(error));
+    if (!plan) return (!this.conflict || this.query.force === "") && loading();
+    const objects = plan.Objects ?? [];
+    const lines = objects.map((it) => h("span", LINES[it.Action][0], `${LINES[it.Action][1]} ${this.label(it)}\n`));
+    const unlisted = total(plan) - objects.length;
+    const tokens = objects.filter((it) => it.Kind === "token" && it.Action === "create").map((it) => this.label(it));
+    return [
+      h("p", null, h("b", null, total(plan) ? `Dry run: ${counts(plan)}` : "Nothing would change.")),
+      total(plan) > 0 &&
+        codeBlock([lines, unlisted > 0 && h("span", "skipped", `and ${number(unlisted)} more`)], "diff"),
+      tokens.length > 0 && notice("warning", `Whoever has the secret of ${abridge(tokens)} gets access again.`),
+      plan.Skipped > 0 &&
+        h("small", null, `Not undone: ${plural(plan.Skipped, "change")} of the catalog, of sessions or of settings.`),
+    ];
+  }
+}
+
+/** Reverses all changes of a record. @param {Page} page @param {number} index @param {Map<string, string>} names */
+export function openUndo(page, index, names, verb = "Undo") {
+  const run = new DryRun(page, `history/undo/${index}`, {}, names);
+  const intro = () => [
+    h(
+      "p",
+      null,
+      "This reverses ",
+      h("a", { href: page.href("history", String(index)) }, `all changes of index ${index}`),
+      " in one write.",
+    ),
+    run.conflict && conflictView(run, run.conflict),
+  ];
+  run.open(`${verb} index ${index}?`, verb, intro, `Undid index ${index}`);
+}
+
+/** @param {DryRun} run @param {Refusal} conflict */
+function conflictView(run, { Reason, Objects = [], Count = Objects.length }) {
+  const names = Objects.map((it) => run.label(it));
+  const [text, label] =
+    Reason === "changed"
+      ? [`${plural(Count, "object has", "objects have")} changed since:`, "Overwrite the later changes"]
+      : ["This would bring back a deleted token, with its old secret:", "Bring the token back"];
+  return [
+    notice("warning", text),
+    codeBlock([names.join("\n"), Count > names.length && `\nand ${number(Count - names.length)} more`]),
+    run.option(label, "force"),
+  ];
+}
+
+/** Returns one key to a point. @param {Page} page @param {string} key @param {string | number} at */
+export async function openRevertKey(page, key, at, verb = "Revert") {
+  const run = new DryRun(page, `history/kv/${segment(key)}`, { at });
+  // The dry run explains a past that can't be read.
+  const [Before, past] = await Promise.all([readKey(page, key), page.get(run.path, { at }).catch(() => undefined)]);
+  // A revert leaves the lock as it is.
+  const After = past?.[0] ? { ...past[0], Session: Before?.Session } : null;
+  const values = past === undefined ? null : difference({ Kind: "kv", Name: key, Before, After });
+  const intro = () => [
+    h("p", null, `The key returns to its state as of ${describePoint(String(at))}. No other key changes.`),
+    values?.(),
+    Before?.Session && notice("warning", "The key is locked. A write can break the application that holds the lock."),
+  ];
+  run.open(`${verb} ${key}?`, verb, intro, `Reverted ${key}`);
+}
+
+/** Returns all keys with a prefix to a point. @param {Page} page @param {string} folder @param {string | number} at */
+export function openRevertFolder(page, folder, at, verb = "Revert") {
+  const run = new DryRun(page, `history/kv/${segment(folder)}`, { at, recurse: "", merge: "" });
+  const name = folder || "all keys";
+  const intro = () => [
+    h("p", null, `The keys return to their state as of ${describePoint(String(at))}, in one write that can be undone.`),
+    run.option("Keep keys that were created since", "merge"),
+  ];
+  run.open(`${verb} ${name}?`, verb, intro, `Reverted ${name}`);
+}
