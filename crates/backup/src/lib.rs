@@ -25,6 +25,7 @@ mod expiry;
 mod fingerprints;
 #[cfg(test)]
 mod fixtures;
+pub mod history;
 mod hold;
 mod inspect;
 mod items;
@@ -50,7 +51,7 @@ pub use items::SnapshotError;
 pub use listing::{Listed, NoteState};
 pub use location::Location;
 pub use name::{Name, ParseNameError};
-pub use note::{ClusterId, Note, ParseNoteError, Rules, Summary};
+pub use note::{ClusterId, HistoryPlace, Note, ParseNoteError, Rules, Summary};
 pub use part::diff_part;
 pub use pipe::pipe_to_thread;
 pub use redact::{RedactError, Redacted, redact};

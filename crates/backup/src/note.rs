@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use gocompat::GoDuration;
 use jiff::Timestamp;
+use model::history::{Cursor, Origin, RecordId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use uuid::Uuid;
 
 use crate::stores::StoredSnapshot;
 use crate::{Hold, HoldReason, Retention, SnapshotDigest};
@@ -32,6 +34,34 @@ pub struct Note {
     pub rules: Option<Rules>,
     /// Whether the snapshot is held from rotation, or was released.
     pub hold: Option<Hold>,
+    /// Its place in history, if that was enabled. It makes the snapshot a base for changes.
+    pub history: Option<HistoryPlace>,
+    /// The prefixes of the keys that its timeline doesn't record, as `GET /v1/history/status` names them.
+    pub exclude_prefixes: Vec<String>,
+}
+
+/// The place of a snapshot in the history of its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HistoryPlace {
+    /// The timeline in which it was taken.
+    pub timeline: Uuid,
+    /// What started that timeline.
+    pub origin: Origin,
+    /// The newest record that it contains.
+    pub record: RecordId,
+}
+
+impl HistoryPlace {
+    /// Reads a cursor and the name of an origin, as a note and the headers of `GET /v1/snapshot` have them.
+    pub fn parse(cursor: &str, origin: &str) -> Option<Self> {
+        let Cursor { timeline, record, .. } = cursor.parse().ok()?;
+        Some(Self { timeline, origin: Origin::from_name(origin)?, record })
+    }
+
+    /// Returns the cursor at which the changes after the snapshot begin.
+    pub fn cursor(&self) -> Cursor {
+        Cursor::after(self.timeline, self.record)
+    }
 }
 
 /// The identity of a cluster, which its snapshot agent stores in a key.
@@ -106,6 +136,14 @@ struct NoteJson {
     held: Option<HoldReason>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     released: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    timeline: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    origin: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cursor: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    exclude_prefixes: Vec<String>,
 }
 
 /// The rules, named like the agent's settings.
@@ -183,6 +221,8 @@ impl Note {
             failure: Some("the snapshot was not verified".to_owned()),
             rules: None,
             hold: None,
+            history: None,
+            exclude_prefixes: Vec::new(),
         }
     }
 
@@ -203,6 +243,10 @@ impl Note {
                 Some(Hold::Released) | None => None,
             },
             released: self.hold == Some(Hold::Released),
+            timeline: self.history.map(|place| place.timeline.to_string()),
+            origin: self.history.map(|place| place.origin.name().to_owned()),
+            cursor: self.history.map(|place| place.cursor().to_string()),
+            exclude_prefixes: self.exclude_prefixes.clone(),
         };
         let mut text = serde_json::to_vec_pretty(&written)
             .expect("numbers, texts, and a map whose keys are texts are always JSON");
@@ -228,6 +272,10 @@ impl Note {
             failure: (!read.verified).then_some(read.failure),
             rules: read.rules.map(Rules::try_from).transpose()?,
             hold: if read.released { Some(Hold::Released) } else { read.held.map(Hold::Held) },
+            // What a later release writes here must not hide the rest of the note.
+            history: (read.cursor.zip(read.origin))
+                .and_then(|(cursor, origin)| HistoryPlace::parse(&cursor, &origin)),
+            exclude_prefixes: read.exclude_prefixes,
         })
     }
 }
@@ -256,6 +304,12 @@ mod tests {
             checked_at: Timestamp::from_second(1_479_474_972).unwrap(),
             failure: None,
             rules: None,
+            exclude_prefixes: vec!["vault/".to_owned()],
+            history: Some(HistoryPlace {
+                timeline: Uuid::from_u128(7),
+                origin: Origin::Restore,
+                record: RecordId { index: 60, time_ms: 1 << 40 },
+            }),
         };
         assert_eq!(Note::decode(&note.encode()).unwrap(), note);
         let wrong = Note {
@@ -266,6 +320,7 @@ mod tests {
             }),
             summary: None,
             hold: Some(Hold::Released),
+            history: None,
             ..note
         };
         assert_eq!(Note::decode(&wrong.encode()).unwrap(), wrong);

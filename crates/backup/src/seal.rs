@@ -18,6 +18,7 @@ mod tests;
 pub use age::secrecy::ExposeSecret;
 pub use identities::{Identities, IdentitiesError};
 pub use opened::{DecryptionError, SnapshotReader};
+pub(crate) use stream::Sealer;
 pub use stream::encrypt;
 
 /// A recipient: the public key, `age1…`, that a snapshot is encrypted to.

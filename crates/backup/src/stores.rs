@@ -13,6 +13,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
 use crate::Name;
+use crate::history::ChangeName;
 use crate::location::EnvLookup;
 
 mod azure;
@@ -47,6 +48,17 @@ pub struct StoredSnapshot {
     pub has_note: bool,
 }
 
+/// A change object in a store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StoredChanges {
+    /// The object's name.
+    pub name: ChangeName,
+    /// The size in bytes.
+    pub size: u64,
+    /// When it was stored.
+    pub modified_at: SystemTime,
+}
+
 /// The maximum size of a note, in bytes, for reading and writing.
 pub const NOTE_SIZE_MAX: usize = 64 << 10;
 
@@ -78,7 +90,7 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    fn failed(what: impl fmt::Display, why: impl fmt::Display) -> Self {
+    pub(crate) fn failed(what: impl fmt::Display, why: impl fmt::Display) -> Self {
         Self::Failed { what: what.to_string(), why: why.to_string() }
     }
 
@@ -87,7 +99,7 @@ impl StoreError {
     }
 }
 
-/// A store for snapshots.
+/// A store for snapshots, and for the changes between them.
 pub trait Store: Send + Sync + fmt::Debug + 'static {
     /// Describes the kind and location of the store for users.
     fn describe(&self) -> String;
@@ -114,6 +126,19 @@ pub trait Store: Send + Sync + fmt::Debug + 'static {
 
     /// Removes a snapshot and its note. It is no error if they don't exist.
     fn remove(&self, name: Name) -> BoxFuture<'_, Result<(), StoreError>>;
+
+    /// Lists the change objects of all timelines, by name. Objects with other names are ignored.
+    fn list_changes(&self) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>>;
+
+    /// Starts to upload a change object. It replaces one with the same name, since two agents may store the same records.
+    fn begin_changes(&self, name: ChangeName)
+    -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>>;
+
+    /// Reads a change object.
+    fn get_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<Content, StoreError>>;
+
+    /// Removes a change object. It is no error if it doesn't exist.
+    fn remove_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<(), StoreError>>;
 }
 
 /// Returns an error for a note that exceeds the maximum size.

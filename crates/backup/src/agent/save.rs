@@ -296,6 +296,8 @@ impl<'a> Saver<'a> {
 
     fn note(&self, fresh: &NewSnapshot, destination: &Destination) -> Note {
         Note {
+            history: None,
+            exclude_prefixes: Vec::new(),
             id: fresh.saved.name.id,
             summary: Some(Summary::from_digest(&fresh.saved.received)),
             cluster: fresh.cluster.clone(),

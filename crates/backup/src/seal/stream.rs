@@ -20,10 +20,8 @@ const CHUNK_SIZE: usize = 256 << 10;
 /// The result ends with an error if `content` does. Without recipients it is an error, so that content meant to be secret is never
 /// passed on in plain text. If the stream is cut off by an error or dropped, readers detect that it is incomplete.
 pub fn encrypt(content: Content, recipients: &[Recipient]) -> Content {
-    let written = SharedBuffer::default();
-    let state = encryptor(recipients)
-        .and_then(|encryptor| encryptor.wrap_output(written.clone()))
-        .map(|writer| Encryption { content, writer, written, pending: Bytes::new() });
+    let state =
+        Sealer::new(recipients).map(|sealer| Encryption { content, sealer, pending: Bytes::new() });
     stream::unfold(Some(state), async |state| match state? {
         Ok(sealing) => sealing.next().await,
         Err(error) => Some((Err(error), None)),
@@ -45,11 +43,34 @@ fn encryptor(recipients: &[Recipient]) -> io::Result<Encryptor> {
     )
 }
 
+/// Encrypts the bytes that it is given.
+pub(crate) struct Sealer {
+    writer: StreamWriter<SharedBuffer>,
+    written: SharedBuffer,
+}
+
+impl Sealer {
+    pub(crate) fn new(recipients: &[Recipient]) -> io::Result<Self> {
+        let written = SharedBuffer::default();
+        Ok(Self { writer: encryptor(recipients)?.wrap_output(written.clone())?, written })
+    }
+
+    /// Returns the next encrypted bytes; none while a chunk is incomplete.
+    pub(crate) fn write(&mut self, plain: &[u8]) -> io::Result<Bytes> {
+        self.writer.write_all(plain)?;
+        Ok(self.written.take())
+    }
+
+    /// Returns the last encrypted bytes.
+    pub(crate) fn finish(self) -> io::Result<Bytes> {
+        Ok(self.writer.finish()?.take())
+    }
+}
+
 /// The state of an encryption in progress.
 struct Encryption {
     content: Content,
-    writer: StreamWriter<SharedBuffer>,
-    written: SharedBuffer,
+    sealer: Sealer,
     /// Received bytes that aren't encrypted yet.
     pending: Bytes,
 }
@@ -62,23 +83,16 @@ impl Encryption {
         loop {
             while !self.pending.is_empty() {
                 let piece = self.pending.split_to(self.pending.len().min(CHUNK_SIZE));
-                if let Err(error) = self.writer.write_all(&piece) {
-                    return Some((Err(error), None));
-                }
-                if let Some(bytes) = self.written.take() {
-                    return Some((Ok(bytes), Some(Ok(self))));
+                match self.sealer.write(&piece) {
+                    Ok(bytes) if bytes.is_empty() => {}
+                    Ok(bytes) => return Some((Ok(bytes), Some(Ok(self)))),
+                    Err(error) => return Some((Err(error), None)),
                 }
             }
             match self.content.next().await {
                 Some(Ok(bytes)) => self.pending = bytes,
                 Some(Err(error)) => return Some((Err(error), None)),
-                None => {
-                    let finished = self.writer.finish();
-                    return finished
-                        .map(|written| written.take())
-                        .transpose()
-                        .map(|last| (last, None));
-                }
+                None => return Some((self.sealer.finish(), None)),
             }
         }
     }
@@ -89,9 +103,9 @@ impl Encryption {
 struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
 impl SharedBuffer {
-    fn take(&self) -> Option<Bytes> {
+    fn take(&self) -> Bytes {
         let mut written = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        (!written.is_empty()).then(|| Bytes::from(std::mem::take(&mut *written)))
+        std::mem::take(&mut *written).into()
     }
 }
 

@@ -11,8 +11,12 @@ use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use tempfile::NamedTempFile;
 
-use super::{Content, NOTE_SIZE_MAX, Store, StoreError, StoredSnapshot, Upload, check_note_size};
+use super::{
+    Content, NOTE_SIZE_MAX, Store, StoreError, StoredChanges, StoredSnapshot, Upload,
+    check_note_size,
+};
 use crate::Name;
+use crate::history::{ChangeName, FOLDER};
 
 /// Keeps snapshots as files in a directory, which is created with the first upload.
 #[derive(Debug, Clone)]
@@ -47,14 +51,9 @@ impl Local {
 
     fn list_now(&self) -> Result<Vec<StoredSnapshot>, StoreError> {
         let failed = |error| self.failed("list the snapshots in", &error);
-        let entries = match fs::read_dir(&self.folder) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(failed(error)),
-        };
         let mut found = Vec::new();
         let mut notes = BTreeSet::new();
-        for entry in entries {
+        for entry in entries(&self.folder).map_err(failed)? {
             let entry = entry.map_err(failed)?;
             let file_name = entry.file_name();
             let Some(file_name) = file_name.to_str() else {
@@ -64,12 +63,8 @@ impl Local {
             let Ok(name) = file_name.parse() else {
                 continue;
             };
-            let metadata = match entry.metadata() {
-                Ok(metadata) if metadata.is_file() => metadata,
-                Ok(_) => continue,
-                // It was removed in the meantime.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(error) => return Err(failed(error)),
+            let Some(metadata) = file_metadata(&entry).map_err(failed)? else {
+                continue;
             };
             found.push(StoredSnapshot {
                 name,
@@ -85,13 +80,59 @@ impl Local {
         Ok(found)
     }
 
-    fn begin_now(&self, name: Name) -> Result<Unfinished, StoreError> {
-        let failed = |error| self.failed("write a snapshot to", &error);
-        Ok(Unfinished {
-            store: self.clone(),
-            path: self.folder.join(name.to_string()),
-            file: self.unfinished().map_err(failed)?,
-        })
+    fn list_changes_now(&self) -> io::Result<Vec<StoredChanges>> {
+        let mut found = Vec::new();
+        for timeline in entries(&self.folder.join(FOLDER))? {
+            let timeline = timeline?;
+            let id = timeline.file_name();
+            if id.to_str().is_none_or(|id| uuid::Uuid::try_parse(id).is_err()) {
+                continue;
+            }
+            for entry in entries(&timeline.path())? {
+                let entry = entry?;
+                let path = format!("{FOLDER}/{}/{}", id.display(), entry.file_name().display());
+                if let Ok(name) = path.parse()
+                    && let Some(metadata) = file_metadata(&entry)?
+                {
+                    let (size, modified_at) = (metadata.len(), metadata.modified()?);
+                    found.push(StoredChanges { name, size, modified_at });
+                }
+            }
+        }
+        found.sort_by_key(|stored| stored.name);
+        Ok(found)
+    }
+
+    fn begin_now(&self, target: Target) -> Result<Box<dyn Upload>, StoreError> {
+        let file = self.unfinished().map_err(|error| self.failed(target.action(), &error))?;
+        Ok(Box::new(Unfinished { store: self.clone(), target, file }))
+    }
+
+    /// Gives a complete file the name of a change object.
+    fn publish_changes(&self, file: NamedTempFile, name: ChangeName) -> io::Result<()> {
+        let changes = self.folder.join(FOLDER);
+        let timeline = changes.join(name.timeline.to_string());
+        if !timeline.is_dir() {
+            fs::create_dir_all(&timeline)?;
+            File::open(changes)?.sync_all()?;
+            self.sync_folder()?;
+        }
+        file.persist(self.folder.join(name.to_string()))?;
+        File::open(timeline)?.sync_all()
+    }
+
+    fn remove_changes_now(&self, name: ChangeName) -> Result<(), StoreError> {
+        let path = self.folder.join(name.to_string());
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(self.failed("remove old changes from", &error))
+            }
+            _ => {
+                // It fails unless the timeline's last object is gone.
+                let _ = path.parent().map(fs::remove_dir);
+                Ok(())
+            }
+        }
     }
 
     fn unfinished(&self) -> io::Result<NamedTempFile> {
@@ -158,15 +199,18 @@ impl Local {
         }
     }
 
-    fn get_now(&self, name: Name) -> Result<Content, StoreError> {
-        let path = self.folder.join(name.to_string());
+    fn get_now(&self, name: &str) -> Result<Content, StoreError> {
+        let path = self.folder.join(name);
         let file = File::open(&path).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => StoreError::NotFound(path.display().to_string()),
             _ => StoreError::failed(format_args!("cannot open {}", path.display()), error),
         })?;
-        let pieces = stream::unfold(Some(file), |file| async {
+        // Most change objects are small.
+        let size = file.metadata().ok().and_then(|metadata| usize::try_from(metadata.len()).ok());
+        let size = size.map_or(PIECE, |size| size.clamp(4096, PIECE));
+        let pieces = stream::unfold(Some(file), move |file| async move {
             let mut file = file?;
-            let mut piece = vec![0; PIECE];
+            let mut piece = vec![0; size];
             match file.read(&mut piece) {
                 Ok(0) => None,
                 Ok(read) => {
@@ -205,6 +249,23 @@ impl Local {
     }
 }
 
+/// Lists a directory; a missing one is empty.
+fn entries(folder: &Path) -> io::Result<impl Iterator<Item = io::Result<fs::DirEntry>> + use<>> {
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        entries => Some(entries?),
+    };
+    Ok(entries.into_iter().flatten())
+}
+
+/// Returns `None` for anything but a file, and for one that was removed in the meantime.
+fn file_metadata(entry: &fs::DirEntry) -> io::Result<Option<fs::Metadata>> {
+    match entry.metadata() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        metadata => Ok(Some(metadata?).filter(fs::Metadata::is_file)),
+    }
+}
+
 /// The minimum age of a stale file: a younger one may not be locked yet.
 const STALE_AFTER: Duration = Duration::from_secs(3600);
 
@@ -230,14 +291,11 @@ impl Store for Local {
     }
 
     fn begin_upload(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
-        Box::pin(async move {
-            let unfinished: Box<dyn Upload> = Box::new(self.begin_now(name)?);
-            Ok(unfinished)
-        })
+        Box::pin(async move { self.begin_now(Target::Snapshot(name)) })
     }
 
     fn get(&self, name: Name) -> BoxFuture<'_, Result<Content, StoreError>> {
-        Box::pin(async move { self.get_now(name) })
+        Box::pin(async move { self.get_now(&name.to_string()) })
     }
 
     fn write_note(&self, name: Name, note: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
@@ -251,24 +309,65 @@ impl Store for Local {
     fn remove(&self, name: Name) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move { self.remove_now(name) })
     }
+
+    fn list_changes(&self) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>> {
+        let failed = |error| self.failed("list the changes in", &error);
+        Box::pin(async move { self.list_changes_now().map_err(failed) })
+    }
+
+    fn begin_changes(
+        &self,
+        name: ChangeName,
+    ) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
+        Box::pin(async move { self.begin_now(Target::Changes(name)) })
+    }
+
+    fn get_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<Content, StoreError>> {
+        Box::pin(async move { self.get_now(&name.to_string()) })
+    }
+
+    fn remove_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move { self.remove_changes_now(name) })
+    }
+}
+
+/// What an upload becomes.
+#[derive(Debug, Clone, Copy)]
+enum Target {
+    Snapshot(Name),
+    Changes(ChangeName),
+}
+
+impl Target {
+    /// Names the upload in an error.
+    fn action(self) -> &'static str {
+        match self {
+            Self::Snapshot(_) => "write a snapshot to",
+            Self::Changes(_) => "write changes to",
+        }
+    }
 }
 
 /// An upload to a temporary file.
 #[derive(Debug)]
 struct Unfinished {
     store: Local,
-    path: PathBuf,
+    target: Target,
     file: NamedTempFile,
 }
 
 impl Unfinished {
     fn publish_now(self) -> Result<(), StoreError> {
-        let Self { store, path, file } = self;
-        let failed = |error| store.failed("write a snapshot to", &error);
-        file.as_file().sync_all().map_err(failed)?;
-        // Fails if the name exists, so that no snapshot is overwritten.
-        file.persist_noclobber(&path).map_err(|error| failed(error.error))?;
-        store.sync_folder().map_err(failed)
+        let Self { store, target, file } = self;
+        let published = file.as_file().sync_all().and_then(|()| match target {
+            Target::Snapshot(name) => {
+                // Fails if the name exists, so that no snapshot is overwritten.
+                file.persist_noclobber(store.folder.join(name.to_string()))?;
+                store.sync_folder()
+            }
+            Target::Changes(name) => store.publish_changes(file, name),
+        });
+        published.map_err(|error| store.failed(target.action(), &error))
     }
 }
 
@@ -276,19 +375,17 @@ impl Upload for Unfinished {
     fn write(&mut self, bytes: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             let written = self.file.write_all(&bytes);
-            written.map_err(|error| self.store.failed("write a snapshot to", &error))
+            written.map_err(|error| self.store.failed(self.target.action(), &error))
         })
     }
 
     fn publish(self: Box<Self>) -> BoxFuture<'static, Result<(), StoreError>> {
         Box::pin(async move {
             // On a busy disk this may take longer than the lock can go without renewal, so it runs on another thread.
-            let store = self.store.clone();
+            let (store, action) = (self.store.clone(), self.target.action());
             match tokio::task::spawn_blocking(move || self.publish_now()).await {
                 Ok(published) => published,
-                Err(ended) => {
-                    Err(store.failed("write a snapshot to", &io::Error::other(ended.to_string())))
-                }
+                Err(ended) => Err(store.failed(action, &io::Error::other(ended.to_string()))),
             }
         })
     }

@@ -16,9 +16,12 @@ use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use tokio::time::{sleep, timeout};
 
 use super::errors::{is_batch_server_error, is_unauthenticated, store_error};
-use super::parts::{MultipartUploader, Target};
-use super::{Content, Store, StoreError, StoredSnapshot, Timeouts, Upload, check_note_size};
+use super::parts::{KeyKind, MultipartUploader, Target};
+use super::{
+    Content, Store, StoreError, StoredChanges, StoredSnapshot, Timeouts, Upload, check_note_size,
+};
 use crate::Name;
+use crate::history::{ChangeName, FOLDER};
 use crate::name::NOTE_SUFFIX;
 
 /// The prefix of snapshot names.
@@ -93,31 +96,80 @@ impl Bucket {
         self
     }
 
-    async fn list_all(&self) -> Result<Vec<StoredSnapshot>, StoreError> {
+    fn changes_key(&self, name: ChangeName) -> Path {
+        name.to_string().split('/').fold(self.prefix.clone(), Path::join)
+    }
+
+    async fn list_snapshots(&self) -> Result<Vec<StoredSnapshot>, StoreError> {
+        let (mut snapshots, mut notes) = (BTreeMap::new(), BTreeSet::new());
+        let add = |path: &str, object: &ObjectMeta| {
+            notes.extend(Name::from_note_name(path));
+            if let Ok(name) = path.parse::<Name>() {
+                snapshots.insert(name, (object.size, SystemTime::from(object.last_modified)));
+            }
+        };
+        // Starts the listing at the prefix of snapshot names, which is behind the changes.
+        self.list_below(&self.prefix, NAMES_AFTER, "list the snapshots", add).await?;
+        let stored = |(name, (size, modified_at))| StoredSnapshot {
+            name,
+            size,
+            modified_at,
+            has_note: notes.contains(&name),
+        };
+        Ok(snapshots.into_iter().map(stored).collect())
+    }
+
+    async fn list_change_objects(&self) -> Result<Vec<StoredChanges>, StoreError> {
+        let mut found = BTreeMap::new();
+        let add = |path: &str, object: &ObjectMeta| {
+            if let Ok(name) = path.parse::<ChangeName>() {
+                let (size, modified_at) = (object.size, object.last_modified.into());
+                found.insert(name, StoredChanges { name, size, modified_at });
+            }
+        };
+        self.list_below(&self.prefix.clone().join(FOLDER), "0", "list the changes", add).await?;
+        Ok(found.into_values().collect())
+    }
+
+    /// Passes on the objects of a folder that sort behind `start`, with their paths within the store. A store may list an
+    /// object twice.
+    async fn list_below(
+        &self,
+        folder: &Path,
+        start: &str,
+        what: &str,
+        mut add: impl FnMut(&str, &ObjectMeta),
+    ) -> Result<(), StoreError> {
         if self.static_key.is_some() {
-            return Ok(Vec::new());
+            return Ok(());
         }
-        let what = self.action("list the snapshots");
-        let mut listed = Listing::default();
+        let what = self.action(what);
+        let root = if self.prefix.as_ref().is_empty() {
+            String::new()
+        } else {
+            format!("{}/", self.prefix)
+        };
         let list = async {
-            // Starts the listing at the prefix of snapshot names.
-            let mut after = self.prefix.clone().join(NAMES_AFTER);
-            let mut failures = 0;
+            let mut after = folder.clone().join(start);
+            let (mut count, mut failures) = (0, 0);
             loop {
-                let mut pages = self.store.list_with_offset(Some(&self.prefix), &after);
+                let mut pages = self.store.list_with_offset(Some(folder), &after);
                 let reason = loop {
                     let longest = self.timeouts.request;
-                    match timeout(longest, pages.try_next()).await {
+                    let object = match timeout(longest, pages.try_next()).await {
                         Ok(Ok(None)) => return Ok(()),
-                        Ok(Ok(Some(object))) => {
-                            listed.add(&object, &self.prefix, &what)?;
-                            if object.location > after {
-                                after = object.location;
-                                failures = 0;
-                            }
-                        }
+                        Ok(Ok(Some(object))) => object,
                         Ok(Err(reason)) => break reason,
                         Err(_) => return Err(StoreError::failed(&what, TimedOut(longest))),
+                    };
+                    count += 1;
+                    check_count(count, &what)?;
+                    if let Some(path) = object.location.as_ref().strip_prefix(&root) {
+                        add(path, &object);
+                    }
+                    if object.location > after {
+                        after = object.location;
+                        failures = 0;
                     }
                 };
                 // Continues after the last object that was listed.
@@ -129,15 +181,17 @@ impl Bucket {
                 }
             }
         };
-        match timeout(LIST_TIMEOUT, list).await {
-            Ok(done) => done?,
-            Err(_) => return Err(StoreError::failed(what, TimedOut(LIST_TIMEOUT))),
-        }
-        Ok(listed.into_snapshots())
+        let listed = timeout(LIST_TIMEOUT, list).await;
+        listed.unwrap_or_else(|_| Err(StoreError::failed(&what, TimedOut(LIST_TIMEOUT))))
     }
 
-    async fn open(&self, name: Name) -> Result<Content, StoreError> {
-        let key = self.key(name);
+    fn upload(&self, key: Path, kind: KeyKind) -> Box<dyn Upload> {
+        let action = self.action(&format!("write {key}"));
+        let target = Target { store: Arc::clone(&self.store), key, kind, action };
+        Box::new(MultipartUploader::new(target, self.timeouts))
+    }
+
+    async fn open(&self, key: Path) -> Result<Content, StoreError> {
         let what = self.action(&format!("read {key}"));
         let longest = self.timeouts.request;
         let got = request_with_reauth(&what, longest, || self.store.get(&key)).await?;
@@ -240,49 +294,13 @@ fn path(text: &str) -> Result<Path, StoreError> {
         .map_err(|error| StoreError::Settings(format!("invalid key {text:?}: {error}")))
 }
 
-/// The results of a listing so far. A store may list an object twice.
-#[derive(Debug, Default)]
-struct Listing {
-    snapshots: BTreeMap<Name, StoredSnapshot>,
-    notes: BTreeSet<Name>,
-    count: u32,
-}
-
-impl Listing {
-    fn add(&mut self, object: &ObjectMeta, prefix: &Path, what: &str) -> Result<(), StoreError> {
-        self.count += 1;
-        if self.count > OBJECTS_MAX {
-            let reason = format!(
-                "there are more than {OBJECTS_MAX} objects; use a separate prefix for snapshots"
-            );
-            return Err(StoreError::Settings(format!("{what}: {reason}")));
-        }
-        let is_direct = object.location.prefix_matches(prefix)
-            && object.location.parts_count() == prefix.parts_count() + 1;
-        let Some(file_name) = object.location.filename().filter(|_| is_direct) else {
-            return Ok(());
-        };
-        self.notes.extend(Name::from_note_name(file_name));
-        if let Ok(name) = file_name.parse() {
-            let stored = StoredSnapshot {
-                name,
-                size: object.size,
-                modified_at: SystemTime::from(object.last_modified),
-                has_note: false,
-            };
-            self.snapshots.insert(name, stored);
-        }
-        Ok(())
+fn check_count(count: u32, what: &str) -> Result<(), StoreError> {
+    if count <= OBJECTS_MAX {
+        return Ok(());
     }
-
-    fn into_snapshots(self) -> Vec<StoredSnapshot> {
-        let Self { snapshots, notes, .. } = self;
-        let noted = |stored: StoredSnapshot| StoredSnapshot {
-            has_note: notes.contains(&stored.name),
-            ..stored
-        };
-        snapshots.into_values().map(noted).collect()
-    }
+    Err(StoreError::Settings(format!(
+        "{what}: there are more than {OBJECTS_MAX} objects; use a separate prefix for snapshots"
+    )))
 }
 
 impl Store for Bucket {
@@ -295,22 +313,17 @@ impl Store for Bucket {
     }
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<StoredSnapshot>, StoreError>> {
-        Box::pin(self.list_all())
+        Box::pin(self.list_snapshots())
     }
 
     fn begin_upload(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
-        let target = Target {
-            store: Arc::clone(&self.store),
-            action: self.action(&format!("write {}", self.key(name))),
-            key: self.key(name),
-            is_new: self.static_key.is_none(),
-        };
-        let upload: Box<dyn Upload> = Box::new(MultipartUploader::new(target, self.timeouts));
+        let kind = if self.has_static_name() { KeyKind::Static } else { KeyKind::Snapshot };
+        let upload = self.upload(self.key(name), kind);
         Box::pin(async { Ok(upload) })
     }
 
     fn get(&self, name: Name) -> BoxFuture<'_, Result<Content, StoreError>> {
-        Box::pin(self.open(name))
+        Box::pin(self.open(self.key(name)))
     }
 
     fn write_note(&self, name: Name, note: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
@@ -323,6 +336,37 @@ impl Store for Bucket {
 
     fn remove(&self, name: Name) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(self.delete(name))
+    }
+
+    fn list_changes(&self) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>> {
+        Box::pin(self.list_change_objects())
+    }
+
+    fn begin_changes(
+        &self,
+        name: ChangeName,
+    ) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
+        Box::pin(async move {
+            if self.has_static_name() {
+                let reason = "a snapshot with a static name is no base for changes";
+                return Err(StoreError::failed(self.action("write changes"), reason));
+            }
+            Ok(self.upload(self.changes_key(name), KeyKind::Changes))
+        })
+    }
+
+    fn get_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<Content, StoreError>> {
+        Box::pin(self.open(self.changes_key(name)))
+    }
+
+    fn remove_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            let key = self.changes_key(name);
+            match self.delete_one(&key, &self.action(&format!("remove {key}"))).await {
+                Err(StoreError::NotFound(_)) => Ok(()),
+                removed => removed,
+            }
+        })
     }
 }
 

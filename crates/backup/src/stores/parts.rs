@@ -60,12 +60,22 @@ fn too_large(action: &str, max: u64) -> StoreError {
     StoreError::failed(action, reason)
 }
 
+/// What the key of an upload names.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeyKind {
+    /// A snapshot; the key was never used before.
+    Snapshot,
+    /// The snapshot that replaces the previous one.
+    Static,
+    /// A change object. There are many, so a small one takes a single request.
+    Changes,
+}
+
 /// The target of an upload.
 pub(super) struct Target {
     pub(super) store: Arc<dyn ObjectStore>,
     pub(super) key: Path,
-    /// Whether the key was never used before.
-    pub(super) is_new: bool,
+    pub(super) kind: KeyKind,
     /// The operation, for error messages.
     pub(super) action: String,
 }
@@ -204,7 +214,8 @@ impl MultipartUploader {
     /// Completes the upload and checks the resulting object.
     async fn complete_and_check(&mut self) -> Result<(), StoreError> {
         let longest = self.timeouts.request;
-        let before = match self.to.is_new {
+        let is_new = self.to.kind != KeyKind::Static;
+        let before = match is_new {
             true => PreviousObject::None,
             false => match self.to.head(longest).await {
                 Ok(object) => PreviousObject::Object(object),
@@ -215,11 +226,13 @@ impl MultipartUploader {
         let published = self.finish().await;
         if published.is_err() {
             self.abort_upload().await;
+        } else if self.to.kind == KeyKind::Changes && self.parts_sent == 0 {
+            return Ok(());
         }
         let shown = self.to.head(longest).await;
         match (published, shown) {
             (Ok(()), Ok(shown)) if shown.size != self.bytes_sent => {
-                let left = match self.to.is_new {
+                let left = match is_new {
                     true => self.to.remove(longest).await,
                     false => String::new(),
                 };

@@ -7,6 +7,7 @@ mod suite;
 mod credentials;
 mod emulations;
 mod faults;
+mod history;
 mod s3;
 mod server;
 mod uploads;

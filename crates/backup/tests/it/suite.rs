@@ -1,5 +1,6 @@
 //! A test suite for all kinds of stores.
 
+use backup::history::{ChangeName, ChangeUpload};
 use backup::stores::{NOTE_SIZE_MAX, Store, StoreError};
 use backup::{Name, Retention};
 use bytes::Bytes;
@@ -24,6 +25,8 @@ macro_rules! promises {
             notes_are_stored_next_to_snapshots
             a_removed_snapshot_is_gone
             a_thousand_and_more_are_listed_and_rotated
+            changes_are_kept_apart_from_snapshots
+            changes_are_listed_across_pages
         );
     };
 }
@@ -216,4 +219,50 @@ pub(crate) async fn a_thousand_and_more_are_listed_and_rotated(store: &dyn Store
         store.remove(expired).await.unwrap();
     }
     assert_eq!(ids(store).await, all[30..]);
+}
+
+fn changes(timeline: u128, after: u64) -> ChangeName {
+    let timeline = uuid::Uuid::from_u128(timeline);
+    ChangeName { timeline, after, last: after + 1, encrypted: false }
+}
+
+async fn change_names(store: &dyn Store) -> Vec<ChangeName> {
+    store.list_changes().await.unwrap().iter().map(|stored| stored.name).collect()
+}
+
+pub(crate) async fn changes_are_kept_apart_from_snapshots(store: &dyn Store) {
+    let (small, large) = (changes(1, 9), changes(u128::MAX, 0));
+    assert_eq!(change_names(store).await, []);
+    write(store, named(1), b"x").await.unwrap();
+    let mut upload = store.begin_changes(large).await.unwrap();
+    upload.write(content(PART + 1)).await.unwrap();
+    assert_eq!(change_names(store).await, []);
+    upload.publish().await.unwrap();
+    ChangeUpload::begin(store, changes(2, 0), &[]).await.unwrap().abort().await;
+    // A second upload of a name replaces the first.
+    let first = ChangeUpload::put(store, small, b"first", &[]).await.unwrap();
+    first.read_back(store).await.unwrap();
+    let second = ChangeUpload::put(store, small, b"the second", &[]).await.unwrap();
+    second.read_back(store).await.unwrap();
+    first.read_back(store).await.unwrap_err();
+    let listed = store.list_changes().await.unwrap();
+    let listed: Vec<_> = listed.iter().map(|stored| (stored.name, stored.size)).collect();
+    assert_eq!(listed, [(small, second.size), (large, PART as u64 + 1)]);
+    for _ in 0..2 {
+        store.remove_changes(small).await.unwrap();
+    }
+    let got = store.get_changes(small).await.map(|_| ());
+    assert!(matches!(got, Err(StoreError::NotFound(_))), "{got:?}");
+    assert_eq!((ids(store).await, change_names(store).await), (vec![1], vec![large]));
+}
+
+pub(crate) async fn changes_are_listed_across_pages(store: &dyn Store) {
+    let all: Vec<_> = (0..1_050).map(|after| changes(u128::from(after / 700), after)).collect();
+    stream::iter(&all)
+        .for_each_concurrent(16, |name| async move {
+            ChangeUpload::put(store, *name, b"x", &[]).await.unwrap();
+        })
+        .await;
+    assert_eq!(change_names(store).await, all);
+    assert_eq!(store.list().await.unwrap(), []);
 }

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use backup::Name;
-use backup::stores::{Content, Store, StoreError, StoredSnapshot, Upload};
+use backup::history::ChangeName;
+use backup::stores::{Content, Store, StoreError, StoredChanges, StoredSnapshot, Upload};
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
@@ -58,6 +59,7 @@ struct State {
     rng: ChaCha8Rng,
     health: Health,
     snapshots: BTreeMap<Name, Object>,
+    changes: BTreeMap<ChangeName, Object>,
     /// Snapshots published since the last `take_fresh`.
     fresh: Vec<(Name, Bytes)>,
 }
@@ -66,6 +68,13 @@ struct Object {
     content: Bytes,
     written: SystemTime,
     note: Option<Bytes>,
+}
+
+impl Object {
+    fn new(content: Bytes, now: Moment) -> Self {
+        let written = SystemTime::UNIX_EPOCH + EPOCH + Duration::from_nanos(now);
+        Self { content, written, note: None }
+    }
 }
 
 /// The outcome of a call.
@@ -85,6 +94,7 @@ impl SimStore {
                 rng,
                 health: Health::Good,
                 snapshots: BTreeMap::new(),
+                changes: BTreeMap::new(),
                 fresh: Vec::new(),
             }),
             recovered: Notify::new(),
@@ -206,6 +216,43 @@ impl StoreHandle {
         done
     }
 
+    async fn begin(&self, target: Target) -> Result<Box<dyn Upload>, StoreError> {
+        self.call("write to", |_| ()).await?;
+        Ok(Box::new(SimUpload {
+            handle: self.clone(),
+            target,
+            content: BytesMut::new(),
+            uploaded: self.store.recorder.now(),
+        }))
+    }
+
+    async fn read(
+        &self,
+        name: String,
+        find: impl FnOnce(&State) -> Option<&Object> + Send + 'static,
+    ) -> Result<Content, StoreError> {
+        let found = self.call("read from", move |store| {
+            let state = store.state();
+            let content = find(&state)?.content.clone();
+            let truncates = state.health == Health::Truncates;
+            Some(if truncates { content.slice(..content.len() / 2) } else { content })
+        });
+        let content = found.await?.ok_or(StoreError::NotFound(name))?;
+        let process = self.process.clone();
+        let chunks = futures::stream::unfold(content, move |mut rest| {
+            let process = process.clone();
+            async move {
+                process.wait_until_resumed().await;
+                if rest.is_empty() {
+                    return None;
+                }
+                let chunk = rest.split_to(rest.len().min(CHUNK_BYTES));
+                Some((Ok(chunk), rest))
+            }
+        });
+        Ok(chunks.boxed())
+    }
+
     /// Makes a call and records it in the history.
     async fn recorded_call<T: Send + 'static>(
         &self,
@@ -253,47 +300,11 @@ impl Store for StoreHandle {
     }
 
     fn begin_upload(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
-        async move {
-            self.call("write to", |_| ()).await?;
-            let upload: Box<dyn Upload> = Box::new(SimUpload {
-                handle: self.clone(),
-                name,
-                content: BytesMut::new(),
-                uploaded: self.store.recorder.now(),
-            });
-            Ok(upload)
-        }
-        .boxed()
+        self.begin(Target::Snapshot(name)).boxed()
     }
 
     fn get(&self, name: Name) -> BoxFuture<'_, Result<Content, StoreError>> {
-        async move {
-            let found =
-                self.call("read from", move |store| {
-                    let state = store.state();
-                    let content = state.snapshots.get(&name).map(|object| object.content.clone());
-                    let truncates = state.health == Health::Truncates;
-                    content.map(|content| {
-                        if truncates { content.slice(..content.len() / 2) } else { content }
-                    })
-                });
-            let content = found.await?;
-            let content = content.ok_or_else(|| StoreError::NotFound(name.to_string()))?;
-            let handle = self.clone();
-            let chunks = futures::stream::unfold(content, move |mut rest| {
-                let process = handle.process.clone();
-                async move {
-                    process.wait_until_resumed().await;
-                    if rest.is_empty() {
-                        return None;
-                    }
-                    let chunk = rest.split_to(rest.len().min(CHUNK_BYTES));
-                    Some((Ok(chunk), rest))
-                }
-            });
-            Ok(chunks.boxed())
-        }
-        .boxed()
+        self.read(name.to_string(), move |state| state.snapshots.get(&name)).boxed()
     }
 
     fn write_note(&self, name: Name, note: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
@@ -326,13 +337,48 @@ impl Store for StoreHandle {
         })
         .boxed()
     }
+
+    fn list_changes(&self) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>> {
+        self.call("list the changes of", |store| {
+            let stored = |(name, object): (&ChangeName, &Object)| StoredChanges {
+                name: *name,
+                size: object.content.len() as u64,
+                modified_at: object.written,
+            };
+            store.state().changes.iter().map(stored).collect()
+        })
+        .boxed()
+    }
+
+    fn begin_changes(
+        &self,
+        name: ChangeName,
+    ) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
+        self.begin(Target::Changes(name)).boxed()
+    }
+
+    fn get_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<Content, StoreError>> {
+        self.read(name.to_string(), move |state| state.changes.get(&name)).boxed()
+    }
+
+    fn remove_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.call("remove changes from", move |store| drop(store.state().changes.remove(&name)))
+            .boxed()
+    }
 }
 
-/// A snapshot that is being written.
+/// What an upload becomes.
+#[derive(Debug)]
+enum Target {
+    Snapshot(Name),
+    Changes(ChangeName),
+}
+
+/// An object that is being written.
 #[derive(Debug)]
 struct SimUpload {
     handle: StoreHandle,
-    name: Name,
+    target: Target,
     content: BytesMut,
     /// When the store accepted the latest chunk.
     uploaded: Moment,
@@ -364,17 +410,23 @@ impl Upload for SimUpload {
 
     fn publish(self: Box<Self>) -> BoxFuture<'static, Result<(), StoreError>> {
         async move {
-            let Self { handle, name, content, uploaded } = *self;
+            let Self { handle, target, content, uploaded } = *self;
+            let content = content.freeze();
+            let name = match target {
+                Target::Snapshot(name) => name,
+                Target::Changes(name) => {
+                    let publish = handle.call("publish changes in", move |store| {
+                        let object = Object::new(content, store.recorder.now());
+                        store.state().changes.insert(name, object);
+                    });
+                    return publish.await;
+                }
+            };
             let kind =
                 EventKind::Publishes { store: handle.store.number, name, uploaded, visible: None };
-            let content = content.freeze();
             let publish = handle.recorded_call("publish in", kind, move |store, call| {
                 let now = store.recorder.now();
-                let object = Object {
-                    content: content.clone(),
-                    written: SystemTime::UNIX_EPOCH + EPOCH + Duration::from_nanos(now),
-                    note: None,
-                };
+                let object = Object::new(content.clone(), now);
                 let mut state = store.state();
                 state.snapshots.insert(name, object);
                 state.fresh.push((name, content));

@@ -12,7 +12,8 @@ use futures::stream::{self, StreamExt};
 use tokio::time::{Instant, sleep};
 
 use crate::Name;
-use crate::stores::{Content, Store, StoreError, StoredSnapshot, Upload};
+use crate::history::ChangeName;
+use crate::stores::{Content, Store, StoreError, StoredChanges, StoredSnapshot, Upload};
 
 /// A fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,6 +55,7 @@ pub(crate) enum Fault {
 struct State {
     snapshots: BTreeMap<Name, Vec<u8>>,
     notes: BTreeMap<Name, Bytes>,
+    changes: BTreeMap<ChangeName, Vec<u8>>,
     faults: Vec<Fault>,
     /// The publication time of each snapshot.
     published: Vec<(Name, Instant)>,
@@ -147,6 +149,34 @@ impl Memory {
         Ok(())
     }
 
+    fn begin(&self, target: Target) -> Result<Box<dyn Upload>, StoreError> {
+        self.check(Fault::Begin, "begin")?;
+        self.state().unfinished += 1;
+        Ok(Box::new(Writing { store: self.clone(), target, pieces: 0, content: Vec::new() }))
+    }
+
+    fn read(&self, content: Result<Vec<u8>, StoreError>) -> Result<Content, StoreError> {
+        self.check(Fault::Read, "read")?;
+        let mut content = content?;
+        if self.has(Fault::Another) {
+            content.clone_from(&self.state().another);
+        }
+        if self.has(Fault::Corrupt) {
+            let middle = content.len() / 2;
+            content[middle] ^= 1;
+        }
+        if self.has(Fault::Short) {
+            content.truncate(content.len() - 1);
+        }
+        let mut pieces: Vec<_> =
+            (content.chunks(1000)).map(|piece| Ok(Bytes::copy_from_slice(piece))).collect();
+        if self.has(Fault::BreakOff) {
+            pieces.truncate(pieces.len() - 1);
+            pieces.push(Err(io::Error::other("it broke off")));
+        }
+        Ok(stream::iter(pieces).boxed())
+    }
+
     fn has(&self, fault: Fault) -> bool {
         self.state().faults.contains(&fault)
     }
@@ -172,39 +202,13 @@ impl Store for Memory {
     }
 
     fn begin_upload(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
-        Box::pin(async move {
-            self.check(Fault::Begin, "begin")?;
-            self.state().unfinished += 1;
-            let writing: Box<dyn Upload> =
-                Box::new(Writing { store: self.clone(), name, pieces: 0, content: Vec::new() });
-            Ok(writing)
-        })
+        Box::pin(async move { self.begin(Target::Snapshot(name)) })
     }
 
     fn get(&self, name: Name) -> BoxFuture<'_, Result<Content, StoreError>> {
         Box::pin(async move {
-            self.check(Fault::Read, "read")?;
-            let mut content = match self.state().snapshots.get(&name) {
-                Some(content) => content.clone(),
-                None => return Err(StoreError::NotFound(name.to_string())),
-            };
-            if self.has(Fault::Another) {
-                content.clone_from(&self.state().another);
-            }
-            if self.has(Fault::Corrupt) {
-                let middle = content.len() / 2;
-                content[middle] ^= 1;
-            }
-            if self.has(Fault::Short) {
-                content.truncate(content.len() - 1);
-            }
-            let mut pieces: Vec<_> =
-                (content.chunks(1000)).map(|piece| Ok(Bytes::copy_from_slice(piece))).collect();
-            if self.has(Fault::BreakOff) {
-                pieces.truncate(pieces.len() - 1);
-                pieces.push(Err(io::Error::other("it broke off")));
-            }
-            Ok(stream::iter(pieces).boxed())
+            let content = self.state().snapshots.get(&name).cloned();
+            self.read(content.ok_or_else(|| StoreError::NotFound(name.to_string())))
         })
     }
 
@@ -236,12 +240,52 @@ impl Store for Memory {
             Ok(())
         })
     }
+
+    fn list_changes(&self) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>> {
+        Box::pin(async {
+            self.check(Fault::List, "list")?;
+            let stored = |(&name, content): (&ChangeName, &Vec<u8>)| StoredChanges {
+                name,
+                size: content.len() as u64,
+                modified_at: SystemTime::UNIX_EPOCH,
+            };
+            Ok(self.state().changes.iter().map(stored).collect())
+        })
+    }
+
+    fn begin_changes(
+        &self,
+        name: ChangeName,
+    ) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
+        Box::pin(async move { self.begin(Target::Changes(name)) })
+    }
+
+    fn get_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<Content, StoreError>> {
+        Box::pin(async move {
+            let content = self.state().changes.get(&name).cloned();
+            self.read(content.ok_or_else(|| StoreError::NotFound(name.to_string())))
+        })
+    }
+
+    fn remove_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            self.check(Fault::Remove, "remove")?;
+            self.state().changes.remove(&name);
+            Ok(())
+        })
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Target {
+    Snapshot(Name),
+    Changes(ChangeName),
 }
 
 #[derive(Debug)]
 struct Writing {
     store: Memory,
-    name: Name,
+    target: Target,
     pieces: usize,
     content: Vec<u8>,
 }
@@ -278,9 +322,13 @@ impl Upload for Writing {
             }
             let content = std::mem::take(&mut self.content);
             let mut state = self.store.state();
-            assert!(!state.snapshots.contains_key(&self.name), "{} was there", self.name);
-            state.snapshots.insert(self.name, content);
-            state.published.push((self.name, Instant::now()));
+            match self.target {
+                Target::Snapshot(name) => {
+                    assert!(state.snapshots.insert(name, content).is_none(), "{name} was there");
+                    state.published.push((name, Instant::now()));
+                }
+                Target::Changes(name) => drop(state.changes.insert(name, content)),
+            }
             drop(state);
             self.store.check(Fault::LostAnswer, "publish")
         })

@@ -700,6 +700,8 @@ fn kept_snapshots() -> tempfile::TempDir {
             summary: Some(backup::Summary::from_digest(&proof)),
             cluster: None,
             hold: None,
+            history: None,
+            exclude_prefixes: Vec::new(),
             size: 2048,
             checked_at: jiff::Timestamp::from_second(1_704_067_260).unwrap(),
             failure: (hour == 1).then(|| "the object is cut off\u{1b}".to_owned()),

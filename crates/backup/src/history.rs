@@ -1,0 +1,26 @@
+//! Continuous backups in a store: the changes between snapshots, and the states that follow from both.
+//!
+//! A *base* is a snapshot whose note names its timeline. A *change object* has the records of a range of indexes;
+//! [`ChangeUpload`] writes one and [`ChangeReader`] reads it. [`Timelines`] tells from names and notes alone what can be
+//! restored, [`build()`] makes the state at a point, and [`list()`] lists the changes.
+
+mod base;
+mod build;
+mod error;
+mod format;
+mod list;
+mod name;
+mod point;
+mod timelines;
+mod upload;
+mod walk;
+
+pub use build::{Built, Event, Source, build};
+pub use error::{BuildError, Obstacle, ShownPoint, ShownTimeline, Unrestorable};
+pub use format::{ChangeReader, ChangeWriter, ObjectError};
+pub use list::{Query, list};
+pub use name::{ChangeName, FOLDER, ParseChangeNameError};
+pub use point::At;
+pub use timelines::{Base, Restorable, StoredTimeline, Timelines};
+pub use upload::{ChangeUpload, Written};
+pub use walk::{Break, Fault};

@@ -1,0 +1,67 @@
+//! Loads a base, and checks that it is the snapshot that its note describes.
+
+use std::io::{self, Read};
+
+use store::View;
+use store::archive::{self, ItemVisitor, UnknownRecords};
+use wire::archive::{Contents, Meta};
+
+use super::Base;
+use super::walk::download;
+use crate::SnapshotError;
+use crate::fingerprints::DigestBuilder;
+use crate::pipe::unpack;
+use crate::seal::{DecryptionError, Identities, SnapshotReader};
+use crate::stores::{Store, StoreError};
+
+/// Why a base can't be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BaseError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Download(#[from] io::Error),
+    #[error(transparent)]
+    Decryption(#[from] DecryptionError),
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    #[error("it is not the snapshot that its note describes")]
+    Another,
+}
+
+/// Returns the state and the metadata of a base. `progress` gets the share of the work that is done, in percent.
+pub(super) async fn load(
+    store: &dyn Store,
+    base: &Base,
+    identities: Option<&Identities>,
+    mut progress: impl FnMut(u64),
+) -> Result<(View, Meta), BaseError> {
+    // Each byte counts twice: when it is downloaded, and when it is loaded.
+    let mut done = 0;
+    let mut advance = |bytes: usize| {
+        done += bytes as u64;
+        progress((done * 50 / base.size.max(1)).min(100));
+    };
+    let copy = download(store.get(base.name).await?, &mut advance).await?;
+    let input = SnapshotReader::new(Counted(copy, advance), identities)?;
+    let (contents, view) = unpack(input, |state| {
+        archive::load(state, UnknownRecords::Skip, None).map(archive::Loader::into_view)
+    });
+    let Contents { meta, .. } = contents.map_err(SnapshotError::from)?;
+    let view = view.map_err(SnapshotError::state)?;
+    let mut digest = DigestBuilder::default();
+    ItemVisitor::default().visit_view(&view, &mut |item| digest.add(item));
+    if meta.index != base.summary.index || digest.finish().to_string() != base.summary.digest {
+        return Err(BaseError::Another);
+    }
+    Ok((view, meta))
+}
+
+/// A reader that reports the size of each read.
+struct Counted<R, F>(R, F);
+
+impl<R: Read, F: FnMut(usize)> Read for Counted<R, F> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.0.read(into).inspect(|read| self.1(*read))
+    }
+}

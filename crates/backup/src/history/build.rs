@@ -1,0 +1,324 @@
+//! Builds the state at a point: loads a base, and replays the records up to the point.
+
+use std::io::{self, Write};
+use std::ops::ControlFlow::{Break, Continue};
+
+use model::Index;
+use model::history::{Record, RecordId};
+use store::View;
+use store::history::Replay;
+use uuid::Uuid;
+use wire::archive::{Compression, Meta, Writer};
+
+use super::base::{self, BaseError};
+use super::walk::Walk;
+use super::{At, Base, BuildError, Obstacle, StoredTimeline, Timelines, Unrestorable};
+use crate::Name;
+use crate::seal::{DecryptionError, Identities};
+use crate::stores::Store;
+
+/// What a full restore adds to the highest index of the store, so that clients never see an index twice.
+const INDEX_MARGIN: Index = 1_000_000;
+
+/// What a long operation reports while it runs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Event {
+    /// This share of a base is loaded, in percent.
+    Loading(Name, u64),
+    /// Changes are read: the index that is reached, and the last one to read.
+    Reading(Index, Index),
+    /// Something is wrong or missing that doesn't make the result wrong.
+    Warning(String),
+}
+
+/// Where a history is read.
+#[derive(Debug, Clone, Copy)]
+pub struct Source<'a> {
+    /// The store.
+    pub store: &'a dyn Store,
+    /// Its contents.
+    pub timelines: &'a Timelines,
+    /// A prefix of the id of the timeline, if the user has chosen one.
+    pub timeline: Option<&'a str>,
+    /// The keys for what is encrypted.
+    pub identities: Option<&'a Identities>,
+}
+
+/// The state at a point.
+#[derive(Debug)]
+pub struct Built {
+    /// The point's timeline.
+    pub timeline: Uuid,
+    /// The point's index, and the time of the last record up to it.
+    pub point: RecordId,
+    /// The state.
+    pub view: View,
+    /// The metadata of the base.
+    meta: Meta,
+    /// The highest index of the store.
+    highest_index: Index,
+}
+
+impl Built {
+    /// Writes the state as an ordinary snapshot.
+    ///
+    /// # Errors
+    /// The errors of `output`.
+    pub fn write(&self, output: impl Write) -> io::Result<()> {
+        self.write_at(self.point.index, output)
+    }
+
+    /// Writes a snapshot whose restore raises the cluster's index far above all that the store has seen.
+    ///
+    /// # Errors
+    /// The errors of `output`.
+    pub fn write_for_restore(&self, output: impl Write) -> io::Result<()> {
+        self.write_at(self.highest_index.saturating_add(INDEX_MARGIN), output)
+    }
+
+    fn write_at(&self, index: Index, output: impl Write) -> io::Result<()> {
+        let time_ms = self.point.time_ms;
+        let size = i64::try_from(store::archive::size(&self.view)).map_err(io::Error::other)?;
+        let id = format!("{}-{index}-{time_ms}", self.meta.term);
+        let meta = Meta { id, index, size, ..self.meta.clone() };
+        let mut writer = Writer::new(output, &meta, time_ms / 1000, Compression::default())?;
+        store::archive::write(&self.view, &mut writer)?;
+        writer.finish()?.flush()
+    }
+}
+
+/// Builds the state at a point. It computes for long without yielding.
+///
+/// # Errors
+/// Unless the store proves that this is the state at the point.
+pub async fn build(
+    source: Source<'_>,
+    at: At,
+    mut report: impl FnMut(Event),
+) -> Result<Built, BuildError> {
+    let timeline = match source.timeline {
+        Some(prefix) => source.timelines.find(prefix)?,
+        None => source.timelines.choose(at)?,
+    };
+    warnings(source, timeline, at).map(Event::Warning).for_each(&mut report);
+    let mut builder = Builder { source, timeline, at, report, unusable: Vec::new() };
+    let mut outcome = Err(builder.no_base());
+    let mut reached = None;
+    for base in timeline.bases_for(at) {
+        // An older base leads to the same obstacle.
+        if reached.is_some_and(|reached| base.summary.index <= reached) {
+            continue;
+        }
+        let Some((view, meta)) = builder.load(base).await? else {
+            outcome = if reached.is_none() { Err(builder.no_base()) } else { outcome };
+            continue;
+        };
+        outcome = builder.replay(base, view, meta).await;
+        let Err(BuildError::Unrestorable(refused)) = &outcome else { break };
+        reached = Some(refused.before.map_or(base.summary.index, |before| before.index));
+    }
+    outcome
+}
+
+/// Returns what a user should know about any state of this timeline.
+fn warnings(source: Source<'_>, timeline: &StoredTimeline, at: At) -> impl Iterator<Item = String> {
+    let prefixes = &timeline.exclude_prefixes;
+    let excluded = (!prefixes.is_empty()).then(|| {
+        format!(
+            "keys below {prefixes:?} are not recorded; they are as the preceding snapshot has them"
+        )
+    });
+    let newest = timeline.all_bases().map(|base| base.name).max();
+    let other = source.timelines.other_snapshots.last().copied();
+    let other =
+        other.filter(|other| Some(*other) > newest && (at == At::Latest || newest.is_none()));
+    let other = other.map(|name| {
+        format!(
+            "the newer snapshot {name} is not used, since it has no note that names its timeline"
+        )
+    });
+    excluded.into_iter().chain(other)
+}
+
+/// The state on the way to a point.
+struct Replayed {
+    replay: Replay,
+    /// The newest record that it contains.
+    last: RecordId,
+    /// The newest point so far at which no row was unknown.
+    known: RecordId,
+    /// The record that didn't fit.
+    mismatch: Option<Obstacle>,
+}
+
+impl Replayed {
+    /// Notes that no record lies above the last one up to this index.
+    fn reach(&mut self, index: Index) {
+        if !self.replay.has_unknown_rows() && self.mismatch.is_none() {
+            self.known = RecordId { index, ..self.last };
+        }
+    }
+
+    /// Applies a record, and returns whether it fits.
+    fn apply(&mut self, record: &Record) -> bool {
+        self.reach(record.index - 1);
+        match self.replay.apply(record) {
+            Ok(()) => self.last = record.id(),
+            Err(reason) => self.mismatch = Some(Obstacle::Mismatch(reason)),
+        }
+        self.mismatch.is_none()
+    }
+}
+
+struct Builder<'a, F> {
+    source: Source<'a>,
+    timeline: &'a StoredTimeline,
+    at: At,
+    report: F,
+    /// The bases that have failed to load.
+    unusable: Vec<Name>,
+}
+
+impl<F: FnMut(Event)> Builder<'_, F> {
+    /// Returns `None`, after a warning, if another base has to serve.
+    async fn load(&mut self, base: &Base) -> Result<Option<(View, Meta)>, BuildError> {
+        let progress = |percent| (self.report)(Event::Loading(base.name, percent));
+        match base::load(self.source.store, base, self.source.identities, progress).await {
+            Ok(loaded) => Ok(Some(loaded)),
+            Err(BaseError::Decryption(
+                reason @ (DecryptionError::NoIdentity | DecryptionError::WrongIdentity),
+            )) => Err(BuildError::Identity(reason)),
+            Err(reason) => {
+                (self.report)(Event::Warning(format!("cannot use {}: {reason}", base.name)));
+                self.unusable.push(base.name);
+                Ok(None)
+            }
+        }
+    }
+
+    async fn replay(&mut self, base: &Base, view: View, meta: Meta) -> Result<Built, BuildError> {
+        let Source { store, timelines, identities, .. } = self.source;
+        let (timeline, last) = (self.timeline, base.record);
+        let mut walk = Walk::new(store, timeline, identities, (Some(last), base.summary.index));
+        let mut state = Replayed { replay: Replay::new(&view), last, known: last, mismatch: None };
+        // Rows that are shared would be copied.
+        drop(view);
+        let index = self.walk_to_point(&mut walk, &mut state).await?;
+        let point = RecordId { index, ..state.last };
+        let view = match state.replay.view() {
+            Ok(view) => view,
+            Err(reason) => {
+                let before = state.known;
+                let after = first_known(&mut walk, &mut state, timeline.last_index()).await;
+                let after = after.or_else(|| self.base_after(index));
+                return Err(self.refuse(Obstacle::Purged(reason), Some(before), after));
+            }
+        };
+        for (name, fault) in walk.into_faults() {
+            (self.report)(Event::Warning(format!("cannot use {name}: {fault}")));
+        }
+        let highest_index = timelines.highest_index;
+        Ok(Built { timeline: timeline.id, point, view, meta, highest_index })
+    }
+
+    /// Applies the records up to the point, and returns its index.
+    async fn walk_to_point(
+        &mut self,
+        walk: &mut Walk<'_>,
+        state: &mut Replayed,
+    ) -> Result<Index, BuildError> {
+        let end = self.timeline.last_index();
+        let (upto, time_ms) = match self.at {
+            At::Latest => (end, u64::MAX),
+            At::Index(index) => (index.min(end), u64::MAX),
+            At::Time(time_ms) => (end, time_ms),
+        };
+        let mut has_later_record = false;
+        let walked = walk.run(upto, |record| {
+            (self.report)(Event::Reading(record.index, upto));
+            has_later_record = record.stamp.time_ms > time_ms;
+            if !has_later_record && state.apply(&record) { Continue(()) } else { Break(()) }
+        });
+        let walked = walked.await;
+        let is_reached = match self.at {
+            At::Latest => walked.is_ok(),
+            At::Index(index) => walked.is_ok() && index <= end,
+            At::Time(time_ms) => {
+                let proves = |base: &Base| base.record == state.last && base.taken_ms() >= time_ms;
+                has_later_record
+                    || state.last.time_ms == time_ms
+                    || self.timeline.all_bases().any(proves)
+            }
+        };
+        state.reach(walk.complete());
+        let obstacle = match (state.mismatch.take(), walked) {
+            (Some(mismatch), _) => mismatch,
+            (None, _) if is_reached && matches!(self.at, At::Time(_)) => {
+                self.check_clock((state.last, walk.complete()), time_ms).await?;
+                return Ok(state.last.index);
+            }
+            (None, _) if is_reached => return Ok(upto),
+            (None, Ok(())) => Obstacle::BeyondEnd,
+            (None, Err(found)) => Obstacle::Gap(*found),
+        };
+        Err(self.refuse(obstacle, Some(state.known), self.base_after(walk.complete())))
+    }
+
+    /// Refuses a time that a later record precedes, too. Reads up to the next base, and trusts the notes beyond it.
+    async fn check_clock(
+        &mut self,
+        (first, complete): (RecordId, Index),
+        time_ms: u64,
+    ) -> Result<(), BuildError> {
+        let (base, horizon) = self.timeline.horizon(time_ms);
+        let later = base.filter(|base| base.record.index > first.index);
+        let (mut last, complete) =
+            later.map_or((first, complete), |it| (it.record, it.summary.index));
+        let Source { store, identities, .. } = self.source;
+        let mut walk = Walk::new(store, self.timeline, identities, (Some(last), complete));
+        // What is missing behind the point doesn't concern it.
+        let _ = (walk.run(horizon, |record| {
+            (self.report)(Event::Reading(record.index, horizon));
+            if record.stamp.time_ms <= time_ms {
+                last = record.id();
+            }
+            Continue(())
+        }))
+        .await;
+        if last == first { Ok(()) } else { Err(BuildError::AmbiguousTime(first, last)) }
+    }
+
+    /// Returns the first point above an index that a base stands for.
+    fn base_after(&self, index: Index) -> Option<RecordId> {
+        let mut bases =
+            self.timeline.bases.iter().filter(|base| !self.unusable.contains(&base.name));
+        bases.find(|base| base.record.index > index).map(|base| base.record)
+    }
+
+    fn no_base(&self) -> BuildError {
+        self.refuse(Obstacle::NoBase, None, self.base_after(0))
+    }
+
+    fn refuse(
+        &self,
+        obstacle: Obstacle,
+        before: Option<RecordId>,
+        after: Option<RecordId>,
+    ) -> BuildError {
+        let timeline = self.timeline.id;
+        BuildError::Unrestorable(Box::new(Unrestorable { timeline, obstacle, before, after }))
+    }
+}
+
+/// Replays on, and returns the first point at which no row is unknown.
+async fn first_known(walk: &mut Walk<'_>, state: &mut Replayed, end: Index) -> Option<RecordId> {
+    let each = |record: Record| {
+        if state.apply(&record) && state.replay.has_unknown_rows() {
+            Continue(())
+        } else {
+            Break(())
+        }
+    };
+    walk.run(end, each).await.ok()?;
+    (state.mismatch.is_none() && !state.replay.has_unknown_rows()).then_some(state.last)
+}

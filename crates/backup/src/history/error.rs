@@ -1,0 +1,141 @@
+//! Why a point can't be built, in words that name what can.
+
+use std::fmt;
+
+use jiff::Timestamp;
+use model::history::RecordId;
+use store::history::ReplayError;
+use uuid::Uuid;
+
+use super::Break;
+use crate::seal::DecryptionError;
+
+/// Why no state is built.
+#[derive(Debug, thiserror::Error)]
+pub enum BuildError {
+    /// The store has no timeline.
+    #[error(
+        "the store has no continuous backup; the snapshot agent writes one with -continuous. \
+         Without -at, its snapshots can be used"
+    )]
+    NoHistory,
+    /// No timeline has an id with this prefix.
+    #[error("the store has no timeline {0:?}")]
+    UnknownTimeline(String),
+    /// Several timelines have the point, or the prefix of an id.
+    #[error("several timelines match; choose one with -timeline=ID")]
+    SeveralTimelines,
+    /// The newest timeline began at a bootstrap, beside older ones.
+    #[error(
+        "the newest timeline is that of a new cluster, which may be an empty replacement of a lost one; \
+         choose one with -timeline=ID"
+    )]
+    RebuiltCluster,
+    /// The identity is missing or wrong.
+    #[error(transparent)]
+    Identity(DecryptionError),
+    /// A clock went backwards across the time.
+    #[error(
+        "a clock went backwards across this time, so it may mean index {} or index {}; choose one with -at=INDEX",
+        ShownPoint(*.0),
+        ShownPoint(*.1)
+    )]
+    AmbiguousTime(RecordId, RecordId),
+    /// The timeline doesn't lead to the point.
+    #[error(transparent)]
+    Unrestorable(Box<Unrestorable>),
+}
+
+/// A point that a timeline doesn't lead to, and the nearest ones that it does.
+#[derive(Debug, thiserror::Error)]
+pub struct Unrestorable {
+    /// The timeline.
+    pub timeline: Uuid,
+    /// What is in the way.
+    pub obstacle: Obstacle,
+    /// The last point before the obstacle.
+    pub before: Option<RecordId>,
+    /// The first point behind it.
+    pub after: Option<RecordId>,
+}
+
+/// What is in the way to a point.
+#[derive(Debug)]
+pub enum Obstacle {
+    /// No usable base precedes the point.
+    NoBase,
+    /// The point is after the last stored record.
+    BeyondEnd,
+    /// Records are missing.
+    Gap(Break),
+    /// A record doesn't fit the state before it.
+    Mismatch(ReplayError),
+    /// A purge has removed the version that an object had at the point.
+    Purged(ReplayError),
+}
+
+impl fmt::Display for Unrestorable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let timeline = ShownTimeline(self.timeline);
+        match &self.obstacle {
+            Obstacle::NoBase => {
+                write!(
+                    f,
+                    "timeline {timeline} has a gap before this point: no usable snapshot precedes it"
+                )
+            }
+            Obstacle::BeyondEnd => {
+                write!(
+                    f,
+                    "this point is beyond the end of what the store has of timeline {timeline}"
+                )
+            }
+            Obstacle::Gap(found) => write!(f, "timeline {timeline} has {found}"),
+            Obstacle::Mismatch(reason) => write!(f, "timeline {timeline} has a gap: {reason}"),
+            Obstacle::Purged(reason) => {
+                write!(f, "a purge has left a gap in timeline {timeline} at this point: {reason}")
+            }
+        }?;
+        match (self.before.map(ShownPoint), self.after.map(ShownPoint)) {
+            (Some(before), Some(after)) => {
+                write!(f, ". The nearest restorable points are index {before} and index {after}")
+            }
+            (Some(only), None) | (None, Some(only)) => {
+                write!(f, ". The nearest restorable point is index {only}")
+            }
+            (None, None) => f.write_str(". No other point of it is known to be restorable"),
+        }
+    }
+}
+
+impl fmt::Display for Break {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a gap from index {} to {}: ", self.gap.from, self.gap.to)?;
+        match &self.cause {
+            Some((name, fault)) => write!(f, "cannot use {name}: {fault}"),
+            None => f.write_str("no object has these changes"),
+        }
+    }
+}
+
+/// Shows an index with its time: `5120 (2027-01-12T11:02:57Z)`.
+#[derive(Debug, Clone, Copy)]
+pub struct ShownPoint(pub RecordId);
+
+impl fmt::Display for ShownPoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let seconds = i64::try_from(self.0.time_ms / 1000).unwrap_or(i64::MAX);
+        let time = Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX);
+        write!(f, "{} ({time})", self.0.index)
+    }
+}
+
+/// Shows the first eight digits of a timeline's id.
+#[derive(Debug, Clone, Copy)]
+pub struct ShownTimeline(pub Uuid);
+
+impl fmt::Display for ShownTimeline {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:08x}", self.0.as_fields().0)
+    }
+}

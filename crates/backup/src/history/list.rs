@@ -1,0 +1,250 @@
+//! Lists the changes in a store, newest first, as servers list those of their journals.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use model::history::{
+    Author, Change, ChangeFilter, Image, Kind, Record, RowChange, ShownImage, Slot, Withheld,
+};
+use model::{Index, REDACTED_TOKEN, Text, TokenId};
+use store::View;
+use uuid::Uuid;
+
+use super::walk::{Walk, batch_length, cover};
+use super::{
+    At, Break, BuildError, Event, Fault, ObjectError, ShownTimeline, Source, StoredTimeline, base,
+};
+use crate::seal::DecryptionError;
+use crate::stores::StoredChanges;
+
+/// Objects can only be read forwards. Beyond this many bytes of matching records, the older ones are read again.
+const KEPT_MAX: usize = 128 << 20;
+
+/// The changes to list.
+#[derive(Debug, Clone)]
+pub struct Query {
+    /// The conditions.
+    pub filter: ChangeFilter,
+    /// Only changes after this point are listed.
+    pub since: Option<At>,
+}
+
+/// Passes on the changes of the chosen timeline, or else of all, until `each` breaks. Each gap on the way is a warning.
+///
+/// # Errors
+/// If there is no such timeline, or the identity is missing or wrong.
+pub async fn list(
+    source: Source<'_>,
+    query: &Query,
+    mut report: impl FnMut(Event),
+    mut each: impl FnMut(Change) -> ControlFlow<()>,
+) -> Result<(), BuildError> {
+    let timelines = match source.timeline {
+        Some(prefix) => std::slice::from_ref(source.timelines.find(prefix)?),
+        None if source.timelines.all.is_empty() => return Err(BuildError::NoHistory),
+        None => &source.timelines.all,
+    };
+    for timeline in timelines.iter().rev() {
+        let mut search = Search { source, timeline, query, names: Names::new(), has_base: false };
+        let mut windows = windows(timeline, query.since);
+        while let Some((after, upto)) = windows.pop() {
+            let Found { records, dropped, .. } = search.read(after, upto, &mut report).await?;
+            windows.extend(dropped.map(|dropped| (after, dropped)));
+            search.load_names(&records, &mut report).await;
+            for record in records.iter().rev() {
+                let changes = record.changes.iter().rev().map(|it| search.names.show(record, it));
+                if changes.map(&mut each).any(|flow| flow.is_break()) {
+                    return Ok(());
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Divides a timeline into ranges of one batch each, oldest first: the index above which each begins, and its last one.
+fn windows(timeline: &StoredTimeline, since: Option<At>) -> Vec<(Index, Index)> {
+    let since = match since {
+        None => 0,
+        Some(At::Index(index)) => index,
+        Some(at) => timeline.bases_for(at).first().map_or(0, |base| base.record.index),
+    };
+    let objects = timeline.objects.first().map(|object| object.name.after);
+    let bases = timeline.all_bases().map(|base| base.summary.index);
+    let first = bases.chain(objects).min().unwrap_or(0).max(since);
+    let mut chosen: Vec<StoredChanges> = Vec::new();
+    for (at, object) in timeline.objects.iter().enumerate() {
+        let index = chosen.last().map_or(first, |last| last.name.last);
+        if object.name.last > index {
+            chosen.extend(cover(&timeline.objects[at..], index.max(object.name.after), Index::MAX));
+        }
+    }
+    let mut ends = vec![timeline.last_index()];
+    while !chosen.is_empty() {
+        chosen.truncate(chosen.len() - batch_length(chosen.iter().rev()));
+        ends.extend(chosen.last().map(|object| object.name.last));
+    }
+    ends.push(first);
+    ends.windows(2).rev().map(|ends| (ends[1], ends[0])).collect()
+}
+
+/// The newest matching records of a range.
+#[derive(Default)]
+struct Found {
+    /// The records with their matching changes, oldest first.
+    records: VecDeque<Record>,
+    weight: usize,
+    /// The index of the newest one that didn't fit.
+    dropped: Option<Index>,
+}
+
+impl Found {
+    fn push(&mut self, record: Record) {
+        let weight = |record: &Record| {
+            size_of::<Record>() + record.changes.iter().map(store::history::weight).sum::<usize>()
+        };
+        while self.weight > KEPT_MAX
+            && let Some(oldest) = self.records.pop_front()
+        {
+            self.weight -= weight(&oldest);
+            self.dropped = Some(oldest.index);
+        }
+        self.weight += weight(&record);
+        self.records.push_back(record);
+    }
+}
+
+/// The search in one timeline.
+struct Search<'a> {
+    source: Source<'a>,
+    timeline: &'a StoredTimeline,
+    query: &'a Query,
+    names: Names,
+    has_base: bool,
+}
+
+impl Search<'_> {
+    async fn read(
+        &mut self,
+        after: Index,
+        upto: Index,
+        report: &mut impl FnMut(Event),
+    ) -> Result<Found, BuildError> {
+        let Source { store, identities, .. } = self.source;
+        let mut walk = Walk::new(store, self.timeline, identities, (None, after));
+        let mut found = Found::default();
+        loop {
+            let walked = walk.run(upto, |record| {
+                report(Event::Reading(record.index, upto));
+                if let Some(record) = self.select(record) {
+                    found.push(record);
+                }
+                ControlFlow::Continue(())
+            });
+            let Err(missing) = walked.await else { return Ok(found) };
+            check_identity(&missing)?;
+            let timeline = ShownTimeline(self.timeline.id);
+            report(Event::Warning(format!("timeline {timeline} has {missing}")));
+            walk.skip(missing.gap);
+        }
+    }
+
+    /// Returns a record with its matching changes, if it has any.
+    fn select(&mut self, mut record: Record) -> Option<Record> {
+        let mut changes = std::mem::take(&mut record.changes);
+        changes.iter().for_each(|change| self.names.learn(change));
+        changes.retain(|change| self.query.filter.matches(&record, change));
+        let is_older =
+            matches!(self.query.since, Some(At::Time(since)) if record.stamp.time_ms <= since);
+        (!is_older && !changes.is_empty()).then_some(Record { changes, ..record })
+    }
+
+    /// Loads the newest base once records name tokens.
+    async fn load_names(&mut self, records: &VecDeque<Record>, report: &mut impl FnMut(Event)) {
+        let names_token = |record: &Record| {
+            record.stamp.accessor.is_some()
+                || record.changes.iter().any(|it| it.kind == Kind::Token)
+        };
+        let base = self.timeline.bases.last();
+        let Some(base) = base.filter(|_| !self.has_base && records.iter().any(names_token)) else {
+            return;
+        };
+        self.has_base = true;
+        let progress = |percent| report(Event::Loading(base.name, percent));
+        match base::load(self.source.store, base, self.source.identities, progress).await {
+            Ok((view, _)) => self.names.view = view,
+            Err(reason) => report(Event::Warning(format!("cannot use {}: {reason}", base.name))),
+        }
+    }
+}
+
+fn check_identity(missing: &Break) -> Result<(), BuildError> {
+    Err(BuildError::Identity(match missing.cause {
+        Some((_, Fault::Object(ObjectError::NoIdentity))) => DecryptionError::NoIdentity,
+        Some((_, Fault::Object(ObjectError::WrongIdentity))) => DecryptionError::WrongIdentity,
+        _ => return Ok(()),
+    }))
+}
+
+/// The names of authors, policies and roles, which records don't repeat.
+struct Names {
+    view: View,
+    /// The descriptions of the tokens in the records that were read, by accessor.
+    descriptions: BTreeMap<Uuid, Text>,
+}
+
+impl Names {
+    fn new() -> Self {
+        Self { view: store::archive::Loader::new(0).into_view(), descriptions: BTreeMap::new() }
+    }
+
+    fn learn(&mut self, change: &RowChange) {
+        if let Some(Image::Token(token)) = change.after.image().or(change.before.image()) {
+            self.descriptions.insert(View::accessor_of(token), token.name.clone());
+        }
+    }
+
+    fn description(&self, accessor: Uuid) -> Option<Text> {
+        self.descriptions.get(&accessor).cloned().or_else(|| {
+            let image = self.view.row(Kind::Token, accessor.to_string().as_bytes())?;
+            if let Image::Token(token) = image { Some(token.name.clone()) } else { None }
+        })
+    }
+
+    fn show(&self, record: &Record, change: &RowChange) -> Change {
+        let RowChange { kind, name, before, after } = change;
+        let (accessor, address) = (record.stamp.accessor, record.stamp.address.clone());
+        let description = accessor.and_then(|it| self.description(it)).unwrap_or_default();
+        Change {
+            index: record.index,
+            time_ms: record.stamp.time_ms,
+            timeline: record.timeline,
+            operation: record.operation.clone(),
+            author: Some(Author { accessor, description, address }),
+            kind: *kind,
+            name: name.clone(),
+            action: change.action(),
+            before: before.image().map(|image| self.redact(image)),
+            after: after.image().map(|image| self.redact(image)),
+            withheld: [before, after].contains(&&Slot::Purged).then_some(Withheld::Purged),
+        }
+    }
+
+    /// Removes the secrets of tokens.
+    fn redact(&self, image: &Image) -> ShownImage {
+        match image {
+            Image::Token(row) => {
+                let mut token = self.view.show_token(row);
+                Arc::make_mut(&mut token).secret = TokenId(REDACTED_TOKEN.into());
+                ShownImage::Token(token)
+            }
+            Image::Query(row) if !row.token.is_empty() => {
+                let mut row = Arc::clone(row);
+                Arc::make_mut(&mut row).token = REDACTED_TOKEN.into();
+                ShownImage::Row(Image::Query(row))
+            }
+            image => ShownImage::Row(image.clone()),
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Decides in which timeline a point lies, and at which bases the way to it can start.
+
+use std::cmp::Reverse;
+
+use model::Index;
+use model::history::Origin;
+
+use super::{Base, BuildError, StoredTimeline, Timelines};
+
+/// A point of a stored history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum At {
+    /// The highest index that the store has seen.
+    Latest,
+    /// The state after the entry with this index.
+    Index(Index),
+    /// The last record that is not after this time, in milliseconds since 1970.
+    Time(u64),
+}
+
+impl Base {
+    /// Returns when the agent asked for it, in milliseconds since 1970.
+    pub(super) fn taken_ms(&self) -> u64 {
+        self.name.id / 1_000_000
+    }
+
+    /// Returns whether it has no record after the point.
+    fn precedes(&self, at: At) -> bool {
+        match at {
+            At::Latest => true,
+            At::Index(index) => self.record.index <= index,
+            At::Time(time_ms) => self.record.time_ms <= time_ms,
+        }
+    }
+
+    /// Returns whether what is not recorded may be from after the point.
+    fn is_taken_after(&self, at: At) -> bool {
+        match at {
+            At::Latest => false,
+            At::Index(index) => self.summary.index > index,
+            At::Time(time_ms) => self.taken_ms() > time_ms,
+        }
+    }
+}
+
+impl StoredTimeline {
+    fn bases_by_index(&self) -> Vec<&Base> {
+        let mut bases: Vec<&Base> = self.all_bases().collect();
+        bases.sort_by_key(|base| (base.summary.index, base.name));
+        bases
+    }
+
+    /// Returns the bases from which the point can be reached, the best first.
+    pub(super) fn bases_for(&self, at: At) -> Vec<&Base> {
+        // If a clock went backwards across a time, the way starts before the first record that is after it.
+        let bases = self.bases_by_index().into_iter().skip_while(|base| !base.precedes(at));
+        let mut bases: Vec<&Base> = bases.take_while(|base| base.precedes(at)).collect();
+        bases.sort_by_key(|base| {
+            (base.is_taken_after(at), Reverse((base.summary.index, base.name)))
+        });
+        bases
+    }
+
+    /// Returns the last base that has no record after a time, and the index up to which another record may precede it.
+    pub(super) fn horizon(&self, time_ms: u64) -> (Option<&Base>, Index) {
+        let bases = self.bases_by_index();
+        let last = bases.iter().rposition(|base| base.precedes(At::Time(time_ms)));
+        let next = bases.get(last.map_or(0, |last| last + 1));
+        (last.map(|last| bases[last]), next.map_or(self.last_index(), |base| base.record.index))
+    }
+
+    fn begins_by(&self, at: At) -> bool {
+        match at {
+            At::Index(index) => self.first_index() <= index,
+            At::Latest | At::Time(_) => self.all_bases().any(|base| base.precedes(at)),
+        }
+    }
+
+    /// Returns whether it is known to reach the point.
+    fn reaches(&self, at: At) -> bool {
+        match at {
+            At::Latest => false,
+            At::Index(index) => index <= self.last_index(),
+            At::Time(time_ms) => self.all_bases().any(|base| base.taken_ms() >= time_ms),
+        }
+    }
+}
+
+impl Timelines {
+    /// Returns the one timeline whose id begins with this text.
+    ///
+    /// # Errors
+    /// If there is none, or several.
+    pub fn find(&self, prefix: &str) -> Result<&StoredTimeline, BuildError> {
+        let lower = prefix.to_ascii_lowercase();
+        let mut found = self.all.iter().filter(|it| it.id.to_string().starts_with(&lower));
+        match (found.next(), found.next()) {
+            (Some(only), None) => Ok(only),
+            (Some(_), Some(_)) => Err(BuildError::SeveralTimelines),
+            (None, _) if self.all.is_empty() => Err(BuildError::NoHistory),
+            (None, _) => Err(BuildError::UnknownTimeline(prefix.to_owned())),
+        }
+    }
+
+    /// Returns the timeline that has the point, or else the one that comes closest.
+    ///
+    /// # Errors
+    /// If there is none, or if the user has to choose.
+    pub fn choose(&self, at: At) -> Result<&StoredTimeline, BuildError> {
+        let (newest, older) = self.all.split_last().ok_or(BuildError::NoHistory)?;
+        if newest.origin == Some(Origin::Bootstrap) && !older.is_empty() {
+            return Err(BuildError::RebuiltCluster);
+        }
+        let begun: Vec<_> = self.all.iter().filter(|it| it.begins_by(at)).collect();
+        let mut candidates: Vec<_> = begun.iter().copied().filter(|it| it.reaches(at)).collect();
+        match at {
+            At::Latest => return Ok(newest),
+            At::Index(_) => {}
+            // Names have no times, so the newest one may reach any.
+            At::Time(_) => candidates.extend(begun.last().filter(|it| !it.reaches(at))),
+        }
+        match candidates[..] {
+            [only] => Ok(only),
+            [] => Ok(begun.into_iter().max_by_key(|it| it.last_index()).unwrap_or(&self.all[0])),
+            _ => Err(BuildError::SeveralTimelines),
+        }
+    }
+}

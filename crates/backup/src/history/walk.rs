@@ -1,0 +1,310 @@
+//! Reads the records of a timeline in order, and proves that none is missing.
+//!
+//! Names only decide which objects are read. A record counts if it names the one before it, so no damaged, foreign or
+//! diverged object can add a record or hide one.
+
+use std::io::{self, Seek, Write};
+use std::ops::ControlFlow;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use model::Index;
+use model::history::{Gap, Record, RecordId};
+use tempfile::SpooledTempFile;
+
+use super::{ChangeName, ChangeReader, ObjectError, StoredTimeline};
+use crate::seal::Identities;
+use crate::stores::{Content, Store, StoreError, StoredChanges};
+
+/// The number of objects that are downloaded at once.
+const DOWNLOADS: usize = 16;
+/// The objects of a batch are downloaded before any is read, so that no connection waits for the CPU.
+const BATCH_OBJECTS: usize = 256;
+const BATCH_BYTES: u64 = 32 << 20;
+/// A larger download goes to an unnamed temporary file.
+const IN_MEMORY_MAX: usize = 32 << 20;
+/// How often the objects are listed again, because the snapshot agent has merged them in the meantime.
+const LISTINGS_MAX: u32 = 3;
+
+/// Why an object doesn't continue its timeline.
+#[derive(Debug, thiserror::Error)]
+pub enum Fault {
+    /// It can't be downloaded.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// It can't be read.
+    #[error(transparent)]
+    Object(#[from] ObjectError),
+    /// Its checksums hold, but not what its name says.
+    #[error("its records are not those that its name describes")]
+    Malformed,
+    /// It belongs to another history of the same timeline.
+    #[error("its record {0} follows another history")]
+    Diverged(Index),
+}
+
+/// The place at which a timeline can't be continued.
+#[derive(Debug)]
+pub struct Break {
+    /// The indexes whose records are missing.
+    pub gap: Gap,
+    /// The object that should have had the first of them.
+    pub cause: Option<(ChangeName, Fault)>,
+}
+
+/// Downloads a snapshot or an object as it is stored. `advance` gets the size of each piece.
+pub(super) async fn download(
+    mut content: Content,
+    mut advance: impl FnMut(usize),
+) -> io::Result<SpooledTempFile> {
+    let mut copy = tempfile::spooled_tempfile(IN_MEMORY_MAX);
+    while let Some(piece) = content.try_next().await? {
+        copy.write_all(&piece)?;
+        advance(piece.len());
+    }
+    copy.rewind()?;
+    Ok(copy)
+}
+
+/// Returns the fewest objects that continue a history from `index` on, until `upto` or a gap.
+pub(super) fn cover(
+    objects: &[StoredChanges],
+    mut index: Index,
+    upto: Index,
+) -> Vec<StoredChanges> {
+    let mut objects = objects.iter().peekable();
+    let mut chosen = Vec::new();
+    while index < upto {
+        let begun = std::iter::from_fn(|| objects.next_if(|object| object.name.after <= index));
+        match begun.max_by_key(|object| object.name.last) {
+            Some(furthest) if furthest.name.last > index => {
+                chosen.push(*furthest);
+                index = furthest.name.last;
+            }
+            _ => break,
+        }
+    }
+    chosen
+}
+
+/// Returns how many of these objects, at least one, make a batch.
+pub(super) fn batch_length<'a>(objects: impl Iterator<Item = &'a StoredChanges>) -> usize {
+    let mut bytes = 0_u64;
+    let fits = |object: &&StoredChanges| {
+        bytes = bytes.saturating_add(object.size);
+        bytes <= BATCH_BYTES
+    };
+    objects.take(BATCH_OBJECTS).take_while(fits).count().max(1)
+}
+
+/// A position in a timeline.
+pub(super) struct Walk<'a> {
+    store: &'a dyn Store,
+    timeline: &'a StoredTimeline,
+    identities: Option<&'a Identities>,
+    /// The objects that have not failed, by name.
+    objects: Vec<StoredChanges>,
+    /// The objects that have.
+    faults: Vec<(ChangeName, Fault)>,
+    listings: u32,
+    /// The newest record that was passed on; `None` at the start of a walk without a base.
+    last: Option<RecordId>,
+    /// No record lies above `last` up to this index.
+    complete: Index,
+}
+
+impl<'a> Walk<'a> {
+    /// Starts above the index `complete`. `last` is the newest record up to it, if that is known.
+    pub(super) fn new(
+        store: &'a dyn Store,
+        timeline: &'a StoredTimeline,
+        identities: Option<&'a Identities>,
+        (last, complete): (Option<RecordId>, Index),
+    ) -> Self {
+        let (objects, faults) = (timeline.objects.clone(), Vec::new());
+        Self { store, timeline, identities, objects, faults, listings: 0, last, complete }
+    }
+
+    /// Returns the index up to which all records were passed on.
+    pub(super) fn complete(&self) -> Index {
+        self.complete
+    }
+
+    /// Continues behind a gap, without proof.
+    pub(super) fn skip(&mut self, gap: Gap) {
+        (self.last, self.complete) = (None, gap.to);
+    }
+
+    /// Returns the objects that have failed, and that no [`Break`] has named.
+    pub(super) fn into_faults(self) -> Vec<(ChangeName, Fault)> {
+        self.faults
+    }
+
+    /// Passes on whole records up to the index `upto`, or until `each` refuses one. A later call begins with that record.
+    pub(super) async fn run(
+        &mut self,
+        upto: Index,
+        mut each: impl FnMut(Record) -> ControlFlow<()>,
+    ) -> Result<(), Box<Break>> {
+        loop {
+            self.use_bases();
+            if self.complete >= upto {
+                return Ok(());
+            }
+            let plan = cover(&self.objects, self.complete, upto);
+            if plan.is_empty() && !self.list_again().await {
+                return Err(Box::new(self.find_break()));
+            }
+            if self.read_all(&plan, upto, &mut each).await.is_break() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// A base that has the same newest record proves that none follows up to its index.
+    fn use_bases(&mut self) {
+        let has_last = |record: RecordId| match self.last {
+            Some(last) => record == last,
+            None => record.index <= self.complete,
+        };
+        let bases = self.timeline.all_bases().filter(|base| has_last(base.record));
+        self.complete = bases.map(|base| base.summary.index).fold(self.complete, Index::max);
+    }
+
+    /// Reads objects until one fails, which is then left out of further plans.
+    async fn read_all(
+        &mut self,
+        mut plan: &[StoredChanges],
+        upto: Index,
+        each: &mut impl FnMut(Record) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        let store = self.store;
+        while !plan.is_empty() {
+            let (batch, rest) = plan.split_at(batch_length(plan.iter()));
+            let names: Vec<ChangeName> = batch.iter().map(|object| object.name).collect();
+            let copies = stream::iter(names).map(move |name| fetch(store, name));
+            let copies: Vec<_> = copies.buffered(DOWNLOADS).collect().await;
+            for (&StoredChanges { name, .. }, copy) in batch.iter().zip(copies) {
+                match copy.and_then(|copy| self.read(name, copy, upto, each)) {
+                    Ok(flow) => flow?,
+                    Err(fault) => {
+                        self.objects.retain(|object| object.name != name);
+                        self.faults.push((name, fault));
+                        return ControlFlow::Continue(());
+                    }
+                }
+            }
+            plan = rest;
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn read(
+        &mut self,
+        name: ChangeName,
+        copy: SpooledTempFile,
+        upto: Index,
+        each: &mut impl FnMut(Record) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, Fault> {
+        let mut reader = ChangeReader::new(name, copy, self.identities)?;
+        let mut open = None;
+        while let Some(block) = reader.next_block()? {
+            for part in store::history::decode(&block) {
+                let part = part.map_err(|_| Fault::Malformed)?;
+                if part.timeline != name.timeline
+                    || part.index <= name.after
+                    || part.index > name.last
+                {
+                    return Err(Fault::Malformed);
+                }
+                if let Some(record) = join(&mut open, part)?
+                    && self.pass_on(record, upto, each)?.is_break()
+                {
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+        }
+        if self.complete < name.last {
+            Err(Fault::Malformed)
+        } else {
+            Ok(ControlFlow::Continue(()))
+        }
+    }
+
+    fn pass_on(
+        &mut self,
+        record: Record,
+        upto: Index,
+        each: &mut impl FnMut(Record) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, Fault> {
+        let id = record.id();
+        if id.index <= self.last.map_or(self.complete, |last| last.index) {
+            return Ok(ControlFlow::Continue(()));
+        }
+        let follows = match self.last {
+            Some(last) => record.previous == last && id.index > self.complete,
+            None => record.previous.index <= self.complete,
+        };
+        if !follows {
+            return Err(Fault::Diverged(id.index));
+        }
+        self.complete = id.index - 1;
+        if id.index > upto || each(record).is_break() {
+            return Ok(ControlFlow::Break(()));
+        }
+        (self.last, self.complete) = (Some(id), id.index);
+        Ok(if id.index == upto { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    }
+
+    /// Lists the objects again if one has vanished. Returns whether it did.
+    async fn list_again(&mut self) -> bool {
+        let has_vanished = |(name, fault): &(ChangeName, Fault)| {
+            matches!(fault, Fault::Store(StoreError::NotFound(_))) && name.continues(self.complete)
+        };
+        if self.listings == LISTINGS_MAX || !self.faults.iter().any(has_vanished) {
+            return false;
+        }
+        self.listings += 1;
+        let Ok(mut objects) = self.store.list_changes().await else {
+            return false;
+        };
+        self.faults.retain(|(_, fault)| !matches!(fault, Fault::Store(StoreError::NotFound(_))));
+        objects.retain(|StoredChanges { name, .. }| {
+            name.timeline == self.timeline.id
+                && self.faults.iter().all(|(failed, _)| failed != name)
+        });
+        self.objects = objects;
+        true
+    }
+
+    fn find_break(&mut self) -> Break {
+        let complete = self.complete;
+        let objects = self.objects.iter().map(|object| object.name.after);
+        let bases = self.timeline.all_bases().map(|base| base.record.index);
+        let next = objects.chain(bases).filter(|index| *index > complete).min();
+        let to = next.unwrap_or(self.timeline.last_index()).max(complete + 1);
+        let cause = self.faults.iter().position(|(name, _)| name.continues(complete));
+        Break { gap: Gap { from: complete + 1, to }, cause: cause.map(|at| self.faults.remove(at)) }
+    }
+}
+
+async fn fetch(store: &dyn Store, name: ChangeName) -> Result<SpooledTempFile, Fault> {
+    let content = store.get_changes(name).await?;
+    download(content, drop).await.map_err(|error| ObjectError::Read(error).into())
+}
+
+/// Adds a part to the record that is `open`, and returns the record once it is whole.
+fn join(open: &mut Option<Record>, part: Record) -> Result<Option<Record>, Fault> {
+    let record = match open.take() {
+        None if part.offset == 0 => part,
+        Some(mut record) if (record.id(), record.end()) == (part.id(), part.offset) => {
+            record.changes.extend(part.changes);
+            record
+        }
+        _ => return Err(Fault::Malformed),
+    };
+    if record.is_last_part() {
+        return Ok(Some(record));
+    }
+    *open = Some(record);
+    Ok(None)
+}

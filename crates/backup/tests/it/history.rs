@@ -1,0 +1,327 @@
+//! States that are built from continuous backups, sound and damaged.
+
+mod files;
+mod world;
+
+use std::fs;
+use std::ops::ControlFlow;
+
+use backup::history::{
+    self, At, BuildError, ChangeName, ChangeReader, ChangeWriter, ObjectError, Query,
+};
+use backup::seal::Identities;
+use model::history::{ChangeFilter, Gap, Origin, Slot};
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+
+use world::{Backup, History};
+
+#[track_caller]
+fn assert_refused(outcome: Result<u64, String>, parts: &[&str]) {
+    let message = outcome.unwrap_err();
+    assert!(parts.iter().all(|part| message.contains(part)), "{message}");
+}
+
+fn flip(path: std::path::PathBuf, share: f64) {
+    let mut bytes = fs::read(&path).unwrap();
+    let at = (0..bytes.len()).find(|at| (at + 1) as f64 >= share * bytes.len() as f64);
+    if let Some(at) = at {
+        bytes[at] ^= 0x10;
+    }
+    fs::write(path, bytes).unwrap();
+}
+
+#[test]
+fn an_object_is_read_back_and_any_damage_is_noticed() {
+    let identities = Identities::generate();
+    for recipients in [Vec::new(), identities.recipients()] {
+        let encrypted = !recipients.is_empty();
+        let name = ChangeName { timeline: uuid::Uuid::from_u128(1), after: 1, last: 2, encrypted };
+        let write = |pieces: &[&[u8]]| {
+            let mut writer = ChangeWriter::new(name, &recipients).unwrap();
+            let mut bytes: Vec<u8> =
+                pieces.iter().flat_map(|it| writer.write(it).unwrap()).collect();
+            bytes.extend(writer.finish().unwrap());
+            bytes
+        };
+        let read = |name, bytes: &[u8]| {
+            let mut reader = ChangeReader::new(name, bytes, Some(&identities))?;
+            std::iter::from_fn(|| reader.next_block().transpose()).collect::<Result<Vec<_>, _>>()
+        };
+        let large = vec![7; 1 << 20];
+        assert!(read(name, &write(&[&large, b"a", b"b"])).unwrap() == [large, b"ab".to_vec()]);
+        let bytes = write(&[b"records"]);
+        let renamed = read(ChangeName { last: 3, ..name }, &bytes);
+        assert!(matches!(renamed, Err(ObjectError::Renamed(inside)) if inside == name));
+        read(name, &[&bytes[..], b"x"].concat()).unwrap_err();
+        for at in 0..bytes.len() {
+            read(name, &bytes[..at]).unwrap_err();
+            let mut damaged = bytes.clone();
+            damaged[at] ^= 1;
+            read(name, &damaged).unwrap_err();
+        }
+    }
+}
+
+#[tokio::test]
+async fn every_index_and_time_is_built_across_overlaps() {
+    let (history, mut backup) = (History::new(1, 1, 12), Backup::new());
+    backup.identities = Some(Identities::generate());
+    for at in [1, 6] {
+        backup.base(&history, at);
+    }
+    for records in [0..3, 3..4, 3..8, 5..9, 9..12] {
+        backup.object(&history, records);
+    }
+    for index in (20..=120).filter(|index| matches!(index % 10, 0 | 1 | 9)) {
+        assert_eq!(backup.build(&history, At::Index(index)).await, Ok(index));
+        assert_eq!(backup.build(&history, At::Time(index * 1000)).await, Ok(index / 10 * 10));
+    }
+    assert_eq!(backup.build(&history, At::Latest).await, Ok(120));
+    for at in [At::Index(19), At::Time(19_999)] {
+        assert_refused(backup.build(&history, at).await, &["index 20 (1970-01-01T00:00:20Z)"]);
+    }
+    for at in [At::Index(121), At::Time(120_001)] {
+        assert_refused(backup.build(&history, at).await, &["beyond the end", "index 120 ("]);
+    }
+    backup.identities = None;
+    assert_refused(backup.build(&history, At::Latest).await, &["-identity"]);
+    // A later base proves that nothing has changed until it was taken.
+    backup.base(&history, 11);
+    backup.identities = None;
+    fs::remove_dir_all(backup.path("changes")).unwrap();
+    assert_eq!(backup.build(&history, At::Time(121_000)).await, Ok(120));
+    assert_refused(backup.build(&history, At::Time(123_000)).await, &["index 122 ("]);
+}
+
+#[tokio::test]
+async fn a_gap_is_named_with_the_nearest_points() {
+    let (history, backup) = (History::new(1, 2, 12), Backup::new());
+    for at in [0, 8] {
+        backup.base(&history, at);
+    }
+    for records in [1..3, 5..9, 10..12] {
+        backup.object(&history, records);
+    }
+    let timeline = &backup.timelines().await.all[0];
+    assert_eq!(timeline.gaps(), [Gap { from: 31, to: 50 }, Gap { from: 93, to: 100 }]);
+    let ranges: Vec<_> = timeline.restorable().iter().map(|it| (it.first.index, it.last)).collect();
+    assert_eq!(ranges, [(10, 30), (90, 92)]);
+    assert_eq!(
+        backup.build(&history, At::Index(70)).await.unwrap_err(),
+        "timeline 00000001 has a gap from index 31 to 50: no object has these changes. The nearest restorable \
+         points are index 30 (1970-01-01T00:00:30Z) and index 90 (1970-01-01T00:01:30Z)"
+    );
+    assert_refused(backup.build(&history, At::Time(35_000)).await, &["31 to 50"]);
+    assert_refused(backup.build(&history, At::Latest).await, &["93 to 100", "is index 92 ("]);
+}
+
+#[tokio::test]
+async fn what_is_damaged_is_replaced_by_what_covers_it() {
+    let (history, backup) = (History::new(1, 3, 8), Backup::new());
+    let bases = [0, 3, 5, 7].map(|at| backup.base(&history, at));
+    let objects = [1..8, 1..4, 4..8].map(|records| backup.object(&history, records));
+    flip(backup.path(objects[0]), 0.5);
+    flip(backup.path(bases[3]), 0.5);
+    fs::copy(backup.path(bases[0]), backup.path(bases[2])).unwrap();
+    fs::remove_file(backup.path(format!("{}.json", bases[1]))).unwrap();
+    let (built, warnings) = backup.build_in(None, At::Latest).await;
+    let built = built.unwrap();
+    history.assert_has(&built);
+    assert_eq!((built.point.index, warnings.len()), (82, 3), "{warnings:?}");
+    let mut snapshot = Vec::new();
+    built.write_for_restore(&mut snapshot).unwrap();
+    assert_eq!(backup::verify_restore(&snapshot[..]).unwrap().meta.index, 1_000_082);
+}
+
+#[tokio::test]
+async fn objects_that_are_merged_meanwhile_are_found() {
+    let (history, backup) = (History::new(1, 4, 6), Backup::new());
+    backup.base(&history, 0);
+    let small = [1..3, 3..6].map(|records| backup.object(&history, records));
+    let listed = backup.timelines().await;
+    backup.object(&history, 1..6);
+    fs::remove_file(backup.path(small[1])).unwrap();
+    let built = backup.read(&listed, None, async |source, report| {
+        history::build(source, At::Latest, report).await
+    });
+    let (built, warnings) = built.await;
+    history.assert_has(&built.unwrap());
+    assert!(warnings.is_empty(), "{warnings:?}");
+}
+
+#[tokio::test]
+async fn a_time_across_which_a_clock_went_backwards_names_both_candidates() {
+    let times = [10, 20, 30, 40, 25, 28, 50, 60].map(|seconds| seconds * 1000);
+    let history = History::with_times(1, 5, times);
+    for bases in [&[0][..], &[0, 3, 4], &[0, 6]] {
+        let backup = Backup::new();
+        for at in bases {
+            backup.base(&history, *at);
+        }
+        backup.object(&history, 1..8);
+        let refused = backup.build(&history, At::Time(29_000)).await;
+        assert_refused(refused, &["backwards", "index 20 (", "index 60 ("]);
+        assert_eq!(backup.build(&history, At::Time(24_000)).await, Ok(20));
+        assert_eq!(backup.build(&history, At::Time(45_000)).await, Ok(60));
+    }
+}
+
+#[tokio::test]
+async fn the_user_chooses_where_timelines_compete() {
+    let backup = Backup::new();
+    let old = History::new(0xa100_0000, 6, 6);
+    let mut new = History::with_times(0xa200_0000, 7, (1..=9).map(|n| 100_000 + n * 10_000));
+    for (history, at) in [(&old, 0), (&new, 4)] {
+        backup.base(history, at);
+        backup.object(history, at + 1..history.records.len());
+    }
+    assert_eq!(backup.build(&new, At::Latest).await, Ok(90));
+    assert_eq!(backup.build(&new, At::Time(165_000)).await, Ok(60));
+    assert_eq!(backup.build(&old, At::Time(55_000)).await, Ok(50));
+    assert_eq!(backup.build(&old, At::Index(40)).await, Ok(40));
+    assert_refused(backup.build(&old, At::Index(55)).await, &["-timeline=ID"]);
+    old.assert_has(&backup.build_in(Some("A1"), At::Index(55)).await.0.unwrap());
+    let refusal = async |prefix| backup.build_in(Some(prefix), At::Latest).await.0.unwrap_err();
+    assert!(matches!(refusal("a").await, BuildError::SeveralTimelines));
+    assert!(matches!(refusal("b").await, BuildError::UnknownTimeline(_)));
+    new.origin = Origin::Bootstrap;
+    backup.base(&new, 4);
+    assert_refused(backup.build(&new, At::Latest).await, &["new cluster", "-timeline=ID"]);
+}
+
+#[tokio::test]
+async fn a_purged_version_is_never_built() {
+    let (mut history, backup) = (History::new(1, 8, 40), Backup::new());
+    let purged = history.records[3].changes.iter().find(|it| it.after != Slot::Absent);
+    let key = purged.unwrap().name.clone();
+    let mut versions = history.records.iter_mut().skip(3).filter_map(|record| {
+        let change = record.changes.iter_mut().find(|change| change.name == key)?;
+        Some((record.index, change))
+    });
+    versions.next().unwrap().1.after = Slot::Purged;
+    let (replaced, next) = versions.next().unwrap();
+    next.before = Slot::Purged;
+    backup.base(&history, 0);
+    backup.object(&history, 1..40);
+    let nearest = ["purge", "index 39 (", &format!("index {replaced} (")];
+    assert_refused(backup.build(&history, At::Index(40)).await, &nearest);
+    for index in [39, replaced] {
+        assert_eq!(backup.build(&history, At::Index(index)).await, Ok(index));
+    }
+}
+
+#[tokio::test]
+async fn changes_are_listed_newest_first_with_their_gaps() {
+    let (history, backup) = (History::new(1, 9, 300), Backup::new());
+    backup.base(&history, 0);
+    // More objects than a batch, one of which is missing.
+    for at in (1..300).filter(|at| *at != 20) {
+        backup.object(&history, at..at + 1);
+    }
+    backup.object(&history, 100..105);
+    let timelines = backup.timelines().await;
+    let filter = ChangeFilter { name: Some("key/3".into()), ..ChangeFilter::default() };
+    for (since, above, limit, gaps) in [
+        (None, 10, 1000, 1),
+        (None, 10, 3, 0),
+        (Some(At::Index(1015)), 1015, 1000, 0),
+        (Some(At::Time(2_000_000)), 2000, 1000, 1),
+    ] {
+        let query = Query { filter: filter.clone(), since };
+        let mut indexes = Vec::new();
+        let each = |change: model::history::Change| {
+            indexes.push(change.index);
+            if indexes.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+        let listed = backup.read(&timelines, None, async |source, report| {
+            history::list(source, &query, report, each).await
+        });
+        let (outcome, warnings) = listed.await;
+        outcome.unwrap();
+        let records = history.records.iter().rev().filter(|it| it.index > above && it.index != 210);
+        let expected = records.filter(|it| it.changes.iter().any(|one| filter.matches(it, one)));
+        let expected: Vec<_> = expected.map(|record| record.index).take(limit).collect();
+        assert_eq!(indexes, expected);
+        assert_eq!(warnings.len(), gaps, "{warnings:?}");
+    }
+}
+
+/// Damages, truncates, deletes, renames or swaps a file, or replaces it with one of another cluster.
+fn spoil(backup: &Backup, files: &[String], foreign: &Backup, rng: &mut StdRng) {
+    let name = files.choose(rng).unwrap();
+    let (path, other) = (backup.path(name), backup.path(files.choose(rng).unwrap()));
+    let Ok(bytes) = fs::read(&path) else { return };
+    match rng.random_range(0..6) {
+        0 => flip(path, rng.random()),
+        1 => fs::write(path, &bytes[..rng.random_range(0..=bytes.len())]).unwrap(),
+        2 => fs::remove_file(path).unwrap(),
+        3 => {
+            if let Ok(name) = name.parse::<ChangeName>() {
+                let after = name.after.saturating_sub(rng.random_range(0..20));
+                let last = name.last + rng.random_range(0..20);
+                fs::rename(path, backup.path(ChangeName { after, last, ..name })).unwrap();
+            }
+        }
+        4 => {
+            if fs::rename(&other, &path).is_ok() {
+                fs::write(other, bytes).unwrap();
+            }
+        }
+        _ => drop(fs::copy(foreign.path(name), path).unwrap()),
+    }
+}
+
+#[tokio::test]
+async fn a_spoiled_store_gives_the_right_state_or_names_the_gap() {
+    let (mut built, mut refused) = (0, 0);
+    for seed in 0..60 {
+        let mut rng = StdRng::seed_from_u64(seed);
+        // The other cluster has the same timeline and indexes, as after a lost end of the log.
+        let history = History::new(1, seed, 20);
+        let other = History::with_times(1, !seed, (1..=20).map(|n| n * 10_000 + 1));
+        let (backup, foreign) = (Backup::new(), Backup::new());
+        let mut files = Vec::new();
+        for at in [0, rng.random_range(1..20)] {
+            let name = backup.base(&history, at);
+            fs::rename(foreign.path(foreign.base(&other, at)), foreign.path(name)).unwrap();
+            files.push(name.to_string());
+        }
+        let mut end = 1;
+        while end < 20 {
+            let records = rng.random_range(end.max(4) - 3..=end).min(end)
+                ..20.min(end + rng.random_range(1..5));
+            foreign.object(&other, records.clone());
+            files.push(backup.object(&history, records.clone()).to_string());
+            end = records.end;
+        }
+        for _ in 0..rng.random_range(1..4) {
+            spoil(&backup, &files, &foreign, &mut rng);
+        }
+        let index = rng.random_range(10..=200);
+        for at in [At::Latest, At::Index(index), At::Time(index * 1000)] {
+            match backup.build_in(None, at).await.0 {
+                Ok(state) => {
+                    history.assert_has(&state);
+                    assert!(at == At::Latest || state.point.index / 10 == index / 10, "{seed}");
+                    built += 1;
+                }
+                Err(BuildError::Unrestorable(error)) => {
+                    let message = error.to_string();
+                    assert!(
+                        message.contains("gap") || message.contains("beyond"),
+                        "{seed}: {message}"
+                    );
+                    if let Some(point) = error.before {
+                        let nearest = backup.build(&history, At::Index(point.index)).await;
+                        assert_eq!(nearest, Ok(point.index), "{seed}: {message}");
+                    }
+                    refused += 1;
+                }
+                Err(error) => panic!("{seed}: {error}"),
+            }
+        }
+    }
+    assert!(built > 30 && refused > 30, "{built} built, {refused} refused");
+}
