@@ -51,6 +51,11 @@ pub enum Error {
     /// The server can restore only whole snapshots.
     #[error("the agent can't restore a part of a snapshot; nothing was changed")]
     NoParts,
+    /// The agent has no routes for history.
+    #[error(
+        "the agent has no history, which needs release 0.4.0 or later; upgrade it, or ask another agent"
+    )]
+    NoHistory,
     /// The body of the response ended early or timed out.
     #[error("{0}")]
     Body(String),

@@ -239,14 +239,19 @@ impl Client {
 
 /// Returns the URL path of a key. Slashes are kept where possible, other special characters are escaped.
 pub(crate) fn key_path(key: &str) -> Result<String, Error> {
+    key_path_below("/v1/kv/", key)
+}
+
+/// Like [`key_path`], for another route that ends with a key.
+pub(crate) fn key_path_below(route: &str, key: &str) -> Result<String, Error> {
     if key == "." || key == ".." {
         // URL parsers resolve these as relative segments, escaped or not.
         return Err(Error::Key(key.to_owned()));
     }
     // Next to an escaped slash, a dot has no special meaning.
     let keep_slashes = !key.split('/').any(|segment| segment == "." || segment == "..");
-    let mut path = String::with_capacity("/v1/kv/".len() + key.len());
-    path.push_str("/v1/kv/");
+    let mut path = String::with_capacity(route.len() + key.len());
+    path.push_str(route);
     let unescaped: &[u8] = if keep_slashes { b"-._~/" } else { b"-._~" };
     path::push(&mut path, key, unescaped);
     Ok(path)

@@ -24,6 +24,7 @@
 //! | datacenter, token and consistency of one call | [`QueryOptions`], [`WriteOptions`] |
 //! | one blocking query | [`Wait`], with the index of the last [`Answer`] |
 //! | following changes | [`Watch`], and the example `watch_service`; [`JsonWatch`] for whole responses |
+//! | who changed what, earlier versions, undo | [`history`] |
 //! | electing a leader | [`Lock`], [`Semaphore`], and the example `hold_lock` |
 //! | failures | [`Error`]; [`LockError`] and [`Loss`] for locks; [`Failure`] for watches |
 //! | tests without an agent | [`Client::over`] and [`Transport`] |
@@ -45,6 +46,7 @@ mod document;
 mod error;
 mod event;
 mod health;
+pub mod history;
 mod kv;
 mod lanes;
 mod lock;

@@ -7,6 +7,7 @@ use futures::TryStream;
 use model::RestorePart;
 use reqwest::Method;
 
+use crate::history::SnapshotHistory;
 use crate::request::ApiRequest;
 use crate::transport::Response;
 use crate::{Client, Error, Meta, QueryOptions, WriteOptions};
@@ -68,6 +69,11 @@ fn parameters(part: &RestorePart) -> Result<Vec<(&'static str, String)>, Error> 
 }
 
 impl SnapshotDownload {
+    /// Returns where the snapshot stands in history; `None` while history is disabled.
+    pub fn history(&self) -> Option<SnapshotHistory> {
+        SnapshotHistory::from_headers(self.response.headers())
+    }
+
     /// Returns the next chunk of the archive, or `None` when it is complete.
     ///
     /// # Errors

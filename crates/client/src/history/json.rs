@@ -1,0 +1,237 @@
+//! The JSON of the responses below `/v1/history/`.
+
+use std::sync::Arc;
+
+use model::{Text, Uuid};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
+
+use super::{
+    Archive, ArchivePosition, Cursor, Gap, Kind, Missing, MissingReason, Origin, RecordId, Refusal,
+    Status, Timeline,
+};
+use crate::Error;
+
+/// The change of one object. It is serialized with the fields of the response.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct Change {
+    /// The index of its record, which has all changes of one write.
+    pub index: u64,
+    /// The leader's time, in RFC 3339.
+    pub time: String,
+    /// The id of its timeline.
+    pub timeline: String,
+    /// The cause, such as `kv.set`, `txn` or `undo`.
+    pub operation: String,
+    /// The author; `None` for a token that may not read ACLs.
+    pub author: Option<Author>,
+    /// The [name of the object's kind](Kind::name).
+    pub kind: String,
+    /// The object's name.
+    pub name: String,
+    /// `create`, `update` or `delete`.
+    pub action: String,
+    /// The object before, in the JSON of its own route: that of a key is a [`KvPair`](crate::KvPair).
+    pub before: Option<Value>,
+    /// The object afterwards.
+    pub after: Option<Value>,
+    /// Why an image that existed is not shown: `acl` or `purged`; otherwise empty.
+    pub withheld: String,
+}
+
+/// The author of a change.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+#[non_exhaustive]
+pub struct Author {
+    /// The accessor of the token; empty if there was none.
+    pub accessor: String,
+    /// The token's description.
+    pub description: String,
+    /// The client's address, or `leader` for the leader's duties.
+    pub address: String,
+}
+
+/// A page of changes.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct Changes {
+    /// The changes.
+    pub changes: Vec<Change>,
+    /// Where the next request continues: as `after`, or as `before` if the newest change comes first.
+    #[serde(deserialize_with = "cursor")]
+    pub cursor: Cursor,
+    /// Whether a limit has ended the page, which may be empty then.
+    pub more: bool,
+    /// The holes in the range that was read.
+    #[serde(deserialize_with = "gaps")]
+    pub gaps: Vec<Gap>,
+}
+
+/// What an undo or a revert has changed, or would change.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct Reverted {
+    /// The index of its record; 0 for a dry run, and if nothing had to change.
+    pub index: u64,
+    /// The number of objects that it creates.
+    pub created: u64,
+    /// The number of objects that it overwrites.
+    pub changed: u64,
+    /// The number of objects that it deletes.
+    pub deleted: u64,
+    /// The number of changes of the undone record that stay, because of their kind.
+    #[serde(default)]
+    pub skipped: u64,
+    /// For a dry run, the first 100 objects.
+    #[serde(default)]
+    pub objects: Vec<RevertedObject>,
+}
+
+/// An object that an undo or a revert would write.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+#[non_exhaustive]
+pub struct RevertedObject {
+    /// `create`, `update` or `delete`.
+    pub action: String,
+    /// The [name of its kind](Kind::name).
+    pub kind: String,
+    /// Its name.
+    pub name: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct StatusBody {
+    enabled: bool,
+    timeline: String,
+    origin: String,
+    timeline_index: u64,
+    exclude_prefixes: Vec<String>,
+    first_index: u64,
+    #[serde(deserialize_with = "milliseconds")]
+    first_time: u64,
+    last_index: u64,
+    #[serde(deserialize_with = "milliseconds")]
+    last_time: u64,
+    bytes: u64,
+    #[serde(deserialize_with = "gaps")]
+    gaps: Vec<Gap>,
+    archives: Vec<ArchiveBody>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ArchiveBody {
+    destination: String,
+    timeline: Uuid,
+    index: u64,
+    #[serde(deserialize_with = "milliseconds")]
+    time: u64,
+    first_index: u64,
+    #[serde(deserialize_with = "milliseconds")]
+    first_time: u64,
+    lag_seconds: u64,
+}
+
+impl StatusBody {
+    pub(super) fn into_status(self) -> Result<Status, Error> {
+        Ok(Status {
+            timeline: self.enabled.then(|| self.timeline().map(Arc::new)).transpose()?,
+            first: RecordId { index: self.first_index, time_ms: self.first_time },
+            last: RecordId { index: self.last_index, time_ms: self.last_time },
+            bytes: self.bytes,
+            gaps: self.gaps,
+            archives: self.archives.iter().map(ArchiveBody::to_archive).collect(),
+        })
+    }
+
+    fn timeline(&self) -> Result<Timeline, Error> {
+        let invalid = |what, text| Error::Decode(format!("unknown {what} {text:?}"));
+        Ok(Timeline {
+            id: self.timeline.parse().map_err(|_| invalid("timeline", &self.timeline))?,
+            origin: Origin::from_name(&self.origin)
+                .ok_or_else(|| invalid("origin", &self.origin))?,
+            first_index: self.timeline_index,
+            exclude_prefixes: self.exclude_prefixes.iter().map(|it| it.as_str().into()).collect(),
+        })
+    }
+}
+
+impl ArchiveBody {
+    fn to_archive(&self) -> Archive {
+        let position = ArchivePosition {
+            destination: self.destination.as_str().into(),
+            timeline: self.timeline,
+            first: RecordId { index: self.first_index, time_ms: self.first_time },
+            last: RecordId { index: self.index, time_ms: self.time },
+        };
+        Archive { position, lag_ms: self.lag_seconds.saturating_mul(1000) }
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct RefusalBody {
+    reason: String,
+    from: u64,
+    to: u64,
+    cursor: String,
+    index: u64,
+    objects: Vec<RevertedObject>,
+    count: u64,
+    candidates: Vec<u64>,
+}
+
+/// Decodes the body of a 404, 409 or 410; `None` if it is no refusal that this release knows.
+pub(super) fn refusal(body: &[u8]) -> Option<Refusal> {
+    let body: RefusalBody = serde_json::from_slice(body).ok()?;
+    let names = body.objects.iter().map(|object| Text::from(object.name.as_str()));
+    Some(match body.reason.as_str() {
+        "disabled" => Refusal::Disabled,
+        "ambiguous" => Refusal::AmbiguousTime(*body.candidates.first()?, *body.candidates.get(1)?),
+        "no-record" => Refusal::NoRecord(body.index),
+        "changed" => {
+            let kinds = body.objects.iter().map(|object| Kind::from_name(&object.kind));
+            let objects = kinds.zip(names).filter_map(|(kind, name)| Some((kind?, name)));
+            Refusal::Changed(objects.collect(), body.count)
+        }
+        "revives-token" => Refusal::RevivesTokens(names.collect()),
+        other => Refusal::Missing(Missing {
+            reason: MissingReason::ALL.into_iter().find(|reason| reason.name() == other)?,
+            range: Gap { from: body.from, to: body.to },
+            cursor: body.cursor.parse().ok()?,
+        }),
+    })
+}
+
+fn cursor<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Cursor, D::Error> {
+    String::deserialize(deserializer)?.parse().map_err(D::Error::custom)
+}
+
+fn gaps<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Gap>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Body {
+        from: u64,
+        to: u64,
+    }
+    let all = Vec::<Body>::deserialize(deserializer)?;
+    Ok(all.into_iter().map(|Body { from, to }| Gap { from, to }).collect())
+}
+
+/// Decodes a time in RFC 3339 as milliseconds since 1970, and an empty text as 0.
+fn milliseconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    if text.is_empty() {
+        return Ok(0);
+    }
+    let time: jiff::Timestamp = text.parse().map_err(D::Error::custom)?;
+    u64::try_from(time.as_millisecond()).map_err(D::Error::custom)
+}
