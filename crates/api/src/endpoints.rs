@@ -6,6 +6,7 @@ pub(crate) mod catalog;
 pub(crate) mod coordinate;
 pub(crate) mod event;
 pub(crate) mod health;
+pub(crate) mod history;
 pub(crate) mod kv;
 pub(crate) mod openapi;
 pub(crate) mod operator;
@@ -31,5 +32,6 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     let _ = operator::lanes::decode_limits(bytes);
     agent::definition::fuzz(bytes);
     agent::services::fuzz(bytes);
+    history::fuzz(bytes);
     yaml::fuzz(bytes);
 }

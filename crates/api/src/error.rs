@@ -27,6 +27,14 @@ pub(crate) fn acl_error(error: &Error) -> Response {
     }
 }
 
+/// Like [`cluster_error`], for the endpoints of history. The original lacks them, so no client expects 500 for its own mistake.
+pub(crate) fn history_error(error: &Error) -> Response {
+    match error.kind() {
+        invalid @ Error::Invalid(_) => bad_request(invalid.to_string()),
+        _ => cluster_error(error),
+    }
+}
+
 fn status(error: &Error) -> StatusCode {
     match error.kind() {
         Error::PermissionDenied | Error::PermissionDeniedBecause(_) | Error::AclNotFound => {

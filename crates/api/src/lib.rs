@@ -77,6 +77,7 @@ use agent::Agent;
 use rpc::Cluster;
 
 pub use config::{Config, Diagnose, UiFiles};
+pub use endpoints::history::{PointError, parse_point, render_change};
 pub use restrictions::Restrictions;
 pub use router::Router;
 pub use router::routes::endpoints;

@@ -6,7 +6,7 @@ use crate::percent::{self, Part};
 
 /// Removes empty, `.` and `..` segments from a path; `None` if it has none.
 ///
-/// The part after `/v1/kv/` is a key and stays unchanged.
+/// The part after `/v1/kv/` or `/v1/history/kv/` is a key and stays unchanged.
 pub(crate) fn clean_path(path: &[u8]) -> Option<Vec<u8>> {
     let is_clean = |segment: &[u8]| !matches!(segment, b"" | b"." | b"..");
     let (first, last) = (path.first() == Some(&b'/'), path.last() == Some(&b'/'));
@@ -29,7 +29,7 @@ pub(crate) fn clean_path(path: &[u8]) -> Option<Vec<u8>> {
                 out.extend_from_slice(segment);
             }
         }
-        if out == b"/v1/kv" && !after.is_empty() {
+        if (out == b"/v1/kv" || out == b"/v1/history/kv") && !after.is_empty() {
             out.push(b'/');
             out.extend_from_slice(rest);
             return Some(out);

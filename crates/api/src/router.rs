@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use crate::call::query_string::QueryString;
 use crate::call::{Call, ResponseFuture, blocking, unsupported};
 use crate::config::Config;
-use crate::endpoints::ui;
+use crate::endpoints::{history, ui};
 use crate::path::{clean_path, redirect};
 use crate::percent::{self, Part};
 use crate::state::Api;
@@ -97,7 +97,7 @@ impl Router {
         let Some(path) = percent::decode(request.path(), Part::Path) else {
             return Response::new(StatusCode::BAD_REQUEST).into();
         };
-        if !path.starts_with(KV_PREFIX.as_bytes())
+        if ![KV_PREFIX, history::KV_PREFIX].iter().any(|it| path.starts_with(it.as_bytes()))
             && let Some(clean) = clean_path(&path)
         {
             return redirect(&request, &clean).into();

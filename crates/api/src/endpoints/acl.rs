@@ -10,7 +10,7 @@ mod requests;
 pub(crate) mod role;
 mod rows;
 mod selectors;
-mod time;
+pub(crate) mod time;
 pub(crate) mod token;
 pub(crate) mod why;
 

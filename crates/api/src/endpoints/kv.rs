@@ -12,7 +12,7 @@ use crate::call::{Call, ResponseFuture, json, json_list, with_meta};
 use crate::error::{bad_request, body_error, cluster_error, internal_error};
 use crate::json::{Base64, Encode, Lossy, object};
 
-const MISSING_KEY: &str = "Missing key name";
+pub(crate) const MISSING_KEY: &str = "Missing key name";
 
 /// Returns an entry, with `?recurse` all entries with a prefix, or with `?keys` their keys.
 pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
@@ -73,7 +73,7 @@ fn key_not_found(meta: &Meta) -> Response {
 /// The response to `?raw`: the value alone.
 ///
 /// The original guesses the content type, which may be `text/html`. These are never run by a browser.
-fn raw(entry: &KvEntry, behavior: BehaviorVersion) -> Response {
+pub(crate) fn raw(entry: &KvEntry, behavior: BehaviorVersion) -> Response {
     let response = Response::new(StatusCode::OK);
     let response = if behavior.has(BehaviorChange::ReadParameters) {
         let response = response.with_header("Content-Type", "text/plain");

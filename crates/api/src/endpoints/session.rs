@@ -235,19 +235,29 @@ impl Output {
     }
 
     fn write(&self, SessionStatus { session, expires_in }: &SessionStatus, o: &mut Object<'_>) {
-        o.field("ID", &session.id).field("Name", &session.name).field("Node", &session.node);
-        checks::write(session, self.is_legacy, self.behavior, o);
-        o.field("LockDelay", &session.lock_delay)
-            .field("Behavior", session.behavior.as_str())
-            .field("TTL", &session.ttl)
-            .field("CreateIndex", &session.create_index)
-            .field("ModifyIndex", &session.modify_index);
+        write_session(session, self.is_legacy, self.behavior, o);
         if let Some(left) = expires_in {
             // Milliseconds are enough: the response takes about as long to arrive.
             let left = Duration::from_millis(u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
             o.field("TTLLeft", GoDuration::from(left).to_string().as_str());
         }
     }
+}
+
+/// Writes the stored fields of a session.
+pub(crate) fn write_session(
+    session: &Session,
+    is_legacy: bool,
+    behavior: BehaviorVersion,
+    o: &mut Object<'_>,
+) {
+    o.field("ID", &session.id).field("Name", &session.name).field("Node", &session.node);
+    checks::write(session, is_legacy, behavior, o);
+    o.field("LockDelay", &session.lock_delay)
+        .field("Behavior", session.behavior.as_str())
+        .field("TTL", &session.ttl)
+        .field("CreateIndex", &session.create_index)
+        .field("ModifyIndex", &session.modify_index);
 }
 
 fn without_expiry(session: Arc<Session>) -> SessionStatus {

@@ -6,7 +6,7 @@ use http_server::{Method, Request, Response};
 
 use crate::call::{Call, Handler, ResponseFuture};
 use crate::endpoints::{
-    acl, agent, catalog, coordinate, event, health, kv, openapi, operator, query, session,
+    acl, agent, catalog, coordinate, event, health, history, kv, openapi, operator, query, session,
     snapshot, status, summary, txn, yaml,
 };
 use crate::percent::{self, Part};
@@ -201,6 +201,14 @@ pub(super) const ROUTES: &[Route] = &[
     route(Get, Exact("/v1/internal/ui/problems"), Read, summary::problems),
     route(Get, Exact("/v1/internal/ui/keys"), Read, summary::keys),
     route(Post, Exact("/v1/internal/ui/yaml"), Write, yaml::check),
+    route(Get, Exact("/v1/history/changes"), Read, history::changes),
+    route(Get, Prefix(history::KV_PREFIX), Read, history::past),
+    route(Put, Prefix(history::KV_PREFIX), Write, history::revert),
+    route(Put, Prefix("/v1/history/undo/"), Write, history::undo),
+    route(Put, Exact("/v1/history/purge"), Write, history::purge),
+    route(Get, Exact("/v1/history/status"), Read, history::status),
+    route(Put, Exact("/v1/history/config"), Write, history::configure),
+    route(Get, Exact("/v1/history/export"), Read, history::export),
     route(Get, Exact("/v1/snapshot"), Read, snapshot::save),
     route(Put, Exact("/v1/snapshot"), Stream, snapshot::restore),
     route(Put, Exact("/v1/snapshot/part"), Stream, snapshot::restore_part),

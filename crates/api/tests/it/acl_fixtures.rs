@@ -73,7 +73,7 @@ fn id(digit: u8) -> Uuid {
     Uuid::from_bytes([digit * 0x11; 16])
 }
 
-fn policy() -> Arc<AclPolicy> {
+pub(crate) fn policy() -> Arc<AclPolicy> {
     Arc::new(AclPolicy {
         id: id(1),
         name: "ops".into(),
@@ -86,7 +86,7 @@ fn policy() -> Arc<AclPolicy> {
     })
 }
 
-fn role() -> Arc<AclRole> {
+pub(crate) fn role() -> Arc<AclRole> {
     let privileges = Privileges {
         policies: vec![AclLink { id: id(1), name: "ops".into() }],
         service_identities: vec![ServiceIdentity { name: "web".into(), datacenters: Vec::new() }],
@@ -96,7 +96,7 @@ fn role() -> Arc<AclRole> {
     Arc::new(AclRole { id: id(2), name: "shop".into(), privileges, ..AclRole::default() })
 }
 
-fn token() -> Arc<Token> {
+pub(crate) fn token() -> Arc<Token> {
     let roles = vec![AclLink { id: id(2), name: "shop".into() }];
     let details = TokenDetails {
         privileges: Privileges { roles, ..role().privileges.clone() },

@@ -82,6 +82,7 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         "kv-replication" => return FakeResponse::Operate(kv_replication()),
         "acl-replication" => return FakeResponse::Operate(acl_replication(rest)),
         "current-acl" => return crate::acl_fixtures::response(rest, meta),
+        "history" => return crate::history_fixtures::response(rest, meta),
         "done" => return FakeResponse::Operate(OperationResponse::Nothing),
         "fired" => return FakeResponse::Operate(OperationResponse::Fired(rest.parse().unwrap())),
         "archive" => return FakeResponse::Save(*meta, archive(rest)),
@@ -243,7 +244,7 @@ fn archive(variant: &str) -> Vec<Result<Bytes, StreamError>> {
     chunks
 }
 
-fn key(name: &str) -> Option<KvEntry> {
+pub(crate) fn key(name: &str) -> Option<KvEntry> {
     let parts = KvParts {
         key: name.as_bytes(),
         value: b"hello",
@@ -295,7 +296,7 @@ fn pairs(pairs: &[(&str, &str)]) -> TextMap {
     pairs.iter().map(|(name, value)| (Text::from(*name), Text::from(*value))).collect()
 }
 
-fn node(name: &str) -> Arc<Node> {
+pub(crate) fn node(name: &str) -> Arc<Node> {
     let mut node = Node {
         name: Text::from(name),
         address: Text::from("10.1.2.10"),
@@ -318,7 +319,7 @@ fn node(name: &str) -> Arc<Node> {
     Arc::new(node)
 }
 
-fn service(id: &str) -> Arc<Service> {
+pub(crate) fn service(id: &str) -> Arc<Service> {
     let plain = Service {
         id: Text::from(id),
         name: Text::from("web"),
@@ -344,7 +345,7 @@ fn service(id: &str) -> Arc<Service> {
     })
 }
 
-fn check(name: &str) -> Arc<Check> {
+pub(crate) fn check(name: &str) -> Arc<Check> {
     // `serfHealth@n2`: the check `serfHealth` of node `n2`
     let (id, node) = name.split_once('@').unwrap_or((name, "n1"));
     let check = Check {
@@ -405,7 +406,7 @@ fn query_result(rest: &str) -> QueryResult {
     }
 }
 
-fn session(name: &str) -> Arc<Session> {
+pub(crate) fn session(name: &str) -> Arc<Session> {
     let plain = Session {
         id: Uuid::from_u128(0xaa),
         name: Text::from(name),
@@ -431,7 +432,7 @@ fn session(name: &str) -> Arc<Session> {
     })
 }
 
-fn token(name: &str) -> Arc<AclToken> {
+pub(crate) fn token(name: &str) -> Arc<AclToken> {
     Arc::new(AclToken {
         id: Text::from(format!("{name}-id")),
         name: Text::from(name),
@@ -443,7 +444,7 @@ fn token(name: &str) -> Arc<AclToken> {
     })
 }
 
-fn query(name: &str) -> Arc<PreparedQuery> {
+pub(crate) fn query(name: &str) -> Arc<PreparedQuery> {
     let plain = PreparedQuery {
         id: Uuid::from_u128(0xbb),
         name: Text::from(name),

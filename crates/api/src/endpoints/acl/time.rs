@@ -18,7 +18,7 @@ const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 const OFFSET_END: u16 = 24 * 60;
 
 /// Parses a time as its milliseconds since 1970 and the rest. An earlier time becomes 0.
-pub(super) fn parse(text: &str) -> Option<(u64, TimeDetail)> {
+pub(crate) fn parse(text: &str) -> Option<(u64, TimeDetail)> {
     let pieces = Pieces::parse(text).ok()?;
     let offset = pieces.to_numeric_offset()?.seconds();
     let local = pieces.date().to_datetime(pieces.time()?).duration_since(EPOCH);

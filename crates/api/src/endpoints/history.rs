@@ -1,0 +1,173 @@
+//! `/v1/history/`: changes, the past of keys, undo, purge, settings, and the export for backups.
+
+mod body;
+mod parameters;
+mod refusal;
+mod rows;
+
+use std::time::Duration;
+
+use http_server::{Response, StatusCode};
+use model::history::{HistoryKv, HistoryOp, HistoryStatus, Refusal, RevertRequest, RevertTarget};
+use model::{Command, CommandResponse, Operation, OperationResponse, Text, TypedRead};
+use rpc::{ReadOptions, WithMeta};
+
+use crate::call::options::parse_u64;
+use crate::call::{Call, ResponseFuture, collect_json, decode_body, json, json_list, with_meta};
+use crate::endpoints::kv;
+use crate::endpoints::operator::unexpected_response;
+use crate::error::{bad_request, history_error};
+use parameters::Parameters;
+pub use parameters::{PointError, parse_point};
+use rows::ImageFormat;
+pub use rows::render_change;
+
+/// The prefix of the past of keys.
+pub(crate) const KV_PREFIX: &str = "/v1/history/kv/";
+
+/// The longest wait of the feed and the export.
+const WAIT_MAX: Duration = Duration::from_secs(10 * 60);
+
+/// Lists changes; with `?wait` it blocks while the list would be empty.
+pub(crate) fn changes(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let request = parameters::changes(&call.query)?;
+    let (format, pretty) = (ImageFormat::of(&call), call.pretty());
+    read(&call, request, move |changes| rows::changes(changes, format, pretty))
+}
+
+/// Returns a key as it was at `?at`, or with `?recurse` all keys with a prefix.
+pub(crate) fn past(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let given = Parameters::check(&call.query, &["at", "recurse", "raw"])?;
+    let (key, recurse) = keys(&call, &given)?;
+    // As in `/v1/kv/`, a list has no raw form.
+    let is_raw = given.flag("raw")? && !recurse;
+    let request = HistoryKv { key, recurse, at: given.at()? };
+    let (pretty, behavior) = (call.pretty(), call.api.config.behavior);
+    read(&call, request, move |entries| match entries.first() {
+        None => Response::new(StatusCode::NOT_FOUND),
+        Some(entry) if is_raw => kv::raw(entry, behavior),
+        Some(_) => json_list(entries, pretty),
+    })
+}
+
+/// Returns a key, or with `?recurse` all keys with a prefix, to their state at `?at`.
+pub(crate) fn revert(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let given = Parameters::check(&call.query, &["at", "recurse", "merge", "dry-run"])?;
+    let (key, recurse) = keys(&call, &given)?;
+    let target = RevertTarget::Keys { key, recurse, at: given.at()?, merge: given.flag("merge")? };
+    Ok(reverse(&call, RevertRequest { target, dry_run: given.flag("dry-run")? }))
+}
+
+/// Reverses the changes of one record.
+pub(crate) fn undo(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let given = Parameters::check(&call.query, &["force", "dry-run"])?;
+    let index = parse_u64(call.path_param)
+        .ok_or_else(|| bad_request("Invalid index: expected /v1/history/undo/INDEX"))?;
+    let target = RevertTarget::Record { index, force: given.flag("force")? };
+    Ok(reverse(&call, RevertRequest { target, dry_run: given.flag("dry-run")? }))
+}
+
+/// Removes the earlier versions of the objects that the body names.
+pub(crate) fn purge(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    Parameters::check(&call.query, &[])?;
+    let (api, options, pretty) = (call.api.clone(), call.write_options(), call.pretty());
+    Ok(ResponseFuture::new(async move {
+        let purge = decode_body(&collect_json(&api, call.body).await?, body::read_purge)?;
+        let command = Command::History(Box::new(HistoryOp::Purge(purge)));
+        let result = api.cluster.write(command, options).await;
+        Ok(match result.map_err(|error| history_error(&error))? {
+            CommandResponse::Applied(false) => refusal::response(&Refusal::Disabled, pretty),
+            _ => json(&true, pretty),
+        })
+    }))
+}
+
+/// Returns the settings of history, and what the answering server has of it.
+pub(crate) fn status(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    Parameters::check(&call.query, &[])?;
+    let pretty = call.pretty();
+    Ok(call.read(HistoryStatus, call.read_options()?, move |status| json(&status, pretty)))
+}
+
+/// Changes the settings that the body names, and returns the status.
+pub(crate) fn configure(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    Parameters::check(&call.query, &[])?;
+    let (api, pretty) = (call.api.clone(), call.pretty());
+    // A stale read could show the settings from before the change.
+    let reading = ReadOptions { consistency: rpc::Consistency::Default, ..call.read_options()? };
+    let writing = call.write_options();
+    Ok(ResponseFuture::new(async move {
+        let change = decode_body(&collect_json(&api, call.body).await?, body::read_config)?;
+        let command = Command::History(Box::new(HistoryOp::Configure(change)));
+        api.cluster.write(command, writing).await.map_err(|error| history_error(&error))?;
+        let status = api.cluster.read(HistoryStatus, reading).await;
+        Ok(json(&status.map_err(|error| history_error(&error))?.response, pretty))
+    }))
+}
+
+/// Returns records in their binary form, with all secrets. It blocks like [`changes`].
+pub(crate) fn export(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    read(&call, parameters::export(&call.query)?, |export| {
+        Response::new(StatusCode::OK)
+            .with_header("Content-Type", "application/octet-stream")
+            .with_header("X-Consul-History-Cursor", export.cursor.to_string())
+            .with_header("X-Consul-History-More", if export.more { "true" } else { "false" })
+            .with_header("X-Consul-Timeline", export.cursor.timeline.to_string())
+            .with_body(export.records)
+    })
+}
+
+/// Returns the key of the path, and whether it is a prefix.
+fn keys(call: &Call<'_>, given: &Parameters<'_>) -> Result<(Text, bool), Response> {
+    let recurse = given.flag("recurse")?;
+    if !recurse {
+        call.required_path_param(kv::MISSING_KEY)?;
+    }
+    Ok((Text::from(call.path_param), recurse))
+}
+
+/// Sends a read that history may refuse, and renders its result with `show`.
+fn read<T: Send, Q: TypedRead<Response = Result<T, Refusal>> + 'static>(
+    call: &Call<'_>,
+    request: Q,
+    show: impl FnOnce(T) -> Response + Send + 'static,
+) -> Result<ResponseFuture, Response> {
+    let mut options = call.read_options()?;
+    if let (_, wait @ Some(_)) = call.index_and_wait()? {
+        // The request says where it continues, so any index makes it a blocking query.
+        (options.index, options.wait) = (1, call.bounded_wait(wait).min(WAIT_MAX));
+    }
+    let (cluster, pretty) = (call.read_cluster(), call.pretty());
+    Ok(ResponseFuture::new(async move {
+        let result = cluster.read(request, options).await;
+        let WithMeta { response, meta } = result.map_err(|error| history_error(&error))?;
+        let response = response.map_or_else(|refused| refusal::response(&refused, pretty), show);
+        Ok(with_meta(response, &meta))
+    }))
+}
+
+/// Asks the leader for an undo or a revert.
+fn reverse(call: &Call<'_>, request: RevertRequest) -> ResponseFuture {
+    let (cluster, options, pretty) =
+        (call.api.cluster.clone(), call.leader_options(), call.pretty());
+    ResponseFuture::new(async move {
+        let result = cluster.operate(Operation::Revert(Box::new(request)), options).await;
+        Ok(match result.map_err(|error| history_error(&error))? {
+            OperationResponse::Reverted(outcome) => match *outcome {
+                Ok(reverted) => json(&reverted, pretty),
+                Err(refused) => refusal::response(&refused, pretty),
+            },
+            other => unexpected_response(&other),
+        })
+    })
+}
+
+/// Decodes the bytes as each body, and as the query string of each read.
+pub(crate) fn fuzz(bytes: &[u8]) {
+    let _ = crate::json::decode(bytes, body::read_purge);
+    let _ = crate::json::decode(bytes, body::read_config);
+    if let Ok(query) = crate::call::query_string::QueryString::parse(Some(bytes)) {
+        let _ = parameters::changes(&query);
+        let _ = parameters::export(&query);
+    }
+}

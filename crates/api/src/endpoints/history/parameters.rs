@@ -1,0 +1,235 @@
+//! The query parameters of history.
+//!
+//! Unlike other endpoints, these refuse what they don't know: a misspelled `dry-run` would write, and a misspelled `after`
+//! would hide a gap.
+
+use std::fmt::{self, Display};
+
+use gocompat::GoDuration;
+use http_server::Response;
+use model::history::{
+    ArchivePosition, ChangeFilter, HistoryChanges, HistoryExport, Kind, Point, Position, RecordId,
+};
+use model::{Text, Uuid};
+
+use crate::call::options::parse_u64;
+use crate::call::query_string::QueryString;
+use crate::endpoints::acl::time;
+use crate::error::bad_request;
+
+/// The parameters that clients add to any request.
+const GENERAL: [&str; 11] = [
+    "dc",
+    "datacenter",
+    "token",
+    "pretty",
+    "stale",
+    "consistent",
+    "leader",
+    "max_stale",
+    "cached",
+    "ns",
+    "partition",
+];
+
+/// The parameters that may be given more than once.
+const REPEATABLE: [&str; 2] = ["kind", "stored"];
+
+/// The maximum size of the name of a backup's destination, which the leader keeps in memory.
+const DESTINATION_BYTES_MAX: usize = 2048;
+
+/// The error for a text that is no [`Point`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PointError;
+
+impl Display for PointError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(
+            "expected an index, a time such as 2027-01-12T09:14:00Z, or an age such as -10m",
+        )
+    }
+}
+
+impl std::error::Error for PointError {}
+
+/// Parses an index, a time in RFC 3339, or a negative duration.
+///
+/// # Errors
+/// If the text is none of these.
+pub fn parse_point(text: &str) -> Result<Point, PointError> {
+    let point = if text.starts_with('-') {
+        let nanos = GoDuration::parse(text).ok().map(|age| age.0.unsigned_abs());
+        nanos.map(|nanos| Point::Age(nanos / 1_000_000))
+    } else {
+        let time = || time::parse(text).map(|(ms, _)| Point::Time(ms));
+        parse_u64(text.as_bytes()).map(Point::Index).or_else(time)
+    };
+    point.ok_or(PointError)
+}
+
+/// A query string that has only the parameters of its endpoint.
+pub(super) struct Parameters<'a>(&'a QueryString<'a>);
+
+impl<'a> Parameters<'a> {
+    /// Refuses parameters that are neither general nor `known`, and repeated ones.
+    pub(super) fn check(query: &'a QueryString<'a>, known: &[&str]) -> Result<Self, Response> {
+        for (name, value) in query.iter() {
+            let is_named = |it: &&str| it.as_bytes() == name;
+            // Index 0 asks for nothing.
+            let is_general = GENERAL.iter().any(is_named) || (name == b"index" && value == b"0");
+            if !is_general && !known.iter().any(is_named) {
+                let (name, known) = (name.escape_ascii(), known.join(", "));
+                let known = if known.is_empty() { "none of its own" } else { &known };
+                let text =
+                    format!("Unknown query parameter \"{name}\": this endpoint takes {known}");
+                return Err(bad_request(text));
+            }
+        }
+        match known.iter().find(|it| !REPEATABLE.contains(it) && query.all(it).count() > 1) {
+            Some(name) => Err(bad_request(format!("Cannot specify ?{name} twice"))),
+            None => Ok(Self(query)),
+        }
+    }
+
+    /// Returns whether a switch is present and not false.
+    pub(super) fn flag(&self, name: &str) -> Result<bool, Response> {
+        Ok(self.switch(name)?.unwrap_or(false))
+    }
+
+    /// Returns the required point `?at`.
+    pub(super) fn at(&self) -> Result<Point, Response> {
+        self.parse("at", PointError, |text| parse_point(text).ok())?
+            .ok_or_else(|| bad_request(format!("Missing ?at: {PointError}")))
+    }
+
+    fn switch(&self, name: &str) -> Result<Option<bool>, Response> {
+        self.parse(name, "expected true or false", |text| {
+            if text.is_empty() { Some(true) } else { gocompat::strconv::parse_bool(text) }
+        })
+    }
+
+    fn position(&self, name: &str) -> Result<Option<Position>, Response> {
+        self.parse(name, format_args!("{PointError}, or a cursor"), |text| {
+            let cursor = || text.parse().ok().map(Position::Cursor);
+            parse_point(text).ok().map(Position::Point).or_else(cursor)
+        })
+    }
+
+    /// Returns a name, which may have any bytes.
+    fn name(&self, name: &str) -> Result<Option<Text>, Response> {
+        match self.0.get(name) {
+            Some([]) => Err(invalid(name, b"", "expected a name")),
+            value => Ok(value.map(Text::from)),
+        }
+    }
+
+    fn parse<T>(
+        &self,
+        name: &str,
+        expected: impl Display,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Result<Option<T>, Response> {
+        let Some(value) = self.0.get(name) else { return Ok(None) };
+        let parsed = str::from_utf8(value).ok().and_then(parse);
+        parsed.map(Some).ok_or_else(|| invalid(name, value, expected))
+    }
+}
+
+fn invalid(name: &str, value: &[u8], expected: impl Display) -> Response {
+    bad_request(format!("Invalid ?{name} \"{}\": {expected}", value.escape_ascii()))
+}
+
+/// Returns the request of `/v1/history/changes`.
+pub(super) fn changes(query: &QueryString<'_>) -> Result<HistoryChanges, Response> {
+    const KNOWN: [&str; 11] = [
+        "kind", "name", "prefix", "service", "accessor", "after", "before", "order", "values",
+        "limit", "wait",
+    ];
+    let given = Parameters::check(query, &KNOWN)?;
+    let filter = ChangeFilter {
+        kinds: kinds(query)?,
+        name: given.name("name")?,
+        prefix: query.get("prefix").map(Text::from).unwrap_or_default(),
+        service: given.name("service")?,
+        accessor: given.parse("accessor", "expected a UUID", |it| Uuid::try_parse(it).ok())?,
+    };
+    let is_descending = given.parse("order", "expected asc or desc", |text| {
+        ["asc", "desc"].contains(&text).then_some(text == "desc")
+    })?;
+    let limit = given.parse("limit", "expected a number above 0", |text| {
+        let limit = parse_u64(text.as_bytes()).filter(|limit| *limit > 0)?;
+        u32::try_from(limit.min(HistoryChanges::LIMIT_MAX.into())).ok()
+    })?;
+    Ok(HistoryChanges {
+        filter,
+        after: given.position("after")?,
+        before: given.position("before")?,
+        is_descending: is_descending.unwrap_or(false),
+        omits_values: given.switch("values")? == Some(false),
+        limit: limit.unwrap_or(HistoryChanges::LIMIT_DEFAULT),
+    })
+}
+
+fn kinds(query: &QueryString<'_>) -> Result<Vec<Kind>, Response> {
+    let mut kinds = Vec::new();
+    for name in query.all("kind").flat_map(|list| list.split(|byte| *byte == b',')) {
+        let kind = str::from_utf8(name).ok().and_then(Kind::from_name);
+        let kind = kind.ok_or_else(|| invalid("kind", name, expected_kinds()))?;
+        if !kinds.contains(&kind) {
+            kinds.push(kind);
+        }
+    }
+    Ok(kinds)
+}
+
+/// Returns the end of the error for an unknown kind.
+pub(super) fn expected_kinds() -> String {
+    format!("expected one of {}", Kind::ALL.map(Kind::name).join(", "))
+}
+
+/// Returns the request of `/v1/history/export`.
+pub(super) fn export(query: &QueryString<'_>) -> Result<HistoryExport, Response> {
+    const STORED: &str =
+        "expected TIMELINE,FIRST_INDEX,FIRST_TIME_MS,LAST_INDEX,LAST_TIME_MS,DESTINATION";
+    let given = Parameters::check(query, &["after", "upto", "stored", "wait"])?;
+    let missing = || bad_request(format!("Missing ?after: {PointError}, or a cursor"));
+    let stored = |value| stored(value).ok_or_else(|| invalid("stored", value, STORED));
+    Ok(HistoryExport {
+        after: given.position("after")?.ok_or_else(missing)?,
+        upto: given.parse("upto", "expected an index", |text| parse_u64(text.as_bytes()))?,
+        stored: query.all("stored").map(stored).collect::<Result<_, _>>()?,
+    })
+}
+
+fn stored(value: &[u8]) -> Option<ArchivePosition> {
+    let mut fields = value.splitn(6, |byte| *byte == b',');
+    let timeline = Uuid::try_parse_ascii(fields.next()?).ok()?;
+    let mut number = || parse_u64(fields.next()?);
+    let first = RecordId { index: number()?, time_ms: number()? };
+    let last = RecordId { index: number()?, time_ms: number()? };
+    let destination = fields.next().filter(|it| (1..=DESTINATION_BYTES_MAX).contains(&it.len()))?;
+    Some(ArchivePosition { destination: destination.into(), timeline, first, last })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_point_is_an_index_a_time_or_an_age() {
+        for (text, expected) in [
+            ("0", Point::Index(0)),
+            ("4711", Point::Index(4711)),
+            ("2030-01-01T00:00:00Z", Point::Time(1_893_456_000_000)),
+            ("2030-01-01T02:00:00.1209+02:00", Point::Time(1_893_456_000_120)),
+            ("-10m", Point::Age(600_000)),
+            ("-1h0.5s", Point::Age(3_600_500)),
+        ] {
+            assert_eq!(parse_point(text), Ok(expected), "{text}");
+        }
+        let no_zone = "2030-01-01T00:00:00";
+        for text in ["", "-", "-5", "10m", "+5", "-1d", "2030-01-01", no_zone, &"9".repeat(20)] {
+            assert_eq!(parse_point(text), Err(PointError), "{text}");
+        }
+    }
+}
