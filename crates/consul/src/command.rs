@@ -19,6 +19,7 @@ mod entrypoint;
 mod event;
 mod exec;
 mod force_leave;
+mod history;
 mod http;
 mod info;
 mod join;
@@ -120,6 +121,19 @@ impl Command {
         Self::new(&event::SYNTAX, event::run),
         Self::new(&exec::SYNTAX, exec::run),
         Self::new(&force_leave::SYNTAX, force_leave::run),
+        Self::new(&history::settings::DISABLE, |parsed, console| {
+            autopilot::run(parsed, console, history::settings::disable)
+        }),
+        Self::new(&history::settings::ENABLE, |parsed, console| {
+            autopilot::run(parsed, console, history::settings::enable)
+        }),
+        Self::new(&history::follow::SYNTAX, history::follow::run),
+        Self::new(&history::list::SYNTAX, history::list::run),
+        Self::new(&history::purge::SYNTAX, history::purge::run),
+        Self::new(&history::settings::STATUS, |parsed, console| {
+            autopilot::run(parsed, console, history::settings::status)
+        }),
+        Self::new(&history::undo::UNDO, history::undo::undo),
         Self::new(&info::SYNTAX, info::run),
         Self::new(&join::SYNTAX, join::run),
         Self::new(&keygen::SYNTAX, keygen::run),
@@ -129,6 +143,7 @@ impl Command {
         Self::new(&kv::GET, kv::get),
         Self::new(&kv::IMPORT, kv::import),
         Self::new(&kv::PUT, kv::put),
+        Self::new(&history::undo::REVERT, history::undo::revert),
         Self::new(&leave::SYNTAX, leave::run),
         Self::new(&lock::SYNTAX, lock::run),
         Self::new(&maint::SYNTAX, maint::run),
@@ -222,6 +237,12 @@ const GROUPS: &[Group] = &[
         name: "catalog",
         summary: "List datacenters, nodes and services",
         about: "List the datacenters, and the nodes and services in the catalog of one of them.",
+    },
+    Group {
+        name: "history",
+        summary: "List, follow and undo changes",
+        about: "List who changed what, and undo it. To read or revert keys as of a point, use consul kv get -at and \
+                consul kv revert.",
     },
     Group {
         name: "kv",
@@ -510,6 +531,13 @@ mod tests {
             ("event", &[&flag, "-name=e"]),
             ("exec", &[&flag, "true"]),
             ("force-leave", &[&flag, "n"]),
+            ("history disable", &[&flag]),
+            ("history enable", &[&flag]),
+            ("history follow", &[&flag]),
+            ("history list", &[&flag]),
+            ("history purge", &[&flag, "k"]),
+            ("history status", &[&flag]),
+            ("history undo", &[&flag, "7"]),
             ("info", &[&flag]),
             ("join", &[&flag, "127.0.0.1"]),
             ("keyring", &[&flag, "-list"]),
@@ -518,6 +546,7 @@ mod tests {
             ("kv get", &[&flag, "k"]),
             ("kv import", &[&flag, r#"[{"key":"k","value":""}]"#]),
             ("kv put", &[&flag, "k", "v"]),
+            ("kv revert", &[&flag, "-at=7", "k"]),
             ("leave", &[&flag]),
             ("lock", &[&flag, "p", "true"]),
             ("maint", &[&flag]),

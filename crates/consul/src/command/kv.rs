@@ -1,6 +1,7 @@
 //! `consul kv`: get, put, delete, export, import.
 
 mod import;
+mod reader;
 
 use std::borrow::Cow;
 use std::io::Read;
@@ -9,8 +10,9 @@ use bytes::Bytes;
 use client::{Client, DeleteCondition, KvPair, KvPut, PutCondition};
 use serde::Serialize;
 
+use self::reader::Reader;
 use super::http::{self, with_client};
-use super::{output, usage_error};
+use super::{history, output, usage_error};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 use telemetry::escape;
@@ -52,6 +54,9 @@ pub(super) const EXPORT: Syntax = Syntax {
 flags! {
     /// Flags of `kv get`.
     struct GetFlags {
+        /// Read the keys as they were at a point in history: an index, an RFC 3339 time, or an age such as -10m. Needs write
+        /// access to them.
+        at: Option<String> as "point",
         /// Encode values in base64.
         base64: bool,
         /// Print the metadata of each key as well.
@@ -75,6 +80,7 @@ pub(super) const GET: Syntax = Syntax {
     example: "consul kv get config/db\n\
               consul kv get -detailed config/db\n\
               consul kv get -recurse config/\n\
+              consul kv get -at=-10m config/db\n\
               consul kv get -keys -separator= config/",
     flags: &[GetFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER, http::STALE],
 };
@@ -150,16 +156,16 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         return usage_error(console, &GET, "Error! Missing KEY argument");
     }
     with_client(parsed, console, async |client, console| {
-        let options = http::query_options(parsed);
-        let failed = |error| format!("Error querying Consul agent: {error}");
+        let at = flags.at.as_deref().map(|text| history::point("at", text)).transpose()?;
+        let reader = Reader { client, options: http::query_options(parsed), at };
         let key = &resolve_key(client, parsed, listing).await?;
         if output::wants_json(parsed)? {
-            let json = get_json(client, &flags, key, &options).await.map_err(failed)?;
+            let json = get_json(&reader, &flags, key).await?;
             console.println(json.ok_or_else(|| no_key(key))?);
             return Ok(());
         }
         if flags.keys {
-            let keys = list_keys(client, &flags, key, &options).await.map_err(failed)?;
+            let keys = list_keys(&reader, &flags, key).await?;
             let on_terminal = console.stdout_is_terminal;
             // Only a current Consul has details for these flags, without the values.
             if !(flags.recurse && flags.detailed && output::is_current(client)) {
@@ -172,7 +178,7 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         let encode = flags.base64;
         let detailed = flags.detailed;
         if flags.recurse {
-            let pairs = client.kv_list(key, &options).await.map_err(failed)?.value;
+            let pairs = reader.list(key).await?;
             let mut first = true;
             // A line break in a value would look like another key.
             let on_terminal = console.stdout_is_terminal;
@@ -192,7 +198,7 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
                 write_details(text, pair, Some(&*value).filter(|_| !flags.keys), on_terminal);
             });
         }
-        let Some(pair) = client.kv_get(key, &options).await.map_err(failed)?.value else {
+        let Some(pair) = reader.get(key).await? else {
             return Err(no_key(key));
         };
         let value = shown_value(&pair, encode);
@@ -210,30 +216,28 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 
 /// Returns the result of `kv get` as JSON; `None` if the one key doesn't exist.
 async fn get_json(
-    client: &Client,
+    reader: &Reader<'_>,
     flags: &GetFlags,
     key: &str,
-    options: &client::QueryOptions,
-) -> Result<Option<String>, client::Error> {
+) -> Result<Option<String>, String> {
     Ok(if flags.keys {
-        Some(output::to_json(&list_keys(client, flags, key, options).await?))
+        Some(output::to_json(&list_keys(reader, flags, key).await?))
     } else if flags.recurse {
-        Some(output::to_json(&client.kv_list(key, options).await?.value))
+        Some(output::to_json(&reader.list(key).await?))
     } else {
-        client.kv_get(key, options).await?.value.as_ref().map(output::to_json)
+        reader.get(key).await?.as_ref().map(output::to_json)
     })
 }
 
 /// Returns the result of `kv get -keys`. In a current Consul, `-recurse` turns the separator off.
 async fn list_keys(
-    client: &Client,
+    reader: &Reader<'_>,
     flags: &GetFlags,
     prefix: &str,
-    options: &client::QueryOptions,
-) -> Result<Vec<String>, client::Error> {
-    let keys = client.kv_keys(prefix, &flags.separator, options).await?.value;
-    if flags.recurse && !flags.separator.is_empty() && output::is_current(client) {
-        return Ok(client.kv_keys(prefix, "", options).await?.value);
+) -> Result<Vec<String>, String> {
+    let keys = reader.keys(prefix, &flags.separator).await?;
+    if flags.recurse && !flags.separator.is_empty() && output::is_current(reader.client) {
+        return reader.keys(prefix, "").await;
     }
     Ok(keys)
 }
@@ -523,7 +527,11 @@ pub(super) fn strip_slash(key: &str) -> &str {
 }
 
 /// Returns the key or prefix on the command line, as it is stored.
-async fn resolve_key(client: &Client, parsed: &Parsed, is_prefix: bool) -> Result<String, String> {
+pub(super) async fn resolve_key(
+    client: &Client,
+    parsed: &Parsed,
+    is_prefix: bool,
+) -> Result<String, String> {
     let typed = parsed.arguments.first().map_or("", String::as_str);
     let stored = stored_name(client, typed, is_prefix, &http::query_options(parsed)).await;
     stored.map(str::to_owned).map_err(|error| format!("Error querying Consul agent: {error}"))
@@ -561,7 +569,7 @@ fn is_canonical(key: &str) -> bool {
     inner.split('/').all(|segment| !matches!(segment, "" | "." | ".."))
 }
 
-fn too_many(expected: &str, given: usize) -> String {
+pub(super) fn too_many(expected: &str, given: usize) -> String {
     format!("Too many arguments (expected {expected}, got {given})")
 }
 

@@ -65,7 +65,7 @@ pub(super) fn printable(name: &str) -> String {
 }
 
 /// Formats a size in the largest unit that fits, with at most one decimal: `1.5KB`.
-fn human_size(size: u64) -> String {
+pub(super) fn human_size(size: u64) -> String {
     const UNITS: [&str; 4] = ["KB", "MB", "GB", "TB"];
     if size == 0 {
         return "0".to_owned();

@@ -235,6 +235,19 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             let method = ["POST", "PUT", "DELETE"].into_iter().find(|it| *it == method)?;
             vec![send(method, path, key)]
         }
+        ("GET", "/v1/history/changes") => vec![
+            get("/v1/history/changes?kind=kv&name=app/x"),
+            send("GET", "/v1/history/changes?accessor={token}", ""),
+        ],
+        ("GET", "/v1/history/kv/") => {
+            vec![get("/v1/history/kv/app/x?at={index}"), get("/v1/history/kv/?recurse&at={index}")]
+        }
+        ("PUT", "/v1/history/kv/") => vec![put("/v1/history/kv/app/x?at={index}", "")],
+        ("PUT", "/v1/history/undo/") => vec![put("/v1/history/undo/{index}", "")],
+        ("PUT", "/v1/history/purge") => vec![put(path, r#"{"Kind":"kv","Name":"app/z"}"#)],
+        ("PUT", "/v1/history/config") => vec![put(path, r#"{"Enabled":true}"#)],
+        ("GET", "/v1/history/status") => vec![send("GET", path, "")],
+        ("GET", "/v1/history/export") => vec![send("GET", "/v1/history/export?after={index}", "")],
         ("PUT", "/v1/snapshot") => vec![put(path, "no snapshot")],
         ("PUT", "/v1/snapshot/part" | "/v1/snapshot/compare") => {
             vec![put(&format!("{path}?only=kv"), "no snapshot")]
@@ -367,6 +380,11 @@ impl AclAgent {
                 let session = r#"{"Node":"other","Checks":[]}"#;
                 return id(&self.put_ok("/v1/session/create", session));
             }
+            "{index}" => {
+                self.put_ok("/v1/kv/app/z", &fresh);
+                let entries = self.agent.request("GET", "/v1/kv/app/z", b"").json();
+                return entries[0]["ModifyIndex"].to_string();
+            }
             "{token}" => {
                 let created = self.put_ok("/v1/acl/token", "{}").json();
                 return created["AccessorID"].as_str().unwrap().to_owned();
@@ -412,6 +430,7 @@ impl AclAgent {
             "{token}",
             "{policy}",
             "{role}",
+            "{index}",
             "{fresh}",
         ] {
             if path.contains(name) || body.contains(name) {

@@ -1,0 +1,34 @@
+//! `consul history`: list, follow, undo, purge, status, enable, disable.
+
+mod diff;
+pub(super) mod explain;
+mod filter;
+pub(super) mod follow;
+pub(super) mod list;
+pub(super) mod purge;
+mod row;
+pub(super) mod settings;
+#[cfg(test)]
+mod tests;
+pub(super) mod undo;
+
+use client::history::{Kind, Point};
+use jiff::Timestamp;
+
+/// Parses the value of a flag that takes a point.
+pub(super) fn point(flag: &str, text: &str) -> Result<Point, String> {
+    api::parse_point(text).map_err(|error| format!("Invalid -{flag} {text:?}: {error}"))
+}
+
+/// Parses a value of `-kind`.
+fn kind(name: &str) -> Result<Kind, String> {
+    Kind::from_name(name).ok_or_else(|| {
+        format!("Invalid -kind {name:?}: expected one of {}", Kind::ALL.map(Kind::name).join(", "))
+    })
+}
+
+/// Formats milliseconds since 1970 to the second.
+fn time(ms: u64) -> String {
+    let time = i64::try_from(ms / 1000).ok().and_then(|it| Timestamp::from_second(it).ok());
+    time.unwrap_or(Timestamp::MAX).to_string()
+}

@@ -1,0 +1,76 @@
+//! The flags that select changes, for `history list` and `history follow`.
+
+use client::history::{Change, ChangeFilter};
+use model::{Text, Uuid};
+
+use crate::flags::{Flag, Parsed, flags};
+
+flags! {
+    /// Flags that select changes.
+    struct FilterFlags {
+        /// Show only changes by the token with this accessor ID; its first characters suffice.
+        accessor: Option<String> as "id",
+        /// Show only these kinds, separated by commas: kv, node, service, check, session, policy, role, token, query,
+        /// operator, history.
+        kind: Vec<String> as "kinds",
+        /// Show only the object with this name: a key, a node, NODE/ID for services and checks, or an ID.
+        name: Option<String> as "name",
+        /// Show only objects whose names start with this prefix.
+        prefix: String as "prefix",
+        /// Show only the instances and checks of this service.
+        service: Option<String> as "name",
+    }
+}
+
+pub(super) const FILTER: &[Flag] = FilterFlags::TABLE;
+
+/// The permission that a list may lack.
+pub(super) const NEEDS: &str = "-accessor needs a token with acl = \"read\"";
+
+/// The changes that a command line selects.
+#[derive(Debug, Clone)]
+pub(super) struct Filter {
+    /// The conditions that the source of the changes applies.
+    pub(super) conditions: ChangeFilter,
+    /// The first characters of an accessor, as lists print them. Only the changes can resolve those of a deleted token.
+    accessor_prefix: Option<String>,
+}
+
+impl Filter {
+    pub(super) fn read(parsed: &Parsed) -> Result<Self, String> {
+        let FilterFlags { accessor, kind, name, prefix, service } = FilterFlags::read(parsed);
+        let kinds = kind.iter().flat_map(|list| list.split(',')).map(super::kind);
+        let whole = accessor.as_deref().and_then(|text| Uuid::try_parse(text).ok());
+        let accessor_prefix = accessor.filter(|_| whole.is_none()).map(|it| it.to_lowercase());
+        if let Some(text) = &accessor_prefix
+            && (text.is_empty() || !text.chars().all(|c| c.is_ascii_hexdigit() || c == '-'))
+        {
+            return Err(format!("Invalid -accessor {text:?}: expected the accessor ID of a token"));
+        }
+        let conditions = ChangeFilter {
+            kinds: kinds.collect::<Result<_, _>>()?,
+            name: non_empty("name", name)?,
+            prefix: prefix.into(),
+            service: non_empty("service", service)?,
+            accessor: whole,
+        };
+        Ok(Self { conditions, accessor_prefix })
+    }
+
+    /// Returns whether to show a change that meets the conditions.
+    pub(super) fn keeps(&self, change: &Change) -> Result<bool, String> {
+        match (&self.accessor_prefix, &change.author) {
+            (None, _) => Ok(true),
+            (Some(prefix), Some(author)) => Ok(author.accessor.starts_with(prefix)),
+            (Some(_), None) => Err(format!("Error! Permission denied: {NEEDS}")),
+        }
+    }
+}
+
+/// An unset variable in a script must not select everything.
+fn non_empty(flag: &str, value: Option<String>) -> Result<Option<Text>, String> {
+    match value {
+        Some(name) if name.is_empty() => Err(format!("Invalid -{flag}: it is empty")),
+        name => Ok(name.map(Text::from)),
+    }
+}

@@ -1,0 +1,175 @@
+//! `consul history list`.
+//!
+//! A source of changes is a function that reads a [`Selection`] and passes what it finds, newest first, to a [`Listing`].
+
+use std::ops::ControlFlow;
+
+use client::history::{Change, Gap, HistoryChanges, Kind, Point, Position};
+use client::{Client, QueryOptions};
+
+use super::filter::{self, Filter};
+use super::row::{self, Row};
+use super::{explain, point};
+use crate::command::{autopilot, http, output};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `history list`.
+    struct ListFlags {
+        /// Print the lines that differ between the versions of each object.
+        diff: bool,
+        /// Maximum number of rows, or of changes with -format=json; 0 for all.
+        limit: u64 as "number" = 100,
+        /// Show only changes after this point: an index, an RFC 3339 time, or an age such as -10m.
+        since: Option<String> as "point",
+    }
+}
+
+pub(in crate::command) const SYNTAX: Syntax = Syntax {
+    name: "history list",
+    arguments: "",
+    summary: "List changes, newest first",
+    about: "List who changed what, and when. All changes of one write are one row, whose index 'consul history undo' \
+            takes. The list has the objects that the token may read; earlier values need write access, and authors \
+            acl = \"read\". With -format=json, print an array with an element for each changed object.",
+    example: "consul history list -prefix=app/\n\
+              consul history list -kind=policy,role,token -since=-24h\n\
+              consul history list -name=config/db -diff",
+    flags: &[
+        ListFlags::TABLE,
+        filter::FILTER,
+        output::FORMAT,
+        http::AGENT,
+        http::DATACENTER,
+        http::STALE,
+    ],
+};
+
+/// What the command line asks for.
+#[derive(Debug, Clone)]
+pub(super) struct Selection {
+    pub(super) filter: Filter,
+    pub(super) since: Option<Point>,
+    /// The maximum number of rows, or of changes for JSON.
+    pub(super) limit: usize,
+    pub(super) is_json: bool,
+    pub(super) shows_diff: bool,
+}
+
+impl Selection {
+    fn read(parsed: &Parsed) -> Result<Self, String> {
+        let ListFlags { diff, limit, since } = ListFlags::read(parsed);
+        Ok(Self {
+            filter: Filter::read(parsed)?,
+            since: since.map(|text| point("since", &text)).transpose()?,
+            limit: usize::try_from(limit).ok().filter(|it| *it > 0).unwrap_or(usize::MAX),
+            is_json: output::wants_json(parsed)?,
+            shows_diff: diff,
+        })
+    }
+}
+
+/// The changes that will be printed.
+#[derive(Debug)]
+pub(super) struct Listing<'a> {
+    selection: &'a Selection,
+    /// Empty for JSON.
+    rows: Vec<Row>,
+    /// Empty except for JSON.
+    changes: Vec<Change>,
+    gaps: Vec<Gap>,
+    /// The index of the newest change that is beyond the limit.
+    cut_at: Option<u64>,
+}
+
+impl<'a> Listing<'a> {
+    fn new(selection: &'a Selection) -> Self {
+        Self { selection, rows: Vec::new(), changes: Vec::new(), gaps: Vec::new(), cut_at: None }
+    }
+
+    /// Adds the next older changes. Breaks at the first one beyond the limit, so the last row has its whole record.
+    pub(super) fn extend(
+        &mut self,
+        changes: impl IntoIterator<Item = Change>,
+    ) -> Result<ControlFlow<()>, String> {
+        let Selection { filter, limit, is_json, shows_diff, .. } = self.selection;
+        for change in changes {
+            if !filter.keeps(&change)? {
+                continue;
+            }
+            let is_full = self.rows.len() + self.changes.len() == *limit;
+            match self.rows.last_mut().filter(|row| row.is_record_of(&change)) {
+                Some(row) => row.add(change),
+                None if is_full => {
+                    self.cut_at = Some(change.index);
+                    return Ok(ControlFlow::Break(()));
+                }
+                None if *is_json => self.changes.push(change),
+                None => self.rows.push(Row::new(change, *shows_diff)),
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    fn print(mut self, console: &mut Console<'_>) {
+        self.gaps.retain(|gap| self.cut_at.is_none_or(|index| gap.to > index));
+        self.gaps.sort_by_key(|gap| std::cmp::Reverse(gap.to));
+        self.gaps.dedup();
+        if self.selection.is_json {
+            output::print_json(console, &self.changes);
+            for gap in &self.gaps {
+                let range = explain::indexes(*gap);
+                console.eprintln(format_args!("Warning: history has a gap at {range}."));
+            }
+        } else if self.rows.is_empty() && self.gaps.is_empty() {
+            console.eprintln("No changes found.");
+        } else {
+            row::print(&self.rows, &self.gaps, console);
+        }
+        if self.cut_at.is_some() {
+            console.eprintln(
+                "There are older changes: raise -limit, or select with -kind or -prefix.",
+            );
+        }
+    }
+}
+
+pub(in crate::command) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    autopilot::run(parsed, console, async |client, parsed, console| {
+        let selection = Selection::read(parsed)?;
+        let mut listing = Listing::new(&selection);
+        read_servers(client, &http::query_options(parsed), &mut listing).await?;
+        listing.print(console);
+        Ok(())
+    })
+}
+
+/// Passes the changes in the servers' journal to the listing.
+async fn read_servers(
+    client: &Client,
+    options: &QueryOptions,
+    listing: &mut Listing<'_>,
+) -> Result<(), String> {
+    let Selection { filter, since, limit, is_json, shows_diff } = listing.selection;
+    let mut request = HistoryChanges {
+        filter: filter.conditions.clone(),
+        after: since.map(Position::Point),
+        before: None,
+        is_descending: true,
+        // The rows of other kinds show a field of the image.
+        omits_values: !is_json && !shows_diff && filter.conditions.kinds == [Kind::Kv],
+        limit: u32::try_from(limit.saturating_add(1)).unwrap_or(u32::MAX),
+    };
+    loop {
+        request.limit = request.limit.min(HistoryChanges::LIMIT_MAX);
+        let page =
+            explain::outcome(client.history_changes(&request, options).await, filter::NEEDS)?;
+        listing.gaps.extend(page.gaps);
+        if listing.extend(page.changes)?.is_break() || !page.more {
+            return Ok(());
+        }
+        request.before = Some(Position::Cursor(page.cursor));
+        request.limit = request.limit.saturating_mul(10);
+    }
+}

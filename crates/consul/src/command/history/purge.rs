@@ -1,0 +1,75 @@
+//! `consul history purge`.
+
+use client::Client;
+use client::history::{ChangeFilter, HistoryChanges, Kind};
+use telemetry::escape;
+
+use super::explain::{self, NEEDS_MANAGEMENT};
+use crate::command::{http, kv, usage_error};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax, flags};
+
+const REMAINS: &str = "Warning: the current version stays. If it has leaked, replace it and purge again.\n\
+    Copies remain in the servers' Raft log and checkpoints until these are replaced, and in snapshots and backups until \
+    they expire.";
+
+flags! {
+    /// Flags of `history purge`.
+    struct PurgeFlags {
+        /// Kind of the object: kv, node, service, check, session, policy, role, token, query or operator.
+        kind: String as "kind" = "kv",
+        /// Purge all objects whose names start with NAME.
+        recurse: bool,
+    }
+}
+
+pub(in crate::command) const SYNTAX: Syntax = Syntax {
+    name: "history purge",
+    arguments: "NAME",
+    summary: "Remove the earlier versions of an object for good",
+    about: "Remove the earlier versions of an object from the history of all servers, such as a leaked password. The \
+            current version stays, so replace the value first. Index, time and author of each change stay too. A purge \
+            can't be undone, and needs a management token.",
+    example: "consul history purge db/password\n\
+              consul history purge -recurse secrets/",
+    flags: &[PurgeFlags::TABLE, http::AGENT, http::DATACENTER],
+};
+
+pub(in crate::command) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let PurgeFlags { kind, recurse } = PurgeFlags::read(parsed);
+    let name = match &parsed.arguments[..] {
+        [name] if recurse || !name.is_empty() => name,
+        [] | [_] => return usage_error(console, &SYNTAX, "Error! Missing NAME argument"),
+        more => return usage_error(console, &SYNTAX, kv::too_many("1", more.len())),
+    };
+    http::with_client(parsed, console, async |client, console| {
+        let kind = super::kind(&kind)?;
+        let name = match kind {
+            Kind::Kv => kv::resolve_key(client, parsed, recurse).await?,
+            _ => name.clone(),
+        };
+        let result = client.history_purge(kind, &name, recurse, &http::write_options(parsed)).await;
+        explain::outcome(result, NEEDS_MANAGEMENT)?;
+        let subject = if recurse { "names with the prefix " } else { "" };
+        let subject = format!("{} {subject}{}", kind.name(), escape::field(&name));
+        console.println(format_args!("Purged the earlier versions of {subject}"));
+        let (name, prefix) =
+            if recurse { (None, name.into()) } else { (Some(name.into()), "".into()) };
+        let filter = ChangeFilter { kinds: vec![kind], name, prefix, ..ChangeFilter::default() };
+        if is_unknown(client, parsed, filter).await {
+            console.eprintln(format_args!(
+                "Warning: history has no change of {subject}; check the name."
+            ));
+        }
+        console.eprintln(REMAINS);
+        Ok(())
+    })
+}
+
+/// Returns whether history certainly has no such change. A misspelled name would leave the leaked value in place.
+async fn is_unknown(client: &Client, parsed: &Parsed, filter: ChangeFilter) -> bool {
+    let request =
+        HistoryChanges { filter, omits_values: true, limit: 1, ..HistoryChanges::default() };
+    let found = client.history_changes(&request, &http::query_options(parsed)).await;
+    matches!(found, Ok(Ok(page)) if page.changes.is_empty() && !page.more)
+}

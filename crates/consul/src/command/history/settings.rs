@@ -1,0 +1,183 @@
+//! `consul history status`, `enable` and `disable`.
+
+use client::Client;
+use client::history::{Archive, Configure, RecordId, Status, Timeline};
+use model::Text;
+use telemetry::escape;
+
+use super::explain::{self, NEEDS_MANAGEMENT};
+use super::time;
+use crate::command::snapshot::human_size;
+use crate::command::table::Table;
+use crate::command::{http, output};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `history enable`.
+    struct EnableFlags {
+        /// Do not record the keys that start with this prefix. The flags replace the list; an empty one clears it.
+        exclude_prefix: Vec<String> as "prefix",
+    }
+}
+
+pub(in crate::command) const STATUS: Syntax = Syntax {
+    name: "history status",
+    arguments: "",
+    summary: "Show how far history and its backups reach",
+    about: "Show whether history is enabled, which records the responding server has, and how far each destination of \
+            continuous backup lags behind.",
+    example: "consul history status",
+    flags: &[output::FORMAT, http::AGENT, http::DATACENTER, http::STALE],
+};
+
+pub(in crate::command) const ENABLE: Syntax = Syntax {
+    name: "history enable",
+    arguments: "",
+    summary: "Start recording changes, or set the excluded keys",
+    about: "Record all changes from now on. All servers must run release 0.4.0 or later, and can't return to an earlier \
+            release afterwards. Other exclusions start a new timeline: what came before stays listed, but can't be undone \
+            or read with -at.",
+    example: "consul history enable\n\
+              consul history enable -exclude-prefix=vault/ -exclude-prefix=locks/",
+    flags: &[EnableFlags::TABLE, http::AGENT, http::DATACENTER],
+};
+
+pub(in crate::command) const DISABLE: Syntax = Syntax {
+    name: "history disable",
+    arguments: "",
+    summary: "Stop recording changes, and erase history",
+    about: "Stop recording changes, and erase the history of all servers for good. Continuous backup stops; what it has \
+            stored stays.",
+    example: "consul history disable",
+    flags: &[http::AGENT, http::DATACENTER],
+};
+
+pub(in crate::command) async fn status(
+    client: &Client,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<(), String> {
+    let failed =
+        |error| explain::failure(&error, "the status needs a token with operator = \"read\"");
+    let wants_json = output::wants_json(parsed)?;
+    let status = client.history_status(&http::query_options(parsed)).await.map_err(failed)?;
+    if wants_json {
+        let json = http::read_json::<serde_json::Value>(client, parsed, "/v1/history/status", None);
+        output::print_json(console, &json.await.map_err(failed)?);
+    } else if let Some(timeline) = &status.timeline {
+        print_status(&status, timeline, console);
+    } else {
+        console.println("History is disabled; 'consul history enable' starts it.");
+    }
+    Ok(())
+}
+
+fn print_status(status: &Status, timeline: &Timeline, console: &mut Console<'_>) {
+    let Timeline { id, origin, first_index, exclude_prefixes } = timeline;
+    let gaps = Vec::from_iter(status.gaps.iter().map(|gap| explain::indexes(*gap)));
+    let mut table = Table::default();
+    table.row(["History", "enabled"]);
+    table.row(["Timeline", &format!("{id} ({}, since index {first_index})", origin.name())]);
+    table.row(["Oldest", &record(status.first)]);
+    table.row(["Newest", &record(status.last)]);
+    table.row(["Size", &human_size(status.bytes)]);
+    table.row(["Gaps", &or_none(&gaps)]);
+    table.row(["Excluded", &prefixes(exclude_prefixes)]);
+    if status.archives.is_empty() {
+        table.row(["Backup", "none reported; see 'consul snapshot agent -continuous'"]);
+        return table.print(console);
+    }
+    table.print(console);
+    console.println("");
+    let mut table = Table::new(["Backup", "From", "To", "Lag"]);
+    for Archive { position, lag_ms } in &status.archives {
+        let other = if position.timeline == *id { "" } else { " (another timeline)" };
+        let lag = format!("{}s{other}", lag_ms / 1000);
+        let destination = position.destination.to_str_lossy();
+        table.row([&destination, &record(position.first), &record(position.last), &lag]);
+    }
+    table.print(console);
+}
+
+fn record(RecordId { index, time_ms }: RecordId) -> String {
+    if index == 0 { "none".to_owned() } else { format!("{index} ({})", time(time_ms)) }
+}
+
+fn prefixes(all: &[Text]) -> String {
+    or_none(&Vec::from_iter(all.iter().map(|prefix| escape::bytes(prefix))))
+}
+
+fn or_none(items: &[String]) -> String {
+    if items.is_empty() { "none".to_owned() } else { items.join(", ") }
+}
+
+pub(in crate::command) async fn enable(
+    client: &Client,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<(), String> {
+    let given = EnableFlags::read(parsed).exclude_prefix;
+    let exclude_prefixes = match &given[..] {
+        [] => None,
+        [only] if only.is_empty() => Some(Vec::new()),
+        all => Some(all.iter().map(|prefix| Text::from(prefix.as_str())).collect()),
+    };
+    let change = Configure { enabled: Some(true), exclude_prefixes, ..Configure::default() };
+    let (before, after) = configure(client, parsed, &change).await?;
+    let timeline = after.timeline.ok_or("Error! Another client has disabled history again")?;
+    let (index, excluded) = (timeline.first_index, prefixes(&timeline.exclude_prefixes));
+    match before.timeline {
+        None => {
+            console.println(format_args!("Enabled history at index {index}; excluded: {excluded}"));
+            console.eprintln(
+                "Warning: these servers can't be downgraded to a release before 0.4.0 any more.",
+            );
+        }
+        Some(before) if before.id == timeline.id => {
+            console.println(format_args!("History is already enabled; excluded: {excluded}"));
+        }
+        Some(_) => {
+            console
+                .println(format_args!("Started a timeline at index {index}; excluded: {excluded}"));
+            console.eprintln(
+                "Earlier changes stay listed, but can't be undone. 'consul history purge -recurse PREFIX' removes the \
+                 recorded values of excluded keys.",
+            );
+        }
+    }
+    Ok(())
+}
+
+pub(in crate::command) async fn disable(
+    client: &Client,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<(), String> {
+    let change = Configure { enabled: Some(false), ..Configure::default() };
+    let (before, _) = configure(client, parsed, &change).await?;
+    console.println(match before.timeline {
+        Some(_) => "Disabled history; the servers erase what they have recorded",
+        None => "History is already disabled",
+    });
+    if !before.archives.is_empty() {
+        console.eprintln("Warning: continuous backup stops until history is enabled again.");
+    }
+    Ok(())
+}
+
+/// Changes the settings, and returns the status before and afterwards.
+async fn configure(
+    client: &Client,
+    parsed: &Parsed,
+    change: &Configure,
+) -> Result<(Status, Status), String> {
+    let failed = |error| explain::failure(&error, NEEDS_MANAGEMENT);
+    let before = client.history_status(&http::query_options(parsed)).await.map_err(failed)?;
+    // Even this write would be in a format that older servers can't read.
+    if before.timeline.is_none() && change.enabled == Some(false) {
+        return Ok((before.clone(), before));
+    }
+    let after = client.history_configure(change, &http::write_options(parsed)).await;
+    Ok((before, after.map_err(failed)?))
+}

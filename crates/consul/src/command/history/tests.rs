@@ -1,0 +1,289 @@
+//! The commands of history against a mock of an agent.
+
+use std::sync::Mutex;
+
+use serde_json::{Value, json};
+
+use crate::command::mock_agent::{MockAgent, MockResponse};
+use crate::console::tests::{Output, consul};
+
+/// An agent that gives these responses in turn.
+fn agent(responses: impl IntoIterator<Item = (u16, Value)>) -> MockAgent {
+    let responses = Mutex::new(Vec::from_iter(responses).into_iter());
+    MockAgent::tcp(move |_| match responses.lock().unwrap().next() {
+        Some((status, Value::String(text))) => MockResponse::status(status, &text),
+        Some((status, json)) => MockResponse::status(status, &json.to_string()),
+        None => MockResponse::status(400, "one request too many"),
+    })
+}
+
+fn run(agent: &MockAgent, line: &str) -> Output {
+    consul(&Vec::from_iter(line.split(' ')), b"", &[("CONSUL_HTTP_ADDR", &agent.address)])
+}
+
+fn cursor(index: u64) -> String {
+    format!("c{:032x}.{index:x}.0.ffffffff", 7)
+}
+
+fn change(index: u64, action: &str, kind: &str, name: &str) -> Value {
+    let accessor = "6f1c20aa-0000-0000-0000-000000000000";
+    json!({
+        "Index": index, "Time": "2027-01-12T09:14:03.120Z", "Timeline": "t", "Operation": "txn",
+        "Author": {"Accessor": accessor, "Description": "deploy job", "Address": "10.0.4.17"},
+        "Kind": kind, "Name": name, "Action": action, "Before": null, "After": null, "Withheld": "",
+    })
+}
+
+fn page(changes: impl IntoIterator<Item = Value>, index: u64, more: bool) -> (u16, Value) {
+    let changes = Vec::from_iter(changes);
+    (200, json!({"Changes": changes, "Cursor": cursor(index), "More": more, "Gaps": []}))
+}
+
+fn gone(reason: &str) -> (u16, Value) {
+    (410, json!({"Reason": reason, "From": 5, "To": 7, "Cursor": cursor(99)}))
+}
+
+fn status(timeline: Option<u8>) -> (u16, Value) {
+    let id = |it| format!("0000000{it}-0000-0000-0000-000000000000");
+    let status = json!({
+        "Enabled": timeline.is_some(), "Timeline": timeline.map(id).unwrap_or_default(),
+        "TimelineIndex": 4, "Origin": "enable", "ExcludePrefixes": ["vault/"], "Bytes": 1536,
+        "FirstIndex": 4, "FirstTime": "2027-01-05T11:00:00.000Z",
+        "LastIndex": 9, "LastTime": "2027-01-12T11:02:57.900Z",
+        "Gaps": [{"From": 5, "To": 7}], "Archives": [],
+    });
+    (200, status)
+}
+
+#[test]
+fn a_record_is_one_row_also_across_pages() {
+    let deleted = |n| change(4711, "delete", "kv", &format!("app/key-{n}"));
+    let older = change(4700, "create", "kv", "app/x");
+    let mock = agent([
+        page((0..2).map(deleted), 4711, true),
+        page([], 4711, true),
+        page((2..214).map(deleted).chain([older]), 4700, true),
+    ]);
+    let printed = run(&mock, "history list -prefix=app/ -limit=1");
+    assert_eq!(
+        printed.stdout,
+        "Index  Time                  Author                 Address    Action  Object\n\
+         4711   2027-01-12T09:14:03Z  deploy job (6f1c20aa)  10.0.4.17  delete  kv app/ (214 keys)\n"
+    );
+    assert!(printed.stderr.starts_with("There are older changes"), "{printed:?}");
+    let continued = format!("prefix=app%2F&before={}&order=desc&limit=20", cursor(4711));
+    assert_eq!(mock.request_lines()[1], format!("GET /v1/history/changes?{continued}"));
+}
+
+#[test]
+fn rows_name_cascades_gaps_and_differences() {
+    let mut policy = change(4, "update", "policy", "id");
+    policy["Before"] = json!({"Name": "web", "Rules": "old"});
+    policy["After"] = json!({"Name": "web", "Rules": "new"});
+    policy["Author"] = Value::Null;
+    let cascade = [change(9, "delete", "node", "db"), change(9, "update", "kv", "a\nb")];
+    let mut response = page(cascade.into_iter().chain([policy]), 4, false);
+    response.1["Gaps"] = json!([{"From": 5, "To": 7}]);
+    let printed = run(&agent([response.clone()]), "history list -diff");
+    let words = |line: &str| Vec::from_iter(line.split_whitespace()).join(" ");
+    assert_eq!(
+        Vec::from_iter(printed.stdout.lines().skip(1).map(words)),
+        [
+            r"9 2027-01-12T09:14:03Z deploy job (6f1c20aa) 10.0.4.17 delete,update kv a\nb, node db",
+            r"update kv a\nb",
+            "(no difference in content)",
+            "delete node db",
+            "(no difference in content)",
+            "5-7 - - - gap the server lacks these records",
+            "4 2027-01-12T09:14:03Z - - update policy id (web)",
+            "Name: \"web\"",
+            "- old",
+            "+ new",
+        ]
+    );
+    let printed = run(&agent([response.clone()]), "history list -format=json -limit=1");
+    let listed: Value = serde_json::from_str(&printed.stdout).unwrap();
+    assert_eq!(listed, json!([change(9, "delete", "node", "db")]));
+    let printed = run(&agent([response]), "history list -format=json");
+    assert_eq!(printed.stderr, "Warning: history has a gap at indexes 5 to 7.\n");
+}
+
+#[test]
+fn the_first_characters_of_an_accessor_select() {
+    for (accessor, lines) in [("6F1C20AA", 2), ("7", 0)] {
+        let mock = agent([page([change(9, "create", "kv", "a")], 9, false)]);
+        let printed = run(&mock, &format!("history list -accessor={accessor}"));
+        assert_eq!((printed.status, printed.stdout.lines().count()), (0, lines));
+    }
+}
+
+#[test]
+fn follow_saves_its_position_outlasts_failures_and_ends_at_a_gap() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("cursor");
+    let line = format!("history follow -no-values -cursor-file={}", file.display());
+    let created = change(9, "create", "kv", "a");
+    let mock = agent([
+        page([], 8, false),
+        (500, json!("No cluster leader")),
+        page([created.clone()], 9, false),
+        gone("gap"),
+        gone("expired"),
+    ]);
+    let printed = run(&mock, &line);
+    assert_eq!(serde_json::from_str::<Value>(&printed.stdout).unwrap(), created);
+    assert_eq!(printed.status, 3);
+    for text in ["No cluster leader", "a gap at indexes 5 to 7", &cursor(99)] {
+        assert!(printed.stderr.contains(text), "{printed:?}");
+    }
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), cursor(9) + "\n");
+
+    assert_eq!(run(&mock, &line).status, 3);
+    let expected = ["-0ms".to_owned(), cursor(8), cursor(8), cursor(9), cursor(9)];
+    for (line, after) in mock.request_lines().iter().zip(expected) {
+        assert!(line.contains(&format!("after={after}&values=false")), "{line}");
+    }
+
+    std::fs::write(&file, "something else").unwrap();
+    assert!(run(&mock, &line).error().contains("it has no cursor"));
+}
+
+#[test]
+fn undo_and_revert_report_what_they_write() {
+    let counts = |created, skipped| {
+        let objects = json!([{"Action": "create", "Kind": "kv", "Name": "a"}]);
+        json!({"Index": 0, "Created": created, "Changed": 0, "Deleted": 0, "Skipped": skipped, "Objects": objects})
+    };
+    let done = json!({"Index": 4720, "Created": 214, "Changed": 0, "Deleted": 0});
+    for (line, request, response, status, text) in [
+        (
+            "history undo 4711",
+            "undo/4711",
+            done.clone(),
+            0,
+            "Undid index 4711: 214 created, 0 changed, 0 deleted\n",
+        ),
+        (
+            "history undo -force -dry-run 7",
+            "undo/7?force=&dry-run=",
+            counts(3, 1),
+            2,
+            "create kv a\nand 2 more\nWould undo index 7: 3 created",
+        ),
+        (
+            "history undo -dry-run 7",
+            "undo/7?dry-run=",
+            counts(0, 0),
+            0,
+            "Nothing to undo for index 7",
+        ),
+        (
+            "kv revert -at=-1m -recurse -merge app/",
+            "kv/app/?at=-60000ms&recurse=&merge=",
+            done,
+            0,
+            "Reverted app/: 214 created",
+        ),
+    ] {
+        let mock = agent([(200, response)]);
+        let printed = run(&mock, line);
+        assert!(
+            printed.status == status && printed.text().starts_with(text),
+            "{line}: {printed:?}"
+        );
+        assert_eq!(mock.request_lines(), [format!("PUT /v1/history/{request}")]);
+    }
+}
+
+#[test]
+fn keys_are_read_as_of_a_point() {
+    let pairs = json!([{"Key": "a/b/1", "Value": "eA=="}, {"Key": "a/b/2"}, {"Key": "a/c", "Value": "eQ=="}]);
+    for (flags, expected) in [("-recurse", "a/b/1:x\na/b/2:\na/c:y\n"), ("-keys", "a/b/\na/c\n")] {
+        let mock = agent([(200, pairs.clone())]);
+        assert_eq!(run(&mock, &format!("kv get -at=7 {flags} a/")).stdout, expected);
+        assert_eq!(mock.request_lines(), ["GET /v1/history/kv/a/?at=7&recurse="]);
+    }
+}
+
+#[test]
+fn each_refusal_says_what_to_do() {
+    let denied = || (403, json!("Permission denied"));
+    let conflict = |reason| {
+        let objects = json!([{"Kind": "kv", "Name": "a"}]);
+        (409, json!({"Reason": reason, "Objects": objects, "Count": 3, "Candidates": [4, 8]}))
+    };
+    for (line, response, expected) in [
+        ("history list", conflict("disabled"), "'consul history enable'"),
+        ("history list", (404, json!("")), "needs release 0.4.0"),
+        ("history list -since=-1h", gone("expired"), "it lacks indexes 5 to 7"),
+        (
+            "history undo 7",
+            conflict("changed"),
+            "3 objects have changed since:\n  kv a\n  and 2 more\n",
+        ),
+        ("history undo 7", conflict("revives-token"), "-force if no secret has leaked"),
+        (
+            "history undo 7",
+            (404, json!({"Reason": "no-record", "Index": 7})),
+            "no record with index 7",
+        ),
+        ("history undo 7", gone("timeline"), "snapshot list -timelines"),
+        ("history undo 7", denied(), "write access to all objects"),
+        ("history purge a", denied(), "management token"),
+        ("history status", denied(), "operator = \"read\""),
+        ("history status", (403, json!("ACL not found")), "The token is unknown"),
+        ("kv get -at=-1h a", conflict("ambiguous"), "index 4 or 8"),
+        ("kv get -at=6 a", gone("purged"), "A purge has removed"),
+        ("kv get -at=6 a", denied(), "write access to the key"),
+        ("kv revert -at=6 a", gone("excluded"), "excluded prefixes"),
+    ] {
+        let printed = run(&agent([response]), line);
+        assert!(printed.status == 1 && printed.error().contains(expected), "{line}: {printed:?}");
+    }
+}
+
+#[test]
+fn invalid_command_lines_send_no_request() {
+    let mock = agent([]);
+    for (line, expected) in [
+        ("history list -kind=kv,key", "Invalid -kind \"key\""),
+        ("history list -since=10m", "Invalid -since \"10m\""),
+        ("history list -name=", "Invalid -name"),
+        ("history list -accessor=deploy", "Invalid -accessor"),
+        ("history list app/", "Unexpected argument"),
+        ("history undo", "Error! Missing INDEX"),
+        ("history undo 7 -dry-run", "Too many arguments"),
+        ("history purge -recurse", "Error! Missing NAME"),
+        ("kv get -at= a", "Invalid -at"),
+        ("kv revert a", "Error! Missing -at"),
+        ("kv revert -at=7 -recurse", "Error! Missing KEY"),
+    ] {
+        let printed = run(&mock, line);
+        assert!(printed.status == 1 && printed.stderr.starts_with(expected), "{line}: {printed:?}");
+    }
+    assert_eq!(mock.request_lines(), [""; 0]);
+}
+
+#[test]
+fn settings_and_purges_warn_of_their_consequences() {
+    let enable = "history enable -exclude-prefix=vault/";
+    for (line, responses, result, warning) in [
+        (enable, vec![status(None), status(Some(1))], "Enabled history at index 4", "downgraded"),
+        (enable, vec![status(Some(1)), status(Some(1))], "already enabled", ""),
+        (enable, vec![status(Some(1)), status(Some(2))], "Started a timeline", "can't be undone"),
+        ("history disable", vec![status(Some(1)), status(None)], "Disabled history", ""),
+        ("history disable", vec![status(None)], "already disabled", ""),
+        ("history status", vec![status(Some(1))], "9 (2027-01-12T11:02:57Z)\nSize      1.5KB", ""),
+        ("history purge a", vec![(200, json!(true))], "versions of kv a", "current version stays"),
+        (
+            "history purge b",
+            vec![(200, json!(true)), page([], 9, false)],
+            "Purged",
+            "check the name",
+        ),
+    ] {
+        let Output { status, stdout, stderr } = run(&agent(responses), line);
+        assert!(status == 0 && stdout.contains(result), "{line}: {stdout}{stderr}");
+        assert!(stderr.contains(warning) && stderr.is_empty() == warning.is_empty(), "{stderr}");
+    }
+}

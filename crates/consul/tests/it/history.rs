@@ -1,0 +1,143 @@
+//! The commands of history against a running agent.
+
+use std::fs::File;
+use std::path::Path;
+use std::process::{Child, Command};
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::acl_commands::{self, ROOT};
+use crate::process::{Agent, TIMEOUT, free_ports};
+
+fn command(agent: &Agent, line: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_consul"));
+    command.env("CONSUL_HTTP_ADDR", agent.address.to_string()).env("CONSUL_HTTP_TOKEN", ROOT);
+    command.args(line.split(' '));
+    command
+}
+
+/// Runs a command that must end with this status, and returns its result followed by its warnings.
+fn consul(agent: &Agent, status: i32, line: &str) -> String {
+    let output = command(agent, line).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(status), "{line}: {text}");
+    text
+}
+
+fn newest_index(agent: &Agent) -> u64 {
+    let list = consul(agent, 0, "history list -kind=kv");
+    list.lines().nth(1).unwrap().split(' ').next().unwrap().parse().unwrap()
+}
+
+#[test]
+fn a_deleted_folder_is_found_read_and_brought_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
+    // More keys than a page has.
+    let keys: Vec<_> =
+        (0..1100).map(|n| format!(r#"{{"key":"app/{n}","value":"eA=="}}"#)).collect();
+    consul(&agent, 0, &format!("kv import [{}]", keys.join(",")));
+    consul(&agent, 0, "kv delete -recurse app/");
+    let index = newest_index(&agent);
+    let list = consul(&agent, 0, "history list -prefix=app/ -limit=1");
+    assert!(list.contains("  delete  kv app/ (1100 keys)\n"), "{list}");
+    assert_eq!(consul(&agent, 0, &format!("kv get -at={} app/7", index - 1)), "x\n");
+    assert!(consul(&agent, 1, &format!("kv get -at={index} app/7")).contains("No key exists"));
+
+    consul(&agent, 0, "kv put app/7 newer");
+    assert!(consul(&agent, 1, &format!("history undo {index}")).contains("\n  kv app/7\n"));
+    consul(&agent, 2, &format!("history undo -force -dry-run {index}"));
+    assert_eq!(
+        consul(&agent, 0, &format!("history undo -force {index}")),
+        format!("Undid index {index}: 1099 created, 1 changed, 0 deleted\n")
+    );
+    let versions = consul(&agent, 0, "history list -name=app/7 -diff -limit=1");
+    assert!(versions.contains("kv app/7\n    - newer\n    + x\n"), "{versions}");
+
+    let revert = format!("-at={index} -recurse app/");
+    assert!(consul(&agent, 0, &format!("kv revert {revert}")).ends_with("1100 deleted\n"));
+    consul(&agent, 0, &format!("kv revert -dry-run {revert}"));
+}
+
+#[test]
+fn purges_exclusions_and_the_switch_take_effect() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = Agent::start(dir.path());
+    consul(&agent, 0, "kv put password leaked");
+    let read_leaked = format!("kv get -at={} password", newest_index(&agent));
+    consul(&agent, 0, "kv put password replaced");
+    assert_eq!(consul(&agent, 0, &read_leaked), "leaked\n");
+    assert!(!consul(&agent, 0, "history purge password").contains("check the name"));
+    assert!(consul(&agent, 1, &read_leaked).contains("A purge has removed"));
+    let versions = consul(&agent, 0, "history list -name=password -diff");
+    assert!(versions.contains("replaced") && !versions.contains("leaked"), "{versions}");
+
+    assert!(
+        consul(&agent, 0, "history enable -exclude-prefix=hot/").starts_with("Started a timeline")
+    );
+    assert!(consul(&agent, 0, "history status").contains("\nExcluded  hot/\n"));
+    assert!(consul(&agent, 1, &read_leaked).contains("another timeline"));
+    consul(&agent, 0, "history disable");
+    assert!(consul(&agent, 1, "history list").contains("History is disabled"));
+    assert!(consul(&agent, 0, "history enable").contains("can't be downgraded"));
+    assert_eq!(consul(&agent, 0, "history list -kind=kv"), "No changes found.\n");
+}
+
+/// A running `consul history follow`. Killed when dropped.
+struct Follower(Child);
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !is_so() {
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
+        std::thread::park_timeout(Duration::from_millis(2));
+    }
+}
+
+fn names(trail: &Path) -> Vec<String> {
+    let text = std::fs::read_to_string(trail).unwrap();
+    let changes = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    changes.map(|change| change["Name"].as_str().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn the_audit_trail_outlasts_a_restart_and_ends_at_a_restore() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cursor, trail) = (dir.path().join("cursor"), dir.path().join("trail"));
+    let ports = free_ports();
+    let start = || {
+        let agent = acl_commands::start(dir.path(), ports);
+        agent.wait_for_body("/v1/status/leader", ":");
+        agent
+    };
+    let agent = start();
+    agent.request_ok(
+        "PUT",
+        "/v1/acl/bootstrap",
+        format!(r#"{{"BootstrapSecret":"{ROOT}"}}"#).as_bytes(),
+    );
+    consul(&agent, 0, "kv put audit/earlier");
+    let line = format!("history follow -prefix=audit/ -cursor-file={}", cursor.display());
+    let output = File::create(&trail).unwrap();
+    let mut follower = Follower(command(&agent, &line).stdout(output).spawn().unwrap());
+    wait_until("the cursor file", || cursor.exists());
+    consul(&agent, 0, "kv put audit/1");
+    agent.kill();
+
+    let agent = start();
+    consul(&agent, 0, "kv put audit/2");
+    wait_until("two lines", || names(&trail).len() >= 2);
+    let route = format!("/v1/snapshot?token={ROOT}");
+    agent.request_ok("PUT", &route, &agent.request_ok("GET", &route, b""));
+    wait_until("the end of the command", || follower.0.try_wait().unwrap().is_some());
+    assert_eq!(follower.0.wait().unwrap().code(), Some(3));
+    assert_eq!(names(&trail), ["audit/1", "audit/2"]);
+}
