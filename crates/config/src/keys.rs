@@ -10,7 +10,7 @@ use crate::key::Effect::{Ignored, NoOp, Refused, Supported, Unimplemented};
 use crate::key::Shape::{Any, Bool, Definition, Duration, Int, List, Map, Text};
 use crate::key::{Key, Shape, declare};
 use crate::reload::Live::{
-    AclTokens, Definitions, LeaveOnTerminate, LogLevel, NodeMeta, ResponseHeaders,
+    AclTokens, Definitions, HistoryLimits, LeaveOnTerminate, LogLevel, NodeMeta, ResponseHeaders,
     SkipLeaveOnInterrupt, TlsFiles, Watches,
 };
 use crate::reload::Reload::{self, Like, Live, Restart};
@@ -216,6 +216,15 @@ declare! {
         disable_coordinates: Bool = "false" => restart!(gossip.disable_coordinates);
         /// ignore `consul exec`; the original's default is false
         disable_remote_exec: Bool = "true" => restart!(local.remote_exec), replaces;
+    }
+
+    "History" {
+        /// enable history when this server is the first leader of a new cluster
+        history_bootstrap "history.bootstrap": Bool = "true" => restart!(server.history.bootstrap);
+        /// age beyond which a server removes the oldest part of its [journal](../internals/journal.md#retention); at least `1s`
+        history_max_age "history.max_age": Duration = "168h" => Live(HistoryLimits);
+        /// size beyond which it does so; at least 1 MiB; `-dev` keeps at most 16 MiB
+        history_max_bytes "history.max_bytes": Uint = "1073741824" => Live(HistoryLimits);
     }
 
     "Access control" {

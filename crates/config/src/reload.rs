@@ -72,6 +72,8 @@ pub enum Live {
     ResponseHeaders,
     /// `acl.tokens`, except `initial_management`.
     AclTokens,
+    /// `history.max_age` and `history.max_bytes`.
+    HistoryLimits,
 }
 
 impl Live {
@@ -91,6 +93,7 @@ impl Live {
             }
             Self::ResponseHeaders => old.api.response_headers != new.api.response_headers,
             Self::AclTokens => old.acl.with_tokens_of(&new.acl) != old.acl,
+            Self::HistoryLimits => old.server.history.limits != new.server.history.limits,
         }
     }
 }

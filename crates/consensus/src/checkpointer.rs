@@ -116,6 +116,7 @@ impl Checkpointer {
         {
             return Ok(());
         }
+        view.prepare().await;
         let began = Instant::now();
         let file = match self.write(view, &meta).await {
             Ok(file) => {

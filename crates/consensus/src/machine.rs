@@ -71,6 +71,11 @@ pub trait StateMachine: Send + 'static {
 
 /// Immutable view of the state at one entry.
 pub trait StateView: Send {
+    /// Waits for whatever must be durable before a checkpoint replaces the entries up to this view.
+    fn prepare(&self) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
     /// Writes the state. Runs concurrently with `apply`, on another thread if the disk is a real one.
     fn write_to(self: Box<Self>, out: &mut dyn io::Write) -> io::Result<()>;
 }

@@ -168,6 +168,7 @@ async fn run(
         reporter: Arc::clone(&components.node.reporter),
         agent: components.agent.clone(),
         api: components.api.clone(),
+        journal: components.node.role.journal(),
         watches: Watches::default(),
         dns,
     };

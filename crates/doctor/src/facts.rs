@@ -117,6 +117,18 @@ pub struct Report {
     /// What keeps it, or others, out of its gossip pools.
     #[serde(default, skip_serializing_if = "Pools::is_empty")]
     pub pools: Pools,
+    /// A server's journal of history; `None` before release 0.4.0, and until the server has the cluster's state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<History>,
+}
+
+/// What a server has of history.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct History {
+    /// Whether history is enabled in its state.
+    pub is_enabled: bool,
+    /// The first and last index of the ranges that its journal lacks, newest first.
+    pub gaps: Vec<(u64, u64)>,
 }
 
 /// An agent's problems with gossip.

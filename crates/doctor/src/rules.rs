@@ -2,6 +2,7 @@
 
 mod comparison;
 mod datacenters;
+mod history;
 mod host;
 mod lanes;
 mod leader;
@@ -30,6 +31,7 @@ pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
     findings.extend(servers::availability(facts));
     findings.extend(servers::logs(facts));
     findings.extend(comparison::check(&facts.states));
+    findings.extend(history::check(facts));
     findings.extend(network::ports(facts));
     findings.extend(datacenters::check(facts));
     findings.extend(network::clocks(facts));

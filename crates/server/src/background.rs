@@ -31,6 +31,7 @@ pub(crate) async fn run(core: Arc<Core>, signals: MachineSignals, mut stop: watc
         () = label("coordinates", coordinates::run(&core)) => {}
         () = core.timeline.run() => {}
         () = state_age::run(local) => {}
+        () = Box::pin(local.journal.fill_gaps(&*local.transport, || local.peers())) => {}
         () = Box::pin(repair::run(local, leadership, repair, &duties.comparisons)) => {}
         () = Box::pin(refresh_tokens(&core.resolver)) => {}
         () = core.bootstrapper.run() => {}

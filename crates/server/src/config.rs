@@ -21,6 +21,8 @@ pub struct Config {
     pub server_port: u16,
     /// ACL settings.
     pub acl: Acl,
+    /// Settings of history.
+    pub history: HistoryConfig,
     /// The keys that the leader copies from other datacenters.
     pub kv_replication: Vec<crate::KvReplication>,
     /// The release of Consul to follow in this server's own duties. A request brings that of its agent.
@@ -46,6 +48,15 @@ pub struct Config {
     pub step_rows_max: usize,
     /// Seeds id generation: random in production, fixed in the simulator.
     pub seed: u64,
+}
+
+/// Settings of history. Whether it is enabled is replicated state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct HistoryConfig {
+    /// Whether the first leader of a new cluster enables history. Default: false, though an agent's is true.
+    pub bootstrap: bool,
+    /// How much the journal keeps, until [`Journal::set_limits`](crate::Journal::set_limits) is called.
+    pub limits: journal::Limits,
 }
 
 /// ACL settings. ACLs are disabled by default.

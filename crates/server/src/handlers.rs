@@ -158,6 +158,9 @@ impl RpcHandler for MemberHandler {
 
     fn raft_message(&self, message: Bytes) -> BoxFuture<'static, Bytes> {
         let core = Arc::clone(&self.0);
+        if journal::is_request(&message) {
+            return Box::pin(async move { core.local.journal.answer(&message).await });
+        }
         Box::pin(async move { core.local.consensus.handle(message).await })
     }
 }

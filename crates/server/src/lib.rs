@@ -58,7 +58,8 @@ mod wan;
 mod write;
 
 pub use clock::{SystemClock, WallClock};
-pub use config::{Acl, Config, SnapshotExecution};
+pub use config::{Acl, Config, HistoryConfig, SnapshotExecution};
+pub use journal::{Journal, Limits as JournalLimits};
 pub use leader::acl_replication::ReplicationToken;
 pub use leader::kv_replication::KvReplication;
 pub use no_peers::NoPeers;

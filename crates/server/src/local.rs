@@ -3,8 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use consensus::Consensus;
+use consensus::{Consensus, Peer, Transport};
 use gossip::Gossip;
+use journal::Journal;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rpc::RpcClient;
@@ -23,6 +24,9 @@ pub(crate) struct LocalServer {
     pub(crate) replication_token: ReplicationToken,
     pub(crate) consensus: Consensus,
     pub(crate) state: StoreReader,
+    pub(crate) journal: Journal,
+    /// Sends messages on the connection that only servers have.
+    pub(crate) transport: Arc<dyn Transport>,
     /// Sends requests to other servers.
     pub(crate) rpc: Arc<dyn RpcClient>,
     /// The LAN gossip pool.
@@ -49,6 +53,12 @@ impl LocalServer {
     pub(crate) fn is_behind_relayed_reads(&self) -> bool {
         let relayed = self.relayed_index.load(Ordering::Relaxed);
         relayed > 0 && self.state.view().index() < relayed
+    }
+
+    /// Returns the other members of its Raft configuration, voters first.
+    pub(crate) fn peers(&self) -> Vec<Peer> {
+        let consensus::Status { voters, learners, .. } = self.consensus.status();
+        voters.into_iter().chain(learners).filter(|peer| peer.id != self.consensus.id()).collect()
     }
 
     /// Whether a request that names this datacenter is for the server's own.

@@ -10,6 +10,8 @@ use std::{io, mem};
 use consensus::{
     ApplyFuture, ApplyResponse, Committed, MachineError, Payload, StateMachine, StateView,
 };
+use futures::future::BoxFuture;
+use journal::Journal;
 use model::{ApplyResult, Command, LogEntry, Uuid};
 use scheduler::Priority;
 use store::{Applied, Effect, RowBudget, Store, View, Wakeups};
@@ -40,7 +42,8 @@ pub(crate) struct Machine {
     timers: Arc<SessionTimers>,
     /// Notified when an invalidated session leaves lock-delays that have not started yet.
     lock_delays_pending: Arc<Notify>,
-    history: Arc<History>,
+    digests: Arc<History>,
+    journal: Journal,
 }
 
 /// The entries that are applied but not published: the notifications to send once they are visible.
@@ -60,8 +63,9 @@ impl Machine {
         replaced: Arc<watch::Sender<u64>>,
         timers: Arc<SessionTimers>,
         lock_delays_pending: Arc<Notify>,
+        journal: Journal,
     ) -> Self {
-        let (slice, waking, history) = (Slice::default(), JoinSet::new(), Arc::default());
+        let (slice, waking, digests) = (Slice::default(), JoinSet::new(), Arc::default());
         Self {
             store,
             rows_max,
@@ -71,13 +75,14 @@ impl Machine {
             replaced,
             timers,
             lock_delays_pending,
-            history,
+            digests,
+            journal,
         }
     }
 
     /// Returns the digests of the entries that it applies.
-    pub(crate) fn history(&self) -> Arc<History> {
-        Arc::clone(&self.history)
+    pub(crate) fn digests(&self) -> Arc<History> {
+        Arc::clone(&self.digests)
     }
 
     async fn apply_batch(
@@ -98,7 +103,7 @@ impl Machine {
                     replies.push(Box::new(()));
                 }
             }
-            self.history.record(self.store.digest());
+            self.digests.record(self.store.digest());
         }
         self.publish();
         Ok(replies)
@@ -115,11 +120,15 @@ impl Machine {
         // Count at least one row, so that the slice is published before a long entry.
         self.step_rows += budget.spent().max(1);
         let ttl = session_ttl(&entry.command);
+        let journal = self.journal.clone();
         let apply = move |store: &mut Store| {
             let _scope = scheduler::profile::enter(entry.command.name());
             let (timing, started) = (metrics::apply_timer(&entry.command), Instant::now());
             let acl_timing = metrics::acl_apply_timer(&entry.command);
-            let applied = store.apply(index, term, entry);
+            let mut applied = store.apply(index, term, entry);
+            if let Some(record) = applied.record.take() {
+                journal.append(record);
+            }
             for timing in std::iter::once(timing).chain(&acl_timing) {
                 metrics::record(timing, started);
             }
@@ -159,6 +168,7 @@ impl Machine {
     /// Makes the current slice visible, and sends its notifications.
     fn publish(&mut self) {
         let wakeups = self.store.publish();
+        self.journal.published();
         self.wake_in_portions(wakeups);
         let slice = mem::take(&mut self.slice);
         // Remove the timers only after the sessions have become invisible.
@@ -204,13 +214,17 @@ impl StateMachine for Machine {
         if self.store.has_open_restore() {
             return None;
         }
-        let (history, generation) = (self.history(), self.history.generation());
-        Some(Box::new(Checkpoint { view: self.store.freeze(), history, generation }))
+        let (digests, generation) = (self.digests(), self.digests.generation());
+        let (view, journal) = (self.store.freeze(), self.journal.clone());
+        Some(Box::new(Checkpoint { view, digests, generation, journal }))
     }
 
     fn install(&mut self, source: &mut dyn io::Read) -> Result<(), MachineError> {
-        self.store.install(source).map_err(|error| MachineError::new(error.to_string()))?;
-        self.history.restart(self.store.digest());
+        let mut source = io::Read::take(source, u64::MAX);
+        self.store.install(&mut source).map_err(|error| MachineError::new(error.to_string()))?;
+        self.journal.set_checkpoint_bytes(u64::MAX - source.limit());
+        self.journal.installed();
+        self.digests.restart(self.store.digest());
         self.notify_replaced();
         Ok(())
     }
@@ -218,15 +232,44 @@ impl StateMachine for Machine {
 
 struct Checkpoint {
     view: View,
-    history: Arc<History>,
+    digests: Arc<History>,
     generation: u64,
+    journal: Journal,
 }
 
 impl StateView for Checkpoint {
+    fn prepare(&self) -> BoxFuture<'static, ()> {
+        // After a crash, only the entries behind the checkpoint make their records again.
+        let journal = self.view.history().map(|_| self.journal.clone());
+        Box::pin(async move {
+            if let Some(journal) = journal {
+                journal.sync().await;
+            }
+        })
+    }
+
     fn write_to(self: Box<Self>, out: &mut dyn io::Write) -> io::Result<()> {
         // A mismatch is reported to the leader. Refusing the checkpoint would let the log fill the disk.
-        self.history.verify(&self.view, self.generation);
-        store::checkpoint::write(&self.view, out)
+        self.digests.verify(&self.view, self.generation);
+        let mut out = CountingWriter { out, bytes: 0 };
+        store::checkpoint::write(&self.view, &mut out)?;
+        self.journal.set_checkpoint_bytes(out.bytes);
+        Ok(())
+    }
+}
+
+struct CountingWriter<'a> {
+    out: &'a mut dyn io::Write,
+    bytes: u64,
+}
+
+impl io::Write for CountingWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.out.write(bytes).inspect(|written| self.bytes += *written as u64)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
     }
 }
 
@@ -237,7 +280,9 @@ mod tests {
     #[tokio::test]
     async fn other_tasks_run_between_many_small_batches() {
         let replaced = Arc::new(watch::Sender::new(0));
-        let mut machine = Machine::new(Store::new(), 8, replaced, Arc::default(), Arc::default());
+        let (store, disk) = (Store::new(), Arc::new(consensus::MemoryDisk::new()));
+        let (journal, _) = Journal::start(disk, store.reader(), journal::Limits::default()).await;
+        let mut machine = Machine::new(store, 8, replaced, Arc::default(), Arc::default(), journal);
         let entry = LogEntry::new(1, Command::TombstoneReap(0));
         let bytes = protocol::log::encode(entry).unwrap();
         let other = tokio::spawn(async {});

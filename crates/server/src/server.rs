@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus::{Consensus, Disk, Transport};
+use consensus::{Consensus, Disk, MemoryDisk, Transport};
 use gossip::Gossip;
+use journal::{Journal, WriterTask};
 use model::Error;
 use rpc::{Cluster, RpcClient, RpcHandler};
 use store::Store;
@@ -69,6 +70,8 @@ pub enum BootstrapMode {
 pub struct Dependencies {
     /// Storage for the Raft log.
     pub disk: Arc<dyn Disk>,
+    /// Storage for the journal of history. Without it, the journal is in memory.
+    pub history_disk: Option<Arc<dyn Disk>>,
     /// Carries Raft messages to the peers.
     pub transport: Arc<dyn Transport>,
     /// Carries requests to other servers.
@@ -93,6 +96,7 @@ pub struct Server {
     core: Arc<Core>,
     shutdown: watch::Sender<bool>,
     duties: Mutex<Option<JoinHandle<()>>>,
+    journal_writer: WriterTask,
 }
 
 impl std::fmt::Debug for Server {
@@ -112,9 +116,13 @@ impl Server {
         dependencies: Dependencies,
         start: BootstrapMode,
     ) -> Result<Self, StartError> {
-        let Dependencies { disk, transport, calls: rpc, clock, gossip, wan } = dependencies;
+        let Dependencies { disk, history_disk, transport, calls: rpc, clock, gossip, wan } =
+            dependencies;
         let store = Store::new();
         let state = store.reader();
+        let history_disk = history_disk.unwrap_or_else(|| Arc::new(MemoryDisk::new()));
+        let (journal, journal_writer) =
+            Journal::start(history_disk, state.clone(), config.history.limits).await;
         let replaced = Arc::new(watch::Sender::new(0));
         let timers = Arc::new(SessionTimers::default());
         let signals = MachineSignals {
@@ -127,14 +135,15 @@ impl Server {
             replaced,
             Arc::clone(&timers),
             Arc::clone(&signals.lock_delays_pending),
+            journal.clone(),
         );
-        let repair = Repair::new(machine.history());
+        let repair = Repair::new(machine.digests());
         let machine = Box::new(machine);
         let peer_config = log.clone();
         let levels_file = consensus::SideFile::new(Arc::clone(&disk), levels::FILE);
         let addresses = Addresses::default();
         let transport = Arc::new(ResolvingTransport { transport, addresses: addresses.clone() });
-        let consensus = Consensus::start(log, disk, machine, transport).await?;
+        let consensus = Consensus::start(log, disk, machine, transport.clone()).await?;
         // Without gossip, other servers cannot be discovered.
         let is_first = match start {
             BootstrapMode::Bootstrap => true,
@@ -156,6 +165,8 @@ impl Server {
             start,
             consensus,
             state,
+            journal,
+            transport,
             rpc,
             gossip,
             wan,
@@ -172,7 +183,7 @@ impl Server {
             "server",
             background::run(Arc::clone(&core), signals, stop),
         ));
-        Ok(Self { core, shutdown, duties: Mutex::new(Some(duties)) })
+        Ok(Self { core, shutdown, duties: Mutex::new(Some(duties)), journal_writer })
     }
 
     /// Returns the handle for in-process requests to this server.
@@ -232,6 +243,11 @@ impl Server {
         &self.core.local.consensus
     }
 
+    /// Returns this server's journal of history, for its limits and its coverage.
+    pub fn journal(&self) -> &Journal {
+        &self.core.local.journal
+    }
+
     /// Leaves the cluster gracefully: transfers leadership, leaves the gossip pools, and waits up to
     /// 5 s to be removed from the Raft configuration.
     ///
@@ -253,5 +269,6 @@ impl Server {
         self.core.datacenters.shutdown().await;
         state_age::save(&self.core.local);
         self.core.local.consensus.shutdown().await;
+        self.journal_writer.stop().await;
     }
 }

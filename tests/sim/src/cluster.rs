@@ -267,6 +267,7 @@ impl Cluster {
             session_ttl_min: Duration::from_secs(1),
             rpc_hold_timeout: server::Config::RPC_HOLD_TIMEOUT,
             scratch_dir: std::env::temp_dir(),
+            history: server::HistoryConfig::default(),
             kv_replication: Vec::new(),
             autopilot: model::AutopilotConfig::default(),
             behavior: model::BehaviorVersion::default(),
@@ -338,6 +339,7 @@ impl Cluster {
         let host = &self.slots[slot];
         let mut dependencies = Dependencies {
             disk: Arc::new(host.storage.attach()),
+            history_disk: None,
             transport: self.network.transport(slot),
             calls: self.network.calls(slot),
             clock: host.wall.clone(),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ::server::{HistoryConfig, JournalLimits};
 use model::AutopilotConfig;
 
 use super::kv_replication;
@@ -21,6 +22,8 @@ pub struct ServerConfig {
     pub raft_multiplier: u32,
     /// The minimum session TTL. Default: 10 s.
     pub session_ttl_min: Duration,
+    /// The settings of history.
+    pub history: HistoryConfig,
     /// The keys to copy from other datacenters. Servers only.
     pub kv_replication: Vec<::server::KvReplication>,
     /// The rules of autopilot, until an operator writes others.
@@ -43,6 +46,7 @@ pub(super) fn read(
         bootstrap_expect,
         raft_multiplier: raft_multiplier(values, dev)?,
         session_ttl_min: values.session_ttl_min.get(),
+        history: history(values)?,
         kv_replication: kv_replication::read(values.kv_replication.get(), datacenter, enabled)?,
         autopilot: autopilot(values)?,
         replace_dead_servers: values.autopilot_cleanup_dead_servers.given() != Some(false),
@@ -103,6 +107,19 @@ fn raft_multiplier(values: &Values<'_>, dev: bool) -> Result<u32, Problem> {
         Ok(_) => Err(factor.problem("Performance.RaftMultiplier must be <= 10")),
         Err(_) => Err(factor.problem("Performance.RaftMultiplier must not be negative")),
     }
+}
+
+fn history(values: &Values<'_>) -> Result<HistoryConfig, Problem> {
+    let (age, bytes) = (values.history_max_age, values.history_max_bytes);
+    if age.get() < Duration::from_secs(1) {
+        return Err(age.problem("history.max_age must be at least 1s"));
+    }
+    if bytes.get() < JournalLimits::BYTES_MIN {
+        let min = JournalLimits::BYTES_MIN;
+        return Err(bytes.problem(format!("history.max_bytes must be at least {min}")));
+    }
+    let limits = JournalLimits { max_age: age.get(), max_bytes: bytes.get() };
+    Ok(HistoryConfig { bootstrap: values.history_bootstrap.get(), limits })
 }
 
 fn autopilot(values: &Values<'_>) -> Result<AutopilotConfig, Problem> {

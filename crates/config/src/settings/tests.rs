@@ -55,6 +55,8 @@ fn defaults() {
     assert_eq!(settings.network.ports.https, None);
     assert_eq!((settings.server.raft_multiplier, settings.node.protocol), (5, 2));
     assert_eq!(settings.server.session_ttl_min, Duration::from_secs(10));
+    let history = ::server::HistoryConfig { bootstrap: true, ..Default::default() };
+    assert_eq!(settings.server.history, history);
     assert_eq!(settings.acl, AclConfig::default());
     assert_eq!(settings.process.log_level, LogLevel::Info);
     assert_eq!(settings.diagnostics.warnings, [""; 0]);

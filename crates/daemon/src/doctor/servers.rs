@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use config::Settings;
 use consensus::{Consensus, State};
-use doctor::facts::{Membership, Observed, Peer, Port, Probe, Raft, Report, Server};
+use doctor::facts::{History, Membership, Observed, Peer, Port, Probe, Raft, Report, Server};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture, join_all};
 use gossip::{Gossip, Member, Status};
@@ -26,6 +26,9 @@ const SERVERS_MAX: usize = 64;
 /// The most reports that a server makes for other agents at once. Further requests wait.
 const REPORTS_MAX: usize = 4;
 
+/// The most gaps of history in a report.
+const GAPS_MAX: usize = 100;
+
 /// The source of this agent's report.
 pub(crate) struct Reporter {
     node: String,
@@ -36,6 +39,7 @@ pub(crate) struct Reporter {
     wan: Option<Gossip>,
     pool_settings: PoolSettings,
     consensus: Option<Consensus>,
+    journal: Option<server::Journal>,
     tls: Tls,
     /// The TLS settings as of the last reload.
     tls_config: Mutex<tls::Config>,
@@ -66,7 +70,7 @@ impl Reporter {
         tls: &Tls,
         gossip: &Gossip,
         wan: Option<Gossip>,
-        consensus: Option<Consensus>,
+        server: Option<&server::Server>,
         election_timeout: Duration,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -77,7 +81,8 @@ impl Reporter {
             gossip: gossip.clone(),
             wan,
             pool_settings: PoolSettings::new(settings),
-            consensus,
+            consensus: server.map(|it| it.consensus().clone()),
+            journal: server.map(|it| it.journal().clone()),
             tls: tls.clone(),
             tls_config: Mutex::new(settings.tls.clone()),
             permits: Semaphore::new(REPORTS_MAX),
@@ -110,6 +115,15 @@ impl Reporter {
             }
         };
         tokio::join!(client, join_all(servers))
+    }
+
+    /// Returns what a server with the cluster's state has of history.
+    fn history(&self) -> Option<History> {
+        self.consensus.as_ref().filter(|it| it.has_state())?;
+        let coverage = self.journal.as_ref()?.coverage();
+        let gaps = coverage.iter().flat_map(|it| it.gaps.iter().rev().take(GAPS_MAX));
+        let gaps = gaps.map(|gap| (gap.from, gap.to)).collect();
+        Some(History { is_enabled: coverage.is_some(), gaps })
     }
 
     /// Returns a pool without connections. Open ones would hide a new firewall rule or an expired certificate.
@@ -221,6 +235,7 @@ impl Reporter {
         let (pings, probes) =
             servers.into_iter().flatten().partition(|it| it.port == Port::GossipUdp);
         Report {
+            history: self.history(),
             node: self.node.clone(),
             collected_ms: (began, now_ms()),
             raft: self.consensus.as_ref().map(|it| raft_state(it, self.election_timeout)),

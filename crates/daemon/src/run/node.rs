@@ -1,6 +1,6 @@
 //! The parts of an agent that talk to other members, started in order and stopped in reverse.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -59,6 +59,9 @@ pub(super) const PEERS_FILE: &str = "raft/peers.json";
 /// The directory of the Raft log and checkpoints, within the data directory.
 const LOG_DIR: &str = "raft";
 
+/// The directory of the journal of history, within the data directory.
+const HISTORY_DIR: &str = "history";
+
 /// How long a new server in bootstrap mode looks for an existing cluster at its join addresses before it creates one.
 const BOOTSTRAP_DELAY: Duration = Duration::from_secs(5);
 
@@ -69,6 +72,16 @@ const BOOTSTRAP_DELAY: Duration = Duration::from_secs(5);
 const HEARTBEAT: Duration = Duration::from_millis(100);
 const ELECTION_MIN: Duration = Duration::from_millis(400);
 const ELECTION_MAX: Duration = Duration::from_millis(600);
+
+impl Role {
+    /// Returns a server's journal of history.
+    pub(super) fn journal(&self) -> Option<server::Journal> {
+        match self {
+            Self::Server(server) => Some(server.journal().clone()),
+            Self::Client(_) => None,
+        }
+    }
+}
 
 impl Node {
     /// Starts gossip and RPC and, on a server, Raft. `rpc_config` limits inbound RPC.
@@ -108,12 +121,13 @@ impl Node {
             }
         }
         let election_timeout = ELECTION_MIN * settings.server.raft_multiplier;
-        let reporter =
-            |raft| Reporter::new(settings, tls, &gossip, wan.clone(), raft, election_timeout);
+        let reporter = |server: Option<&Server>| {
+            Reporter::new(settings, tls, &gossip, wan.clone(), server, election_timeout)
+        };
         let (cluster, role, reporter) = if let Some(listener) = listener {
             let server = start_server(settings, &gossip, wan.clone(), &pool).await?;
             tokens.attach_server(server.replication_token());
-            let reporter = reporter(Some(server.consensus().clone()));
+            let reporter = reporter(Some(&server));
             let counted = Arc::new(CountingHandler(server.serve(), Arc::clone(&reporter), tracer));
             let serving = listener.serve(counted, Some(tls.clone()), until(&stopped));
             tasks.push(tokio::spawn(serving));
@@ -244,6 +258,7 @@ fn server_config(settings: &Settings, scratch_dir: PathBuf) -> server::Config {
         advertise_address_wan: settings.network.advertise_addr_wan,
         server_port: settings.network.rpc_advertise.port(),
         acl: settings.acl.server.clone(),
+        history: settings.server.history,
         session_ttl_min: settings.server.session_ttl_min,
         rpc_hold_timeout: server::Config::RPC_HOLD_TIMEOUT,
         scratch_dir,
@@ -282,6 +297,21 @@ fn bootstrap_mode(settings: &Settings) -> server::BootstrapMode {
             server::BootstrapMode::Expect(usize::try_from(expected).unwrap_or(usize::MAX))
         }
         None => server::BootstrapMode::Join,
+    }
+}
+
+/// Opens the directory of the journal. A server starts without it, since history must not prevent writes.
+fn open_history(data_dir: &Path) -> Option<Arc<dyn Disk>> {
+    let path = data_dir.join(HISTORY_DIR);
+    match RealDisk::open(&path) {
+        Ok(disk) => Some(Arc::new(disk)),
+        Err(error) => {
+            let path = path.display();
+            tracing::error!(
+                "cannot open {path}: {error}; history is kept in memory until a restart"
+            );
+            None
+        }
     }
 }
 
@@ -329,6 +359,7 @@ async fn start_server(
     }
     let dependencies = Dependencies {
         disk,
+        history_disk: settings.node.data_dir.as_deref().and_then(open_history),
         transport: Arc::new(PoolTransport::new(pool.clone())),
         calls: Arc::new(pool.clone()),
         clock: Arc::new(SystemClock),

@@ -37,6 +37,7 @@ pub(super) struct Reload<'a> {
     pub(super) reporter: Arc<Reporter>,
     pub(super) agent: Agent,
     pub(super) api: Router,
+    pub(super) journal: Option<server::Journal>,
     pub(super) watches: Watches,
     pub(super) dns: tokio::sync::watch::Sender<dns::Config>,
 }
@@ -121,6 +122,12 @@ impl Reload<'_> {
                 self.current.acl = self.current.acl.with_tokens_of(&new.acl);
                 tokens.reconfigure(&self.current.acl);
                 self.agent.local().tokens_changed();
+            }
+            Live::HistoryLimits => {
+                self.current.server.history.limits = new.server.history.limits;
+                if let Some(journal) = &self.journal {
+                    journal.set_limits(new.server.history.limits);
+                }
             }
             Live::NodeMeta => self.current.node.meta.clone_from(&new.node.meta),
             Live::Definitions => {

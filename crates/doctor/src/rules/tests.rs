@@ -93,6 +93,32 @@ fn a_server_is_judged_by_what_it_has_applied() {
     }
 }
 
+#[test]
+fn history_is_suggested_if_all_servers_have_it_and_gaps_are_named() {
+    let state = |is_enabled, gaps: &[(u64, u64)]| Some(History { is_enabled, gaps: gaps.to_vec() });
+    let (off, on) = (state(false, &[]), state(true, &[]));
+    for (first, others, expected) in [
+        (&off, &off, Some((Severity::Info, "history is disabled"))),
+        (&None, &off, None),
+        (&on, &on, None),
+        (
+            &state(true, &[(7, 9)]),
+            &on,
+            Some((Severity::Warning, "s0 lacks the history of the indexes 7 to 9")),
+        ),
+    ] {
+        let mut facts = healthy();
+        for (server, history) in [first, others, others].into_iter().enumerate() {
+            report(&mut facts, server).history.clone_from(history);
+        }
+        let findings = super::history::check(&facts);
+        assert_eq!(findings.len(), expected.iter().len(), "{findings:?}");
+        for (finding, (severity, text)) in findings.iter().zip(expected) {
+            assert!(finding.severity == severity && finding.message.starts_with(text), "{finding}");
+        }
+    }
+}
+
 fn failed_join() -> Vec<FailedJoin> {
     vec![FailedJoin { reason: "a: refused".into(), age: 3, is_partial: true }]
 }

@@ -538,6 +538,7 @@ mod tests {
             session_ttl_min: Config::RPC_HOLD_TIMEOUT,
             rpc_hold_timeout: Config::RPC_HOLD_TIMEOUT,
             scratch_dir: std::path::PathBuf::new(),
+            history: crate::HistoryConfig::default(),
             kv_replication: Vec::new(),
             autopilot: model::AutopilotConfig::default(),
             behavior: model::BehaviorVersion::default(),

@@ -27,6 +27,7 @@ pub(crate) async fn run(core: &Core) {
     let (mut log, mut counted) = (consensus::MetricsSampler::default(), None);
     loop {
         record_state(&core.local, &mut counted).await;
+        record_history(&core.local);
         if let Some(gossip) = &core.local.gossip {
             record_members(gossip, &core.local.config.datacenter);
         }
@@ -104,6 +105,17 @@ async fn count_catalog(view: View, rows_max: usize) -> Usage {
             scheduler::offload(Priority::Low, move || count(RowBudget::unlimited()).0).await
         }
     }
+}
+
+fn record_history(local: &LocalServer) {
+    let coverage = local.journal.coverage();
+    let (bytes, gaps) = coverage.as_ref().map_or((0, 0), |it| (it.bytes, it.gaps.len()));
+    let first = coverage.as_ref().map(|it| it.first).filter(|first| first.index != 0);
+    let age_ms = first.map_or(0, |first| local.clock.now_ms().saturating_sub(first.time_ms));
+    gauge!("consul.history.enabled").set(f64::from(coverage.is_some()));
+    gauge!("consul.history.bytes").set(to_f64(usize::try_from(bytes).unwrap_or(usize::MAX)));
+    gauge!("consul.history.gaps").set(to_f64(gaps));
+    gauge!("consul.history.age").set(Duration::from_millis(age_ms));
 }
 
 fn record_members(gossip: &Gossip, datacenter: &str) {

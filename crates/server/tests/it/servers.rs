@@ -279,6 +279,7 @@ impl TestServers {
             self.disks.entry(id).or_insert_with(|| Storage::new(&format!("disk {id}"), id, trace));
         let dependencies = Dependencies {
             disk: Arc::new(disk.attach()),
+            history_disk: None,
             transport: Arc::new(ByAddress {
                 inner: self.network.transport(raft_id),
                 listening: Arc::clone(&self.listening),

@@ -30,6 +30,7 @@ pub(crate) fn config(node: &str) -> Config {
         session_ttl_min: Duration::from_secs(10),
         rpc_hold_timeout: Config::RPC_HOLD_TIMEOUT,
         scratch_dir: std::env::temp_dir(),
+        history: server::HistoryConfig::default(),
         kv_replication: Vec::new(),
         autopilot: model::AutopilotConfig::default(),
         behavior: model::BehaviorVersion::default(),
@@ -62,6 +63,7 @@ impl SingleServer {
         };
         let dependencies = Dependencies {
             disk: Arc::new(MemoryDisk::new()),
+            history_disk: None,
             transport: Arc::new(NoPeers),
             calls: Arc::new(rpc::DisconnectedClient),
             clock,

@@ -183,6 +183,7 @@ impl Simulation {
         };
         let dependencies = Dependencies {
             disk: Arc::new(self.hosts[host].storage.attach()),
+            history_disk: None,
             transport: Arc::new(self.network.transport(id)),
             calls: Arc::new(self.rpc_network.client(address(id))),
             clock: Arc::new(clock),

@@ -73,6 +73,7 @@ impl Sites {
             .unwrap();
         let dependencies = Dependencies {
             disk: Arc::new(Storage::new(&name, id, self.trace.clone()).attach()),
+            history_disk: None,
             transport: Arc::new(self.raft.transport(id)),
             calls: Arc::new(self.rpc.client(address(host))),
             clock: Arc::new(SystemClock),

@@ -1,0 +1,33 @@
+//! Rules about history.
+
+use super::list;
+use crate::Finding;
+use crate::Severity::{Info, Warning};
+use crate::facts::{Agent, Report};
+
+pub(super) fn check(facts: &Agent) -> Vec<Finding> {
+    facts.reports().filter_map(gaps).chain(suggestion(facts)).collect()
+}
+
+fn gaps(report: &Report) -> Option<Finding> {
+    let gaps = &report.history.as_ref().filter(|it| !it.gaps.is_empty())?.gaps;
+    let ranges = list(gaps.iter().map(|(from, to)| format!("{from} to {to}")));
+    let message = format!("{} lacks the history of the indexes {ranges}", report.node);
+    Some(Warning.finding("history", message).remedy(
+        "It fetches them from other servers. If the gap stays, check its free space and its log; \
+         what no server has is lost, and expires with `history.max_age`",
+    ))
+}
+
+/// Suggests history if all servers can record it. That is no fault, so it leaves the exit status as it is.
+fn suggestion(facts: &Agent) -> Option<Finding> {
+    let is_disabled = |report: &Report| report.history.as_ref().is_some_and(|it| !it.is_enabled);
+    let applies = !facts.servers.is_empty()
+        && facts.servers.iter().all(|server| server.report.as_ref().is_ok_and(is_disabled));
+    applies.then(|| {
+        Info.finding("history", "history is disabled, so changes cannot be listed or undone")
+            .remedy(
+                "Run `consul history enable` once you need no downgrade to a release before 0.4.0",
+            )
+    })
+}

@@ -1,0 +1,250 @@
+//! Writes a segment.
+
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use consensus::disk::File;
+use consensus::{Disk, MemoryDisk};
+use model::history::{Cursor, Record, Slot};
+use model::{Index, Text};
+
+use crate::format::{
+    self, Block, Extent, MAGIC, Output, StoredChange, StoredPart, StoredSlot, Summary, Tag, damaged,
+};
+use crate::names::{self, Pattern};
+use crate::place::Span;
+use crate::segment::Segment;
+
+/// The size from which a part or a block is complete.
+pub(crate) const BLOCK_BYTES: u64 = 64 << 10;
+
+/// An open segment. After an error it must be dropped.
+#[derive(Debug)]
+pub(crate) struct Builder {
+    output: Output,
+    /// `None` before the first part. Its lists of names are incomplete.
+    summary: Option<Summary>,
+    names: names::Table,
+    is_suspect: Arc<AtomicBool>,
+}
+
+impl Builder {
+    /// Begins a segment in an empty file.
+    pub(crate) fn new(file: Arc<dyn File>) -> Self {
+        let (names, is_suspect) = Default::default();
+        Self { output: Output::new(file, 0), summary: None, names, is_suspect }
+    }
+
+    /// Truncates a file after its last whole record that is at most `upto` and precedes any damage, and continues it.
+    ///
+    /// Returns `None` if there is no such record.
+    pub(crate) fn resume(file: Arc<dyn File>, upto: Index) -> io::Result<Option<Self>> {
+        let (mut len, mut last) = (0, None::<Span>);
+        // An error marks the end of what is intact.
+        let _ = for_each_part(&*file, |part, end| {
+            let span = part.span();
+            let follows = last.map_or(part.offset == 0, |last| last.is_followed_by(&span));
+            last = Some(span);
+            let is_kept = follows && part.id.index <= upto;
+            if is_kept && span.end.position == Cursor::END {
+                len = end;
+            }
+            is_kept
+        });
+        if len == 0 {
+            return Ok(None);
+        }
+        if len < file.len()? {
+            file.set_len(len)?;
+        }
+        let mut builder =
+            Self { output: Output::new(Arc::clone(&file), len), ..Self::new(Arc::clone(&file)) };
+        for_each_part(&*file, |part, end| {
+            builder.register(&part, end);
+            true
+        })?;
+        Ok(Some(builder))
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        self.output.len()
+    }
+
+    pub(crate) fn summary(&self) -> Option<&Summary> {
+        self.summary.as_ref()
+    }
+
+    /// Returns whether this record, or part of one, may come next.
+    pub(crate) fn accepts(&self, part: &Record) -> bool {
+        let next = Span::of(part, part.offset, part.end());
+        self.summary().map_or(part.offset == 0, |summary| summary.span.is_followed_by(&next))
+    }
+
+    /// Appends a record, or a part of one, that it [accepts](Self::accepts).
+    pub(crate) fn push(&mut self, record: &Record) -> io::Result<()> {
+        let (mut part, mut bytes) = (StoredPart::new(record, record.offset), 0);
+        for change in &record.changes {
+            let name = change.name.clone();
+            let before = self.store(&name, &change.before, &mut bytes)?;
+            let after = self.store(&name, &change.after, &mut bytes)?;
+            bytes += name.len() as u64;
+            part.changes.push(StoredChange { kind: change.kind, name, before, after });
+            if bytes >= BLOCK_BYTES || part.end() == record.end() {
+                self.append(&part)?;
+                (part, bytes) = (StoredPart::new(record, part.end()), 0);
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends an image unless the segment has it, and adds its size to `bytes`.
+    fn store(&mut self, name: &Text, slot: &Slot, bytes: &mut u64) -> io::Result<StoredSlot> {
+        let image = match slot {
+            Slot::Absent => return Ok(StoredSlot::Absent),
+            Slot::Purged => return Ok(StoredSlot::Purged),
+            Slot::Present(image) => image,
+        };
+        let payload = self.output.begin(Tag::Image);
+        store::history::encode_image(image, payload);
+        let fingerprint = (image.modify_index(), payload.len(), crc32fast::hash(payload));
+        let newest = self.names.newest_image(name);
+        let extent = match *newest {
+            Some((known, extent)) if known == fingerprint => extent,
+            _ => newest.insert((fingerprint, self.output.finish()?)).1,
+        };
+        *bytes += extent.len;
+        Ok(StoredSlot::Image(extent))
+    }
+
+    fn append(&mut self, part: &StoredPart) -> io::Result<()> {
+        let end = self.output.append(Tag::Part, part)?.end();
+        self.register(part, end);
+        if self.names.is_full() { self.write_names() } else { Ok(()) }
+    }
+
+    /// Adds a part whose frame ends at `end` to the summary and the names.
+    fn register(&mut self, part: &StoredPart, end: u64) {
+        let (span, time_ms) = (part.span(), part.id.time_ms);
+        let summary = self.summary.get_or_insert_with(|| Summary {
+            span,
+            at_ms: (part.at_ms, part.at_ms),
+            blocks: Vec::new(),
+            names: Vec::new(),
+        });
+        (summary.span.end, summary.at_ms.1) = (span.end, part.at_ms);
+        let blocks = &mut summary.blocks;
+        if blocks.last().is_none_or(|block| block.extent.len >= BLOCK_BYTES) {
+            let offset = blocks.last().map_or(MAGIC.len() as u64, |block| block.extent.end());
+            let (extent, start) = (Extent { offset, len: 0 }, span.start.into());
+            blocks.push(Block {
+                extent,
+                start,
+                end: start,
+                times_ms: (time_ms, time_ms),
+                kinds: 0,
+            });
+        }
+        let number = blocks.len() - 1;
+        let block = &mut blocks[number];
+        (block.extent.len, block.end) = (end - block.extent.offset, span.end.into());
+        block.times_ms = (block.times_ms.0.min(time_ms), block.times_ms.1.max(time_ms));
+        for change in &part.changes {
+            block.kinds |= format::kind_bit(change.kind);
+            self.names.add(&change.name, u32::try_from(number).unwrap_or(u32::MAX));
+        }
+    }
+
+    fn write_names(&mut self) -> io::Result<()> {
+        let pages = self.names.write(&mut self.output)?;
+        self.summary.iter_mut().for_each(|summary| summary.names.push(pages.clone()));
+        Ok(())
+    }
+
+    /// Writes what is buffered, and returns the segment as it is. It must end with a whole record.
+    pub(crate) fn flush(&mut self) -> io::Result<Segment> {
+        self.output.flush()?;
+        let summary = Summary { names: Vec::new(), ..self.summary().ok_or_else(empty)?.clone() };
+        let (file, is_suspect) = (Arc::clone(&self.output.file), Arc::clone(&self.is_suspect));
+        Ok(Segment::growing(summary, self.len(), file, is_suspect))
+    }
+
+    pub(crate) fn sync(&mut self) -> io::Result<()> {
+        self.output.flush()?;
+        self.output.file.sync_data()
+    }
+
+    /// Appends names and summary, and syncs the file, since a start trusts a segment that has a summary.
+    pub(crate) fn close(mut self) -> io::Result<Segment> {
+        self.write_names()?;
+        let mut summary = self.summary.take().ok_or_else(empty)?;
+        summary.blocks.shrink_to_fit();
+        let offset = self.output.append(Tag::Summary, &summary)?.offset;
+        self.output.begin(Tag::End).extend(offset.to_le_bytes());
+        self.output.finish()?;
+        self.sync()?;
+        Ok(Segment::closed(summary, self.len()))
+    }
+}
+
+fn empty() -> io::Error {
+    io::Error::other("a segment has no record")
+}
+
+/// Verifies the frames of a file in order. Calls `visit` with each part and its end, until it returns `false`.
+fn for_each_part(
+    file: &dyn File,
+    mut visit: impl FnMut(StoredPart, u64) -> bool,
+) -> io::Result<()> {
+    let stream = Stream { file, offset: 0, len: file.len()? };
+    let (mut input, mut magic) = (io::BufReader::with_capacity(1 << 16, stream), [0; MAGIC.len()]);
+    input.read_exact(&mut magic)?;
+    if magic != *MAGIC {
+        return Err(damaged("the file has another type"));
+    }
+    format::for_each_frame(input, |tag, content, end| {
+        Ok(tag != Tag::Part as u8 || visit(format::decode(content)?, MAGIC.len() as u64 + end))
+    })
+}
+
+struct Stream<'a> {
+    file: &'a dyn File,
+    offset: u64,
+    len: u64,
+}
+
+impl Read for Stream<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let left = usize::try_from(self.len - self.offset).unwrap_or(usize::MAX);
+        let len = left.min(out.len());
+        self.file.read_at(self.offset, &mut out[..len])?;
+        self.offset += len as u64;
+        Ok(len)
+    }
+}
+
+/// Reads bytes as a closed or a torn segment, and returns the number of its changes; for fuzzing.
+///
+/// # Errors
+/// If the bytes are damaged.
+#[doc(hidden)]
+pub fn decode_segment(bytes: &[u8]) -> io::Result<usize> {
+    let disk = MemoryDisk::new();
+    let file = disk.create("input")?;
+    file.write_at(0, bytes)?;
+    let segment = match Segment::load(&*file) {
+        Ok(segment) => segment,
+        Err(error) => Builder::resume(file, Index::MAX)?.ok_or(error)?.close()?,
+    };
+    disk.rename("input", &segment.name())?;
+    let (file, mut count) = (segment.open(&disk)?, 0);
+    file.search(&[Pattern { text: "a".into(), is_prefix: true }], drop)?;
+    for block in &segment.summary.blocks {
+        let (parts, images) = file.block(block, |_| true)?;
+        for change in parts.iter().flat_map(|part| &part.changes) {
+            images.load(change, drop)?;
+            count += 1;
+        }
+    }
+    Ok(count)
+}

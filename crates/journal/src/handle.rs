@@ -1,0 +1,197 @@
+//! The handle through which the state machine feeds a journal, and requests read it.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use consensus::Disk;
+use model::Index;
+use model::history::Record;
+use store::{StoreReader, View};
+use tokio::sync::{Notify, Semaphore, watch};
+
+use crate::directory::Layout;
+use crate::limits::Limits;
+use crate::queue::{self, Queue};
+use crate::reader::{Coverage, Reader};
+use crate::task::WriterTask;
+use crate::writer::Writer;
+
+/// The longest wait of [`Journal::sync`].
+const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The size of the queue from which the writer waits for no further records.
+const BATCH_BYTES: u64 = 2 << 20;
+
+/// The number of requests of other servers that are answered at the same time.
+const ANSWERS_MAX: usize = 4;
+
+/// A server's journal. Clones share it.
+#[derive(Clone)]
+pub struct Journal {
+    pub(crate) shared: Arc<Shared>,
+    /// Locked only in [`blocking`](crate::task::blocking) work.
+    pub(crate) writer: Arc<Mutex<Writer>>,
+}
+
+impl std::fmt::Debug for Journal {
+    /// Omits the records, which contain secrets.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Journal")
+            .field("disk", &self.shared.disk.location())
+            .finish_non_exhaustive()
+    }
+}
+
+/// What the state machine, the readers and the writer share.
+pub(crate) struct Shared {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) store: StoreReader,
+    current: Mutex<Current>,
+    /// Notified when the writer has work.
+    pub(crate) wake: Notify,
+    /// Notified when that work shouldn't wait for more.
+    pub(crate) hurry: Notify,
+    /// The number of the newest request for a sync that the writer has finished.
+    pub(crate) synced: watch::Sender<u64>,
+    newest: watch::Sender<Index>,
+    pub(crate) answers: Semaphore,
+}
+
+/// The values that change together. Their lock is never held during I/O.
+#[derive(Debug, Default)]
+pub(crate) struct Current {
+    pub(crate) queue: Queue,
+    pub(crate) layout: Arc<Layout>,
+    pub(crate) limits: Limits,
+    pub(crate) checkpoint_bytes: u64,
+    /// The number of requests for a sync.
+    pub(crate) syncs: u64,
+    /// The number of checkpoints that were installed.
+    pub(crate) installs: u64,
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Shared {
+    pub(crate) fn current(&self) -> MutexGuard<'_, Current> {
+        lock(&self.current)
+    }
+
+    /// Starts the writer without a pause.
+    pub(crate) fn wake_now(&self) {
+        self.wake.notify_one();
+        self.hurry.notify_one();
+    }
+}
+
+impl Journal {
+    /// Opens the journal of a store, and starts its writer on the current Tokio runtime.
+    ///
+    /// A disk that fails is logged and tried again; meanwhile its records are a gap.
+    pub async fn start(
+        disk: Arc<dyn Disk>,
+        store: StoreReader,
+        limits: Limits,
+    ) -> (Self, WriterTask) {
+        let shared = Arc::new(Shared {
+            disk,
+            store,
+            current: Mutex::default(),
+            wake: Notify::new(),
+            hurry: Notify::new(),
+            synced: watch::Sender::new(0),
+            newest: watch::Sender::new(0),
+            answers: Semaphore::new(ANSWERS_MAX),
+        });
+        let journal =
+            Self { writer: Arc::new(Mutex::new(Writer::new(Arc::clone(&shared)))), shared };
+        journal.set_limits(limits);
+        let task = WriterTask::start(journal.clone()).await;
+        (journal, task)
+    }
+
+    /// Replaces the limits. A journal in memory keeps at most [`Limits::MEMORY_BYTES_MAX`].
+    pub fn set_limits(&self, mut limits: Limits) {
+        if self.shared.disk.is_volatile() {
+            limits.max_bytes = limits.max_bytes.min(Limits::MEMORY_BYTES_MAX);
+        }
+        self.shared.current().limits = limits;
+        self.shared.wake.notify_one();
+    }
+
+    /// Sets the size of the newest checkpoint, for which the journal leaves space.
+    pub fn set_checkpoint_bytes(&self, bytes: u64) {
+        self.shared.current().checkpoint_bytes = bytes;
+    }
+
+    /// Takes the whole record of an entry, before the store publishes that entry. It does no I/O.
+    pub fn append(&self, record: Record) {
+        let (bytes, record) = (queue::weigh(&record), Arc::new(record));
+        let mut current = self.shared.current();
+        if current.queue.push(record, bytes) {
+            let is_batch = current.queue.bytes >= BATCH_BYTES;
+            drop(current);
+            if is_batch { self.shared.wake_now() } else { self.shared.wake.notify_one() }
+        }
+    }
+
+    /// Reports that the store has published all entries that it has applied.
+    pub fn published(&self) {
+        let newest = self.shared.store.view().history().map_or(0, |state| state.last.index);
+        if newest == 0 {
+            let queue = &mut self.shared.current().queue;
+            if queue.since != 0 {
+                queue.reset(0);
+                self.shared.wake_now();
+            }
+        }
+        self.shared.newest.send_if_modified(|known| std::mem::replace(known, newest) != newest);
+    }
+
+    /// Reports that the store has installed a checkpoint.
+    pub fn installed(&self) {
+        if let Some(state) = self.shared.store.view().history() {
+            let mut current = self.shared.current();
+            current.queue.install(state);
+            current.installs += 1;
+            self.shared.wake_now();
+        }
+        self.published();
+    }
+
+    /// Waits until the records that it has taken are durable or lost, at most 5 s.
+    pub async fn sync(&self) {
+        let number = {
+            let mut current = self.shared.current();
+            current.syncs += 1;
+            current.syncs
+        };
+        self.shared.wake_now();
+        let mut synced = self.shared.synced.subscribe();
+        let wait = tokio::time::timeout(SYNC_TIMEOUT, synced.wait_for(|done| *done >= number));
+        if wait.await.is_err() {
+            tracing::warn!(
+                "the journal of history was not synced within {SYNC_TIMEOUT:?}; a crash may leave a gap in it"
+            );
+        }
+    }
+
+    /// Returns the records up to the newest one of this view; `None` if history is disabled in it. It does no I/O.
+    pub fn reader(&self, view: &View) -> Option<Reader> {
+        Reader::new(&self.shared, view)
+    }
+
+    /// Returns what it has of the published state; `None` while history is disabled.
+    pub fn coverage(&self) -> Option<Coverage> {
+        self.reader(&self.shared.store.view()).map(|reader| reader.coverage())
+    }
+
+    /// Returns a watch of the newest record's index, which is 0 while history is disabled.
+    ///
+    /// It changes after the view with that record is published, so subscribe before taking a view.
+    pub fn subscribe(&self) -> watch::Receiver<Index> {
+        self.shared.newest.subscribe()
+    }
+}

@@ -1,0 +1,144 @@
+//! The records and purges that the state machine has handed over, and that the files don't have yet.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use model::Index;
+use model::history::{HistoryState, Image, Purge, Record, RecordId};
+
+use crate::place::Span;
+
+/// The most that waits beside the largest chunk. Beyond it the oldest records are dropped, and become a gap.
+const BYTES_MAX: u64 = 64 << 20;
+
+/// The size from which a chunk is complete. A reader copies the list of chunks, and may cause a copy of the last one.
+const CHUNK_BYTES: u64 = 256 << 10;
+
+/// The memory of a record without its changes.
+const RECORD_BYTES: u64 = 256;
+
+/// The number of waiting purges beyond which they count as missed.
+const PURGES_MAX: usize = 16 << 10;
+
+/// Consecutive whole records.
+#[derive(Debug, Clone)]
+pub(crate) struct Chunk {
+    pub(crate) span: Span,
+    pub(crate) records: Vec<Arc<Record>>,
+    pub(crate) bytes: u64,
+}
+
+/// Returns the estimated memory of a record.
+pub(crate) fn weigh(record: &Record) -> u64 {
+    RECORD_BYTES + record.changes.iter().map(|it| store::history::weight(it) as u64).sum::<u64>()
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Queue {
+    /// See [`HistoryState::since`]; 0 while history is disabled.
+    pub(crate) since: Index,
+    pub(crate) chunks: VecDeque<Arc<Chunk>>,
+    /// Whether the last chunk takes further records.
+    is_open: bool,
+    pub(crate) bytes: u64,
+    /// The purges that the files may lack, oldest first.
+    pub(crate) purges: Arc<Vec<Purge>>,
+    /// The index of the newest purge that was handed over.
+    pub(crate) newest_purge: Index,
+    /// The index of the newest purge that is unknown. Files that lack it must be discarded.
+    pub(crate) missed_purge: Index,
+    /// The newest record of a checkpoint that the files were not compared with yet.
+    pub(crate) installed: Option<RecordId>,
+}
+
+impl Queue {
+    /// Adds a record of this weight, and returns whether it begins a chunk.
+    pub(crate) fn push(&mut self, record: Arc<Record>, bytes: u64) -> bool {
+        if record.previous.index == 0 {
+            self.reset(record.index);
+        }
+        if let Some(Image::Purge(purge)) = record.changes.first().and_then(|it| it.after.image()) {
+            self.add_purge(purge);
+        }
+        self.shed();
+        self.bytes += bytes;
+        let span = Span::of(&record, 0, record.total);
+        if let Some(last) = self.chunks.back_mut()
+            && self.is_open
+            && last.bytes + bytes <= CHUNK_BYTES
+            && last.span.is_followed_by(&span)
+        {
+            let last = Arc::make_mut(last);
+            last.records.push(record);
+            (last.span.end, last.bytes) = (span.end, last.bytes + bytes);
+            return false;
+        }
+        self.chunks.push_back(Arc::new(Chunk { span, records: vec![record], bytes }));
+        self.is_open = true;
+        true
+    }
+
+    fn add_purge(&mut self, purge: &Purge) {
+        if self.purges.len() >= PURGES_MAX {
+            self.drop_records();
+            (self.purges, self.missed_purge) = (Arc::default(), self.newest_purge);
+        }
+        Arc::make_mut(&mut self.purges).push(purge.clone());
+        self.newest_purge = purge.index;
+    }
+
+    /// Drops the oldest chunks while too much waits. The newest records are those that consumers of the feed need.
+    fn shed(&mut self) {
+        let largest = |queue: &Self| queue.chunks.iter().map(|it| it.bytes).max().unwrap_or(0);
+        while self.bytes > BYTES_MAX
+            && self.bytes - largest(self) > BYTES_MAX
+            && let Some(oldest) = self.chunks.pop_front()
+        {
+            self.bytes -= oldest.bytes;
+            scheduler::drop_in_background(oldest);
+        }
+    }
+
+    fn drop_records(&mut self) {
+        self.bytes = 0;
+        if !self.chunks.is_empty() {
+            scheduler::drop_in_background(std::mem::take(&mut self.chunks));
+        }
+    }
+
+    /// Forgets everything, because history was enabled at this index, or disabled.
+    pub(crate) fn reset(&mut self, since: Index) {
+        self.drop_records();
+        *self = Self { since, ..Self::default() };
+    }
+
+    /// Continues after a checkpoint with this state.
+    pub(crate) fn install(&mut self, state: &HistoryState) {
+        if self.since != state.since {
+            self.reset(state.since);
+        }
+        if let Some((oldest, newest)) = self.chunks.front().zip(self.chunks.back()) {
+            let last = newest.span.last();
+            let is_ahead = last.index >= state.last.index && last != state.last;
+            if is_ahead || oldest.span.first().index <= state.forgotten_purge {
+                self.drop_records();
+            }
+        }
+        self.purges = Arc::clone(&state.purges);
+        self.newest_purge = state.purges.last().map_or(0, |purge| purge.index);
+        (self.missed_purge, self.installed) = (state.forgotten_purge, Some(state.last));
+    }
+
+    /// Returns the chunks for the writer. They stay in the queue, unchanged, until it [removes](Self::remove) them.
+    pub(crate) fn lend(&mut self) -> Vec<Arc<Chunk>> {
+        self.is_open = false;
+        self.chunks.iter().cloned().collect()
+    }
+
+    /// Removes the oldest chunk if it is this one.
+    pub(crate) fn remove(&mut self, chunk: &Arc<Chunk>) {
+        if self.chunks.pop_front_if(|oldest| Arc::ptr_eq(oldest, chunk)).is_some() {
+            self.bytes -= chunk.bytes;
+        }
+    }
+}
