@@ -139,8 +139,10 @@ impl Router {
                 }
                 unsupported::check(&call, &path)?;
                 match route.policy {
-                    Write => rpc::with_source_sync(self.source(&request), || route.call(call)),
-                    Read | Stream => route.call(call),
+                    Write | Stream => {
+                        rpc::with_source_sync(self.source(&request), || route.call(call))
+                    }
+                    Read => route.call(call),
                 }
             };
             respond().unwrap_or_else(ResponseFuture::Ready)

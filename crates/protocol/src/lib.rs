@@ -40,6 +40,6 @@ pub use options::{
 };
 pub use pieces::Pieces;
 pub use reply::{Reply, ReplyValue};
-pub use snapshot::SnapshotRequest;
+pub use snapshot::{Saved, SnapshotHistory, SnapshotRequest};
 pub use source::Source;
 pub use wire::compact::{DecodeError, EncodeError};

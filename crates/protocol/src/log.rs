@@ -4,6 +4,7 @@
 //! can read, until a user asks for a feature which that release lacks.
 
 use model::LogEntry;
+use model::history::Stamp;
 use wire::compact::{self, DecodeError, EncodeError};
 
 use crate::{Format, Leveled as _, format1};
@@ -18,6 +19,46 @@ const FORMAT_1_START: u8 = 0x92;
 pub fn encode(entry: LogEntry) -> Result<Vec<u8>, EncodeError> {
     let format = if entry.stamp.is_some() { Format::Two } else { entry.command.level().format() };
     encode_as(format, entry)
+}
+
+/// An encoded entry whose stamp has no time yet.
+///
+/// An entry is admitted by its size, and then may wait in a queue. Its time is set afterwards, so that times are in the
+/// order of the log.
+#[derive(Debug)]
+pub struct PendingEntry {
+    bytes: Vec<u8>,
+    is_stamped: bool,
+}
+
+impl PendingEntry {
+    /// Encodes an entry.
+    ///
+    /// # Errors
+    /// If a value can't be encoded.
+    pub fn new(mut entry: LogEntry) -> Result<Self, EncodeError> {
+        // The last field of the last field: with this value it takes the last eight bytes.
+        entry.stamp = entry.stamp.map(|stamp| Stamp { time_ms: u64::MAX, ..stamp });
+        Ok(Self { is_stamped: entry.stamp.is_some(), bytes: encode(entry)? })
+    }
+
+    /// Returns the encoding.
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// Returns whether the entry has a stamp.
+    pub fn is_stamped(&self) -> bool {
+        self.is_stamped
+    }
+
+    /// Sets the time of the stamp, if there is one, and returns the encoding.
+    pub fn finish(mut self, time_ms: impl FnOnce() -> u64) -> Vec<u8> {
+        if let Some(time) = self.bytes.last_chunk_mut().filter(|_| self.is_stamped) {
+            *time = time_ms().to_be_bytes();
+        }
+        self.bytes
+    }
 }
 
 pub(crate) fn encode_as(format: Format, mut entry: LogEntry) -> Result<Vec<u8>, EncodeError> {
@@ -56,6 +97,18 @@ mod tests {
             assert_eq!(bytes[0] == FORMAT_1_START, level <= FeatureLevel::Four, "{command:?}");
             assert_eq!(decode(&bytes).unwrap(), entry);
             assert_eq!(decode(&encode_as(Format::Two, entry.clone()).unwrap()).unwrap(), entry);
+        }
+    }
+
+    #[test]
+    fn the_time_of_a_stamp_is_set_after_encoding() {
+        for command in crate::recorded::commands() {
+            for time_ms in [None, Some(0), Some(1_800_000_000_000)] {
+                let stamp = time_ms.map(|time_ms| Stamp { time_ms, ..Stamp::default() });
+                let entry = LogEntry { at_ms: 1, command: command.clone(), stamp };
+                let bytes = PendingEntry::new(entry.clone()).unwrap().finish(|| time_ms.unwrap());
+                assert_eq!(decode(&bytes).unwrap(), entry);
+            }
         }
     }
 

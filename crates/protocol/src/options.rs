@@ -6,6 +6,8 @@ use std::time::Duration;
 use model::{BehaviorVersion, Index, RestoreChanges, RestorePart, Text};
 use serde::{Deserialize, Serialize};
 
+use crate::Source;
+
 /// The consistency mode of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Consistency {
@@ -74,6 +76,9 @@ pub struct RestoreOptions {
     /// Change nothing, and return [`RestoreSummary::preview`].
     #[serde(default)]
     pub dry_run: bool,
+    /// The client that history names as the author. Servers below level 5 don't get it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<Source>,
 }
 
 /// Metadata of a response, as in the `X-Consul-*` headers.
@@ -125,10 +130,10 @@ pub struct RestoreSummary {
 
 /// Implements `Debug` without the token, because debug output ends up in logs.
 macro_rules! shown_without_token {
-    ($($name:ident { $($field:ident),* })*) => {
+    ($($name:ident { $($field:ident),* $(; without $hidden:ident)? })*) => {
         $(impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                let Self { token: _, $($field),* } = self;
+                let Self { token: _, $($hidden: _,)? $($field),* } = self;
                 f.debug_struct(stringify!($name))
                     $(.field(stringify!($field), $field))*
                     .finish_non_exhaustive()
@@ -141,6 +146,6 @@ shown_without_token! {
     ReadOptions { datacenter, consistency, index, wait, behavior }
     WriteOptions { datacenter, behavior }
     SaveOptions { datacenter, stale }
-    RestoreOptions { datacenter, skip_unknown, part, dry_run }
+    RestoreOptions { datacenter, skip_unknown, part, dry_run; without source }
     OperateOptions { datacenter, stale }
 }

@@ -11,14 +11,15 @@ use wire::compact;
 
 use crate::{
     Consistency, FeatureLevel, Format, Hop, Meta, OperateOptions, ReadOptions, Reply, ReplyValue,
-    Request, Response, RestoreOptions, RestoreSummary, SaveOptions, ServerError, SnapshotRequest,
-    WithMeta, WriteOptions, log,
+    Request, Response, RestoreOptions, RestoreSummary, SaveOptions, Saved, ServerError,
+    SnapshotRequest, WithMeta, WriteOptions, log,
 };
 
 mod behavior;
 mod catalog;
 mod comparison;
 mod envelope;
+mod history;
 
 mod acl;
 mod autopilot;
@@ -322,6 +323,7 @@ pub(crate) fn commands() -> Vec<Command> {
         }),
         Command::Kv(op(KvVerb::Cas(7))),
         Command::KeepUnchanged(Box::new(Command::Kv(op(KvVerb::Set)))),
+        history::command(),
         Command::Txn(vec![op(KvVerb::Set), op(KvVerb::Get)]),
         Command::CatalogTxn(catalog::ops()),
         Command::SessionCreate(Box::new(session())),
@@ -602,6 +604,7 @@ fn operated() -> Vec<OperationResponse> {
         OperationResponse::AutopilotConfig(autopilot::CONFIG),
         OperationResponse::AutopilotHealth(autopilot::health()),
         OperationResponse::StateComparison(comparison::result()),
+        OperationResponse::Reverted(history::reverted()),
         OperationResponse::Verdict(Box::new(comparison::verdict())),
         OperationResponse::Limits(vec![model::LaneUsage {
             lane: model::Lane::Keys,
@@ -748,6 +751,7 @@ fn snapshots() -> Messages {
         skip_unknown: true,
         part: None,
         dry_run: false,
+        source: None,
     };
     let restore_part = RestoreOptions { part: Some(part()), ..restore.clone() };
     let dry_run = RestoreOptions { dry_run: true, ..restore.clone() };
@@ -757,7 +761,7 @@ fn snapshots() -> Messages {
         SnapshotRequest::Restore(Hop::Forwarded, restore_part),
         SnapshotRequest::Restore(Hop::First, dry_run),
     ];
-    let saved: Result<Meta, ServerError> = Ok(Meta::default());
+    let saved: Result<Saved, ServerError> = Ok(Saved::new(Meta::default(), None));
     let restored: Result<RestoreSummary, ServerError> =
         Ok(RestoreSummary { skipped: vec![("Area".to_owned(), 45)], ..RestoreSummary::default() });
     let list = |count, name: &str| ChangedNames { count, names: vec![name.to_owned()] };
@@ -805,6 +809,7 @@ fn parts() -> Vec<Messages> {
         CommandResponse::Id(text()),
         CommandResponse::Txn(outcome()),
         CommandResponse::CatalogTxn(catalog::outcome()),
+        CommandResponse::Reverted(history::reverted()),
     ];
     let ends = [
         DeregisterTarget::Node,
@@ -850,7 +855,7 @@ fn parts() -> Vec<Messages> {
             CheckSession, GetOrEmpty, CheckNotExists,
         } of verbs)),
         encoded(
-            each_variant!(CommandResponse { Nothing, Applied, Acl, Id, Txn, CatalogTxn } of replies),
+            each_variant!(CommandResponse { Nothing, Applied, Acl, Id, Txn, CatalogTxn, Reverted } of replies),
         ),
         encoded(each_variant!(DeregisterTarget { Node, Service, Check } of ends)),
         encoded(each_variant!(KeyringVerb { List, Install, Use, Remove } of keyring)),
@@ -892,7 +897,7 @@ fn messages_match_their_recordings() {
             Register, Deregister, Kv, Txn, SessionCreate, SessionDestroy, AclSet, AclDelete,
             QuerySet, QueryDelete, Coordinates, SessionExpire, LockDelaysBegin, TombstoneReap,
             RestoreBegin, RestoreChunk, RestoreCommit, KvReplication, CatalogTxn,
-            AclReplicate, Acl, AutopilotSet, LimitsSet, KeepUnchanged,
+            AclReplicate, Acl, AutopilotSet, LimitsSet, KeepUnchanged, History,
         } of commands())),
         encoded(each_variant!(ReadRequest {
             KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
@@ -903,7 +908,8 @@ fn messages_match_their_recordings() {
             AddressLookup, ServiceLookup, KvChanges, CatalogTxnRead, CatalogUsage,
             ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
             MatchingServices, MatchingChecks, ReverseLookup,
-        } of acl::requests(read_requests()))),
+            HistoryChanges, HistoryKv, HistoryStatus, HistoryExport,
+        } of acl::requests(read_requests()).into_iter().chain(history::requests()))),
         encoded(each_variant!(ReadResponse {
             KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,
@@ -913,26 +919,28 @@ fn messages_match_their_recordings() {
             AddressLookup, ServiceLookup, KvChanges, CatalogTxnRead, CatalogUsage,
             ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
             MatchingServices, MatchingChecks, ReverseLookup,
-        } of acl::responses(answers()))),
+            HistoryChanges, HistoryKv, HistoryStatus, HistoryExport,
+        } of acl::responses(answers()).into_iter().chain(history::responses()))),
         encoded(each_variant!(Operation {
             Peers, RaftConfiguration, RaftRemovePeer, Keyring, PoolKeyring, ResolveToken, SessionRenew,
             FireEvent, UpdateCoordinate, BootstrapPromise, TransferLeader,
             Datacenters, DatacenterCoordinates, Probe, KvReplication,
             AutopilotConfig, AutopilotHealth, Limits,
             AclVersion, AclReplication, AclReplicationAcceptLoss, ResolveRules,
-            CompareStates, RequestDigests, ReportDigests,
-        } of operations())),
+            CompareStates, RequestDigests, ReportDigests, Revert, ReportArchives,
+        } of [operations(), history::operations()].concat())),
         encoded(each_variant!(OperationResponse {
             Nothing, Peers, RaftConfiguration, Keyring, Policy, Fired, Session,
             Datacenters, DatacenterCoordinates, Role, KvReplication,
             AutopilotConfig, AutopilotHealth, Limits,
-            AclVersion, AclReplication, StateComparison, Verdict,
+            AclVersion, AclReplication, StateComparison, Verdict, Reverted,
         } of operated())),
         parts().concat(),
         behavior::fields(),
         catalog::fields(),
         kv_replication(),
         acl::parts(),
+        history::parts(),
     ];
     for (format, recorded) in [
         (Format::One, include_str!("recorded/format1.txt")),

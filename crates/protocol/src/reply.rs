@@ -10,7 +10,7 @@ use wire::compact::{self, DecodeError, EncodeError};
 use crate::format::receive;
 use crate::format1::errors::{generalize, recognize};
 use crate::format2::Failure;
-use crate::{Format, Meta, Response, ServerError};
+use crate::{Format, Response, ServerError};
 
 /// A result that is ready to be encoded in one format.
 #[derive(Debug)]
@@ -34,8 +34,6 @@ pub trait ReplyValue: Serialize + DeserializeOwned + Send + 'static {
     /// Undoes [`Self::before_sending`].
     fn after_receiving(&mut self, _format: Format) {}
 }
-
-impl ReplyValue for Meta {}
 
 impl ReplyValue for Response {
     /// An error within a response has one of the kinds that every release has.

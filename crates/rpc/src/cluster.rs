@@ -10,7 +10,7 @@ use model::{
 };
 use protocol::{
     Leveled as _, Meta, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions,
-    WithMeta, WriteOptions,
+    SnapshotHistory, WithMeta, WriteOptions,
 };
 
 use crate::ByteStream;
@@ -23,6 +23,8 @@ mod max_stale;
 pub struct SnapshotStream {
     /// Its metadata; the index is that of the snapshot.
     pub meta: Meta,
+    /// Its place in history; `None` while history is disabled.
+    pub history: Option<SnapshotHistory>,
     /// The archive, as a stream.
     pub archive: ByteStream,
 }

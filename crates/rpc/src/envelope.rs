@@ -46,7 +46,7 @@ pub fn forward(
     hop: Hop,
     request: Request,
 ) -> BoxFuture<'static, Result<Response, CallError>> {
-    let source = if matches!(request, Request::Write(..)) { current_source() } else { None };
+    let source = if request.has_source() { current_source() } else { None };
     let envelope = Envelope { source, trace: SpanContext::current(), ..Envelope::default() };
     crate::trace::call(client, server, hop, request, envelope)
 }
@@ -93,14 +93,13 @@ impl Envelope {
         request: Request,
     ) -> BoxFuture<'static, Result<Response, ServerError>> {
         let Self { source, trace, level } = self;
-        let is_write = matches!(request, Request::Write(..));
+        let has_source = request.has_source();
         let mut response: BoxFuture<'static, _> = match trace {
             Some(parent) => Box::pin(parent.scope(|| handler.handle(hop, request))),
             None => handler.handle(hop, request),
         };
-        if is_write {
-            let source = source.filter(Source::has_valid_size);
-            let source = source.unwrap_or(Source::Address(sender.to_canonical()));
+        if has_source {
+            let source = accept_source(source, sender);
             response = Box::pin(SENDER_LEVEL.scope(level, with_source(source, response)));
         }
         match level.format() {
@@ -108,6 +107,11 @@ impl Envelope {
             Format::Two => response,
         }
     }
+}
+
+/// Returns the source that the member at `sender` has named, or else that member.
+pub(crate) fn accept_source(named: Option<Source>, sender: IpAddr) -> Source {
+    named.filter(Source::has_valid_size).unwrap_or(Source::Address(sender.to_canonical()))
 }
 
 async fn reduce(mut response: Response, level: FeatureLevel) -> Response {

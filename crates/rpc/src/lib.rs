@@ -65,7 +65,7 @@ pub use listener::{Listener, ListenerConfig};
 pub use pool::{Pool, PoolConfig};
 pub use protocol::{
     Consistency, Hop, Meta, OperateOptions, ReadOptions, Request, Response, RestoreOptions,
-    RestoreSummary, SaveOptions, ServerError, Source, WithMeta, WriteOptions,
+    RestoreSummary, SaveOptions, ServerError, SnapshotHistory, Source, WithMeta, WriteOptions,
 };
 pub use remote::{RPC_HOLD_TIMEOUT, RemoteBackend};
 pub use server_list::ServerList;

@@ -284,7 +284,9 @@ impl ConnectionHandler {
         }
         let rpc_handler = Arc::clone(&self.rpc_handler);
         Ok(match protocol {
-            Protocol::Snapshot => snapshots::serve(stream, format, rpc_handler).await,
+            Protocol::Snapshot => {
+                snapshots::serve(stream, permit.address, format, rpc_handler).await
+            }
             Protocol::Raft | Protocol::Requests => {
                 let (shared, budgets) = (Arc::clone(&self.shared), permit.budgets.clone());
                 inbound::run(stream, permit.address, protocol, rpc_handler, shared, budgets).await

@@ -5,16 +5,18 @@
 //! Both ends send pings while they have nothing else to send, because verifying and restoring a large snapshot takes time.
 
 use std::future::Future;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::{Format, Reply, ReplyValue, SnapshotRequest};
+use protocol::{Format, Reply, ReplyValue, Saved, SnapshotRequest};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
 use tokio::time::{Instant, timeout};
 
 use crate::dialer::MaybeTlsStream;
+use crate::envelope::accept_source;
 use crate::frame::{self, Frame, HEADER_SIZE, Kind, PAYLOAD_MAX};
 use crate::frame_io::FrameIo;
 use crate::message::Message;
@@ -22,7 +24,7 @@ use crate::outbound::Connection;
 use crate::pool::Pool;
 use crate::preface::{PROGRESS_INTERVAL, Protocol};
 use crate::{
-    ByteStream, CallError, CheckedSender, Hop, Meta, RestoreOptions, RestoreSummary, RpcHandler,
+    ByteStream, CallError, CheckedSender, Hop, RestoreOptions, RestoreSummary, RpcHandler,
     SaveOptions, ServerAddress, ServerError, SnapshotStream, StreamError, byte_stream,
 };
 
@@ -242,8 +244,8 @@ pub(crate) async fn save(
     let request = SnapshotRequest::Save(hop, options);
     let ((mut incoming, outgoing), format) = open(&pool, &server, &request).await?;
     let response = incoming.response(format).await;
-    let answer: Result<Meta, ServerError> = response.map_err(CallError::outcome_unknown)?;
-    let meta = answer?;
+    let answer: Result<Saved, ServerError> = response.map_err(CallError::outcome_unknown)?;
+    let (meta, history) = answer?.into_parts();
     let (sender, archive) = byte_stream();
     // The task may be aborted with the pool.
     let sender = sender.require_finish();
@@ -257,7 +259,7 @@ pub(crate) async fn save(
         }
         sender.finish();
     });
-    Ok(SnapshotStream { meta, archive })
+    Ok(SnapshotStream { meta, history, archive })
 }
 
 /// Sends a snapshot to a server.
@@ -299,7 +301,12 @@ pub(crate) async fn restore(
 }
 
 /// Serves a snapshot connection, and returns the reason why it ended.
-pub(crate) async fn serve<T>(io: T, format: Format, handler: Arc<dyn RpcHandler>) -> String
+pub(crate) async fn serve<T>(
+    io: T,
+    peer: IpAddr,
+    format: Format,
+    handler: Arc<dyn RpcHandler>,
+) -> String
 where
     T: AsyncRead + AsyncWrite + Unpin,
 {
@@ -321,7 +328,8 @@ where
                     () = incoming.drain() => Err("the client cancelled the snapshot".to_owned()),
                 }
             }
-            SnapshotRequest::Restore(hop, options) => {
+            SnapshotRequest::Restore(hop, mut options) => {
+                options.source = Some(accept_source(options.source, peer));
                 let (sender, archive) = byte_stream();
                 // The handler may outlive this task, which is aborted with the listener.
                 let sender = sender.require_finish();
@@ -365,10 +373,10 @@ async fn send_snapshot<W: AsyncWrite + Unpin>(
     outgoing: &mut FrameWriter<W>,
 ) -> Result<(), String> {
     match outgoing.ping_during(saving, PING_INTERVAL).await? {
-        Ok(SnapshotStream { meta, mut archive }) => {
-            outgoing.respond(Reply::new(Ok(meta), format)).await?;
+        Ok(SnapshotStream { meta, history, mut archive }) => {
+            outgoing.respond(Reply::new(Ok(Saved::new(meta, history)), format)).await?;
             outgoing.send_stream(&mut archive).await
         }
-        Err(rejection) => outgoing.respond(Reply::<Meta>::new(Err(rejection), format)).await,
+        Err(rejection) => outgoing.respond(Reply::<Saved>::new(Err(rejection), format)).await,
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use acl::{DenialLog, legacy};
 use model::{
-    Access, Error, Grant, Permissions, Policy, ResolvedToken, Text, TokenCheck, TokenKind,
+    Access, Error, Grant, Permissions, Policy, ResolvedToken, Text, TokenCheck, TokenKind, Uuid,
 };
 use rpc::Hop;
 use scheduler::Priority;
@@ -18,6 +18,7 @@ use crate::datacenters::Datacenters;
 use crate::leadership::LeaderTracker;
 use crate::local::LocalServer;
 
+mod accessor_cache;
 mod generations;
 pub(crate) mod listing;
 mod policy_cache;
@@ -27,6 +28,7 @@ mod resolve;
 pub(crate) mod source;
 mod token_cache;
 
+use accessor_cache::AccessorCache;
 use policy_cache::PolicyCache;
 use privileges_cache::PrivilegesCache;
 use remote::RemoteTokens;
@@ -46,6 +48,7 @@ pub(crate) struct Resolver {
     datacenters: Arc<Datacenters>,
     policies: PolicyCache,
     privileges: PrivilegesCache,
+    accessors: AccessorCache,
     remote: RemoteTokens,
     denial_log: DenialLog,
 }
@@ -62,6 +65,7 @@ impl Resolver {
             datacenters,
             policies: PolicyCache::default(),
             privileges: PrivilegesCache::default(),
+            accessors: AccessorCache::default(),
             remote: RemoteTokens::default(),
             denial_log: DenialLog::default(),
         }
@@ -94,6 +98,17 @@ impl Resolver {
                 }
                 Ok(permissions)
             }
+        }
+    }
+
+    /// Returns the accessor of a token that this server knows. That of an unknown secret would help to guess it.
+    pub(crate) fn accessor(&self, view: &View, token: &Text) -> Option<Uuid> {
+        if !self.local.config.acl.is_enabled() {
+            return None;
+        }
+        match resolve::find(view, token) {
+            Some(row) => Some(self.accessors.get(row)),
+            None => self.remote.accessor(token),
         }
     }
 

@@ -9,7 +9,7 @@ use crate::access::refresh_tokens;
 use crate::comparison::repair;
 use crate::core::Core;
 use crate::leader::{self, MachineSignals};
-use crate::{coordinates, levels, state_age, tombstones, wan};
+use crate::{coordinates, history, levels, state_age, tombstones, wan};
 
 /// Runs the server's background work until shutdown.
 pub(crate) async fn run(core: Arc<Core>, signals: MachineSignals, mut stop: watch::Receiver<bool>) {
@@ -28,8 +28,9 @@ pub(crate) async fn run(core: Arc<Core>, signals: MachineSignals, mut stop: watc
         () = tracking_addresses => {}
         () = Box::pin(levels::run(local)) => {}
         () = label("leader", leader::run(&core, &signals)) => {}
+        () = label("history", Box::pin(history::run(&core))) => {}
         () = label("coordinates", coordinates::run(&core)) => {}
-        () = core.timeline.run() => {}
+        () = core.change_times.run() => {}
         () = state_age::run(local) => {}
         () = Box::pin(local.journal.fill_gaps(&*local.transport, || local.peers())) => {}
         () = Box::pin(repair::run(local, leadership, repair, &duties.comparisons)) => {}

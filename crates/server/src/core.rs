@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use crate::access::Resolver;
 use crate::bootstrap::Bootstrapper;
+use crate::change_times::Sampler;
 use crate::comparison::repair::Repair;
 use crate::coordinates::CoordinateBuffer;
 use crate::datacenters::Datacenters;
+use crate::history::History;
 use crate::leader::{Duties, SessionTimers};
 use crate::leadership::LeaderTracker;
 use crate::local::LocalServer;
 use crate::proposer::Proposer;
 use crate::read_executor::ReadExecutor;
 use crate::snapshots::Snapshots;
-use crate::timeline::Sampler;
 
 /// All parts of a server. Each has one job and keeps its locks private; none knows `Core`.
 ///
@@ -26,7 +27,8 @@ pub(crate) struct Core {
     pub(crate) resolver: Resolver,
     pub(crate) proposer: Proposer,
     pub(crate) reads: ReadExecutor,
-    pub(crate) timeline: Sampler,
+    pub(crate) change_times: Sampler,
+    pub(crate) history: History,
     pub(crate) snapshots: Snapshots,
     pub(crate) coordinates: CoordinateBuffer,
     pub(crate) repair: Repair,
@@ -49,7 +51,8 @@ impl Core {
             resolver: Resolver::new(local.clone(), leadership.clone(), datacenters.clone()),
             proposer: Proposer::new(local.clone(), leadership.clone()),
             reads: ReadExecutor::new(local.state.clone(), local.config.step_rows_max),
-            timeline: Sampler::new(local.clone(), leadership.clone()),
+            change_times: Sampler::new(local.clone(), leadership.clone()),
+            history: History::new(),
             snapshots: Snapshots::new(),
             coordinates: CoordinateBuffer::default(),
             repair,

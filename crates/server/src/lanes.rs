@@ -15,6 +15,7 @@ mod tests;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use model::history::HistoryOp;
 use model::{Command, Error, Lane, LaneUsage};
 use store::View;
 use tokio::sync::oneshot;
@@ -22,6 +23,7 @@ use tokio::time::Instant;
 
 use self::accounts::{Accounts, Writer};
 use self::queue::FairQueue;
+use crate::history::Author;
 use crate::metrics;
 
 /// What a log entry and each of its operations cost in addition to their size, in bytes.
@@ -38,18 +40,19 @@ const NARROW_FOR: Duration = Duration::from_secs(10);
 /// The cost that a lane may have in flight when higher lanes fill the window.
 const RESERVE: u64 = 128 << 10;
 
-/// How a command is scheduled.
+/// How a command is scheduled, and on whose behalf.
 pub(crate) struct Claim {
     lane: Lane,
     writer: Writer,
     operations: u64,
     /// The budget that applies, in writes per second; 0 for none.
     limit: u64,
+    author: Author,
 }
 
 impl Claim {
     /// Returns the claim of a command of the current [`Source`].
-    pub(crate) fn of_client(command: &Command, view: &View) -> Self {
+    pub(crate) fn of_client(command: &Command, view: &View, author: Author) -> Self {
         let lane = command.lane();
         // An operator may need a token to change a budget. The leader paces the others itself.
         let is_exempt = matches!(
@@ -63,6 +66,10 @@ impl Claim {
         let operations = match command {
             Command::Txn(ops) => ops.len(),
             Command::CatalogTxn(ops) => ops.len(),
+            Command::History(op) => match &**op {
+                HistoryOp::Revert(revert) => revert.rows.len(),
+                HistoryOp::Configure(_) | HistoryOp::Purge(_) => 1,
+            },
             _ => 1,
         };
         Self {
@@ -70,14 +77,23 @@ impl Claim {
             writer: rpc::current_source().map_or(Writer::Leader, Writer::Client),
             operations: operations.max(1) as u64,
             limit: if is_exempt { 0 } else { view.lane_limit(lane) },
+            author,
         }
     }
 
     /// Returns the claim of a command of the leader's duties. Only copies of keys are bulk.
-    pub(crate) fn of_duty(command: &Command) -> Self {
+    pub(crate) fn of_duty(command: &Command, author: Author) -> Self {
         let is_bulk = matches!(command, Command::KvReplication(_));
         let lane = if is_bulk { Lane::Keys } else { Lane::Consensus };
-        Self { lane, writer: Writer::Leader, operations: 1, limit: 0 }
+        Self { lane, writer: Writer::Leader, operations: 1, limit: 0, author }
+    }
+
+    pub(crate) fn exempt_from_budget(&mut self) {
+        self.limit = 0;
+    }
+
+    pub(crate) fn author(&self) -> &Author {
+        &self.author
     }
 
     pub(crate) fn lane(&self) -> Lane {

@@ -35,6 +35,7 @@ pub(crate) use self::sessions::{SessionTimers, renew};
 use crate::access::Resolver;
 use crate::comparison::repair;
 use crate::core::Core;
+use crate::history;
 use crate::leadership::LeaderTracker;
 use crate::local::LocalServer;
 use crate::metrics;
@@ -127,7 +128,7 @@ async fn track_leader(tracker: &LeaderTracker) {
 /// Marks this server as caught up in `term`, or as not ready if `term` is 0.
 fn set_ready(core: &Core, term: u64) {
     // The sample separates the replayed entries from new ones.
-    core.leadership.set_ready(term, || drop(core.timeline.sample()));
+    core.leadership.set_ready(term, || drop(core.change_times.sample()));
 }
 
 /// Runs the duties until this server loses leadership of `term`.
@@ -154,6 +155,13 @@ async fn lead(
         metrics::record(&metrics::BARRIER, started);
         metrics::BARRIERS.increment(1);
         proposer.resume_log_clock();
+        while let Err(error) = history::settings::bootstrap(local, proposer).await {
+            tracing::warn!("cannot enable history in the new cluster: {error}");
+            if !matches!(error, Error::NoLeader | Error::OutcomeUnknown) {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
         // Clients use the master token as soon as they see a leader or its node in the catalog.
         while let Err(error) = acl::ensure_tokens(local, proposer).await {
             tracing::warn!("cannot create the built-in ACL tokens: {error}");

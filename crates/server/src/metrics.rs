@@ -129,6 +129,7 @@ static FSM_QUERY_DELETE: Timing =
 static FSM_KV_REPLICATION: Timing = LazyLock::new(|| histogram!("consul.fsm.kv_replication"));
 static FSM_AUTOPILOT: Timing = LazyLock::new(|| histogram!("consul.fsm.autopilot"));
 static FSM_LIMITS: Timing = LazyLock::new(|| histogram!("consul.fsm.limits"));
+static FSM_HISTORY: Timing = LazyLock::new(|| histogram!("consul.fsm.history"));
 static FSM_RESTORE: Timing = LazyLock::new(|| histogram!("consul.fsm.restore"));
 
 /// Records the time since `started` in milliseconds, the unit of the original's timers.
@@ -210,7 +211,8 @@ pub(crate) fn apply_timer(command: &Command) -> &'static Histogram {
         },
         Command::Txn(_) | Command::CatalogTxn(_) => &FSM_TXN,
         Command::AutopilotSet(_) => &FSM_AUTOPILOT,
-        Command::LimitsSet(_) | Command::History(_) => &FSM_LIMITS,
+        Command::LimitsSet(_) => &FSM_LIMITS,
+        Command::History(_) => &FSM_HISTORY,
         Command::KvReplication(_) => &FSM_KV_REPLICATION,
         Command::SessionCreate(_) => &FSM_CREATE,
         Command::SessionDestroy(_) | Command::SessionExpire { .. } => &FSM_DESTROY,

@@ -12,6 +12,7 @@ use rpc::{Consistency, Hop, OperateOptions, Request, Response, ServerError};
 use crate::access::{self, source};
 use crate::core::Core;
 use crate::directory::{self, ServerInfo};
+use crate::history;
 use crate::keyring;
 use crate::leader::{self, acl_replication, comparison};
 use crate::leadership::LeaderTracker;
@@ -106,8 +107,14 @@ async fn operate_local(
         Operation::AutopilotConfig => {
             Ok(OperationResponse::AutopilotConfig(core.duties.autopilot.config()))
         }
-        Operation::Revert(_) | Operation::ReportArchives(_) => {
-            Err(Error::invalid("history is not available"))
+        Operation::Revert(request) => {
+            let outcome =
+                Box::pin(history::revert(core, request, &options.token, permissions)).await?;
+            Ok(OperationResponse::Reverted(Box::new(outcome)))
+        }
+        Operation::ReportArchives(positions) => {
+            core.history.archives.report(positions, None);
+            Ok(OperationResponse::Nothing)
         }
         Operation::Limits => {
             Ok(OperationResponse::Limits(core.proposer.lanes.usage(&core.local.state.view())))

@@ -15,6 +15,7 @@ use store::{View, check_template_size};
 
 use crate::access::{ROOT_IDS, check_new_rules, check_rules, parsing};
 use crate::coordinates;
+use crate::history;
 use crate::local::LocalServer;
 
 /// The longest TTL that a session may have.
@@ -100,7 +101,7 @@ pub(crate) async fn prepare(local: &LocalServer, command: &mut Command) -> Resul
         | Command::Acl(_)
         | Command::QueryDelete(_) => Ok(()),
         Command::Coordinates(batch) => check_coordinates(batch),
-        Command::History(_) => Err(Error::invalid("history is not available")),
+        Command::History(op) => history::settings::prepare(local, op),
         Command::KeepUnchanged(_) => {
             Err(Error::invalid("only the leader decides to keep unchanged rows"))
         }

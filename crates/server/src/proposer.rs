@@ -6,8 +6,10 @@ use bytes::Bytes;
 use consensus::ProposeError;
 use model::{ApplyResult, Command, CommandResponse, Error, Lane, LogEntry};
 use protocol::Leveled as _;
+use protocol::log::PendingEntry;
 
 use crate::clock::LogClock;
+use crate::history::{Author, Stamper};
 use crate::lanes::{Claim, Lanes};
 use crate::leadership::LeaderTracker;
 use crate::local::LocalServer;
@@ -19,6 +21,7 @@ pub(crate) struct Proposer {
     local: Arc<LocalServer>,
     leadership: Arc<LeaderTracker>,
     clock: LogClock,
+    stamper: Stamper,
     pub(crate) lanes: Lanes,
     pub(crate) node_locks: NodeLocks,
     /// Orders the writes that move a node id after all others with that id.
@@ -29,7 +32,8 @@ impl Proposer {
     pub(crate) fn new(local: Arc<LocalServer>, leadership: Arc<LeaderTracker>) -> Self {
         let clock = LogClock::new(Arc::clone(&local.clock));
         let (node_locks, id_locks) = (NodeLocks::new(), NodeLocks::new());
-        Self { local, leadership, clock, lanes: Lanes::default(), node_locks, id_locks }
+        let (stamper, lanes) = (Stamper::default(), Lanes::default());
+        Self { local, leadership, clock, stamper, lanes, node_locks, id_locks }
     }
 
     /// Resumes the log clock. A new leader calls it once it has caught up.
@@ -41,7 +45,16 @@ impl Proposer {
     ///
     /// [`Error::NoLeader`] means that this server lost leadership and the command reached no log.
     pub(crate) async fn propose(&self, command: Command) -> Result<CommandResponse, Error> {
-        let claim = Claim::of_duty(&command);
+        self.propose_for(&Author::Leader, command).await
+    }
+
+    /// Like [`Self::propose`], for work that the leader does on request.
+    pub(crate) async fn propose_for(
+        &self,
+        author: &Author,
+        command: Command,
+    ) -> Result<CommandResponse, Error> {
+        let claim = Claim::of_duty(&command, author.clone());
         self.commit(command, &claim).await?
     }
 
@@ -61,10 +74,11 @@ impl Proposer {
                 .then(|| self.node_locks.of(&registration.node.name));
         }
         let needed_space = space::needed_by(&command);
-        let entry = LogEntry::new(self.clock.now_ms(), command);
-        let bytes = protocol::log::encode(entry)
-            .map_err(|error| Error::Internal(format!("cannot encode a command: {error}")))?;
-        let mut permit = self.lanes.enter(claim, bytes.len())?;
+        let enables_history = Stamper::enables(&command);
+        let needs_stamp = || enables_history || self.stamper.is_recording(&self.local);
+        let mut entry =
+            self.encode(LogEntry::new(self.clock.now_ms(), command), claim, needs_stamp())?;
+        let mut permit = self.lanes.enter(claim, entry.bytes().len())?;
         if permit.is_queued() {
             let _span = spans::Span::internal("lane.wait");
             let term = self.leadership.term();
@@ -84,6 +98,26 @@ impl Proposer {
             // The others have space, and one of them is about to lead.
             return Err(Error::NoLeader);
         }
+        // History may have been enabled or disabled while the entry waited.
+        if entry.is_stamped() != needs_stamp() {
+            let decoded = protocol::log::decode(entry.bytes()).map_err(unencodable)?;
+            entry = self.encode(decoded, claim, !entry.is_stamped())?;
+        }
+        let _enabling = enables_history.then(|| self.stamper.begin_enabling());
+        self.append(entry.finish(|| self.local.clock.now_ms())).await
+    }
+
+    fn encode(
+        &self,
+        entry: LogEntry,
+        claim: &Claim,
+        is_stamped: bool,
+    ) -> Result<PendingEntry, Error> {
+        let stamp = is_stamped.then(|| claim.author().stamp(&self.local));
+        PendingEntry::new(LogEntry { stamp, ..entry }).map_err(unencodable)
+    }
+
+    async fn append(&self, bytes: Vec<u8>) -> Result<ApplyResult, Error> {
         let _span = spans::Span::internal("raft.commit");
         match self.local.consensus.propose(Bytes::from(bytes)).await {
             Ok(proposed) => match proposed.response.downcast::<ApplyResult>() {
@@ -96,4 +130,8 @@ impl Proposer {
             Err(error @ ProposeError::TooLarge { .. }) => Err(Error::Invalid(error.to_string())),
         }
     }
+}
+
+fn unencodable(error: impl std::fmt::Display) -> Error {
+    Error::Internal(format!("cannot encode a command: {error}"))
 }

@@ -9,8 +9,10 @@ use tokio::time::{Duration, Instant};
 use crate::access;
 use crate::acl;
 use crate::behavior;
+use crate::change_times;
 use crate::core::Core;
 use crate::failover;
+use crate::history;
 use crate::leader::kv_replication;
 use crate::metrics;
 use crate::read_executor::{Attempt, Outcome};
@@ -44,6 +46,8 @@ pub(crate) async fn read(
         match read_local(core, request, options, deadline).await {
             // The leader answers for a server that must not use its state.
             Err(Error::NoLeader) if core.repair.is_quarantined() => {}
+            // It also answers for one that is behind a cursor, or has a gap.
+            Err(Error::NoLeader) if history::is_read(request) => {}
             result => return result.map_err(ServerError::Failed),
         }
     }
@@ -115,6 +119,9 @@ async fn read_local(
     options: &ReadOptions,
     deadline: Option<Instant>,
 ) -> Result<WithMeta<ReadResponse>, Error> {
+    if history::is_read(request) {
+        return Box::pin(history::read(core, request, options, deadline)).await;
+    }
     let mut result = loop {
         let started = Instant::now();
         metrics::QUERIES.increment(1);
@@ -147,8 +154,8 @@ async fn read_local(
         access::listing::authorize_read(&core.local, &view, request, &permissions)?;
         let is_due = deadline.is_none_or(|at| Instant::now() >= at);
         let after = if is_due { 0 } else { options.index };
-        let timeline = core.timeline.for_request(request);
-        let attempt = Attempt { view, timeline, permissions, after, started };
+        let times = core.change_times.for_request(request);
+        let attempt = Attempt { view, times, permissions, after, started };
         let mut subscription = match core.reads.execute(request, attempt).await {
             Outcome::Ready { found, is_filtered } => {
                 let meta = Meta { is_filtered, ..meta(core, found.index) };
@@ -164,6 +171,9 @@ async fn read_local(
             () = tokio::time::sleep_until(deadline) => {}
         }
     };
+    if change_times::has_times(request) {
+        Box::pin(change_times::prefer_stamps(&core.local, &mut result.response)).await;
+    }
     core.duties.timers.add_expiry(&mut result.response);
     kv_replication::identify_source(
         &core.local,

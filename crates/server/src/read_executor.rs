@@ -12,7 +12,7 @@ use store::{IndexedResponse, ReadContext, RowBudget, StoreReader, Subscription, 
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::timeline::Timeline;
+use crate::change_times::ChangeTimes;
 use crate::{metrics, registry};
 
 /// The executor of a server's reads.
@@ -28,7 +28,7 @@ pub(crate) struct ReadExecutor {
 pub(crate) struct Attempt {
     pub(crate) view: View,
     /// The times of the view's indexes, if the response needs them.
-    pub(crate) timeline: Option<Arc<Timeline>>,
+    pub(crate) times: Option<Arc<ChangeTimes>>,
     pub(crate) permissions: Permissions,
     /// The index that the result must be newer than; 0 accepts any result.
     pub(crate) after: Index,
@@ -115,8 +115,8 @@ impl Attempt {
             return None;
         }
         metrics::record_read(request, &found.response, self.started);
-        if let Some(timeline) = &self.timeline {
-            timeline.add_times(&mut found.response, self.view.restore_index());
+        if let Some(times) = &self.times {
+            times.add_times(&mut found.response, self.view.restore_index());
         }
         let is_filtered = found.response.filter_for(request, permissions) || is_concealed;
         Some(Outcome::Ready { found, is_filtered })

@@ -58,7 +58,7 @@ pub(crate) fn read(
         ReadRequest::HistoryChanges(_)
         | ReadRequest::HistoryKv(_)
         | ReadRequest::HistoryStatus(_)
-        | ReadRequest::HistoryExport(_) => read_for(&model::SessionList, view, cx),
+        | ReadRequest::HistoryExport(_) => unreachable!("`history::read` answers from the journal"),
     }
 }
 

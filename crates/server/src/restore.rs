@@ -23,6 +23,7 @@ use crate::access;
 use crate::config::SnapshotExecution;
 use crate::core::Core;
 use crate::directory;
+use crate::history::Author;
 use crate::leader;
 use crate::local::LocalServer;
 use crate::proposer::Proposer;
@@ -77,6 +78,8 @@ async fn restore_local(
 ) -> Result<RestoreSummary, Error> {
     let view = core.local.state.view();
     let authorized = core.resolver.authorize(&view, &options.token, TokenCheck::Management).await;
+    let accessor = core.resolver.accessor(&view, &options.token);
+    let author = Author::Client { accessor, source: options.source.clone() };
     drop(view);
     access::log_denial(authorized, "Restore")?;
     if options.dry_run {
@@ -96,7 +99,7 @@ async fn restore_local(
     let mut open = core.snapshots.open_restore();
     let started = tokio::time::Instant::now();
     crate::metrics::RESTORES.increment(1);
-    let sent = send(&core.proposer, id, checked).await;
+    let sent = send(&core.proposer, &author, id, checked).await;
     crate::metrics::record(&crate::metrics::RESTORE, started);
     open.is_closed = sent.is_ok() || abort_open_restore(&core.proposer).await;
     // The snapshot may lack the master token, which the next request may use.
@@ -191,15 +194,22 @@ async fn abort_open_restore(proposer: &Proposer) -> bool {
 /// Proposes a restore: begin, chunks, commit.
 ///
 /// If it breaks off before the commit, nothing has changed.
-async fn send(proposer: &Proposer, id: Uuid, checked: VerifiedArchive) -> Result<(), Error> {
+async fn send(
+    proposer: &Proposer,
+    author: &Author,
+    id: Uuid,
+    checked: VerifiedArchive,
+) -> Result<(), Error> {
     let VerifiedArchive { state, snapshot_index, verified, part } = checked;
     let begin =
         RestoreBegin { id, last_index: verified.last_index, snapshot_index, part: part.clone() };
-    proposer.propose(Command::RestoreBegin(begin)).await.map_err(|error| match error {
-        // Nothing has begun.
-        Error::NoLeader => error,
-        other => interrupted(other),
-    })?;
+    proposer.propose_for(author, Command::RestoreBegin(begin)).await.map_err(
+        |error| match error {
+            // Nothing has begun.
+            Error::NoLeader => error,
+            other => interrupted(other),
+        },
+    )?;
     // The file was just written and is in the page cache, so reading inline is cheaper than using a
     // blocking thread.
     let unreadable = |error| {
@@ -212,12 +222,12 @@ async fn send(proposer: &Proposer, id: Uuid, checked: VerifiedArchive) -> Result
     let mut sequence = 0;
     while let Some(records) = chunks.next_chunk().map_err(unreadable)? {
         let chunk = RestoreChunk { id, sequence, records };
-        proposer.propose(Command::RestoreChunk(chunk)).await.map_err(interrupted)?;
+        proposer.propose_for(author, Command::RestoreChunk(chunk)).await.map_err(interrupted)?;
         sequence += 1;
     }
     // The state machines compare both with what they were sent, so a file that changed in between changes nothing.
     let commit = RestoreCommit { id, chunks: verified.chunks, hash: verified.hash };
-    match proposer.propose(Command::RestoreCommit(commit)).await {
+    match proposer.propose_for(author, Command::RestoreCommit(commit)).await {
         Ok(_) => Ok(()),
         Err(Error::OutcomeUnknown) => Err(unknown_outcome()),
         Err(error) => Err(interrupted(error)),

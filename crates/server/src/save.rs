@@ -4,7 +4,10 @@ use std::io::{self, Write};
 
 use bytes::Bytes;
 use model::{Error, TokenCheck};
-use rpc::{ByteSender, Hop, SaveOptions, ServerError, SnapshotStream, StreamError, byte_stream};
+use rpc::{
+    ByteSender, Hop, SaveOptions, ServerError, SnapshotHistory, SnapshotStream, StreamError,
+    byte_stream,
+};
 use store::View;
 use tokio::sync::OwnedSemaphorePermit;
 use wire::archive;
@@ -60,6 +63,8 @@ async fn save_local(core: &Core, options: &SaveOptions) -> Result<SnapshotStream
         return Err(Error::invalid("Raft error when taking snapshot: nothing new to snapshot"));
     }
     let permit = core.snapshots.admit_save()?;
+    let history = (view.history())
+        .map(|state| SnapshotHistory { cursor: state.end(), origin: state.timeline.origin });
     let job = ArchiveJob {
         mtime: core.local.clock.now_ms() / 1000,
         meta: archive_meta(&core.local, &view),
@@ -72,7 +77,7 @@ async fn save_local(core: &Core, options: &SaveOptions) -> Result<SnapshotStream
         let compression = archive::Compression { workers: 0, ..archive::Compression::default() };
         job.write(&mut bytes, compression).map_err(|error| Error::Internal(error.to_string()))?;
         tokio::spawn(send_chunks(bytes, sender, permit));
-        return Ok(SnapshotStream { meta, archive });
+        return Ok(SnapshotStream { meta, history, archive });
     }
     let compression = archive::Compression {
         workers: core.local.config.compress_threads,
@@ -93,7 +98,7 @@ async fn save_local(core: &Core, options: &SaveOptions) -> Result<SnapshotStream
             out.sender.blocking_send(Err(StreamError(error.to_string())));
         }
     });
-    Ok(SnapshotStream { meta, archive })
+    Ok(SnapshotStream { meta, history, archive })
 }
 
 /// The inputs for writing an archive.

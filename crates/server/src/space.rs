@@ -1,6 +1,7 @@
 //! Refuses writes that the disks of the servers have no space for.
 
 use consensus::{Consensus, Space};
+use model::history::HistoryOp;
 use model::{AclOp, CatalogVerb, Command, Error, KvOp, KvVerb, TxnOp};
 
 /// Fails with the cause unless a majority of the servers can store the command.
@@ -33,6 +34,11 @@ pub(crate) fn needed_by(command: &Command) -> Space {
                 | AclOp::PolicyDelete(_)
                 | AclOp::RoleDelete(_)
         ),
+        // Disabling and purging free space, and a backup needs its new timeline.
+        Command::History(op) => match &**op {
+            HistoryOp::Configure(_) | HistoryOp::Purge(_) => true,
+            HistoryOp::Revert(revert) => revert.rows.iter().all(|row| row.image.is_none()),
+        },
         Command::Deregister(_)
         | Command::SessionDestroy(_)
         | Command::SessionExpire { .. }
@@ -52,7 +58,6 @@ pub(crate) fn needed_by(command: &Command) -> Space {
         | Command::RestoreChunk(_)
         | Command::KvReplication(_)
         | Command::AutopilotSet(_)
-        | Command::History(_)
         | Command::LimitsSet(_) => false,
     };
     if may_use_reserve { Space::Short } else { Space::Ample }

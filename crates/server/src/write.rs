@@ -10,6 +10,7 @@ use crate::acl;
 use crate::behavior;
 use crate::core::Core;
 use crate::directory;
+use crate::history::{self, Author};
 use crate::lanes::Claim;
 use crate::metrics;
 use crate::node_identity;
@@ -75,7 +76,8 @@ async fn write_local(
     node_identity::resolve_deleted_ids(&view, &mut command, &permissions);
     let checked = command.authorize(&permissions, &view);
     registration::resolve_kept_node(&view, &mut command);
-    let claim = Claim::of_client(&command, &view);
+    let author = Author::current(core.resolver.accessor(&view, &options.token));
+    let claim = Claim::of_client(&command, &view, author);
     drop(view);
     if let Some(reply) = access::log_denial(checked, command.name())? {
         return Ok(reply);
@@ -96,6 +98,11 @@ async fn write_local(
     }
     if registration::is_redundant(core, &command).await? || repeats_budgets(core, &command).await? {
         return Ok(CommandResponse::Nothing);
+    }
+    if let Command::History(op) = &command
+        && let Some(reply) = Box::pin(history::settings::skip_unchanged(core, op)).await?
+    {
+        return Ok(reply);
     }
     let timing = metrics::write_timer(&command);
     let (permissions, behavior) = (&permissions, options.behavior);

@@ -162,7 +162,7 @@ impl Backend for FakeCluster {
                     for piece in pieces {
                         sender.send(piece).await;
                     }
-                    Ok(SnapshotStream { meta, archive })
+                    Ok(SnapshotStream { meta, history: None, archive })
                 }
                 FakeResponse::Error(error) => Err(error),
                 other => Err(wrong_response(&other)),

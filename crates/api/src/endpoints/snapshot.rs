@@ -4,7 +4,8 @@ use futures::StreamExt;
 use http_server::{Body, Response, StatusCode};
 use model::{PartParams, RestorePart, Text};
 use rpc::{
-    ByteSender, Cluster, RestoreOptions, RestoreSummary, SaveOptions, StreamError, byte_stream,
+    ByteSender, Cluster, RestoreOptions, RestoreSummary, SaveOptions, SnapshotHistory, StreamError,
+    byte_stream,
 };
 
 use crate::call::{Call, ResponseFuture, json, with_meta};
@@ -26,10 +27,15 @@ pub(crate) fn save(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let chunks = futures::stream::unfold(save.archive, |mut archive| async move {
             archive.next().await.map(|chunk| (chunk, archive))
         });
-        let response = Response::new(StatusCode::OK)
+        let mut response = Response::new(StatusCode::OK)
             .with_header("Content-Type", "application/x-gzip")
             .with_stream(chunks.boxed())
             .into_download();
+        if let Some(SnapshotHistory { cursor, origin }) = save.history {
+            response.set_header("X-Consul-Timeline", cursor.timeline.to_string());
+            response.set_header("X-Consul-Timeline-Origin", origin.name());
+            response.set_header("X-Consul-History-Cursor", cursor.to_string());
+        }
         Ok(with_meta(response, &save.meta))
     }))
 }
@@ -95,7 +101,8 @@ pub(crate) fn restore_options(
     }
     let (token, datacenter) = (call.token(), call.datacenter());
     let skip_unknown = call.query.has("skip-unknown");
-    Ok(RestoreOptions { token, datacenter, skip_unknown, part, dry_run: false })
+    let source = rpc::current_source();
+    Ok(RestoreOptions { token, datacenter, skip_unknown, part, dry_run: false, source })
 }
 
 /// Streams the archive in the body to the servers.

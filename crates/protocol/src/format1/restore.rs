@@ -12,7 +12,8 @@ enum Request<O> {
 
 /// Encodes a request. Unset fields are left out at the end, so that a server fails to decode only what it lacks.
 pub(crate) fn encode(hop: Hop, options: &RestoreOptions) -> Result<Vec<u8>, EncodeError> {
-    let RestoreOptions { token, datacenter, skip_unknown: skip, part, dry_run } = options;
+    let RestoreOptions { token, datacenter, skip_unknown: skip, part, dry_run, source: _ } =
+        options;
     let one = Format::One;
     match (part, dry_run) {
         (None, false) => one.encode(&Request::Restore(hop, (token, datacenter, skip))),

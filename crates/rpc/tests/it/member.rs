@@ -142,7 +142,7 @@ impl RpcHandler for Member {
                 }
             });
             let meta = Meta { index: 42, ..Meta::default() };
-            Ok(SnapshotStream { meta, archive })
+            Ok(SnapshotStream { meta, history: None, archive })
         })
     }
 

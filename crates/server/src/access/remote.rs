@@ -6,12 +6,12 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use model::{
-    Access, AclKey, DownPolicy, Error, Grant, Operation, OperationResponse, Permissions, Retention,
-    Text,
+    Access, AclKey, DownPolicy, Error, Grant, Operation, OperationResponse, Permissions,
+    ReadResponse, Retention, Text, TokenId, TokenSelf, Uuid,
 };
-use rpc::{Hop, OperateOptions, ServerError};
+use rpc::{Hop, OperateOptions, ReadOptions, ServerError};
 use store::View;
 use tokio::time::{Duration, Instant};
 
@@ -60,6 +60,11 @@ enum LookupError {
 impl RemoteTokens {
     fn outage(&self) -> MutexGuard<'_, Option<Outage>> {
         self.outage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the accessor of a global token that was resolved while history was enabled.
+    pub(super) fn accessor(&self, token: &Text) -> Option<Uuid> {
+        self.cache.accessor(token)
     }
 
     fn is_reachable(&self) -> bool {
@@ -159,7 +164,8 @@ async fn look_up(resolver: &Resolver, token: &Text) -> Result<Answer, LookupErro
     let (asked_at, replica_index) =
         (Instant::now(), resolver.local.state.view().acl_replica().modify_index);
     let lookup = Operation::ResolveRules(Text::from(resolver.local.config.datacenter.as_str()));
-    let mut response = ask_source(resolver, lookup, token.clone()).await;
+    let asked = ask_source(resolver, lookup, token.clone());
+    let (mut response, accessor) = join(asked, Box::pin(find_accessor(resolver, token))).await;
     if response.as_ref().is_err_and(Error::is_server_too_old) {
         response = ask_source(resolver, Operation::ResolveToken, token.clone()).await;
     }
@@ -167,7 +173,7 @@ async fn look_up(resolver: &Resolver, token: &Text) -> Result<Answer, LookupErro
         Ok(OperationResponse::Policy(resolved)) if resolved.grant != Grant::Disabled => {
             Resolved::from_response(&resolver.local, *resolved).map(|resolved| {
                 let Resolved { permissions, ttl, expires_in } = resolved;
-                Answer { permissions, ttl, expires_in, asked_at, replica_index }
+                Answer { permissions, ttl, expires_in, asked_at, replica_index, accessor }
             })
         }
         Ok(_) => {
@@ -184,6 +190,25 @@ async fn look_up(resolver: &Resolver, token: &Text) -> Result<Answer, LookupErro
         Err(_) => remote.cache.remove(token),
     }
     answered.map_err(LookupError::Rejected)
+}
+
+/// Returns the accessor of a global token. Asks the ACL datacenter if history needs it and the replica lacks the token.
+async fn find_accessor(resolver: &Resolver, token: &Text) -> Option<Uuid> {
+    let Resolver { local, datacenters, remote, .. } = resolver;
+    let is_needed = {
+        let view = local.state.view();
+        view.history().is_some() && find(&view, token).is_none()
+    };
+    let known = remote.accessor(token);
+    if known.is_some() || !is_needed {
+        return known;
+    }
+    let datacenter = Text::from(local.config.acl.datacenter.as_str());
+    let options = ReadOptions { token: token.clone(), datacenter, ..ReadOptions::default() };
+    let request = TokenSelf(TokenId(token.clone())).into();
+    let read = within(CALL_TIMEOUT, datacenters.read(Hop::First, &request, &options)).await;
+    let ReadResponse::TokenSelf(own) = read.ok()?.response else { return None };
+    Some(own?.0.details.accessor)
 }
 
 fn record_outage(resolver: &Resolver, cause: Error) -> LookupError {

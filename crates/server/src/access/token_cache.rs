@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use model::{Error, Index, Permissions, Text};
+use model::{Error, Index, Permissions, Text, Uuid};
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Duration, Instant};
 
@@ -45,6 +45,8 @@ pub(super) struct Answer {
     pub(super) asked_at: Instant,
     /// The modify index of the local replica at that time.
     pub(super) replica_index: Index,
+    /// The token's accessor, if history has needed it.
+    pub(super) accessor: Option<Uuid>,
 }
 
 impl Answer {
@@ -81,6 +83,11 @@ impl TokenCache {
         let entry = entries.get_mut(&digest(token))?;
         entry.used_at = now;
         Some(entry.answer.clone())
+    }
+
+    /// Returns the accessor in the last answer. The token doesn't count as used.
+    pub(super) fn accessor(&self, token: &Text) -> Option<Uuid> {
+        self.entries().get(&digest(token))?.answer.accessor
     }
 
     /// Caches an answer, unless that of a later lookup has arrived first.
@@ -138,6 +145,7 @@ mod tests {
             expires_in: None,
             asked_at,
             replica_index: 0,
+            accessor: None,
         }
     }
 

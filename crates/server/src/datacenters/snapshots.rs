@@ -29,10 +29,10 @@ impl Datacenters {
                 .unless_silent(self.local.rpc.save(&path.server, Hop::Wan, options.clone()))
                 .await
             {
-                Ok(SnapshotStream { meta, archive: source }) => {
+                Ok(SnapshotStream { meta, history, archive: source }) => {
                     let (sender, archive) = byte_stream();
                     self.spawn(relay(source, sender.require_finish(), path, demand));
-                    return Ok(SnapshotStream { meta, archive });
+                    return Ok(SnapshotStream { meta, history, archive });
                 }
                 Err(error) => routing.failed(&path, error).map_err(snapshot_error)?,
             }

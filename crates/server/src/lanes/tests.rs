@@ -10,7 +10,7 @@ const LARGE: usize = 512 << 10;
 
 fn claim(lane: Lane, client: u32) -> Claim {
     let writer = Writer::Client(Source::Address(Ipv4Addr::from(client).into()));
-    Claim { lane, writer, operations: 1, limit: 0 }
+    Claim { lane, writer, operations: 1, limit: 0, author: Author::Leader }
 }
 
 fn limited(client: u32, limit: u64) -> Claim {

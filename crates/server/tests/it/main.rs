@@ -15,6 +15,7 @@ mod filtered;
 mod forwarding;
 mod full_disks;
 mod hidden;
+mod history;
 mod keyring;
 mod kv_replication;
 mod lanes;

@@ -1,7 +1,9 @@
 //! The times at which this server reached its indexes, from which the console shows when something changed.
 //!
 //! The state has no wall-clock times, and the log clock stops between leaders. Each server therefore samples its own index.
+//! Where that is inexact, as after a restart, it reads the stamps of history.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -21,6 +23,9 @@ const SAMPLES_MAX: usize = 16 * 1024;
 /// The samples that compaction keeps: enough for each second of an hour and each minute of a week.
 const SAMPLES_KEPT: usize = 14 * 1024;
 
+/// The most records that are read for one summary.
+const STAMPS_MAX: usize = 64;
+
 /// The state of a server at one moment.
 #[derive(Clone, Copy, Default)]
 struct Observation {
@@ -35,13 +40,13 @@ struct Observation {
 
 /// A bounded map from indexes to times.
 #[derive(Clone, Default)]
-pub(crate) struct Timeline {
+pub(crate) struct ChangeTimes {
     /// Sorted by index. A sample has the time of all indexes after the previous sample.
     samples: Vec<(Index, ChangeTime)>,
     last: Observation,
 }
 
-impl Timeline {
+impl ChangeTimes {
     fn record(&mut self, now: Observation) {
         let last = std::mem::replace(&mut self.last, now);
         let is_exact = match self.samples.last() {
@@ -96,44 +101,77 @@ impl Timeline {
                 self.time_of(change.index)
             };
         };
-        let set_check = |check: &mut CheckSummary| check.status_since.iter_mut().for_each(set);
-        match response {
-            ReadResponse::ServiceSummaries(services) => {
-                services.rows.iter_mut().flat_map(|it| &mut it.failing_check).for_each(set_check);
-            }
-            ReadResponse::NodeSummaries(nodes) => {
-                nodes.rows.iter_mut().flat_map(|node| &mut node.checks).for_each(set_check);
-            }
-            ReadResponse::FailingChecks(checks) => checks.rows.iter_mut().for_each(set_check),
-            ReadResponse::KeySummaries(keys) => {
-                let keys = keys.rows.iter_mut().flat_map(|key| &mut key.metadata);
-                keys.for_each(|key| set(&mut key.modified));
-            }
-            _ => {}
-        }
+        for_each_change(response, set);
     }
 }
 
-/// Keeps this server's timeline up to date.
+/// Returns whether the response to this request has the times of changes.
+pub(crate) fn has_times(request: &ReadRequest) -> bool {
+    use ReadRequest::{FailingChecks, KeySummaries, NodeSummaries, ServiceSummaries};
+    matches!(request, ServiceSummaries(_) | NodeSummaries(_) | FailingChecks(_) | KeySummaries(_))
+}
+
+fn for_each_change(response: &mut ReadResponse, mut set: impl FnMut(&mut LastChange)) {
+    let set_check = |check: &mut CheckSummary| check.status_since.iter_mut().for_each(&mut set);
+    match response {
+        ReadResponse::ServiceSummaries(services) => {
+            services.rows.iter_mut().flat_map(|it| &mut it.failing_check).for_each(set_check);
+        }
+        ReadResponse::NodeSummaries(nodes) => {
+            nodes.rows.iter_mut().flat_map(|node| &mut node.checks).for_each(set_check);
+        }
+        ReadResponse::FailingChecks(checks) => checks.rows.iter_mut().for_each(set_check),
+        ReadResponse::KeySummaries(keys) => {
+            let keys = keys.rows.iter_mut().flat_map(|key| &mut key.metadata);
+            keys.for_each(|key| set(&mut key.modified));
+        }
+        _ => {}
+    }
+}
+
+/// Replaces the newest inexact times in a summary by those of their records.
+pub(crate) async fn prefer_stamps(local: &LocalServer, response: &mut ReadResponse) {
+    let Some(reader) = local.journal.reader(&local.state.view()) else { return };
+    let oldest = reader.state().since.max(reader.view().restore_index() + 1);
+    let mut inexact = BTreeSet::new();
+    for_each_change(response, |change| {
+        if change.index >= oldest && change.time.is_none_or(|time| !time.is_exact) {
+            inexact.insert(change.index);
+            if inexact.len() > STAMPS_MAX {
+                inexact.pop_first();
+            }
+        }
+    });
+    if inexact.is_empty() {
+        return;
+    }
+    let read = move || {
+        let records = inexact.into_iter().filter_map(|index| reader.record_at(index).ok());
+        records.map(|it| (it.record.index, it.record.time_ms / 1000)).collect::<BTreeMap<_, _>>()
+    };
+    let stamps = scheduler::offload(scheduler::Priority::Low, read).await;
+    for_each_change(response, |change| {
+        if let Some(seconds) = stamps.get(&change.index).and_then(|it| u32::try_from(*it).ok()) {
+            change.time = Some(ChangeTime { seconds, is_exact: true });
+        }
+    });
+}
+
+/// Keeps this server's samples up to date.
 pub(crate) struct Sampler {
     local: Arc<LocalServer>,
     leadership: Arc<LeaderTracker>,
-    timeline: Mutex<Arc<Timeline>>,
+    times: Mutex<Arc<ChangeTimes>>,
 }
 
 impl Sampler {
     pub(crate) fn new(local: Arc<LocalServer>, leadership: Arc<LeaderTracker>) -> Self {
-        Self { local, leadership, timeline: Mutex::default() }
+        Self { local, leadership, times: Mutex::default() }
     }
 
-    /// Returns the timeline up to the current index, if the response to this request has times.
-    pub(crate) fn for_request(&self, request: &ReadRequest) -> Option<Arc<Timeline>> {
-        use ReadRequest::{FailingChecks, KeySummaries, NodeSummaries, ServiceSummaries};
-        matches!(
-            request,
-            ServiceSummaries(_) | NodeSummaries(_) | FailingChecks(_) | KeySummaries(_)
-        )
-        .then(|| self.sample())
+    /// Returns the times up to the current index, if the response to this request has times.
+    pub(crate) fn for_request(&self, request: &ReadRequest) -> Option<Arc<ChangeTimes>> {
+        has_times(request).then(|| self.sample())
     }
 
     /// Samples the index periodically.
@@ -144,8 +182,8 @@ impl Sampler {
         }
     }
 
-    /// Records the current index, and returns the timeline.
-    pub(crate) fn sample(&self) -> Arc<Timeline> {
+    /// Records the current index, and returns the times.
+    pub(crate) fn sample(&self) -> Arc<ChangeTimes> {
         let seconds = |ms: u64| u32::try_from(ms / 1000).unwrap_or(u32::MAX);
         let view = self.local.state.view();
         let observation = Observation {
@@ -158,9 +196,9 @@ impl Sampler {
                 self.leadership.knows_leader()
             },
         };
-        let mut timeline = self.timeline.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::make_mut(&mut timeline).record(observation);
-        Arc::clone(&timeline)
+        let mut times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::make_mut(&mut times).record(observation);
+        Arc::clone(&times)
     }
 }
 
@@ -170,7 +208,7 @@ mod tests {
 
     #[test]
     fn only_changes_that_were_seen_promptly_are_exact() {
-        let mut timeline = Timeline::default();
+        let mut times = ChangeTimes::default();
         for (case, index, seconds, log_seconds, is_current, is_exact) in [
             ("start", 10, 1000, 100, true, false),
             ("following", 20, 1010, 110, true, true),
@@ -180,29 +218,25 @@ mod tests {
             ("caught up", 60, 1050, 510, true, true),
             ("suspended", 70, 2000, 520, true, false),
         ] {
-            timeline.record(Observation { index, seconds, log_seconds, is_current });
-            assert_eq!(
-                timeline.time_of(index - 9),
-                Some(ChangeTime { seconds, is_exact }),
-                "{case}"
-            );
-            assert_eq!(timeline.time_of(index + 1), None, "{case}");
+            times.record(Observation { index, seconds, log_seconds, is_current });
+            assert_eq!(times.time_of(index - 9), Some(ChangeTime { seconds, is_exact }), "{case}");
+            assert_eq!(times.time_of(index + 1), None, "{case}");
         }
     }
 
     #[test]
     fn a_week_of_constant_writes_is_kept_to_the_minute_in_bounded_memory() {
         const WEEK: u32 = 7 * 24 * 3600;
-        let mut timeline = Timeline::default();
+        let mut times = ChangeTimes::default();
         for seconds in (0..2 * WEEK).step_by(10) {
             let index = seconds.into();
-            timeline.record(Observation { index, seconds, log_seconds: seconds, is_current: true });
+            times.record(Observation { index, seconds, log_seconds: seconds, is_current: true });
         }
-        assert!(timeline.samples.capacity() * size_of::<(Index, ChangeTime)>() <= 256 << 10);
+        assert!(times.samples.capacity() * size_of::<(Index, ChangeTime)>() <= 256 << 10);
         for (changed, error_max) in [(WEEK + 1, 60), (2 * WEEK - 3599, 10)] {
-            let time = timeline.time_of(changed.into()).unwrap();
+            let time = times.time_of(changed.into()).unwrap();
             assert!(time.is_exact && (changed..changed + error_max).contains(&time.seconds));
         }
-        assert!(!timeline.time_of(100).unwrap().is_exact);
+        assert!(!times.time_of(100).unwrap().is_exact);
     }
 }

@@ -1,0 +1,219 @@
+//! The messages of history.
+
+use std::sync::Arc;
+
+use model::history::*;
+use model::{Command, KvVerb, Lane, LogEntry, Operation, ReadRequest, ReadResponse};
+use testkit::each_variant;
+
+use super::{Messages, coded, encoded, entry, id, only, op, replies};
+use crate::{
+    Format, Hop, Meta, RestoreOptions, Saved, SnapshotHistory, SnapshotRequest, Source, log,
+};
+
+const RECORD: RecordId = RecordId { index: 7, time_ms: 1_800_000_000_000 };
+const GAP: Gap = Gap { from: 2, to: 3 };
+
+fn cursor() -> Cursor {
+    Cursor { timeline: id(1), record: RECORD, position: 4 }
+}
+
+fn timeline() -> Arc<Timeline> {
+    let exclude_prefixes = vec!["hot/".into()];
+    Arc::new(Timeline { id: id(1), origin: Origin::Enable, first_index: 5, exclude_prefixes })
+}
+
+fn purge() -> Purge {
+    Purge { index: 6, kind: Kind::Kv, name: "db/".into(), is_prefix: true }
+}
+
+fn archive() -> ArchivePosition {
+    let first = RecordId { index: 5, time_ms: 6 };
+    ArchivePosition { destination: "s3://a".into(), timeline: id(1), first, last: RECORD }
+}
+
+fn ops() -> [HistoryOp; 3] {
+    let row = RowWrite {
+        kind: Kind::Kv,
+        name: "a".into(),
+        expected: Some(8),
+        image: Some(Image::Kv(entry())),
+    };
+    [
+        HistoryOp::Configure(Configure {
+            enabled: Some(true),
+            exclude_prefixes: Some(vec!["hot/".into()]),
+            new_timeline: false,
+            timeline: id(1),
+            is_bootstrap: true,
+        }),
+        HistoryOp::Purge(purge()),
+        HistoryOp::Revert(Revert {
+            id: id(2),
+            sequence: 3,
+            is_last: true,
+            cause: RevertCause::Undo,
+            timeline: id(1),
+            rows: vec![row],
+        }),
+    ]
+}
+
+pub(super) fn command() -> Command {
+    Command::History(Box::new(HistoryOp::Purge(purge())))
+}
+
+pub(super) fn requests() -> Vec<ReadRequest> {
+    let filter = ChangeFilter {
+        kinds: vec![Kind::Service],
+        name: Some("n/a".into()),
+        prefix: "n/".into(),
+        service: Some("api".into()),
+        accessor: Some(id(3)),
+    };
+    let (after, before) = (Position::Cursor(cursor()), Some(Position::Point(Point::Index(9))));
+    let (is_descending, omits_values) = (true, false);
+    vec![
+        HistoryChanges {
+            filter,
+            after: Some(after),
+            before,
+            is_descending,
+            omits_values,
+            limit: 10,
+        }
+        .into(),
+        HistoryKv { key: "a/".into(), recurse: true, at: Point::Age(600) }.into(),
+        HistoryStatus.into(),
+        HistoryExport { after, upto: Some(9), stored: vec![archive()] }.into(),
+    ]
+}
+
+pub(super) fn responses() -> Vec<ReadResponse> {
+    let author = Author { accessor: Some(id(3)), description: "job".into(), address: "::1".into() };
+    let change = Change {
+        index: 7,
+        time_ms: RECORD.time_ms,
+        timeline: id(1),
+        operation: "kv.set".into(),
+        author: Some(author),
+        kind: Kind::Kv,
+        name: "a".into(),
+        action: Action::Update,
+        before: None,
+        after: Some(ShownImage::Row(Image::Kv(entry()))),
+        withheld: Some(Withheld::Acl),
+    };
+    let status = Status {
+        timeline: Some(timeline()),
+        first: RecordId::default(),
+        last: RECORD,
+        bytes: 8,
+        gaps: vec![GAP],
+        archives: vec![Archive { position: archive(), lag_ms: 9 }],
+    };
+    let cursor = cursor();
+    vec![
+        ReadResponse::HistoryChanges(Ok(Changes {
+            changes: vec![change],
+            cursor,
+            more: true,
+            gaps: vec![GAP],
+        })),
+        ReadResponse::HistoryKv(Ok(vec![entry()])),
+        ReadResponse::HistoryKv(Err(Refusal::Disabled)),
+        ReadResponse::HistoryStatus(status),
+        ReadResponse::HistoryExport(Ok(Export { records: vec![1, 2], cursor, more: false })),
+    ]
+}
+
+pub(super) fn operations() -> Vec<Operation> {
+    let target = RevertTarget::Record { index: 7, force: false };
+    let revert = RevertRequest { target, dry_run: true };
+    vec![Operation::Revert(Box::new(revert)), Operation::ReportArchives(vec![archive()])]
+}
+
+pub(super) fn reverted() -> Box<Result<Reverted, Refusal>> {
+    let objects = vec![(Action::Create, Kind::Kv, "a".into())];
+    Box::new(Ok(Reverted { index: 1, created: 2, changed: 3, deleted: 4, skipped: 5, objects }))
+}
+
+/// The messages that only members with format 2 exchange.
+pub(super) fn parts() -> Messages {
+    let stamp = Stamp { accessor: Some(id(3)), address: "::1".into(), time_ms: RECORD.time_ms };
+    let stamped = LogEntry { at_ms: 1, command: Command::Kv(op(KvVerb::Set)), stamp: Some(stamp) };
+    let stamped = coded(
+        vec![("Entry.Stamped".to_owned(), stamped)],
+        |entry, _| log::encode(entry.clone()).unwrap(),
+        |bytes, _| log::decode(bytes).unwrap(),
+    );
+    let source = Some(Source::UnixSocket("a.dc1".into()));
+    let restore =
+        SnapshotRequest::Restore(Hop::First, RestoreOptions { source, ..Default::default() });
+    let restore = encoded(vec![("SnapshotRequest.Source".to_owned(), restore)]);
+    let history = SnapshotHistory { cursor: cursor(), origin: Origin::Restore };
+    let saved = Saved::new(Meta::default(), Some(history));
+    let saved = replies(|| vec![("Saved.History".to_owned(), Ok(saved))]);
+    [only(Format::Two, [stamped, restore, enums(), images()].concat()), saved].concat()
+}
+
+fn enums() -> Messages {
+    let points = [Point::Index(1), Point::Time(2), Point::Age(3)];
+    let positions = [Position::Point(Point::Index(1)), Position::Cursor(cursor())];
+    let targets = [
+        RevertTarget::Record { index: 1, force: true },
+        RevertTarget::Keys { key: "a/".into(), recurse: true, at: Point::Index(1), merge: false },
+    ];
+    let refusals = [
+        Refusal::Disabled,
+        Refusal::Missing(Missing { reason: MissingReason::Gap, range: GAP, cursor: cursor() }),
+        Refusal::AmbiguousTime(1, 2),
+        Refusal::NoRecord(3),
+        Refusal::Changed(vec![(Kind::Kv, "a".into())], 4),
+        Refusal::RevivesTokens(vec!["t".into()]),
+    ];
+    let shown =
+        [ShownImage::Row(Image::Purge(Arc::new(purge()))), ShownImage::Token(Arc::default())];
+    [
+        encoded(each_variant!(HistoryOp { Configure, Purge, Revert } of ops())),
+        encoded(each_variant!(Point { Index, Time, Age } of points)),
+        encoded(each_variant!(Position { Point, Cursor } of positions)),
+        encoded(each_variant!(RevertTarget { Record, Keys } of targets)),
+        encoded(each_variant!(RevertCause { Undo, Revert } of [RevertCause::Undo, RevertCause::Revert])),
+        encoded(each_variant!(Refusal {
+            Disabled, Missing, AmbiguousTime, NoRecord, Changed, RevivesTokens,
+        } of refusals)),
+        encoded(each_variant!(MissingReason {
+            Expired, Gap, Timeline, Diverged, Excluded, Purged,
+        } of MissingReason::ALL)),
+        encoded(each_variant!(Origin { Bootstrap, Enable, Restore, Diverged } of Origin::ALL)),
+        encoded(each_variant!(Kind {
+            Kv, Node, Service, Check, Session, Policy, Role, Token, Query, Operator, History,
+        } of Kind::ALL)),
+        encoded(each_variant!(Action { Create, Update, Delete } of [Action::Create, Action::Update, Action::Delete])),
+        encoded(each_variant!(Withheld { Acl, Purged } of [Withheld::Acl, Withheld::Purged])),
+        encoded(each_variant!(ShownImage { Row, Token } of shown)),
+    ]
+    .concat()
+}
+
+fn images() -> Messages {
+    let images = [
+        Image::Kv(entry()),
+        Image::Node(Arc::new(super::node())),
+        Image::Service("web1".into(), Arc::new(super::service())),
+        Image::Check(Arc::new(super::check())),
+        Image::Session(Arc::new(super::session())),
+        Image::Policy(Arc::default()),
+        Image::Role(Arc::default()),
+        Image::Token(Arc::new(super::token())),
+        Image::Query(Arc::new(super::query())),
+        Image::Autopilot(Arc::default()),
+        Image::Limits(vec![(Lane::Keys, 1)]),
+        Image::Timeline(timeline()),
+        Image::Purge(Arc::new(purge())),
+    ];
+    encoded(each_variant!(Image {
+        Kv, Node, Service, Check, Session, Policy, Role, Token, Query, Autopilot, Limits, Timeline, Purge,
+    } of images))
+}

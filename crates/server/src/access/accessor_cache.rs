@@ -1,0 +1,28 @@
+//! A cache of the accessors of legacy tokens, which are hashes of their secrets.
+
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use model::{AclToken, Uuid};
+use store::View;
+
+use super::generations::Generations;
+
+/// The accessors by the address of their row, which each entry keeps from being reused.
+#[derive(Default)]
+pub(super) struct AccessorCache(Mutex<Generations<usize, (Weak<AclToken>, Uuid)>>);
+
+impl AccessorCache {
+    /// Returns the accessor of a token.
+    pub(super) fn get(&self, row: &Arc<AclToken>) -> Uuid {
+        if let Some(details) = &row.details {
+            return details.accessor;
+        }
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let address = Arc::as_ptr(row).addr();
+        entries.find(&address, |(_, accessor)| Some(*accessor)).unwrap_or_else(|| {
+            let accessor = View::accessor_of(row);
+            entries.insert(address, (Arc::downgrade(row), accessor), 0);
+            accessor
+        })
+    }
+}

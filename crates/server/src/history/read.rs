@@ -1,0 +1,228 @@
+//! The pipeline of the reads of history: authorize, compute from one view, and wait for records.
+
+use std::sync::Arc;
+
+use model::history::{
+    ArchivePosition, ChangeFilter, Cursor, Gap, Missing, MissingReason, Position, Refusal, Status,
+};
+use model::{Error, Permissions, ReadRequest, ReadResponse};
+use rpc::{Consistency, ReadOptions, WithMeta};
+use store::View;
+use tokio::time::Instant;
+
+use super::authors::DeletedTokens;
+use super::lookup::{Lookup, Stop};
+use super::{archives, changes, export, past};
+use crate::core::Core;
+use crate::read::{ensure_consistency, meta};
+use crate::{access, metrics};
+
+/// The most indexes that a feed may be behind before its scan counts as long.
+const SHORT_SCAN_MAX: u64 = 4096;
+
+/// Returns whether [`read`] serves this request.
+pub(crate) fn is_read(request: &ReadRequest) -> bool {
+    use ReadRequest::{HistoryChanges, HistoryExport, HistoryKv, HistoryStatus};
+    matches!(request, HistoryChanges(_) | HistoryKv(_) | HistoryStatus(_) | HistoryExport(_))
+}
+
+/// Serves a read of history from this server's journal. Until the deadline, an empty response waits for records.
+///
+/// [`Error::NoLeader`] means that the leader has to answer.
+pub(crate) async fn read(
+    core: &Core,
+    request: &ReadRequest,
+    options: &ReadOptions,
+    deadline: Option<Instant>,
+) -> Result<WithMeta<ReadResponse>, Error> {
+    let (mut request, now_ms) = (request.clone(), core.local.clock.now_ms());
+    let (mut is_confirmed, mut resumed, mut gaps) = (false, None, Vec::new());
+    loop {
+        metrics::QUERIES.increment(1);
+        let consistency = if is_confirmed { Consistency::Consistent } else { options.consistency };
+        ensure_consistency(core, consistency).await?;
+        let view = core.local.state.view();
+        let permissions = authorize(core, &view, &mut request, options).await?;
+        let end = view.history().map(|state| state.end());
+        let reader = core.local.journal.reader(&view);
+        drop(view);
+        let outcome = match reader {
+            Some(reader) => {
+                let mut lookup = Lookup::new(reader, now_ms);
+                (lookup.is_confirmed, lookup.resumed) = (is_confirmed, resumed);
+                execute(core, lookup, Job::new(core, &request, permissions, options)).await
+            }
+            None => Err(Stop::Refused(Refusal::Disabled)),
+        };
+        let (mut response, is_empty) = match outcome {
+            Ok(answer) => answer,
+            Err(Stop::Refused(refusal)) => (refuse(core, &request, refusal)?, false),
+            Err(Stop::Failed(error)) => return Err(error),
+            Err(Stop::Unconfirmed | Stop::TooLong) => {
+                is_confirmed = true;
+                continue;
+            }
+        };
+        carry_gaps(&mut response, &mut gaps);
+        let deadline = deadline.filter(|at| is_empty && Instant::now() < *at);
+        let (Some(deadline), Some(end)) = (deadline, end) else {
+            return Ok(WithMeta {
+                response,
+                meta: meta(core, end.map_or(0, |it| it.record.index)),
+            });
+        };
+        let _waiting = metrics::WaitingQuery::begin();
+        let cursor = core.history.feed.wait(&core.local, filter_of(&request), end, deadline).await;
+        continue_at(&mut request, cursor);
+        (is_confirmed, resumed) = (false, Some(cursor));
+    }
+}
+
+/// Checks the token, and then takes the positions that an export reports.
+async fn authorize(
+    core: &Core,
+    view: &View,
+    request: &mut ReadRequest,
+    options: &ReadOptions,
+) -> Result<Permissions, Error> {
+    let permissions = core.resolver.authorize(view, &options.token, request.token_check()).await?;
+    access::log_denial(request.authorize(&permissions), request.name())?;
+    if let ReadRequest::HistoryChanges(list) = &*request {
+        access::log_denial(changes::check(list, &permissions), request.name())?;
+    }
+    if let ReadRequest::HistoryExport(export) = request {
+        core.history.archives.report(&std::mem::take(&mut export.stored), Some(&options.token));
+    }
+    Ok(permissions)
+}
+
+/// Returns the response for a refusal, unless the leader may be able to serve the request.
+fn refuse(core: &Core, request: &ReadRequest, refusal: Refusal) -> Result<ReadResponse, Error> {
+    let is_local_fault = matches!(
+        refusal,
+        Refusal::Disabled | Refusal::Missing(Missing { reason: MissingReason::Gap, .. })
+    );
+    let response = match request {
+        ReadRequest::HistoryChanges(_) => ReadResponse::HistoryChanges(Err(refusal)),
+        ReadRequest::HistoryKv(_) => ReadResponse::HistoryKv(Err(refusal)),
+        ReadRequest::HistoryExport(_) => ReadResponse::HistoryExport(Err(refusal)),
+        _ => return Ok(ReadResponse::HistoryStatus(Status::default())),
+    };
+    if is_local_fault && !core.leadership.leads() && core.leadership.knows_leader() {
+        return Err(Error::NoLeader);
+    }
+    Ok(response)
+}
+
+/// Keeps the gaps that a list has crossed before it began to wait.
+fn carry_gaps(response: &mut ReadResponse, gaps: &mut Vec<Gap>) {
+    if let ReadResponse::HistoryChanges(Ok(list)) = response {
+        gaps.append(&mut list.gaps);
+        list.gaps.clone_from(gaps);
+    }
+}
+
+fn filter_of(request: &ReadRequest) -> ChangeFilter {
+    match request {
+        ReadRequest::HistoryChanges(list) => list.filter.clone(),
+        _ => ChangeFilter::default(),
+    }
+}
+
+fn continue_at(request: &mut ReadRequest, cursor: Cursor) {
+    match request {
+        ReadRequest::HistoryChanges(list) => list.after = Some(Position::Cursor(cursor)),
+        ReadRequest::HistoryExport(export) => export.after = Position::Cursor(cursor),
+        _ => {}
+    }
+}
+
+/// A response, and whether it has nothing new while later records may.
+type Answer = (ReadResponse, bool);
+
+/// Runs a job: on the event loop if it only reads a few records in memory.
+async fn execute(core: &Core, lookup: Lookup, job: Job) -> Result<Answer, Stop> {
+    let (after, before, is_short) = match &job.request {
+        ReadRequest::HistoryChanges(list) => (list.after, list.before, false),
+        ReadRequest::HistoryExport(export) => (Some(export.after), None, true),
+        ReadRequest::HistoryKv(_) => (None, None, false),
+        _ => (None, None, true),
+    };
+    let cursor = if let Some(Position::Cursor(cursor)) = after { Some(cursor) } else { None };
+    if let Some(inline) = cursor.filter(|_| before.is_none()).and_then(|it| lookup.inline_after(it))
+    {
+        match job.run(&inline) {
+            Err(Stop::TooLong) => {}
+            outcome => return outcome,
+        }
+    }
+    let newest = lookup.reader.state().last.index;
+    let is_near = |cursor: Cursor| newest.saturating_sub(cursor.record.index) <= SHORT_SCAN_MAX;
+    let permits = (!is_short && !cursor.is_some_and(is_near)).then_some(&core.history.long_scans);
+    lookup.offload(permits, move |lookup| job.run(lookup)).await
+}
+
+/// An authorized read, with all that it needs on another thread.
+struct Job {
+    request: ReadRequest,
+    permissions: Permissions,
+    needs_list_access: bool,
+    /// The index of a blocking query.
+    known_index: u64,
+    tokens: Arc<DeletedTokens>,
+    archives: Vec<ArchivePosition>,
+}
+
+impl Job {
+    fn new(
+        core: &Core,
+        request: &ReadRequest,
+        permissions: Permissions,
+        options: &ReadOptions,
+    ) -> Self {
+        // A follower knows only the reports that it has passed on.
+        let has_archives =
+            matches!(request, ReadRequest::HistoryStatus(_)) && core.leadership.leads();
+        Self {
+            request: request.clone(),
+            permissions,
+            needs_list_access: core.local.config.acl.enable_key_list_policy,
+            known_index: options.index,
+            tokens: Arc::clone(&core.history.deleted_tokens),
+            archives: if has_archives { core.history.archives.positions() } else { Vec::new() },
+        }
+    }
+
+    fn run(&self, lookup: &Lookup) -> Result<Answer, Stop> {
+        let Self { request, permissions, needs_list_access, tokens, .. } = self;
+        let _scope = scheduler::profile::enter(format_args!("read {}", request.name()));
+        Ok(match request {
+            ReadRequest::HistoryChanges(request) => {
+                let (list, is_open) =
+                    changes::list(lookup, request, permissions, *needs_list_access, tokens)?;
+                let is_empty = is_open && list.changes.is_empty() && !list.more;
+                (ReadResponse::HistoryChanges(Ok(list)), is_empty)
+            }
+            ReadRequest::HistoryExport(request) => {
+                let (export, is_open) = export::export(lookup, request)?;
+                let is_empty = is_open && export.records.is_empty();
+                (ReadResponse::HistoryExport(Ok(export)), is_empty)
+            }
+            ReadRequest::HistoryKv(request) => {
+                (ReadResponse::HistoryKv(Ok(past::read(lookup, request, permissions)?)), false)
+            }
+            _ => {
+                let status = self.status(lookup);
+                let is_known = status.last.index == self.known_index;
+                (ReadResponse::HistoryStatus(status), is_known)
+            }
+        })
+    }
+
+    fn status(&self, lookup: &Lookup) -> Status {
+        let journal::Coverage { first, last, gaps, bytes, .. } = lookup.reader.coverage();
+        let timeline = Some(Arc::clone(&lookup.reader.state().timeline));
+        let archives = self.archives.iter().map(|it| archives::with_lag(lookup, it.clone()));
+        Status { timeline, first, last, bytes, gaps, archives: archives.collect() }
+    }
+}

@@ -1,0 +1,123 @@
+//! The rows that an undo or a revert writes, in parts that fit into log entries.
+
+use model::history::{Action, HistoryKv, Image, Kind, Reverted, RowChange, RowWrite, Slot};
+use model::{Permissions, Text, Uuid};
+
+use crate::history::lookup::{Lookup, Stop};
+use crate::history::past;
+
+/// The estimated bytes from which a part takes no further row. The largest row has half a MiB.
+const PART_SIZE: usize = 1 << 20;
+
+/// What an undo or a revert changes.
+pub(super) struct Plan {
+    /// The timeline in which it was computed.
+    pub(super) timeline: Uuid,
+    pub(super) parts: Vec<Vec<RowWrite>>,
+    /// The response to a dry run.
+    pub(super) summary: Reverted,
+    size: usize,
+    /// The size of the parts before the last.
+    closed_size: usize,
+}
+
+impl Plan {
+    pub(super) fn new(lookup: &Lookup) -> Self {
+        let timeline = lookup.reader.state().timeline.id;
+        Self { timeline, parts: Vec::new(), summary: Reverted::default(), size: 0, closed_size: 0 }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.parts.is_empty()
+    }
+
+    /// Returns the estimated bytes of all rows.
+    pub(super) fn size(&self) -> usize {
+        self.size
+    }
+
+    pub(super) fn into_preview(self) -> Reverted {
+        if !self.is_empty() {
+            scheduler::drop_in_background(self.parts);
+        }
+        self.summary
+    }
+
+    /// Adds the write that turns the `live` object into the `wanted` one, unless they are alike.
+    pub(super) fn add(
+        &mut self,
+        kind: Kind,
+        name: Text,
+        live: Option<&Image>,
+        wanted: Option<Image>,
+    ) {
+        if is_alike(live, wanted.as_ref()) {
+            return;
+        }
+        let summary = &mut self.summary;
+        let (action, count) = match (live, &wanted) {
+            (None, _) => (Action::Create, &mut summary.created),
+            (Some(_), Some(_)) => (Action::Update, &mut summary.changed),
+            (Some(_), None) => (Action::Delete, &mut summary.deleted),
+        };
+        *count += 1;
+        if summary.objects.len() < Reverted::OBJECTS_MAX {
+            summary.objects.push((action, kind, name.clone()));
+        }
+        let after = wanted.clone().into();
+        let weighed = RowChange { kind, name: name.clone(), before: Slot::Absent, after };
+        let row = RowWrite { kind, name, expected: live.map(Image::modify_index), image: wanted };
+        match self.parts.last_mut() {
+            Some(part) if self.size - self.closed_size < PART_SIZE => part.push(row),
+            _ => {
+                self.closed_size = self.size;
+                self.parts.push(vec![row]);
+            }
+        }
+        self.size += store::history::weight(&weighed);
+    }
+}
+
+/// Returns whether writing one version over the other would change only indexes. A key's lock is never written.
+pub(super) fn is_alike(one: Option<&Image>, other: Option<&Image>) -> bool {
+    macro_rules! without_indexes {
+        ($row:expr) => {{
+            let mut row = (**$row).clone();
+            (row.create_index, row.modify_index) = (0, 0);
+            row
+        }};
+    }
+    let (Some(one), Some(other)) = (one, other) else { return one.is_none() && other.is_none() };
+    match (one, other) {
+        (Image::Kv(one), Image::Kv(other)) => {
+            (one.flags(), one.value()) == (other.flags(), other.value())
+        }
+        (Image::Policy(one), Image::Policy(other)) => {
+            without_indexes!(one) == without_indexes!(other)
+        }
+        (Image::Role(one), Image::Role(other)) => without_indexes!(one) == without_indexes!(other),
+        (Image::Token(one), Image::Token(other)) => {
+            without_indexes!(one) == without_indexes!(other)
+        }
+        (Image::Query(one), Image::Query(other)) => {
+            without_indexes!(one) == without_indexes!(other)
+        }
+        _ => false,
+    }
+}
+
+/// Plans the return of keys to a point. With `merge`, keys that were created since are kept.
+pub(super) fn for_keys(
+    lookup: &Lookup,
+    keys: &HistoryKv,
+    merge: bool,
+    permissions: &Permissions,
+) -> Result<Plan, Stop> {
+    let (_, versions) = past::changed_since(lookup, keys, permissions)?;
+    let mut plan = Plan::new(lookup);
+    for (key, version) in versions.into_iter().filter(|(_, version)| version.is_some() || !merge) {
+        let live = lookup.reader.view().row(Kind::Kv, &key);
+        plan.add(Kind::Kv, key, live.as_ref(), version.map(Image::Kv));
+    }
+    Ok(plan)
+}

@@ -1,0 +1,116 @@
+//! Prepares the commands that configure and purge history, and enables it in a new cluster.
+
+use model::history::{Configure, EXCLUDED_PREFIXES_MAX, HistoryOp, HistoryState, Kind, Purge};
+use model::{Command, CommandResponse, Error, Text};
+use protocol::Leveled as _;
+use rpc::Consistency;
+
+use crate::core::Core;
+use crate::directory;
+use crate::local::LocalServer;
+use crate::proposer::Proposer;
+use crate::read::ensure_consistency;
+
+/// The longest excluded prefix and the longest name in a purge, in bytes. The state keeps both.
+const NAME_MAX: usize = 1024;
+
+/// Validates a client's command, and fills in its id.
+pub(crate) fn prepare(local: &LocalServer, op: &mut HistoryOp) -> Result<(), Error> {
+    match op {
+        HistoryOp::Configure(settings) => {
+            settings.timeline = local.ids.generate();
+            prepare_settings(settings)
+        }
+        HistoryOp::Purge(purge) => prepare_purge(purge),
+        HistoryOp::Revert(_) => Err(Error::invalid("revert commands are internal to the leader")),
+    }
+}
+
+fn prepare_settings(settings: &mut Configure) -> Result<(), Error> {
+    if settings.is_bootstrap {
+        return Err(Error::invalid("only the first leader of a cluster bootstraps history"));
+    }
+    let Some(prefixes) = &mut settings.exclude_prefixes else { return Ok(()) };
+    if prefixes.len() > EXCLUDED_PREFIXES_MAX {
+        return Err(Error::Invalid(format!(
+            "history can exclude at most {EXCLUDED_PREFIXES_MAX} prefixes, not {}",
+            prefixes.len()
+        )));
+    }
+    if prefixes.iter().any(|prefix| !(1..=NAME_MAX).contains(&prefix.len())) {
+        return Err(Error::Invalid(format!("an excluded prefix must have 1 to {NAME_MAX} bytes")));
+    }
+    prefixes.sort();
+    prefixes.dedup();
+    Ok(())
+}
+
+fn prepare_purge(purge: &mut Purge) -> Result<(), Error> {
+    if purge.kind == Kind::History {
+        return Err(Error::invalid("records of timelines and purges cannot be purged"));
+    }
+    if purge.name.is_empty() && !purge.is_prefix {
+        return Err(Error::invalid("a purge needs a name or a prefix"));
+    }
+    if purge.name.len() > NAME_MAX {
+        return Err(Error::Invalid(format!(
+            "the name in a purge may have at most {NAME_MAX} bytes; purge a prefix of it"
+        )));
+    }
+    purge.name = Text::from(&*purge.kind.normalize(&purge.name));
+    purge.index = 0;
+    Ok(())
+}
+
+/// Returns the response to a prepared command that would change nothing. Its log entry would prevent a downgrade.
+pub(crate) async fn skip_unchanged(
+    core: &Core,
+    op: &HistoryOp,
+) -> Result<Option<CommandResponse>, Error> {
+    // The write may become a read, which a deposed leader must not answer.
+    ensure_consistency(core, Consistency::Default).await?;
+    let view = core.local.state.view();
+    let state = view.history();
+    let changes = match op {
+        HistoryOp::Configure(settings) => changes_state(settings, state)?,
+        HistoryOp::Purge(_) | HistoryOp::Revert(_) => state.is_some(),
+    };
+    Ok((!changes).then_some(CommandResponse::Applied(state.is_some())))
+}
+
+fn changes_state(settings: &Configure, state: Option<&HistoryState>) -> Result<bool, Error> {
+    let Configure { enabled, exclude_prefixes, new_timeline, .. } = settings;
+    if !enabled.unwrap_or(state.is_some()) {
+        if *new_timeline || exclude_prefixes.as_ref().is_some_and(|it| !it.is_empty()) {
+            return Err(Error::invalid(
+                "exclusions and new timelines need history to be enabled; see `consul history enable`",
+            ));
+        }
+        return Ok(state.is_some());
+    }
+    Ok(state.is_none_or(|state| {
+        let excluded = &state.timeline.exclude_prefixes;
+        *new_timeline || exclude_prefixes.as_ref().is_some_and(|wanted| wanted != excluded)
+    }))
+}
+
+/// Enables history if the cluster has never had a command. A new leader calls it before all else that it writes.
+pub(crate) async fn bootstrap(local: &LocalServer, proposer: &Proposer) -> Result<(), Error> {
+    let view = local.state.view();
+    // The log clock is 0 before a cluster's first command.
+    if !local.config.history.bootstrap || view.clock_ms() > 0 || view.history().is_some() {
+        return Ok(());
+    }
+    drop(view);
+    let command = Command::History(Box::new(HistoryOp::Configure(Configure {
+        enabled: Some(true),
+        timeline: local.ids.generate(),
+        is_bootstrap: true,
+        ..Configure::default()
+    })));
+    if let Err(error) = directory::require_level(local, command.level()) {
+        tracing::info!("history stays disabled: {error}");
+        return Ok(());
+    }
+    proposer.propose(command).await.map(drop)
+}

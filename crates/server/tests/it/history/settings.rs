@@ -1,0 +1,144 @@
+//! Enabling history, and the stamps that follow from it.
+
+use futures::future::{join, join_all};
+use model::history::{Origin, Revert, RevertCause};
+use model::{KeySummaries, Lane, RestorePart, TokenId, TokenSelf, Uuid};
+use rpc::{RestoreOptions, SaveOptions, Source};
+
+use super::*;
+use crate::federation::Federation;
+use crate::members::advertise_level;
+use crate::setup::{generation, stream};
+
+#[tokio::test(start_paused = true)]
+async fn a_new_cluster_records_its_first_write() {
+    let (_server, root) = start(acl()).await;
+    assert_eq!(root.status().await.timeline.unwrap().origin, Origin::Bootstrap);
+    for point in [Point::Index(0), Point::Age(1 << 40)] {
+        let request =
+            HistoryChanges { after: Some(Position::Point(point)), ..of_kind(Kind::Token) };
+        let changes = root.page(request).await.changes;
+        let authors = changes.iter().map(|it| it.author.as_ref().unwrap().address.to_string());
+        assert_eq!(Vec::from_iter(authors), ["leader", "leader"], "{point:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_with_data_or_an_older_server_is_not_enabled() {
+    let mut env = TestServers::start(1).await;
+    env.write(1, set("k", "v")).await.unwrap();
+    env.kill(1).await;
+    env.run_with_config(with_history(server_config(1)), 1, BootstrapMode::Join).await;
+    assert_eq!(Client::new(env.cluster(1)).status().await, Status::default());
+
+    let env = TestServers::expecting(3).await;
+    advertise_level(&env, env.follower().await, Some("4")).await;
+    let refused = env.write(env.leader().await, configure(Some(true), None)).await;
+    assert!(refused.unwrap_err().is_server_too_old());
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_valid_changes_of_the_settings_reach_the_log() {
+    let single = SingleServer::start(config("one")).await;
+    let writes = || single.server.lane_usage()[Lane::Consensus as usize].writes;
+    single.put("k", "v").await;
+    let bootstrap = Configure { enabled: Some(true), is_bootstrap: true, ..Configure::default() };
+    let (id, cause) = (Uuid::nil(), RevertCause::Undo);
+    let revert = Revert { id, sequence: 0, is_last: true, cause, timeline: id, rows: Vec::new() };
+    let long = "x".repeat(1025);
+    for (command, expected, entries) in [
+        (configure(Some(false), None), Ok(false), 0),
+        (purge(Kind::Kv, "k"), Ok(false), 0),
+        (configure(None, Some(&["a"])), Err("need history to be enabled"), 0),
+        (configure(Some(true), Some(&[""])), Err("1 to 1024 bytes"), 0),
+        (configure(Some(true), Some(&[&long])), Err("1 to 1024 bytes"), 0),
+        (configure(Some(true), Some(&["a"; 65])), Err("at most 64"), 0),
+        (history(HistoryOp::Configure(bootstrap)), Err("only the first leader"), 0),
+        (history(HistoryOp::Revert(revert)), Err("internal to the leader"), 0),
+        (configure(Some(true), Some(&["b", "a", "b"])), Ok(true), 1),
+        (configure(Some(true), Some(&["a", "b"])), Ok(true), 0),
+        (configure(Some(true), None), Ok(true), 0),
+        (purge(Kind::Kv, ""), Err("a name or a prefix"), 0),
+        (purge(Kind::Kv, &long), Err("at most 1024"), 0),
+        (purge(Kind::History, "purge"), Err("cannot be purged"), 0),
+        (configure(Some(false), None), Ok(false), 1),
+    ] {
+        let before = writes();
+        match (single.write(command.clone()).await, expected) {
+            (Ok(found), Ok(enabled)) => assert_eq!(found, CommandResponse::Applied(enabled)),
+            (Err(error), Err(text)) => assert!(error.to_string().contains(text), "{error}"),
+            (found, _) => panic!("{command:?}: {found:?}"),
+        }
+        assert_eq!(writes() - before, entries, "{command:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_that_are_queued_while_history_is_enabled_get_stamps() {
+    let env = TestServers::expecting(3).await;
+    let client = Client::new(env.cluster(env.leader().await));
+    let value = "v".repeat(400 << 10);
+    let writes = join_all((0..24).map(|n| client.write(set(&n.to_string(), &value))));
+    join(writes, client.write(configure(Some(true), None))).await.1.unwrap();
+    let changes = client.page(HistoryChanges { omits_values: true, ..of_keys("") }).await.changes;
+    assert!(!changes.is_empty() && changes.is_sorted_by_key(|change| change.time_ms));
+    assert!(changes.iter().all(|it| !it.author.as_ref().unwrap().address.is_empty()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_reverts_and_restores_through_a_follower_name_their_client() {
+    let env = start_three(acl()).await;
+    let root = Client::new(env.cluster(env.follower().await));
+    let own = root.read(TokenSelf(TokenId("root".into()))).await.unwrap().unwrap();
+    let source = Source::Address([192, 0, 2, 7].into());
+    let index = rpc::with_source(source.clone(), root.put("k", "v")).await;
+    rpc::with_source(source.clone(), root.undo(index, false)).await.unwrap().unwrap();
+    let part = model::PartParams { only: Some(b"kv"), ..Default::default() };
+    for part in [Some(RestorePart::parse(part).unwrap()), None] {
+        let (token, source) = ("root".into(), Some(source.clone()));
+        let options = RestoreOptions { token, source, part, ..RestoreOptions::default() };
+        root.cluster.restore(options, stream(generation(1, 1, 1))).await.unwrap();
+    }
+    let mut request = of_keys("");
+    request.filter.kinds.push(Kind::History);
+    let changes = root.page(request).await.changes;
+    assert_eq!(names(&changes), ["timeline", "k", "k", "gen/000000", "timeline"]);
+    for author in changes[1..].iter().map(|change| change.author.as_ref().unwrap()) {
+        assert_eq!(author.accessor, Some(own.0.details.accessor));
+        assert_eq!(format!("{} {}", author.description, author.address), "Master Token 192.0.2.7");
+    }
+
+    let options = SaveOptions { token: "root".into(), ..SaveOptions::default() };
+    let saved = root.cluster.save(options).await.unwrap().history.unwrap();
+    assert_eq!((saved.origin, saved.cursor.timeline), (Origin::Restore, changes[4].timeline));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_datacenter_without_a_replica_knows_the_author() {
+    let env = Box::pin(Federation::start_with(&[1, 1], |config| {
+        (config.acl, config.history.bootstrap) = (acl(), true);
+    }))
+    .await;
+    let root = Client::new(env.client_agent(1));
+    let own = root.read(TokenSelf(TokenId("root".into()))).await.unwrap().unwrap();
+    let remote = root.with(|it| it.datacenter = "dc2".into());
+    let index = remote.put("k", "v").await;
+    remote.undo(index, false).await.unwrap().unwrap();
+    let changes = remote.page(of_keys("")).await.changes;
+    let authors = Vec::from_iter(changes.iter().map(|it| it.author.as_ref().unwrap().accessor));
+    assert_eq!(authors, [Some(own.0.details.accessor); 2]);
+    let options = SaveOptions { token: "root".into(), datacenter: "dc2".into(), stale: false };
+    let saved = root.cluster.save(options).await.unwrap().history.unwrap();
+    assert_eq!(saved.cursor.timeline, changes[0].timeline);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_summary_has_exact_times_after_a_restart() {
+    let mut env = TestServers::empty(1);
+    env.run_with_config(with_history(server_config(1)), 1, BootstrapMode::Bootstrap).await;
+    env.write(1, set("k", "v")).await.unwrap();
+    env.kill(1).await;
+    env.run(1).await;
+    let keys = Client::new(env.cluster(1)).read(KeySummaries::default()).await.unwrap();
+    assert!(keys.rows[0].metadata.as_ref().unwrap().modified.time.unwrap().is_exact);
+}
