@@ -48,8 +48,9 @@
 //!
 //! `leader` has the schedule, which `observe` and `takeover` start. `save` takes one snapshot, `take` uploads it to the
 //! destinations, `verify` verifies it there, and `rotate` removes old ones. `identity` tells clusters apart, and `service`
-//! registers the agent with its health checks.
+//! registers the agent with its health checks. `continuous` uploads the changes between snapshots.
 
+mod continuous;
 mod identity;
 mod leader;
 mod leader_lock;
@@ -73,9 +74,10 @@ use std::time::Duration;
 
 use client::{Client, HeldLock, Lock, LockError, LockOptions};
 use futures::FutureExt;
-use futures::future::{BoxFuture, Shared};
+use futures::future::{BoxFuture, OptionFuture, Shared};
 use tokio::time::{sleep, timeout};
 
+use continuous::Backup;
 use leader::{Leader, LeadershipEnd, StatusEntry};
 use leader_lock::LeaderLock;
 use observe::StandbyProbe;
@@ -84,7 +86,7 @@ use save::Saver;
 use service::{CheckReports, ServiceRegistration};
 use take::TakeError;
 
-pub use settings::{Clock, Destination, Environment, Settings, VerifyMode};
+pub use settings::{Clock, Continuous, Destination, Environment, Settings, VerifyMode};
 
 use crate::{Name, SnapshotDigest};
 
@@ -186,10 +188,10 @@ impl Saved {
     }
 }
 
-/// Runs the agent until `stop` resolves. It then aborts a running snapshot, releases the lock and deregisters the service.
+/// Runs the agent until `stop` resolves. It then aborts a running snapshot, uploads the last changes, releases the lock and deregisters the service.
 ///
 /// # Errors
-/// If the settings are invalid. Other errors are logged and retried.
+/// If the settings are invalid, or ask for a continuous backup while history is disabled. Other errors are logged and retried.
 pub async fn run(
     client: Client,
     settings: Settings,
@@ -202,17 +204,21 @@ pub async fn run(
             "the interval must be between a second and ten years".to_owned(),
         ));
     }
+    continuous::check_settings(&settings)?;
     let stop: StopSignal<'_> = stop.boxed().shared();
     let rng = SeededRng::new(environment.seed);
+    let backup = Backup::new(&client, &settings, environment.verify_mode, &rng);
     let instance = format!("{}:{:016x}", settings.service, rng.instance_id());
     let reports = CheckReports::default();
     let mut service = ServiceRegistration::new(&client, &settings, &reports, &rng, &instance);
-    let saver = Saver::new(&client, &settings, &environment.clock, environment.verify_mode, &rng);
+    let mut saver =
+        Saver::new(&client, &settings, &environment.clock, environment.verify_mode, &rng);
+    saver.backup = backup.as_ref();
     let leader = Leader::new(&client, &settings, saver, &reports, &rng, &instance);
     tracing::info!("Snapshot agent running");
     let ended = tokio::select! {
         biased;
-        ended = contend(leader, &instance, &stop) => ended,
+        ended = Box::pin(work(leader, &instance, &stop)) => ended,
         () = service.run() => Ok(()),
     };
     service.deregister().await;
@@ -292,6 +298,26 @@ fn check_settings(settings: &Settings) -> Result<(), AgentError> {
     Ok(())
 }
 
+/// Checks the settings against the cluster, and then saves snapshots and changes until it is stopped.
+async fn work(leader: Leader<'_>, instance: &str, stop: &StopSignal<'_>) -> Result<(), AgentError> {
+    let (backup, reports) = (leader.saver.backup, leader.reports);
+    let check = async {
+        if !leader.settings.datacenter.is_empty() {
+            check_datacenter(&leader).await?;
+        }
+        match backup {
+            Some(backup) => backup.check_history().await,
+            None => Ok(()),
+        }
+    };
+    match unless_stopped(stop, check).await {
+        Some(checked) => checked?,
+        None => return Ok(()),
+    }
+    let uploads = OptionFuture::from(backup.map(|backup| Box::pin(backup.run(reports, stop))));
+    tokio::join!(biased; Box::pin(contend(leader, instance, stop)), uploads).0
+}
+
 /// Acquires the lock and leads, repeatedly, until it is stopped.
 async fn contend(
     mut leader: Leader<'_>,
@@ -299,12 +325,6 @@ async fn contend(
     stop: &StopSignal<'_>,
 ) -> Result<(), AgentError> {
     let settings = leader.settings;
-    if !settings.datacenter.is_empty() {
-        match unless_stopped(stop, check_datacenter(&leader)).await {
-            Some(checked) => checked?,
-            None => return Ok(()),
-        }
-    }
     let lock = Lock::new(
         leader.client,
         LockOptions {

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::io::Read;
 
 use store::archive::{
-    Item, ItemVisitor, Loader, StateError, TypeName, UnknownRecords, Verified, verify_each,
+    Item, ItemVisitor, Loader, Record, StateError, TypeName, UnknownRecords, Verified, verify_each,
 };
 use store::diff::Fingerprints;
 use wire::archive::{Contents, Meta};
 
 use crate::fingerprints::{DigestBuilder, digest_of};
-use crate::items::{SnapshotError, for_each_item};
+use crate::items::{SnapshotError, for_each_record};
 use crate::pipe::{PipeReader, unpack};
 
 /// A digest of a snapshot's state. It is the same for any two archives of the same state, whatever the order of their records.
@@ -46,18 +46,22 @@ pub struct SnapshotDigest {
 /// # Errors
 /// If the archive is invalid or can't be read.
 pub fn digest(input: impl Read) -> Result<SnapshotDigest, SnapshotError> {
-    digest_with(input, |_| {})
+    digest_with(input, |_| {}, |_| {})
 }
 
-/// Like [`digest()`], and calls `each` with every object.
+/// Like [`digest()`], and calls `each` with every object and `each_record` with every record.
 pub(crate) fn digest_with(
     input: impl Read,
     mut each: impl FnMut(Item<'_>) + Send,
+    mut each_record: impl FnMut(Record<'_>) + Send,
 ) -> Result<SnapshotDigest, SnapshotError> {
-    let mut prints = Fingerprints::default();
-    let Contents { meta, state_size } = for_each_item(input, |item| {
-        each(item);
-        prints.add(item);
+    let (mut items, mut prints) = (ItemVisitor::default(), Fingerprints::default());
+    let Contents { meta, state_size } = for_each_record(input, |record| {
+        items.visit_record(&record, &mut |item| {
+            each(item);
+            prints.add(item);
+        });
+        each_record(record);
     })?;
     Ok(SnapshotDigest { meta, state_size, digest: digest_of(prints) })
 }

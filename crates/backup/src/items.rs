@@ -2,7 +2,10 @@
 
 use std::io::Read;
 
-use store::archive::{InvalidRecord, Item, ItemReader, RecordFilter, RecordPosition, StateError};
+use store::archive::{
+    self, InvalidRecord, Item, ItemVisitor, RecordFilter, RecordPosition, RecordValidator,
+    StateError,
+};
 use wire::archive::{ArchiveError, Contents};
 use wire::msgpack::{Record, RecordReader};
 
@@ -33,6 +36,15 @@ pub(crate) fn for_each_item(
     input: impl Read,
     mut each: impl FnMut(Item<'_>) + Send,
 ) -> Result<Contents, SnapshotError> {
+    let mut items = ItemVisitor::default();
+    for_each_record(input, |record| items.visit_record(&record, &mut each))
+}
+
+/// Like [`for_each_item`], with every decoded record.
+pub(crate) fn for_each_record(
+    input: impl Read,
+    mut each: impl FnMut(archive::Record<'_>) + Send,
+) -> Result<Contents, SnapshotError> {
     let (contents, read) = unpack(input, |state| read_records(state, &mut each));
     let contents = contents?;
     read?;
@@ -41,18 +53,17 @@ pub(crate) fn for_each_item(
 
 fn read_records(
     state: &mut PipeReader,
-    each: &mut impl FnMut(Item<'_>),
+    each: &mut impl FnMut(archive::Record<'_>),
 ) -> Result<(), SnapshotError> {
     let mut reader = RecordReader::open(state).map_err(SnapshotError::state)?;
-    let mut items = ItemReader::default();
+    let mut rules = RecordValidator::default();
     let mut filter = RecordFilter::default();
     while let Some(record) = reader.next_record().map_err(SnapshotError::state)? {
         if !filter.keeps(&record).map_err(SnapshotError::state)? {
             continue;
         }
-        items
-            .read(record.kind, record.bytes, each)
-            .map_err(|refusal| rejection(&record, refusal))?;
+        let validated = rules.validate(record.kind, record.bytes);
+        each(validated.map_err(|refusal| rejection(&record, refusal))?);
     }
     Ok(())
 }

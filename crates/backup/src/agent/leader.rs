@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::{CheckStatus, Client, HeldLock, KvPut, PutCondition, QueryOptions, WriteOptions};
+use futures::future::OptionFuture;
 use gocompat::GoDuration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -11,7 +12,7 @@ use super::leader_lock::LeaderLock;
 use super::rng::SeededRng;
 use super::save::Saver;
 use super::service::{CheckKind, CheckReports};
-use super::status::{self, Failure, Status, truncate};
+use super::status::{self, ContinuousStatus, Failure, Status, truncate};
 use super::take::TakeError;
 use super::takeover::Takeover;
 use super::{Saved, Settings, StopSignal, metrics, schedule};
@@ -94,7 +95,15 @@ impl<'a> Leader<'a> {
         let lock = LeaderLock::Held { client, key, held };
         metrics::set_flag(&metrics::LEADING, true);
         self.reports.remove(&[CheckKind::Destinations]);
-        let end = self.save_while_leading(&lock, stop).await.unwrap_or_else(|end| end);
+        let backup = self.saver.backup;
+        backup.inspect(|backup| backup.board.set_leading(true));
+        let end = tokio::select! {
+            biased;
+            end = self.save_while_leading(&lock, stop) => end.unwrap_or_else(|end| end),
+            Some(never) = OptionFuture::from(backup.map(|it| Box::pin(it.maintain(&lock)))) => match never {},
+        };
+        // A stopping leader still uploads the last changes.
+        backup.inspect(|backup| backup.board.set_leading(end == LeadershipEnd::Stopped));
         metrics::set_flag(&metrics::LEADING, false);
         self.reports.remove(&[CheckKind::Saving, CheckKind::Verified, CheckKind::Held]);
         end
@@ -108,7 +117,7 @@ impl<'a> Leader<'a> {
         let (mut due, mut catch_up) = run_while_leading(lock, &stop, self.take_over()).await?;
         let mut failures = 0;
         loop {
-            run_while_leading(lock, &stop, sleep_until(due)).await?;
+            self.save_bases_until(lock, &stop, due).await?;
             run_while_leading(lock, &stop, self.saver.ensure_identity()).await?;
             let began = Instant::now();
             catch_up = catch_up.filter(|catch_up| began < catch_up.until);
@@ -134,6 +143,36 @@ impl<'a> Leader<'a> {
             if self.settings.max_failures > 0 && failures >= self.settings.max_failures {
                 return Ok(LeadershipEnd::GaveUp);
             }
+        }
+    }
+
+    /// Waits until the next snapshot is due. Meanwhile it takes those that continuous backup needs, and leaves the schedule as it is.
+    async fn save_bases_until(
+        &mut self,
+        lock: &LeaderLock<'_>,
+        stop: &StopSignal<'_>,
+        due: Instant,
+    ) -> Result<(), LeadershipEnd> {
+        loop {
+            // A timer that is due can still be pending.
+            let backup = self.saver.backup.filter(|_| Instant::now() < due);
+            let wanted = OptionFuture::from(backup.map(|it| it.board.wanted_bases()));
+            let wait = async {
+                tokio::select! {
+                    biased;
+                    () = sleep_until(due) => None,
+                    Some(wanted) = wanted => Some(wanted),
+                }
+            };
+            let Some(lagging) = run_while_leading(lock, stop, wait).await? else {
+                return Ok(());
+            };
+            tracing::info!("Saving a snapshot ahead of the schedule, as the base for changes");
+            run_while_leading(lock, stop, self.saver.ensure_identity()).await?;
+            let has_others = lagging.len() < self.settings.destinations.len();
+            let unverified = self.reports.failing(CheckKind::Verified).filter(|_| has_others);
+            let extra = CatchUp { lagging, until: due, unverified };
+            Box::pin(self.save_once(lock, stop, due, Some(&extra))).await?;
         }
     }
 
@@ -307,6 +346,10 @@ impl<'a> StatusEntry<'a> {
             status: Status {
                 agent: instance.to_owned(),
                 interval: go_duration(settings.interval),
+                continuous: settings.continuous.map(|rules| ContinuousStatus {
+                    flush_interval: go_duration(rules.flush_interval),
+                    retain: go_duration(rules.retain),
+                }),
                 ..Status::default()
             },
         }
@@ -333,6 +376,7 @@ impl<'a> StatusEntry<'a> {
             agent: std::mem::take(&mut self.status.agent),
             interval: std::mem::take(&mut self.status.interval),
             node: std::mem::take(&mut self.status.node),
+            continuous: self.status.continuous.take(),
             ..before
         };
         newest

@@ -25,6 +25,30 @@ pub(super) static VERIFIED: LazyLock<Gauge> =
 /// 1 on the leader, else 0.
 pub(super) static LEADING: LazyLock<Gauge> =
     LazyLock::new(|| gauge!("consul.snapshot_agent.leading"));
+/// The time to store one object of changes.
+pub(super) static UPLOAD: LazyLock<Histogram> =
+    LazyLock::new(|| histogram!("consul.snapshot_agent.changes.upload"));
+/// The size of the stored change objects, including merged ones.
+pub(super) static CHANGE_BYTES: LazyLock<Counter> =
+    LazyLock::new(|| counter!("consul.snapshot_agent.changes.bytes"));
+/// The number of failed attempts to read or upload changes.
+pub(super) static UPLOADS_FAILED: LazyLock<Counter> =
+    LazyLock::new(|| counter!("consul.snapshot_agent.changes.failed"));
+/// For how many seconds the slowest destination has lacked a due change.
+pub(super) static LAG: LazyLock<Gauge> =
+    LazyLock::new(|| gauge!("consul.snapshot_agent.changes.lag"));
+/// The number of gaps that were found.
+pub(super) static GAPS: LazyLock<Counter> =
+    LazyLock::new(|| counter!("consul.snapshot_agent.changes.gaps"));
+/// The number of objects that merged ones have replaced.
+pub(super) static MERGED: LazyLock<Counter> =
+    LazyLock::new(|| counter!("consul.snapshot_agent.changes.merged"));
+/// The number of snapshots to which the changes lead.
+pub(super) static PROVED: LazyLock<Counter> =
+    LazyLock::new(|| counter!("consul.snapshot_agent.changes.proved"));
+/// The number of snapshots to which they don't.
+pub(super) static DISPROVED: LazyLock<Counter> =
+    LazyLock::new(|| counter!("consul.snapshot_agent.changes.disproved"));
 
 /// Records the time since `began` in milliseconds, like all timings of the original.
 pub(super) fn record_since(timing: &Histogram, began: Instant) {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use tokio::time::{Instant, timeout};
 
+use super::continuous::kept_bases;
 use super::leader_lock::LeaderLock;
 use super::take::{DestinationError, LONG_STORE_TIMEOUT, STORE_TIMEOUT, with_timeout};
 use super::verify::read_stored;
@@ -29,6 +30,8 @@ pub(super) struct Rotation<'a> {
     pub(super) identity_key: &'a str,
     pub(super) checking: VerifyMode,
     pub(super) now: Timestamp,
+    /// For how long every point can be restored, if the agent uploads changes.
+    pub(super) continuous_retain: Option<Duration>,
 }
 
 /// The result of a rotation.
@@ -89,12 +92,28 @@ impl Rotation<'_> {
         });
         let is_complete = failure.is_none();
         let mut failures = Vec::from_iter(failure);
+        match self.kept_bases(&listed).await {
+            Ok(kept) => expired.retain(|name| !kept.contains(name)),
+            Err(error) => {
+                expired.clear();
+                failures.push(error);
+            }
+        }
         // Until the holds are recorded, the snapshots that show the loss must stay too.
         match self.record(&listed, &holds).await {
             Ok(()) => failures.extend(self.remove(expired).await),
             Err(error) => failures.push(error),
         }
         Rotated { newest, holds: is_complete.then_some(holds), failures }
+    }
+
+    /// Returns the snapshots that history needs. An agent that uploads no changes never looks at them.
+    async fn kept_bases(&self, listed: &[Listed]) -> Result<BTreeSet<Name>, DestinationError> {
+        let (store, Some(retain)) = (&self.place.store, self.continuous_retain) else {
+            return Ok(kept_bases(listed, None));
+        };
+        let objects = with_timeout(LONG_STORE_TIMEOUT, store, store.list_changes()).await?;
+        Ok(kept_bases(listed, Some((retain, &objects))))
     }
 
     /// Reads the notes, and the snapshots that have none.

@@ -9,12 +9,14 @@ use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use tokio::time::Instant;
 
+use super::continuous::{Backup, NewBase};
 use super::leader_lock::LeaderLock;
 use super::observe::{self, Found};
 use super::rng::SeededRng;
 use super::rotate::{Rotated, Rotation, describe_holds};
 use super::take::{
-    DestinationError, STORE_TIMEOUT, SnapshotRequest, TakeError, TakenSnapshot, with_timeout,
+    DestinationError, STORE_TIMEOUT, SnapshotOrigin, SnapshotRequest, TakeError, TakenSnapshot,
+    with_timeout,
 };
 use super::takeover::{self, Observation, Takeover};
 use super::verify::{Expected, verify};
@@ -33,6 +35,8 @@ pub(super) struct Saver<'a> {
     pub(super) settings: &'a Settings,
     pub(super) clock: &'a Clock,
     pub(super) checking: VerifyMode,
+    /// The continuous backup, which learns of each snapshot.
+    pub(super) backup: Option<&'a Backup<'a>>,
     rng: &'a SeededRng,
     /// The id of the newest known snapshot of any instance.
     newest: Option<u64>,
@@ -51,7 +55,7 @@ pub(super) struct NewSnapshot {
     pub(super) saved: Saved,
     /// The positions of its destinations in the settings.
     positions: Vec<usize>,
-    cluster: Option<ClusterId>,
+    origin: SnapshotOrigin,
     /// A temporary identity for this snapshot only, since the agent needs no permanent one. It is discarded after verification.
     identities: Option<Identities>,
 }
@@ -69,6 +73,7 @@ impl<'a> Saver<'a> {
             settings,
             clock,
             checking,
+            backup: None,
             rng,
             newest: None,
             last_started: None,
@@ -221,8 +226,12 @@ impl<'a> Saver<'a> {
             destinations: &places,
             recipients: &recipients,
         };
-        let TakenSnapshot { size, received, cluster, destinations } =
-            order.take(lock, stop).await?;
+        let TakenSnapshot { size, received, origin, destinations } = order.take(lock, stop).await?;
+        if let (Some(backup), Some(place), Some(recorded)) =
+            (self.backup, origin.history, origin.recorded)
+        {
+            backup.board.start_proof(place.cursor(), recorded);
+        }
         metrics::record_since(&metrics::SAVE, began);
         #[expect(clippy::cast_precision_loss, reason = "a metric doesn't need full precision")]
         metrics::SIZE.set(size as f64);
@@ -255,7 +264,7 @@ impl<'a> Saver<'a> {
                 destinations: destinations.map(at_destination).collect(),
             },
             positions,
-            cluster,
+            origin,
             identities,
         })
     }
@@ -290,17 +299,25 @@ impl<'a> Saver<'a> {
             let written = destination.store.write_note(name, Bytes::from(note.encode()));
             if let Err(error) = with_timeout(STORE_TIMEOUT, &destination.store, written).await {
                 tracing::warn!("Cannot write the note of snapshot {}: {error}", name.id);
+            } else if let (Some(backup), Some(place)) = (self.backup, note.history)
+                && !matches!(fresh.saved.destinations[ordinal].outcome, Outcome::Invalid(_))
+            {
+                let (index, is_verified) =
+                    (fresh.saved.received.meta.index, note.failure.is_none());
+                backup
+                    .board
+                    .add_base(*position, NewBase { place, index, id: name.id, is_verified });
             }
         }
     }
 
     fn note(&self, fresh: &NewSnapshot, destination: &Destination) -> Note {
         Note {
-            history: None,
-            exclude_prefixes: Vec::new(),
             id: fresh.saved.name.id,
             summary: Some(Summary::from_digest(&fresh.saved.received)),
-            cluster: fresh.cluster.clone(),
+            cluster: fresh.origin.cluster.clone(),
+            history: fresh.origin.history,
+            exclude_prefixes: fresh.origin.exclude_prefixes.clone(),
             size: fresh.saved.size,
             checked_at: self.now(),
             failure: None,
@@ -336,7 +353,9 @@ impl<'a> Saver<'a> {
                 },
                 note: NoteState::Present(Box::new(self.note(fresh, place))),
             };
-            let rotation = Rotation { place, lock, identity_key, checking: self.checking, now };
+            let (checking, continuous_retain) =
+                (self.checking, self.settings.continuous.map(|rules| rules.retain));
+            let rotation = Rotation { place, lock, identity_key, checking, now, continuous_retain };
             let Rotated { newest, holds, failures } = rotation.run(saved).await;
             // Another instance may have saved a newer snapshot; the next id must be greater.
             self.update_newest(newest);
@@ -352,6 +371,7 @@ impl<'a> Saver<'a> {
                 ),
             }
         }
+        self.backup.inspect(|backup| backup.board.start_upkeep(name.id));
     }
 
     /// Returns the current time.

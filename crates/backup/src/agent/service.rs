@@ -2,6 +2,7 @@
 //!
 //! "Alive" exists for every instance. "Saving Snapshots" and "Verified Restore" exist only for the leader, which distinguishes it from
 //! standbys. Their TTL is a bit longer than an interval, so a hanging snapshot makes them critical.
+//! "Continuous Backup" of the leader is reported as often as "Alive".
 //! "Held Snapshots" of the leader and "Destinations" of a standby exist only while they warn.
 //! Only "Alive" deregisters the service when it has been critical for too long: if failing snapshots did so, the alarm would
 //! disappear with the service.
@@ -40,14 +41,16 @@ pub(super) enum CheckKind {
     Verified,
     Held,
     Destinations,
+    Continuous,
 }
 
-const KINDS: [CheckKind; 5] = [
+const KINDS: [CheckKind; 6] = [
     CheckKind::Alive,
     CheckKind::Saving,
     CheckKind::Verified,
     CheckKind::Held,
     CheckKind::Destinations,
+    CheckKind::Continuous,
 ];
 
 impl CheckKind {
@@ -58,6 +61,7 @@ impl CheckKind {
             Self::Verified => "verified",
             Self::Held => "held",
             Self::Destinations => "destinations",
+            Self::Continuous => "continuous",
         };
         format!("{service}:{end}")
     }
@@ -69,6 +73,7 @@ impl CheckKind {
             Self::Verified => "Consul Snapshot Agent Verified Restore",
             Self::Held => "Consul Snapshot Agent Held Snapshots",
             Self::Destinations => "Consul Snapshot Agent Destinations",
+            Self::Continuous => "Consul Snapshot Agent Continuous Backup",
         }
     }
 
@@ -83,7 +88,15 @@ impl CheckKind {
             }
             Self::Held => "Rotation keeps these snapshots until an operator releases them.",
             Self::Destinations => "This instance is a standby, and can't list these destinations.",
+            Self::Continuous => {
+                "Whether every destination has the changes since its last snapshot."
+            }
         }
+    }
+
+    /// Returns whether its report is repeated while it doesn't change.
+    fn is_repeated(self) -> bool {
+        matches!(self, Self::Alive | Self::Continuous)
     }
 }
 
@@ -110,6 +123,12 @@ impl CheckReports {
         let text = truncate(text);
         reports.insert(kind, Report { status, text, version: number });
         self.changed.notify_one();
+    }
+
+    /// Returns the report of a check, unless it passes.
+    pub(super) fn failing(&self, kind: CheckKind) -> Option<(CheckStatus, String)> {
+        let report = self.lock().get(&kind).cloned()?;
+        (report.status != CheckStatus::Passing).then_some((report.status, report.text))
     }
 
     /// Removes checks that no longer apply to this instance.
@@ -232,7 +251,7 @@ impl<'a> ServiceRegistration<'a> {
                     with_timeout(client.agent_check_deregister(&id)).await?;
                     self.sent.remove(&kind);
                 }
-                (Some(wanted), Some(synced)) if kind != CheckKind::Alive && *synced == wanted => {}
+                (Some(wanted), Some(synced)) if !kind.is_repeated() && *synced == wanted => {}
                 (Some(wanted), synced) => {
                     if synced.is_none() {
                         let check = self.check(kind, wanted.status);
@@ -250,6 +269,7 @@ impl<'a> ServiceRegistration<'a> {
     fn check(&self, kind: CheckKind, status: CheckStatus) -> NewTtlCheck {
         let (ttl, deregister_after) = match kind {
             CheckKind::Alive => (ALIVE_TTL, self.deregister_after),
+            CheckKind::Continuous => (ALIVE_TTL, None),
             CheckKind::Saving | CheckKind::Verified | CheckKind::Held | CheckKind::Destinations => {
                 let slack = self.interval.max(SAVING_MARGIN);
                 (self.interval.saturating_add(slack), None)

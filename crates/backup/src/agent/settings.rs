@@ -1,6 +1,7 @@
 //! The settings and the environment of the snapshot agent.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -31,6 +32,29 @@ pub struct Settings {
     pub recipients: Vec<Recipient>,
     /// The destinations; each snapshot is saved to all of them. At least one is required.
     pub destinations: Vec<Destination>,
+    /// Whether and how the changes between snapshots are uploaded. Default: not at all. [`once`](super::once) ignores it.
+    pub continuous: Option<Continuous>,
+}
+
+/// The settings of continuous backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Continuous {
+    /// The minimum time between two uploads of changes, within [`Self::FLUSH_INTERVALS`]. Default: 2 s.
+    pub flush_interval: Duration,
+    /// For how long every point can be restored. Default: 168 h.
+    pub retain: Duration,
+}
+
+impl Continuous {
+    /// The valid flush intervals.
+    pub const FLUSH_INTERVALS: RangeInclusive<Duration> =
+        Duration::from_millis(100)..=Duration::from_secs(60 * 60);
+}
+
+impl Default for Continuous {
+    fn default() -> Self {
+        Self { flush_interval: Duration::from_secs(2), retain: Duration::from_secs(168 * 60 * 60) }
+    }
 }
 
 /// A store and its retention rules.
@@ -57,6 +81,7 @@ impl Default for Settings {
             max_failures: 3,
             recipients: Vec::new(),
             destinations: Vec::new(),
+            continuous: None,
         }
     }
 }

@@ -29,6 +29,16 @@ pub(super) struct Status {
     pub(super) last_saved: Option<LastSaved>,
     /// The last snapshot that was verified at every destination.
     pub(super) last_verified: Option<Verified>,
+    /// The settings of continuous backup, if it is enabled. Positions are not here, since each write would be a change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) continuous: Option<ContinuousStatus>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct ContinuousStatus {
+    pub(super) flush_interval: String,
+    pub(super) retain: String,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

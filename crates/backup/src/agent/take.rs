@@ -5,18 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use client::history::{SnapshotHistory, Timeline};
 use client::{Client, Consistency, QueryOptions, SnapshotDownload};
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
+use store::history::RecordedDigest;
 use tokio::time::{sleep, timeout};
 
+use super::continuous::Source;
 use super::leader_lock::{LeaderLock, NotConfirmed};
 use super::verifier::StreamVerifier;
 use super::{Destination, Settings, StopSignal, VerifyMode, identity};
 use crate::digest::digest_with;
 use crate::seal::{Recipient, encrypt};
 use crate::stores::{Content, Store, StoreError, Upload};
-use crate::{ClusterId, Name, SnapshotDigest};
+use crate::{ClusterId, HistoryPlace, Name, SnapshotDigest};
 
 /// The timeout of a small request, and of a write for which other destinations wait.
 ///
@@ -60,10 +63,22 @@ pub(super) struct TakenSnapshot {
     pub(super) size: u64,
     /// The metadata and digest of what the servers sent.
     pub(super) received: SnapshotDigest,
-    /// The identity of the cluster, if the snapshot contains one.
-    pub(super) cluster: Option<ClusterId>,
+    pub(super) origin: SnapshotOrigin,
     /// The result for each destination.
     pub(super) destinations: Vec<Result<(), DestinationError>>,
+}
+
+/// The cluster and the history that a snapshot belongs to.
+#[derive(Debug)]
+pub(super) struct SnapshotOrigin {
+    /// The identity of the cluster, if the snapshot contains one.
+    pub(super) cluster: Option<ClusterId>,
+    /// Its place in history, if that is enabled.
+    pub(super) history: Option<HistoryPlace>,
+    /// The prefixes of the keys that its timeline doesn't record, as far as they are known.
+    pub(super) exclude_prefixes: Vec<String>,
+    /// The digest of what its timeline records, for the proof of a continuous backup.
+    pub(super) recorded: Option<RecordedDigest>,
 }
 
 /// The upload to one destination.
@@ -102,7 +117,7 @@ impl SnapshotRequest<'_> {
             loss = lock.lost() => Err(TakeError::LockLost(loss.to_string())),
             filled = self.transfer(lock, &mut uploads) => filled,
         };
-        let (size, received, cluster) = match filled {
+        let (size, received, origin) = match filled {
             Ok(filled) => filled,
             Err(error) => {
                 abort_all(uploads).await;
@@ -120,7 +135,7 @@ impl SnapshotRequest<'_> {
         if places.iter().all(Result::is_err) {
             return Err(TakeError::MaybePublished(join_errors(&places)));
         }
-        Ok(TakenSnapshot { size, received, cluster, destinations: places })
+        Ok(TakenSnapshot { size, received, origin, destinations: places })
     }
 
     /// Transfers and verifies the snapshot, up to its publication.
@@ -128,15 +143,30 @@ impl SnapshotRequest<'_> {
         &self,
         lock: &LeaderLock<'_>,
         uploads: &mut Vec<DestinationUpload>,
-    ) -> Result<(u64, SnapshotDigest, Option<ClusterId>), TakeError> {
+    ) -> Result<(u64, SnapshotDigest, SnapshotOrigin), TakeError> {
         let download = self.download().await?;
+        let history = download.history().map(|SnapshotHistory { origin, cursor }| HistoryPlace {
+            timeline: cursor.timeline,
+            origin,
+            record: cursor.record,
+        });
+        let timeline = self.timeline(history).await;
+        let excluded = timeline.iter().flat_map(|timeline| &timeline.exclude_prefixes);
+        let exclude_prefixes = excluded.map(|it| it.to_str_lossy().into_owned()).collect();
+        let proved = timeline.filter(|_| self.settings.continuous.is_some());
         let begun = self.destinations.iter().map(|to| begin_upload(to, self.name));
         uploads.extend(join_all(begun).await);
 
         let key = identity::key(self.settings);
         let digest = move |input: Box<dyn Read + Send>| {
             let mut cluster = None;
-            (digest_with(input, identity::finder(&key, &mut cluster)), cluster)
+            let mut recorded = RecordedDigest::default();
+            let received = digest_with(input, identity::finder(&key, &mut cluster), |record| {
+                if let Some(timeline) = &proved {
+                    recorded.add_validated(record, &timeline.exclude_prefixes);
+                }
+            });
+            (received, cluster, proved.map(|_| recorded))
         };
         let (verifier, archive) =
             StreamVerifier::tee(self.checking, digest, download_stream(download));
@@ -144,19 +174,33 @@ impl SnapshotRequest<'_> {
             if self.recipients.is_empty() { archive } else { encrypt(archive, self.recipients) };
         let sent = upload_all(&mut content, uploads).await;
         drop(content);
-        let (received, cluster) = verifier.finish().await;
+        let (received, cluster, recorded) = verifier.finish().await;
+        let origin = SnapshotOrigin { cluster, history, exclude_prefixes, recorded };
         // A transfer error also makes the archive invalid, so it is reported first.
         let size = sent?;
         let received = received.map_err(|error| {
             TakeError::Failed(format!("the servers sent an invalid snapshot: {error}"))
         })?;
         match lock.confirm().await {
-            Ok(()) => Ok((size, received, cluster)),
+            Ok(()) => Ok((size, received, origin)),
             Err(NotConfirmed::Lost(error)) => Err(TakeError::LockLost(error)),
             Err(NotConfirmed::Unknown(error)) => Err(TakeError::Failed(format!(
                 "the snapshot was not published, since the lock can't be confirmed: {error}"
             ))),
         }
+    }
+
+    /// Returns the settings of a snapshot's timeline, unless it has ended already or the servers don't say.
+    async fn timeline(&self, place: Option<HistoryPlace>) -> Option<Arc<Timeline>> {
+        let (id, source) = (place?.timeline, Source::new(self.client, self.settings));
+        for consistency in [Consistency::Stale, Consistency::Leader] {
+            match source.status(consistency).await {
+                Ok((timeline, _)) if timeline.id == id => return Some(timeline),
+                Ok(_) => {}
+                Err(error) => tracing::debug!("cannot get the status of history: {error}"),
+            }
+        }
+        None
     }
 
     async fn download(&self) -> Result<SnapshotDownload, TakeError> {

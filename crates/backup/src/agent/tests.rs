@@ -1,8 +1,10 @@
 //! Runs of snapshot agents against a cluster and stores in memory, with paused time.
 
 mod cluster;
+mod continuous;
 mod destinations;
 mod holds;
+mod journal;
 mod memory;
 
 use std::sync::Arc;

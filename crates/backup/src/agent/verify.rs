@@ -82,15 +82,23 @@ pub(super) async fn read_stored<T: Send + 'static>(
     work: impl FnOnce(Box<dyn Read + Send>) -> T + Send + 'static,
 ) -> Result<(T, u64), StoreError> {
     let stored = within(STORE_TIMEOUT, store.get(name)).await?;
+    read_content(stored, checking, work).await.map_err(|error| StoreError::Failed {
+        what: format!("cannot download {name}"),
+        why: error.to_string(),
+    })
+}
+
+/// Passes a download into `work`. Returns its result and the number of bytes.
+pub(super) async fn read_content<T: Send + 'static>(
+    stored: Content,
+    checking: VerifyMode,
+    work: impl FnOnce(Box<dyn Read + Send>) -> T + Send + 'static,
+) -> io::Result<(T, u64)> {
     let (verifier, mut content) = StreamVerifier::tee(checking, work, stored);
     let arrived = drain(&mut content).await;
     drop(content);
     let verdict = verifier.finish().await;
-    let size = arrived.map_err(|error| StoreError::Failed {
-        what: format!("cannot download {name}"),
-        why: error.to_string(),
-    })?;
-    Ok((verdict, size))
+    Ok((verdict, arrived?))
 }
 
 /// Reads the whole stream and returns its length.

@@ -99,6 +99,17 @@ declare! {
             note("A list; only these recipients can read the snapshots. Not in the original.");
     }
 
+    "Continuous backup" {
+        /// Upload the changes between snapshots as well, so that any point can be restored. Requires history, and an interval
+        /// above 0.
+        continuous_enabled "continuous.enabled": Bool = "false" => Rebuild, flag("continuous", "");
+        /// Minimum time between two uploads of changes, with -continuous.
+        continuous_flush_interval "continuous.flush_interval": Duration = "2s" => Rebuild,
+            flag("flush-interval", "time"), note("It is 100 ms to 1 h.");
+        /// Time for which every point stays restorable, with -continuous.
+        continuous_retain "continuous.retain": Duration = "168h" => Rebuild, flag("continuous-retain", "time");
+    }
+
     "Local storage" {
         /// Directory for snapshots, unless another storage is configured.
         local_storage_path "local_storage.path": Text = "." => Rebuild, flag("local-path", "dir"),

@@ -11,11 +11,13 @@ use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use http::Method;
 use model::KvParts;
+use model::history::{Cursor, Origin};
 use serde_json::{Value, json};
 use store::archive::Record;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
+use super::journal::{Exported, Journal};
 use crate::fixtures::archive_at;
 
 const LOCK_DELAY: Duration = Duration::from_secs(15);
@@ -84,6 +86,8 @@ struct State {
     asked: Vec<String>,
     /// The keys that the token may not write.
     denied_keys: &'static [&'static str],
+    /// While history is enabled, snapshots have its keys.
+    history: Option<Journal>,
 }
 
 /// The simulated cluster.
@@ -113,6 +117,7 @@ impl Cluster {
             pace: Duration::from_secs(1),
             asked: Vec::new(),
             denied_keys: &[],
+            history: None,
         };
         Self { state: Arc::new(Mutex::new(state)), news: Arc::default() }
     }
@@ -129,6 +134,16 @@ impl Cluster {
 
     fn node<T>(&self, node: &str, change: impl FnOnce(&mut Node) -> T) -> T {
         change(self.state().nodes.get_mut(node).unwrap())
+    }
+
+    pub(super) fn set_history(&self, history: Option<Journal>) {
+        self.state().history = history;
+    }
+
+    /// Reads or changes the history.
+    pub(super) fn journal<T>(&self, change: impl FnOnce(&mut Journal) -> T) -> T {
+        self.news.notify_waiters();
+        change(self.state().history.as_mut().unwrap())
     }
 
     /// Sets the response to snapshot requests.
@@ -267,16 +282,29 @@ impl Cluster {
             return Ok((answer.0, 0, Answered::Text(answer.1)));
         }
         let no_leader = || Ok((500, 0, Answered::Text("No cluster leader".to_owned())));
-        if self.state().are_servers_away {
+        let route = path.strip_prefix("/v1/history/");
+        if self.state().are_servers_away && !(route.is_some() && query.contains_key("stale")) {
             return no_leader();
+        }
+        if route == Some("export") {
+            let exported = self.export(&query).await;
+            return Ok((exported.0, 0, Answered::Export(exported)));
+        }
+        if let Some(route) = route {
+            if route == "config" {
+                self.journal(|journal| journal.start_timeline(Origin::Diverged));
+            }
+            return Ok((200, 0, Answered::Text(Journal::status(self.state().history.as_ref()))));
         }
         if path == "/v1/snapshot" {
             let state = self.state();
-            let sent = match &state.sent {
-                Sent::Keys => Sent::Whole(state.archive()),
-                sent => sent.clone(),
+            let sent = match (&state.history, &state.sent) {
+                (Some(journal), _) => Sent::Whole(journal.archive()),
+                (None, Sent::Keys) => Sent::Whole(state.archive()),
+                (None, sent) => sent.clone(),
             };
-            return Ok((200, 0, Answered::Snapshot(sent, state.pace)));
+            let place = state.history.as_ref().map(|journal| (journal.origin, journal.end()));
+            return Ok((200, 0, Answered::Snapshot(sent, state.pace, place)));
         }
         if let Some(key) = path.strip_prefix("/v1/kv/") {
             if *method == Method::GET {
@@ -296,11 +324,24 @@ impl Cluster {
         Ok((answer.0, 0, Answered::Text(answer.1)))
     }
 
+    async fn export(&self, query: &BTreeMap<String, String>) -> Exported {
+        let upto = query.get("upto").map_or(u64::MAX, |index| index.parse().unwrap());
+        let deadline = deadline(query);
+        if let Some(stored) = query.get("stored") {
+            self.state().history.as_mut().unwrap().report(stored);
+        }
+        loop {
+            let news = self.news.notified();
+            let exported = self.state().history.as_ref().unwrap().export(&query["after"], upto);
+            if !exported.3.is_empty() || timeout_at(deadline, news).await.is_err() {
+                return exported;
+            }
+        }
+    }
+
     async fn get(&self, key: &str, query: &BTreeMap<String, String>) -> Option<(u16, u64, String)> {
         let after: u64 = query.get("index").map_or(0, |index| index.parse().unwrap());
-        let wait: u64 =
-            query.get("wait").map_or(0, |wait| wait.strip_suffix("ms").unwrap().parse().unwrap());
-        let deadline = Instant::now() + Duration::from_millis(wait);
+        let deadline = deadline(query);
         loop {
             let news = self.news.notified();
             {
@@ -359,6 +400,13 @@ impl Cluster {
         }
         (200, done.to_string())
     }
+}
+
+/// Returns when a blocking query ends.
+fn deadline(query: &BTreeMap<String, String>) -> Instant {
+    let wait =
+        query.get("wait").map_or(0, |wait| wait.strip_suffix("ms").unwrap().parse().unwrap());
+    Instant::now() + Duration::from_millis(wait)
 }
 
 impl Pair {
@@ -510,7 +558,8 @@ impl Node {
 
 enum Answered {
     Text(String),
-    Snapshot(Sent, Duration),
+    Snapshot(Sent, Duration, Option<(Origin, Cursor)>),
+    Export(Exported),
 }
 
 impl Transport for Line {
@@ -526,13 +575,26 @@ impl Transport for Line {
             let answer = self.cluster.answer(&self.node, &method, &uri, &body);
             let answer = answer.await?;
             let (status, index, answered) = answer;
-            let pieces = match answered {
-                Answered::Text(text) => Pieces::new(stream::iter([Ok(Bytes::from(text))])),
-                Answered::Snapshot(sent, pace) => in_pieces(sent, pace),
-            };
-            let response = http::Response::builder()
+            let mut response = http::Response::builder()
                 .status(status)
                 .header("X-Consul-Index", index.to_string());
+            let pieces = match answered {
+                Answered::Text(text) => Pieces::new(stream::iter([Ok(Bytes::from(text))])),
+                Answered::Snapshot(sent, pace, place) => {
+                    if let Some((origin, cursor)) = place {
+                        response = response
+                            .header("X-Consul-Timeline-Origin", origin.name())
+                            .header("X-Consul-History-Cursor", cursor.to_string());
+                    }
+                    in_pieces(sent, pace)
+                }
+                Answered::Export((_, cursor, more, body)) => {
+                    response = response
+                        .header("X-Consul-History-Cursor", cursor.to_string())
+                        .header("X-Consul-History-More", more.to_string());
+                    Pieces::new(stream::iter([Ok(Bytes::from(body))]))
+                }
+            };
             Ok(response.body(pieces).unwrap())
         })
     }

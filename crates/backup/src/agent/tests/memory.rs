@@ -32,6 +32,8 @@ pub(crate) enum Fault {
     SlowPublish,
     /// The stored content is corrupt.
     Corrupt,
+    /// Change objects are corrupt when they are read.
+    CorruptChanges,
     /// The store returns a different snapshot.
     Another,
     /// The content is truncated without an error.
@@ -60,6 +62,7 @@ struct State {
     /// The publication time of each snapshot.
     published: Vec<(Name, Instant)>,
     removed: Vec<Name>,
+    uploads_of_changes: usize,
     /// The number of uploads in progress.
     unfinished: usize,
     /// The content for [`Fault::Another`].
@@ -127,6 +130,18 @@ impl Memory {
 
     pub(crate) fn removed(&self) -> Vec<Name> {
         self.state().removed.clone()
+    }
+
+    pub(crate) fn changes(&self) -> Vec<ChangeName> {
+        self.state().changes.keys().copied().collect()
+    }
+
+    pub(crate) fn changes_content(&self, name: ChangeName) -> Vec<u8> {
+        self.state().changes[&name].clone()
+    }
+
+    pub(crate) fn uploads_of_changes(&self) -> usize {
+        self.state().uploads_of_changes
     }
 
     pub(crate) fn unfinished(&self) -> usize {
@@ -262,7 +277,10 @@ impl Store for Memory {
 
     fn get_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<Content, StoreError>> {
         Box::pin(async move {
-            let content = self.state().changes.get(&name).cloned();
+            let mut content = self.state().changes.get(&name).cloned();
+            if self.has(Fault::CorruptChanges) {
+                content.iter_mut().for_each(|content| content[0] ^= 1);
+            }
             self.read(content.ok_or_else(|| StoreError::NotFound(name.to_string())))
         })
     }
@@ -327,7 +345,10 @@ impl Upload for Writing {
                     assert!(state.snapshots.insert(name, content).is_none(), "{name} was there");
                     state.published.push((name, Instant::now()));
                 }
-                Target::Changes(name) => drop(state.changes.insert(name, content)),
+                Target::Changes(name) => {
+                    state.changes.insert(name, content);
+                    state.uploads_of_changes += 1;
+                }
             }
             drop(state);
             self.store.check(Fault::LostAnswer, "publish")

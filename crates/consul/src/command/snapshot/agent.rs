@@ -26,10 +26,13 @@ pub(in crate::command) const SYNTAX: Syntax = Syntax {
             For high availability, run two or three instances, each next to a Consul agent. They elect a leader, which \
             saves the snapshots; if it fails, another takes over. With -interval=0, save one snapshot and exit, for cron \
             and systemd timers.\n\n\
+            With -continuous, also upload the changes between snapshots within seconds, so that `consul snapshot restore \
+            -at` can restore any point.\n\n\
             Flags override configuration files, which override environment variables. Several destinations require a \
             configuration file. SIGINT and SIGTERM stop the agent gracefully; SIGHUP reloads the configuration.",
     example: "consul snapshot agent -local-path=/var/backups/consul -retain=48 -retain-daily=30\n\
               consul snapshot agent -aws-s3-region=eu-west-1 -aws-s3-bucket=backups -encrypt-to=age1...\n\
+              consul snapshot agent -continuous -aws-s3-region=eu-west-1 -aws-s3-bucket=backups\n\
               consul snapshot agent -config-dir=/etc/consul-snapshot.d\n\
               consul snapshot agent -interval=0 -local-path=/var/backups/consul",
     flags: &[FILES, &KEY_FLAGS],

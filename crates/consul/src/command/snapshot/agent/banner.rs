@@ -43,6 +43,10 @@ fn lines(settings: &Settings, locations: &[String]) -> Vec<(&'static str, String
     } else {
         lines.push(("Mode", "One-shot".to_owned()));
     }
+    if let Some(rules) = settings.continuous {
+        lines.push(("Flush Interval", time(rules.flush_interval)));
+        lines.push(("Continuous Retain", time(rules.retain)));
+    }
     match settings.recipients.len() {
         0 => {}
         1 => lines.push(("Encrypted To", "1 recipient".to_owned())),

@@ -67,6 +67,7 @@ impl PreparedAgent {
             max_failures: settings.max_failures,
             recipients: settings.recipients.clone(),
             destinations,
+            continuous: settings.continuous,
         };
         Ok(Self { client, agent, is_one_shot: settings.interval.is_none() })
     }

@@ -1,6 +1,7 @@
 //! Settings of the snapshot agent. Flags override files, which override environment variables, which override defaults.
 
 mod connection;
+mod continuous;
 mod layers;
 pub(super) mod lookup;
 mod storage;
@@ -10,6 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use backup::Retention;
+use backup::agent::Continuous;
 use backup::seal::{InvalidRecipient, Recipient};
 use backup::stores::StoreSettings;
 use client::Config;
@@ -56,6 +58,8 @@ pub(super) struct Settings {
     pub(super) retention: Retention,
     /// Where to save snapshots; never empty.
     pub(super) destinations: Vec<Storage>,
+    /// `None` uploads no changes between snapshots.
+    pub(super) continuous: Option<Continuous>,
     /// Warnings to log at startup.
     pub(super) warnings: Vec<String>,
 }
@@ -140,6 +144,7 @@ impl RawSettings {
             }
             interval => Some(interval),
         };
+        let continuous = layers.continuous(interval, &destinations, &mut warnings)?;
         let syslog = values
             .log_enable_syslog
             .get()
@@ -164,6 +169,7 @@ impl RawSettings {
                 .map_err(|reason| format!("snapshot.encrypt_to: {reason}"))?,
             retention,
             destinations,
+            continuous,
             warnings,
             client: layers.client()?,
         };

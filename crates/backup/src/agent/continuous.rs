@@ -1,0 +1,142 @@
+//! Continuous backup: uploads the records of the servers' journal between snapshots.
+//!
+//! Every instance runs one `follow` loop for each destination, with its own position and its own requests, so a destination
+//! that hangs delays no other. Uploads need no lock, since objects may overlap: the leader uploads when a change is due, and a
+//! standby when no instance has reported it as stored three intervals later. Only the leader merges and removes objects.
+//!
+//! `source` reads the journal and proves that no record is missing, `batch` decides when to upload, and `object` does it.
+//! `resume` finds the position in a store. After a snapshot, `upkeep` merges objects and removes those that `retain` names, and
+//! `proof` compares the snapshot with the one before it. The loops and the leader's schedule share the `board`, from which
+//! `alarm` makes the health check.
+
+mod alarm;
+mod batch;
+mod board;
+mod follow;
+mod object;
+mod proof;
+mod resume;
+mod retain;
+mod source;
+mod upkeep;
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use client::{Client, Consistency};
+use futures::future::join_all;
+use tokio::time::sleep;
+
+pub(super) use self::board::{Board, NewBase};
+use self::follow::Follower;
+pub(super) use self::retain::kept_bases;
+use self::source::ReadError;
+pub(super) use self::source::Source;
+use super::leader_lock::LeaderLock;
+use super::rng::{SeededRng, backoff};
+use super::service::CheckReports;
+use super::{AgentError, Continuous, Settings, StopSignal, VerifyMode, unless_stopped};
+
+/// How long a stopping agent uploads its last changes.
+const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The time that the first leader of a new cluster gets to enable history.
+const BOOTSTRAP_DELAY: Duration = Duration::from_secs(1);
+
+/// The continuous backup of one instance.
+pub(super) struct Backup<'a> {
+    source: Source<'a>,
+    settings: &'a Settings,
+    rules: Continuous,
+    checking: VerifyMode,
+    rng: &'a SeededRng,
+    pub(super) board: Board,
+    /// Lets one destination at a time request a timeline, so that a divergence starts only one.
+    diverging: tokio::sync::Mutex<()>,
+}
+
+impl<'a> Backup<'a> {
+    /// Returns `None` unless the settings enable it.
+    pub(super) fn new(
+        client: &'a Client,
+        settings: &'a Settings,
+        checking: VerifyMode,
+        rng: &'a SeededRng,
+    ) -> Option<Self> {
+        Some(Self {
+            rules: settings.continuous?,
+            source: Source::new(client, settings),
+            settings,
+            checking,
+            rng,
+            board: Board::new(settings.destinations.len()),
+            diverging: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// Waits until the servers say whether they record history.
+    pub(super) async fn check_history(&self) -> Result<(), AgentError> {
+        let mut failures = 0_u32;
+        loop {
+            let mut status = self.source.status(Consistency::Stale).await;
+            if matches!(status, Err(ReadError::Disabled)) {
+                sleep(BOOTSTRAP_DELAY).await;
+                status = self.source.status(Consistency::Consistent).await;
+            }
+            match status {
+                Ok(_) => return Ok(()),
+                Err(error @ (ReadError::Disabled | ReadError::Call(client::Error::NoHistory))) => {
+                    return Err(AgentError::Settings(format!(
+                        "cannot start the continuous backup: {error}"
+                    )));
+                }
+                Err(error) if failures == 0 => {
+                    tracing::warn!("Cannot get the status of history, retrying: {error}");
+                }
+                Err(_) => {}
+            }
+            failures = failures.saturating_add(1);
+            sleep(self.rng.jitter(backoff(failures))).await;
+        }
+    }
+
+    /// Uploads changes until the agent is stopped, and then the last ones.
+    pub(super) async fn run(&self, reports: &CheckReports, stop: &StopSignal<'_>) {
+        let positions = 0..self.settings.destinations.len();
+        let followers = positions.map(|at| Box::pin(Follower::new(self, at, stop.clone()).run()));
+        let overdue = async {
+            unless_stopped(stop, alarm::run(self, reports)).await;
+            sleep(STOP_TIMEOUT).await;
+        };
+        tokio::select! {
+            biased;
+            _ = join_all(followers) => {}
+            () = overdue => tracing::warn!("Cannot upload the last changes within {STOP_TIMEOUT:?}"),
+        }
+    }
+
+    /// Does the leader's work after each snapshot, until the future is dropped.
+    pub(super) async fn maintain(&self, lock: &LeaderLock<'_>) -> Infallible {
+        let positions = 0..self.settings.destinations.len();
+        let upkeep = join_all(positions.map(|at| Box::pin(upkeep::run(self, at, lock))));
+        tokio::join!(biased; proof::run(self), upkeep).0
+    }
+}
+
+/// Checks the settings of continuous backup, if it is enabled.
+pub(super) fn check_settings(settings: &Settings) -> Result<(), AgentError> {
+    let Some(rules) = settings.continuous else {
+        return Ok(());
+    };
+    if !Continuous::FLUSH_INTERVALS.contains(&rules.flush_interval) {
+        let text = "the flush interval must be between 100 ms and an hour";
+        return Err(AgentError::Settings(text.to_owned()));
+    }
+    match settings.destinations.iter().find(|place| place.store.has_static_name()) {
+        None => Ok(()),
+        Some(place) => Err(AgentError::Settings(format!(
+            "{}: a continuous backup needs several snapshots, so it can't have a static snapshot name",
+            place.store.describe()
+        ))),
+    }
+}
