@@ -16,6 +16,7 @@ mod datacenter;
 mod dns;
 mod event_loop;
 mod filter;
+pub(crate) mod history;
 mod idle;
 mod kv;
 mod large;

@@ -134,6 +134,13 @@ const COMMANDS: &[Command] = &[
         about: "run a cluster with churn of services, sessions, tokens and leaders (default 30 minutes), and check that memory and open files stop growing",
         run: bench::soak::soak,
     },
+    #[cfg(target_os = "linux")]
+    Command {
+        name: "drill",
+        operands: "[--rounds N] [--seed S] [--uploader-first] [--binary PATH]",
+        about: "under constant writes, kill all servers and the snapshot agents, delete their disks, and rebuild from an S3 server (default 20 rounds); requires rclone; --uploader-first: a standby has to take over before",
+        run: bench::history::drill::drill,
+    },
 ];
 
 fn main() -> ExitCode {

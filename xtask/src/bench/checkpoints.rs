@@ -20,7 +20,9 @@ const PUTS: u64 = 200_000;
 const CONNECTIONS: usize = 64;
 
 pub(super) fn small_state(setup: &Setup) -> Result<Vec<Measure>> {
-    let rows = bytes_per_put(&setup.agent()?)?;
+    // The benchmark `history` has the cost of the journal.
+    let without_history = serde_json::json!({"history": {"bootstrap": false}});
+    let rows = bytes_per_put(&Agent::start(setup, without_history)?)?;
     Ok(rows.into_iter().map(|row| row.prefixed("1,000 keys")).collect())
 }
 

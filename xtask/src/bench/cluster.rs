@@ -48,6 +48,11 @@ pub(super) const BENCHMARKS: &[Benchmark] = &[
         about: "three servers: sessions and locks beside 64 bulk writers",
         measure: super::overload::overload,
     },
+    Benchmark {
+        name: "history",
+        about: "writes with and without history, its reads, the loss of a continuous backup, a build",
+        measure: super::history::history,
+    },
     Benchmark { name: "cluster-client", about: "memory of a client agent", measure: client },
     Benchmark {
         name: "datacenters",

@@ -168,9 +168,19 @@ impl Agent {
         {
             collector.add(LoopMetrics::scrape(self.address));
         }
+        self.kill_at_once();
+    }
+
+    /// Kills the process with SIGKILL, without collecting its metrics.
+    pub(super) fn kill_at_once(&mut self) {
         // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
+    }
+
+    /// Returns the id of the process.
+    pub(super) fn id(&self) -> u32 {
+        self.child.id()
     }
 
     fn log(&self) -> String {

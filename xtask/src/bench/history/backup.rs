@@ -1,0 +1,145 @@
+//! An encrypted continuous backup, in a directory or on an S3 server, and the processes that write and read it.
+
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use tempfile::TempDir;
+
+use crate::bench::Setup;
+use crate::bench::cluster::get_json;
+use crate::bench::process::free_ports;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The access key and the secret of the S3 server.
+const CREDENTIAL: &str = "drill";
+
+/// A process that is killed with SIGKILL when dropped.
+pub(super) struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // The process may have exited already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// An empty store with its key.
+pub(super) struct Store {
+    program: PathBuf,
+    recipient: String,
+    /// The S3 server and its address; `None` for a directory.
+    server: Option<(Process, SocketAddr)>,
+    folder: TempDir,
+}
+
+impl Store {
+    pub(super) fn local(setup: &Setup) -> Result<Self> {
+        let folder = TempDir::with_prefix_in("store-", &setup.scratch)?;
+        std::fs::create_dir_all(folder.path().join("root/backups"))?;
+        let key = Command::new(&setup.program).args(["keygen", "-snapshot"]).output()?.stdout;
+        std::fs::write(folder.path().join("key"), &key)?;
+        let key = String::from_utf8(key)?;
+        let recipient = key.lines().find_map(|line| line.strip_prefix("# public key: "));
+        let recipient = recipient.context("the public key in the output of keygen")?.to_owned();
+        Ok(Self { program: setup.program.clone(), recipient, server: None, folder })
+    }
+
+    /// Starts `rclone serve s3`, which serves each directory below its root as a bucket.
+    pub(super) fn s3(setup: &Setup) -> Result<Self> {
+        let store = Self::local(setup)?;
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports(1)?[0]));
+        let server = Command::new("rclone")
+            .args(["serve", "s3", "--log-level=ERROR", &format!("--addr={address}")])
+            .arg(format!("--auth-key={CREDENTIAL},{CREDENTIAL}"))
+            .arg(store.folder.path().join("root"))
+            .stdin(Stdio::null())
+            .spawn()
+            .context("starting rclone; version 1.65 or later is required")?;
+        let store = Self { server: Some((Process(server), address)), ..store };
+        poll("the S3 server", || Ok(TcpStream::connect(address).ok()))?;
+        Ok(store)
+    }
+
+    fn directory(&self) -> String {
+        self.folder.path().join("root/backups").display().to_string()
+    }
+
+    fn command(&self, subcommand: &str) -> Command {
+        let mut command = Command::new(&self.program);
+        command.args(["snapshot", subcommand]).stdin(Stdio::null());
+        if let Some((_, address)) = &self.server {
+            command
+                .env("AWS_S3_ENDPOINT", format!("http://{address}"))
+                .env("AWS_REGION", "us-east-1");
+            command.env("AWS_ACCESS_KEY_ID", CREDENTIAL).env("AWS_SECRET_ACCESS_KEY", CREDENTIAL);
+        }
+        command
+    }
+
+    /// Starts a snapshot agent with the default flush interval.
+    pub(super) fn start_agent(&self, consul: SocketAddr) -> Result<Process> {
+        let mut command = self.command("agent");
+        command.args(["-continuous", "-log-level=warn", &format!("-http-addr={consul}")]);
+        command.arg(format!("-encrypt-to={}", self.recipient));
+        match &self.server {
+            Some((_, address)) => command
+                .args(["-aws-s3-bucket=backups", "-aws-s3-region=us-east-1"])
+                .args(["-aws-s3-force-path-style", &format!("-aws-s3-endpoint=http://{address}")]),
+            None => command.arg(format!("-local-path={}", self.directory())),
+        };
+        Ok(Process(command.spawn().context("starting the snapshot agent")?))
+    }
+
+    /// Returns a command that reads the store at a point, up to its first operand.
+    pub(super) fn read(&self, subcommand: &str, at: &str) -> Command {
+        self.read_with(subcommand, &[format!("-at={at}")])
+    }
+
+    fn read_with(&self, subcommand: &str, flags: &[String]) -> Command {
+        let mut command = self.command(subcommand);
+        command.arg(format!("-identity={}", self.folder.path().join("key").display())).args(flags);
+        let is_local = self.server.is_none();
+        command.arg(if is_local {
+            self.directory()
+        } else {
+            "s3://backups/consul-snapshot".into()
+        });
+        command
+    }
+
+    /// Restores the latest point.
+    pub(super) fn restore(&self, consul: SocketAddr) -> Result<()> {
+        let flags = ["-at=latest".to_owned(), format!("-http-addr={consul}")];
+        let output = self.read_with("restore", &flags).output()?;
+        ensure!(output.status.success(), "restore: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(())
+    }
+
+    /// Waits until an agent reports that the store has all changes so far. Returns their last index.
+    pub(super) fn wait_for(&self, consul: SocketAddr) -> Result<u64> {
+        let status = || get_json(consul, "/v1/history/status");
+        let last = status()?["LastIndex"].as_u64().context("LastIndex")?;
+        // A change of a key is uploaded at once, together with the changes that would wait.
+        crate::bench::connection::succeed(consul, "PUT", "/v1/kv/flush", b"")?;
+        let what = format!("the backup in {}", self.directory());
+        poll(&what, || {
+            Ok((status()?["Archives"][0]["Index"].as_u64() >= Some(last)).then_some(last))
+        })
+    }
+}
+
+fn poll<T>(what: &str, attempt: impl Fn() -> Result<Option<T>>) -> Result<T> {
+    let start = Instant::now();
+    while start.elapsed() < TIMEOUT {
+        if let Some(value) = attempt()? {
+            return Ok(value);
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    bail!("{what} was not ready within {TIMEOUT:?}")
+}
