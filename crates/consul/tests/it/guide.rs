@@ -175,6 +175,11 @@ fn the_commands_of_the_snapshot_guide_work() {
 }
 
 #[test]
+fn the_commands_of_the_recovery_guide_work() {
+    run_guide("docs/guides/recover.md", 20);
+}
+
+#[test]
 fn the_commands_of_the_migration_guide_work() {
     run_guide("docs/guides/migrate.md", 8);
 }
