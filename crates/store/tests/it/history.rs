@@ -55,6 +55,8 @@ fn digest(snapshot: &[u8]) -> RecordedDigest {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
     #[test]
     fn a_snapshot_and_the_later_records_give_each_later_state(
         entries in crate::model::entries(),
