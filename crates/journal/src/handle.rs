@@ -66,8 +66,10 @@ pub(crate) struct Current {
     pub(crate) checkpoint_bytes: u64,
     /// The number of requests for a sync.
     pub(crate) syncs: u64,
-    /// The number of checkpoints that were installed.
+    /// The number of times that the state was replaced, or the journal discarded.
     pub(crate) installs: u64,
+    /// The value of `installs` at a [`Journal::discard`] that the files have not followed yet.
+    pub(crate) discard: Option<u64>,
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -159,6 +161,15 @@ impl Journal {
             self.shared.wake_now();
         }
         self.published();
+    }
+
+    /// Turns all records into a gap, because they were made from a wrong state.
+    pub fn discard(&self) {
+        let mut current = self.shared.current();
+        current.queue.drop_records();
+        current.installs += 1;
+        current.discard = Some(current.installs);
+        self.shared.wake_now();
     }
 
     /// Waits until the records that it has taken are durable or lost, at most 5 s.

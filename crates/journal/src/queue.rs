@@ -99,7 +99,7 @@ impl Queue {
         }
     }
 
-    fn drop_records(&mut self) {
+    pub(crate) fn drop_records(&mut self) {
         self.bytes = 0;
         if !self.chunks.is_empty() {
             scheduler::drop_in_background(std::mem::take(&mut self.chunks));

@@ -107,7 +107,8 @@ impl Reader {
             (&state.purges, state.forgotten_purge, Vec::new())
         };
         let marker = current.layout.marker;
-        let is_usable = marker.since == state.since && missed <= marker.purged;
+        let is_usable =
+            marker.since == state.since && missed <= marker.purged && current.discard.is_none();
         let layout = if is_usable { Arc::clone(&current.layout) } else { Arc::default() };
         let purges = Arc::clone(purges);
         Some(Self { shared: Arc::clone(shared), view: view.clone(), state, layout, chunks, purges })

@@ -67,6 +67,7 @@ struct Work {
     checkpoint_bytes: u64,
     syncs: u64,
     installs: u64,
+    discard: Option<u64>,
 }
 
 impl Writer {
@@ -133,6 +134,7 @@ impl Writer {
             checkpoint_bytes: current.checkpoint_bytes,
             syncs: current.syncs,
             installs: current.installs,
+            discard: current.discard,
         }
     }
 
@@ -161,7 +163,7 @@ impl Writer {
         written.and(repair(directory).and_then(|()| self.purge(directory, work)))
     }
 
-    /// Erases a journal of history that was disabled since, or that has missed a purge.
+    /// Erases a journal of history that was disabled since, that has missed a purge, or that was discarded.
     fn discard_outdated(&mut self, directory: &mut Directory, work: &Work) -> io::Result<()> {
         let marker = directory.layout().marker;
         // At a start, the entry that enabled history may still have to be replayed.
@@ -172,10 +174,11 @@ impl Writer {
             new = Marker { since: work.since, ..Marker::default() };
         }
         new.purged = new.purged.max(work.missed_purge);
-        if new != marker {
+        if new != marker || work.discard.is_some() {
             self.round = None;
             directory.remove_all()?;
             directory.set_marker(new)?;
+            self.shared.current().discard.take_if(|newest| work.discard == Some(*newest));
         }
         Ok(())
     }

@@ -159,7 +159,13 @@ impl RpcHandler for MemberHandler {
     fn raft_message(&self, message: Bytes) -> BoxFuture<'static, Bytes> {
         let core = Arc::clone(&self.0);
         if journal::is_request(&message) {
-            return Box::pin(async move { core.local.journal.answer(&message).await });
+            return Box::pin(async move {
+                // A wrong state makes wrong records.
+                if core.repair.is_quarantined() {
+                    return Bytes::new();
+                }
+                core.local.journal.answer(&message).await
+            });
         }
         Box::pin(async move { core.local.consensus.handle(message).await })
     }

@@ -130,7 +130,7 @@ pub(crate) async fn run(
     let rebuilding = async {
         loop {
             repair.rebuild_ordered.notified().await;
-            Box::pin(rebuild(&local.consensus, repair)).await;
+            Box::pin(rebuild(local, repair)).await;
         }
     };
     futures::future::join(reporting, rebuilding).await;
@@ -159,13 +159,14 @@ async fn send_report(
     }
 }
 
-async fn rebuild(consensus: &Consensus, repair: &Repair) {
+async fn rebuild(local: &LocalServer, repair: &Repair) {
     tracing::warn!("rebuilding this server's state from the leader");
-    let result = consensus.rebuild_state().await;
+    let result = local.consensus.rebuild_state().await;
     let mut state = lock(&repair.state);
     match result {
         Ok(()) => {
             tracing::warn!("rebuilt this server's state from the leader");
+            local.journal.discard();
             (state.phase, state.rebuilt_at) = (RepairPhase::Serving, Some(Instant::now()));
             metrics::REBUILDS.increment(1);
             metrics::QUARANTINED.set(0);

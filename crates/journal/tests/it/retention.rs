@@ -1,0 +1,86 @@
+//! The bounds of a journal.
+
+use journal::Limits;
+use model::history::MissingReason;
+
+use crate::node::{Node, SMALL, settle};
+
+#[tokio::test(start_paused = true)]
+async fn an_overwrite_stores_its_value_once() {
+    let mut node = Node::start(1, Limits::default()).await;
+    node.put_many(1000);
+    settle().await;
+    assert!((1_000_000..1_250_000).contains(&node.coverage().bytes), "{:?}", node.coverage());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_size_is_kept_and_what_has_expired_is_no_gap() {
+    let mut node = Node::start(1, SMALL).await;
+    for _ in 0..6 {
+        node.put_many(400);
+        settle().await;
+        let bytes: usize = node.files().iter().map(|(_, bytes)| bytes.len()).sum();
+        assert!(bytes <= 1 << 20 && node.coverage().bytes == bytes as u64);
+    }
+    node.checkpoint().await;
+    let coverage = node.coverage();
+    assert!(coverage.gaps.is_empty() && coverage.bytes > 3 << 18, "{coverage:?}");
+    assert!(node.expected.ends_with(&node.changes()));
+    node.crash().await;
+    assert_eq!(node.coverage(), coverage);
+    // The cursor of a consumer that has seen exactly the expired records is still valid.
+    let reader = node.reader();
+    assert_eq!(reader.record_at(coverage.expired).unwrap().record.index, coverage.first.index - 1);
+    assert_eq!(reader.record_at(coverage.expired - 1).unwrap_err().reason, MissingReason::Expired);
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_records_expire_also_in_a_quiet_cluster() {
+    let mut node = Node::start(1, SMALL).await;
+    node.put("key", "old-value");
+    node.now_ms += 1_800_000;
+    let newer = node.put("other", "");
+    for (passed_ms, first) in [(0, 1), (1_900_000, newer), (1_900_000, 0)] {
+        node.now_ms += passed_ms;
+        node.delete_tree("nothing");
+        tokio::time::sleep(std::time::Duration::from_secs(11)).await;
+        assert_eq!((node.coverage().first.index, node.coverage().gaps), (first, vec![]));
+        assert_eq!(node.has_on_disk("old-value"), first == 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn segments_make_room_for_the_log() {
+    let mut node = Node::start(1, SMALL).await;
+    node.put_many(600);
+    settle().await;
+    for (capacity, checkpoint, bytes) in [
+        ((256 << 20) + (500 << 10), 0, 370 << 10..500 << 10),
+        (1 << 30, 400 << 20, 1..140 << 10),
+        (1 << 20, 0, 0..1),
+    ] {
+        node.storage.set_capacity(Some(capacity));
+        node.journal.set_checkpoint_bytes(checkpoint);
+        node.journal.set_limits(SMALL);
+        settle().await;
+        let coverage = node.coverage();
+        assert!(bytes.contains(&coverage.bytes) && coverage.gaps.is_empty(), "{coverage:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn disabling_erases_the_files() {
+    for is_enabled_again in [false, true] {
+        let mut node = Node::start(1, SMALL).await;
+        node.put_many(300);
+        settle().await;
+        node.enable(false);
+        if is_enabled_again {
+            node.enable(true);
+            node.assert_complete();
+        }
+        settle().await;
+        assert!(!node.has_on_disk("many/"));
+        assert_eq!(node.files().is_empty(), !is_enabled_again);
+    }
+}
