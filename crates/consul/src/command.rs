@@ -171,6 +171,7 @@ impl Command {
         Self::new(&services::DEREGISTER, services::deregister),
         Self::new(&services::REGISTER, services::register),
         Self::new(&snapshot::agent::SYNTAX, snapshot::agent::run),
+        Self::new(&snapshot::BUILD, snapshot::build),
         Self::new(&snapshot::DECODE, snapshot::decode),
         Self::new(&snapshot::DIFF, snapshot::diff),
         Self::new(&snapshot::INSPECT, snapshot::inspect),

@@ -194,20 +194,22 @@ async fn the_user_chooses_where_timelines_compete() {
 #[tokio::test]
 async fn a_purged_version_is_never_built() {
     let (mut history, backup) = (History::new(1, 8, 40), Backup::new());
-    let purged = history.records[3].changes.iter().find(|it| it.after != Slot::Absent);
+    let mut changes = history.records[3..].iter().flat_map(|record| &record.changes);
+    let purged = changes.find(|it| it.after != Slot::Absent);
     let key = purged.unwrap().name.clone();
     let mut versions = history.records.iter_mut().skip(3).filter_map(|record| {
         let change = record.changes.iter_mut().find(|change| change.name == key)?;
         Some((record.index, change))
     });
-    versions.next().unwrap().1.after = Slot::Purged;
+    let (written, version) = versions.find(|(_, it)| it.after != Slot::Absent).unwrap();
+    version.after = Slot::Purged;
     let (replaced, next) = versions.next().unwrap();
     next.before = Slot::Purged;
     backup.base(&history, 0);
     backup.object(&history, 1..40);
-    let nearest = ["purge", "index 39 (", &format!("index {replaced} (")];
-    assert_refused(backup.build(&history, At::Index(40)).await, &nearest);
-    for index in [39, replaced] {
+    let nearest = ["purge", &format!("index {} (", written - 1), &format!("index {replaced} (")];
+    assert_refused(backup.build(&history, At::Index(written)).await, &nearest);
+    for index in [written - 1, replaced] {
         assert_eq!(backup.build(&history, At::Index(index)).await, Ok(index));
     }
 }

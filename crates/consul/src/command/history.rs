@@ -8,6 +8,7 @@ pub(super) mod list;
 pub(super) mod purge;
 mod row;
 pub(super) mod settings;
+mod stored;
 #[cfg(test)]
 mod tests;
 pub(super) mod undo;

@@ -1,12 +1,14 @@
 //! `consul snapshot`: one file per subcommand, and the code that they share.
 
 pub(super) mod agent;
+mod build;
 mod compare;
 mod convert;
 mod decode;
 mod download;
 mod inspect;
 mod list;
+pub(super) mod point;
 mod progress;
 mod redact;
 mod release;
@@ -14,7 +16,9 @@ mod restore;
 mod save;
 mod source;
 mod stores;
+mod timelines;
 
+pub(super) use build::{BUILD, build};
 pub(super) use compare::{DIFF, VERIFY, diff, verify};
 pub(super) use decode::{DECODE, decode};
 pub(super) use inspect::{INSPECT, inspect};
@@ -23,6 +27,7 @@ pub(super) use redact::{REDACT, redact};
 pub(super) use release::{RELEASE, release};
 pub(super) use restore::{RESTORE, restore};
 pub(super) use save::{SAVE, save};
+pub(super) use source::IDENTITY;
 
 use super::output::{FORMAT, wants_json};
 use crate::flags::Parsed;

@@ -9,8 +9,8 @@ use client::{Client, QueryOptions};
 
 use super::filter::{self, Filter};
 use super::row::{self, Row};
-use super::{explain, point};
-use crate::command::{autopilot, http, output};
+use super::{explain, point, stored};
+use crate::command::{OK, autopilot, http, output, snapshot};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -23,6 +23,9 @@ flags! {
         limit: u64 as "number" = 100,
         /// Show only changes after this point: an index, an RFC 3339 time, or an age such as -10m.
         since: Option<String> as "point",
+        /// Read the continuous backup in this store instead of the servers: a directory or a URL, as for 'consul snapshot
+        /// list'.
+        store: Option<String> as "store",
     }
 }
 
@@ -35,11 +38,14 @@ pub(in crate::command) const SYNTAX: Syntax = Syntax {
             acl = \"read\". With -format=json, print an array with an element for each changed object.",
     example: "consul history list -prefix=app/\n\
               consul history list -kind=policy,role,token -since=-24h\n\
-              consul history list -name=config/db -diff",
+              consul history list -name=config/db -diff\n\
+              consul history list -store=s3://backups/consul-snapshot -identity=key.txt",
     flags: &[
         ListFlags::TABLE,
         filter::FILTER,
         output::FORMAT,
+        snapshot::IDENTITY,
+        snapshot::point::TIMELINE,
         http::AGENT,
         http::DATACENTER,
         http::STALE,
@@ -59,7 +65,7 @@ pub(super) struct Selection {
 
 impl Selection {
     fn read(parsed: &Parsed) -> Result<Self, String> {
-        let ListFlags { diff, limit, since } = ListFlags::read(parsed);
+        let ListFlags { diff, limit, since, .. } = ListFlags::read(parsed);
         Ok(Self {
             filter: Filter::read(parsed)?,
             since: since.map(|text| point("since", &text)).transpose()?,
@@ -136,6 +142,13 @@ impl<'a> Listing<'a> {
 }
 
 pub(in crate::command) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    if let Some(store) = ListFlags::read(parsed).store {
+        return list_store(&store, parsed, console)
+            .map_or_else(|why| http::fail(console, why), |()| OK);
+    }
+    if parsed.has_any(snapshot::IDENTITY) || parsed.has_any(snapshot::point::TIMELINE) {
+        return http::fail(console, "-identity and -timeline require -store");
+    }
     autopilot::run(parsed, console, async |client, parsed, console| {
         let selection = Selection::read(parsed)?;
         let mut listing = Listing::new(&selection);
@@ -143,6 +156,17 @@ pub(in crate::command) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 
         listing.print(console);
         Ok(())
     })
+}
+
+fn list_store(store: &str, parsed: &Parsed, console: &mut Console<'_>) -> Result<(), String> {
+    if let Some(argument) = parsed.arguments.first() {
+        return Err(format!("Unexpected argument {argument:?}: write flags as -name=value"));
+    }
+    let selection = Selection::read(parsed)?;
+    let mut listing = Listing::new(&selection);
+    stored::read(store, &selection, &mut listing, parsed, console)?;
+    listing.print(console);
+    Ok(())
 }
 
 /// Passes the changes in the servers' journal to the listing.

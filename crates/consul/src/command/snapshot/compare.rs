@@ -12,8 +12,8 @@ use serde_json::json;
 
 use super::progress::Progress;
 use super::source::{self, SnapshotCopy, Source};
-use super::stores::{self, Selection};
-use super::{FORMAT, agent, describe_with_file, printable, wants_json};
+use super::stores::{self, Found, Wanted};
+use super::{FORMAT, agent, describe_with_file, point, printable, wants_json};
 use crate::command::kv::pretty_json;
 use crate::command::{OK, http, output, usage_error};
 use crate::console::Console;
@@ -32,18 +32,27 @@ flags! {
 
 pub(in crate::command) const VERIFY: Syntax = Syntax {
     name: "snapshot verify",
-    arguments: "FILE | STORE latest",
+    arguments: "FILE | STORE latest | -at=POINT STORE",
     summary: "Verify that a snapshot can be restored",
     about: describe_with_file!(
         "Load a snapshot into a temporary store, as a restore does, and print the number of entries. No agent is \
          needed.\n\n\
          In place of FILE, name a store as for 'consul snapshot list', followed by latest or by the name of a snapshot. \
-         With the snapshot agent's configuration files or storage flags, the store may be omitted."
+         With the snapshot agent's configuration files or storage flags, the store may be omitted.\n\n\
+         With -at, verify the state at that point of the store's continuous backup, as 'consul snapshot build' makes it."
     ),
     example: "consul snapshot verify backup.snap\n\
               consul snapshot verify -identity=key.txt s3://backups/dc1.snap.age\n\
+              consul snapshot verify -at=latest s3://backups/consul-snapshot\n\
               consul snapshot save - | consul snapshot verify -",
-    flags: &[FORMAT, source::IDENTITY, agent::FILES, agent::STORAGE_FLAGS],
+    flags: &[
+        FORMAT,
+        point::AT,
+        point::TIMELINE,
+        source::IDENTITY,
+        agent::FILES,
+        agent::STORAGE_FLAGS,
+    ],
 };
 
 flags! {
@@ -91,15 +100,18 @@ flags! {
 }
 
 pub(in crate::command) fn verify(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let file = match Selection::parse(parsed) {
+    let file = match Wanted::parse(parsed) {
         Ok(file) => file,
         Err(why) => return usage_error(console, &VERIFY, why),
     };
     let outcome = (|| -> Result<_, String> {
         let as_json = wants_json(parsed)?;
         let identities = source::identities(parsed)?;
-        let location = file.locate(parsed, console)?;
-        let Source { reader, .. } = Source::open(&location, identities.as_ref(), console)?;
+        let found = file.find(false, parsed, console)?;
+        if let Some(point) = found.point() {
+            console.eprintln(format_args!("Built {point}"));
+        }
+        let Source { reader, .. } = Source::of(found, identities.as_ref(), console)?;
         let verification =
             backup::verify(reader).map_err(|why| format!("Error verifying snapshot: {why}"))?;
         Ok((verification, as_json))
@@ -147,7 +159,7 @@ pub(in crate::command) fn diff(parsed: &Parsed, console: &mut Console<'_>) -> u8
 
 /// Prints what a restore of this snapshot, or of a part of it, would change.
 pub(super) fn dry_run(
-    file: Selection<'_>,
+    file: Wanted<'_>,
     part: Option<&RestorePart>,
     parsed: &Parsed,
     console: &mut Console<'_>,
@@ -156,7 +168,13 @@ pub(super) fn dry_run(
     let outcome = output::is_json(&flags.format).and_then(|as_json| {
         let identities = source::identities(parsed)?;
         let identities = identities.as_ref();
-        let wanted = SnapshotCopy::fetch(&file.locate(parsed, console)?, console)?;
+        let wanted = match file.find(false, parsed, console)? {
+            Found::Stored(location) => SnapshotCopy::fetch(&location, console)?,
+            Found::Built(file, point) => {
+                console.eprintln(format_args!("Built {point}"));
+                SnapshotCopy::from_file(file)
+            }
+        };
         let would_fail =
             |reason: SnapshotError| format!("This snapshot can't be restored: {reason}");
         // A snapshot that can't be restored would change nothing.

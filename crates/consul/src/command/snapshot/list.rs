@@ -10,7 +10,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value as Json, json};
 
 use super::agent::{FILES, STORAGE_FLAGS, store_arguments};
-use super::{FORMAT, human_size, printable, stores, wants_json};
+use super::{FORMAT, human_size, printable, stores, timelines, wants_json};
 use crate::command::kv::pretty_json;
 use crate::command::table::Table;
 use crate::command::{OK, http, usage_error};
@@ -33,6 +33,14 @@ flags! {
         /// Expected time between future snapshots. Defaults to the snapshot agent's interval, or to the time between the last two
         /// snapshots.
         interval: Option<GoTime> as "duration",
+    }
+}
+
+flags! {
+    /// Flags of `snapshot list`.
+    struct ListFlags {
+        /// List the timelines of the continuous backup, with their ranges and gaps, instead of the snapshots.
+        timelines: bool,
     }
 }
 
@@ -61,8 +69,9 @@ pub(in crate::command) const LIST: Syntax = Syntax {
     ),
     example: "consul snapshot list /var/backups/consul\n\
               consul snapshot list -retain=30 -retain-monthly=12 -interval=1h s3://backups/consul-snapshot\n\
+              consul snapshot list -timelines s3://backups/consul-snapshot\n\
               consul snapshot list -format=json gs://backups/consul-snapshot",
-    flags: &[FORMAT, RulesFlags::TABLE, FILES, STORAGE_FLAGS],
+    flags: &[FORMAT, ListFlags::TABLE, RulesFlags::TABLE, FILES, STORAGE_FLAGS],
 };
 
 pub(in crate::command) const SHOW: Syntax = Syntax {
@@ -83,6 +92,9 @@ pub(in crate::command) fn list(parsed: &Parsed, console: &mut Console<'_>) -> u8
         Ok(store) => store,
         Err(why) => return usage_error(console, &LIST, why),
     };
+    if ListFlags::read(parsed).timelines {
+        return print_outcome(timelines::list(store, parsed, console), console);
+    }
     let outcome = (|| {
         let as_json = wants_json(parsed)?;
         let listings = stores::list(store, parsed, console)?;

@@ -10,8 +10,8 @@ use tokio::sync::mpsc;
 
 use super::progress::Progress;
 use super::source::{self, Source};
-use super::stores::{self, Selection};
-use super::{agent, compare, describe_with_file, printable};
+use super::stores::{self, Wanted};
+use super::{agent, compare, describe_with_file, point, printable};
 use crate::command::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
@@ -66,10 +66,13 @@ fn part(parsed: &Parsed) -> Result<Option<RestorePart>, String> {
     })
 }
 
-/// Describes the restored part.
-fn summary(part: &RestorePart) -> String {
+/// Describes what was restored: a snapshot, or this point of a continuous backup.
+fn summary(part: Option<&RestorePart>, point: Option<&str>) -> String {
+    let Some(part) = part else {
+        return format!("Restored {}", point.unwrap_or("snapshot"));
+    };
     let sections: Vec<&str> = part.sections().iter().map(|it| it.name()).collect();
-    format!("Restored {} of the snapshot", sections.join(", "))
+    format!("Restored {} of {}", sections.join(", "), point.unwrap_or("the snapshot"))
 }
 
 flags! {
@@ -82,7 +85,7 @@ flags! {
 
 pub(in crate::command) const RESTORE: Syntax = Syntax {
     name: "snapshot restore",
-    arguments: "FILE | STORE latest",
+    arguments: "FILE | STORE latest | -at=POINT STORE",
     summary: "Restore the state of a cluster from a snapshot",
     about: describe_with_file!(
         "Replace the state of the cluster with that of a snapshot: catalog, keys, sessions, ACL tokens and prepared \
@@ -90,16 +93,21 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
          part of the snapshot, in one atomic change. Locks are released if their sessions aren't restored too, and \
          sessions need their nodes. Older servers reject partial restores.\n\n\
          In place of FILE, name a store as for 'consul snapshot list', followed by latest or by the name of a snapshot. \
-         With the snapshot agent's configuration files or storage flags, the store may be omitted."
+         With the snapshot agent's configuration files or storage flags, the store may be omitted.\n\n\
+         With -at, restore the state at that point of the store's continuous backup, as 'consul snapshot build' makes it. \
+         A full restore then raises the cluster's index a million above the highest in the store."
     ),
     example: "consul snapshot restore backup.snap\n\
               consul snapshot restore /var/backups/consul latest\n\
+              consul snapshot restore -at=2027-01-12T09:14:00Z -kv-prefix=app/ s3://backups/consul-snapshot\n\
               consul snapshot restore -dry-run backup.snap\n\
               consul snapshot restore -only=kv,queries backup.snap\n\
               consul snapshot restore -kv-prefix=app/ -into-prefix=app-restored/ backup.snap\n\
               consul snapshot restore -identity=key.txt s3://backups/dc1.snap.age",
     flags: &[
         compare::DryRunFlags::TABLE,
+        point::AT,
+        point::TIMELINE,
         PartFlags::TABLE,
         RestoreFlags::TABLE,
         source::IDENTITY,
@@ -111,20 +119,17 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
 };
 
 pub(in crate::command) fn restore(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let (file, part) = match Selection::parse(parsed).and_then(|file| Ok((file, part(parsed)?))) {
+    let (file, part) = match Wanted::parse(parsed).and_then(|file| Ok((file, part(parsed)?))) {
         Ok(selected) => selected,
         Err(why) => return usage_error(console, &RESTORE, why),
     };
     if compare::DryRunFlags::read(parsed).dry_run {
         return compare::dry_run(file, part.as_ref(), parsed, console);
     }
-    let done = match &part {
-        None => "Restored snapshot".to_owned(),
-        Some(part) => summary(part),
-    };
     let outcome = (|| {
         let identities = source::identities(parsed)?;
-        let location = file.locate(parsed, console)?;
+        let found = file.find(part.is_none(), parsed, console)?;
+        let done = summary(part.as_ref(), found.point().as_deref());
         let (client, datacenter) = stores::connect(parsed, console)?;
         let options = RestoreOptions {
             write: WriteOptions { datacenter, ..WriteOptions::default() },
@@ -132,12 +137,12 @@ pub(in crate::command) fn restore(parsed: &Parsed, console: &mut Console<'_>) ->
             part,
         };
         let mut progress = Progress::new("Sending", None, console);
-        let source = Source::open(&location, identities.as_ref(), console)?;
+        let source = Source::of(found, identities.as_ref(), console)?;
         progress.set_total(source.size);
-        restore_from(source.reader, &client, &options, progress)
+        restore_from(source.reader, &client, &options, progress).map(|report| (report, done))
     })();
     match outcome {
-        Ok(RestoreReport { skipped, warnings }) => {
+        Ok((RestoreReport { skipped, warnings }, done)) => {
             console.println(done);
             for Skipped { r#type, count } in skipped {
                 console

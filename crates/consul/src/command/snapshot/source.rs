@@ -10,6 +10,7 @@ use backup::seal::{Identities, SnapshotReader};
 use backup::{ArchiveError, Location, SnapshotError};
 
 use super::progress::Progress;
+use super::stores::Found;
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, flags};
 use config::reason;
@@ -22,7 +23,7 @@ flags! {
     }
 }
 
-pub(super) const IDENTITY: &[Flag] = IdentityFlag::TABLE;
+pub(in crate::command) const IDENTITY: &[Flag] = IdentityFlag::TABLE;
 
 /// Parses a FILE argument.
 pub(super) fn location(word: &str, console: &Console<'_>) -> Result<Location, String> {
@@ -57,6 +58,22 @@ impl<'a> Source<'a> {
         let (reader, size) = open_raw(location, console)?;
         let reader = SnapshotReader::new(reader, identities)
             .map_err(|error| open_error(location, &error))?;
+        Ok(Self { reader, size })
+    }
+
+    /// Opens a snapshot that was found or built.
+    pub(super) fn of(
+        found: Found,
+        identities: Option<&Identities>,
+        console: &'a mut Console<'_>,
+    ) -> Result<Self, String> {
+        let file = match found {
+            Found::Stored(location) => return Self::open(&location, identities, console),
+            Found::Built(file, _) => file,
+        };
+        let size = file.metadata().ok().map(|metadata| metadata.len());
+        let reader = SnapshotReader::new(Box::new(file) as Raw<'a>, None)
+            .map_err(|error| format!("Error reading snapshot file: {error}"))?;
         Ok(Self { reader, size })
     }
 }

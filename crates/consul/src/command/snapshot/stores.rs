@@ -1,12 +1,15 @@
 //! Finds stores and their snapshots from the command line: a STORE argument, or the snapshot agent's files and storage flags.
 
+use std::fs::File;
 use std::path::Path;
 
+use backup::history::{At, Timelines};
 use backup::stores::{self, Store, StoreError, StoreSettings, Timeouts};
 use backup::{Listed, Location, Name, find_holds, location};
 use client::Client;
 
 use super::agent::{FILES, StorageSettings};
+use super::point;
 use crate::command::http;
 use crate::console::Console;
 use crate::flags::Parsed;
@@ -52,6 +55,31 @@ pub(super) fn list(
     }
     errors.iter().for_each(|error| console.eprintln(format_args!("Skipping a store. {error}")));
     Ok(listings)
+}
+
+/// Lists the timelines of the stores that [`list`] finds.
+pub(super) fn list_timelines(
+    argument: Option<&str>,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Vec<(StoreSettings, Timelines)>, String> {
+    let listings = list(argument, parsed, console)?;
+    listings.iter().map(|it| Ok((it.settings.clone(), it.timelines(console)?))).collect()
+}
+
+impl Listing {
+    fn timelines(&self, console: &Console<'_>) -> Result<Timelines, String> {
+        let store = open(&self.settings, console)?;
+        let listed = async { store.list_changes().await.map_err(|why| format!("Error: {why}")) };
+        Ok(Timelines::new(&self.snapshots, &http::block_on(listed)?))
+    }
+
+    /// Returns the last index of the changes that follow a snapshot, if the store has any.
+    fn changes_after(&self, snapshot: &Listed, console: &Console<'_>) -> Option<u64> {
+        let timeline = snapshot.note.present()?.history?.timeline;
+        let last = self.timelines(console).ok()?.get(timeline)?.last_index();
+        (last > snapshot.summary()?.index).then_some(last)
+    }
 }
 
 /// Opens a store, for use within one runtime.
@@ -101,8 +129,63 @@ pub(super) enum Selection<'a> {
     Stored(Option<&'a str>, Option<Name>),
 }
 
-impl<'a> Selection<'a> {
+/// The state that the arguments and `-at` select.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Wanted<'a> {
+    /// That of a snapshot.
+    Snapshot(Selection<'a>),
+    /// That at a point of the continuous backup in this store, or in the configured ones.
+    Point(Option<&'a str>, At),
+}
+
+/// A snapshot that is ready to be read.
+pub(super) enum Found {
+    /// A file or an object.
+    Stored(Location),
+    /// An unnamed temporary file, and the description of the point that it was built for.
+    Built(File, String),
+}
+
+impl<'a> Wanted<'a> {
     pub(super) fn parse(parsed: &'a Parsed) -> Result<Self, String> {
+        match point::at(parsed)? {
+            Some(at) => Ok(Self::Point(argument(parsed)?, at)),
+            None => Selection::parse(parsed).map(Self::Snapshot),
+        }
+    }
+
+    /// Finds or builds the snapshot. One that is built for a full restore has a raised index.
+    pub(super) fn find(
+        self,
+        is_full_restore: bool,
+        parsed: &Parsed,
+        console: &mut Console<'_>,
+    ) -> Result<Found, String> {
+        let built = match self {
+            Self::Snapshot(selection) => {
+                return selection.locate(parsed, console).map(Found::Stored);
+            }
+            Self::Point(store, at) => point::build(store, at, parsed, console)?,
+        };
+        let file = point::to_file(|file| {
+            if is_full_restore { built.write_for_restore(file) } else { built.write(file) }
+        })?;
+        Ok(Found::Built(file, point::describe(&built)))
+    }
+}
+
+impl Found {
+    /// Returns the description of the point that it was built for.
+    pub(super) fn point(&self) -> Option<String> {
+        match self {
+            Self::Stored(_) => None,
+            Self::Built(_, point) => Some(point.clone()),
+        }
+    }
+}
+
+impl<'a> Selection<'a> {
+    fn parse(parsed: &'a Parsed) -> Result<Self, String> {
         let stored =
             |text: &str| if text == LATEST { Some(None) } else { text.parse().ok().map(Some) };
         let found = match &parsed.arguments[..] {
@@ -116,11 +199,7 @@ impl<'a> Selection<'a> {
     }
 
     /// Returns where the snapshot is.
-    pub(super) fn locate(
-        self,
-        parsed: &Parsed,
-        console: &mut Console<'_>,
-    ) -> Result<Location, String> {
+    fn locate(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Location, String> {
         let word = match self {
             Self::Stored(store, name) => {
                 return choose(&list(store, parsed, console)?, name, console);
@@ -189,6 +268,11 @@ fn choose(
         ));
     }
     console.eprintln(format_args!("The latest snapshot is {location}"));
+    if let Some(last) = listing.changes_after(chosen, console) {
+        console.eprintln(format_args!(
+            "The store also has later changes, up to index {last}; -at=latest includes them"
+        ));
+    }
     Ok(location)
 }
 

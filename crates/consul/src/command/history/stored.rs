@@ -1,0 +1,34 @@
+//! `consul history list -store`: the changes in a continuous backup, without servers.
+
+use std::ops::ControlFlow;
+
+use backup::history::{self, Query};
+
+use super::list::{Listing, Selection};
+use crate::command::snapshot::point;
+use crate::console::Console;
+use crate::flags::Parsed;
+
+/// Passes the changes in a store to the listing.
+pub(super) fn read(
+    store: &str,
+    selection: &Selection,
+    listing: &mut Listing<'_>,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<(), String> {
+    let (filter, since) = (selection.filter.conditions.clone(), selection.since);
+    let query = Query { filter, since: since.map(point::resolve) };
+    let mut flow = Ok(ControlFlow::Continue(()));
+    let each = |change| {
+        // As JSON, the change is what a server would have sent.
+        let change = serde_json::from_slice(&api::render_change(&change));
+        let change = change.map_err(|error| format!("Error showing a change: {error}"));
+        flow = change.and_then(|change| listing.extend([change]));
+        *flow.as_ref().unwrap_or(&ControlFlow::Break(()))
+    };
+    point::read(Some(store), parsed, console, async |source, report| {
+        history::list(source, &query, report, each).await
+    })?;
+    flow.map(drop)
+}

@@ -1,0 +1,114 @@
+//! `consul snapshot build`: writes the state at a point of a continuous backup as an ordinary snapshot.
+
+use backup::history::At;
+use backup::seal::Recipient;
+use backup::{Location, Release};
+
+use super::agent::{FILES, STORAGE_FLAGS, StorageSettings};
+use super::download::read_chunks;
+use super::{convert, describe_with_file, point, save, source};
+use crate::command::{OK, http, usage_error};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `snapshot build`.
+    struct BuildFlags {
+        /// Name of the cluster's datacenter, which a file for another release contains; with -for.
+        datacenter: String as "name" = "dc1",
+    }
+}
+
+pub(in crate::command) const BUILD: Syntax = Syntax {
+    name: "snapshot build",
+    arguments: "[STORE] FILE",
+    summary: "Build a snapshot for any point of a continuous backup",
+    about: describe_with_file!(
+        "Load the newest snapshot of a store that is not after the point -at, apply the changes up to the point, and write \
+         the result as an ordinary snapshot. No agent is needed. If anything up to the point is missing or damaged, the \
+         error names the gap and the nearest restorable points. An existing file is replaced only after the new snapshot \
+         is complete and on disk.\n\n\
+         STORE is as for 'consul snapshot list'. With the snapshot agent's configuration files or storage flags, it may \
+         be omitted."
+    ),
+    example: "consul snapshot build -at=4710 s3://backups/consul-snapshot before.snap\n\
+              consul snapshot build -at=-10m -identity=key.txt -encrypt-to=age1… /var/backups/consul before.snap.age\n\
+              consul snapshot build -at=latest -for=current -datacenter=dc1 /var/backups/consul back.snap",
+    flags: &[
+        point::AT,
+        point::TIMELINE,
+        source::IDENTITY,
+        save::ENCRYPT_TO,
+        convert::FOR,
+        BuildFlags::TABLE,
+        FILES,
+        STORAGE_FLAGS,
+    ],
+};
+
+pub(in crate::command) fn build(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let request = match BuildRequest::read(parsed, console) {
+        Ok(request) => request,
+        Err(why) => return usage_error(console, &BUILD, why),
+    };
+    match request.run(parsed, console) {
+        // If the snapshot goes to standard output, the summary goes to standard error.
+        Ok(summary) if request.output == Location::Standard => console.eprintln(summary),
+        Ok(summary) => console.println(summary),
+        Err(why) => return http::fail(console, why),
+    }
+    OK
+}
+
+/// The parsed command line.
+struct BuildRequest<'a> {
+    store: Option<&'a str>,
+    at: At,
+    output: Location,
+    recipients: Vec<Recipient>,
+    release: Option<Release>,
+}
+
+impl<'a> BuildRequest<'a> {
+    fn read(parsed: &'a Parsed, console: &Console<'_>) -> Result<Self, String> {
+        let (store, file) = match &parsed.arguments[..] {
+            [store, file] if !store.is_empty() && !file.is_empty() => (Some(store.as_str()), file),
+            [file] if !file.is_empty() && StorageSettings::is_given(parsed) => (None, file),
+            _ => return Err("Two arguments are required: STORE and FILE".to_owned()),
+        };
+        Ok(Self {
+            store,
+            at: point::at(parsed)?
+                .ok_or("Missing -at: specify an index, a time, an age or latest")?,
+            output: source::location(file, console)?,
+            recipients: save::recipients(parsed)?,
+            release: convert::release(parsed)?,
+        })
+    }
+
+    fn run(&self, parsed: &Parsed, console: &mut Console<'_>) -> Result<String, String> {
+        let built = point::build(self.store, self.at, parsed, console)?;
+        let mut lines = vec![format!("Built {}", point::describe(&built))];
+        let mut snapshot = point::to_file(|file| built.write(file))?;
+        drop(built);
+        if let Some(release) = self.release {
+            let datacenter = BuildFlags::read(parsed).datacenter;
+            let (converted, losses) = convert::convert(snapshot, release, &datacenter)?;
+            snapshot = converted;
+            lines.push(format!("Converted it as a snapshot of datacenter {datacenter}"));
+            lines.extend(losses);
+        }
+        if let Location::File(path) = &self.output
+            && path.is_file()
+        {
+            lines.push(format!("Replaced {}", path.display()));
+        }
+        http::block_on(save::store(
+            read_chunks(snapshot),
+            &self.recipients,
+            &self.output,
+            console,
+        ))?;
+        Ok(lines.join("\n"))
+    }
+}

@@ -1,0 +1,124 @@
+//! The commands on `fixtures/history`, which the example `history_store` of `backup` wrote with the arguments `3 6 2`.
+//!
+//! It has a base at index 10 and objects up to 12, 14 and 16. Later releases must read it as it is.
+
+use std::fs;
+use std::path::Path;
+
+use backup::history::ChangeName;
+use serde_json::{Value as Json, json};
+
+use crate::command::mock_agent::{MockAgent, MockResponse};
+use crate::console::tests::{Output, consul};
+
+const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures/history");
+
+fn snapshot(words: &[&str]) -> Output {
+    consul(&[&["snapshot"], words].concat(), b"", &[])
+}
+
+fn json_of(output: &Output) -> Json {
+    serde_json::from_str(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
+}
+
+fn timeline() -> String {
+    let listed = json_of(&snapshot(&["list", "-timelines", "-format=json", STORE]));
+    listed[0]["Timeline"].as_str().unwrap().to_owned()
+}
+
+/// Copies the store without the object above index 12.
+fn copy_with_gap(to: &Path) {
+    let changes = format!("changes/{}", timeline());
+    fs::create_dir_all(to.join(&changes)).unwrap();
+    for folder in [".", &changes] {
+        for entry in fs::read_dir(Path::new(STORE).join(folder)).unwrap().flatten() {
+            let name = format!("{folder}/{}", entry.file_name().display());
+            if entry.path().is_file() && !name.parse().is_ok_and(|it: ChangeName| it.after == 12) {
+                fs::copy(entry.path(), to.join(name)).unwrap();
+            }
+        }
+    }
+}
+
+#[test]
+fn builds_and_verifies_an_index_a_time_and_the_latest() {
+    let (dir, timeline) = (tempfile::tempdir().unwrap(), timeline());
+    let file = dir.path().join("a.snap");
+    let file = file.to_str().unwrap();
+    for (at, index, second) in
+        [("13", 13, 23), ("2023-11-14T22:13:21.5Z", 11, 21), ("latest", 16, 26)]
+    {
+        let at = format!("-at={at}");
+        let built = snapshot(&["build", &at, STORE, file]);
+        let expected = format!(
+            "Built timeline {} to index {index} (2023-11-14T22:13:{second}Z)",
+            &timeline[..8]
+        );
+        assert_eq!(built.stdout.lines().next(), Some(&*expected), "{built:?}");
+        let verified = json_of(&snapshot(&["verify", "-format=json", file]));
+        assert_eq!((&verified["Index"], &verified["Counts"]), (&json!(index), &json!({"keys": 3})));
+        assert_eq!(json_of(&snapshot(&["verify", "-format=json", &at, STORE])), verified);
+    }
+    let converted = snapshot(&["build", "-at=12", "-for=0.7.1", "-datacenter=east", STORE, file]);
+    assert!(converted.stdout.contains("datacenter east"), "{converted:?}");
+    let plain = snapshot(&["verify", STORE, "latest"]);
+    assert!(plain.stderr.contains("later changes, up to index 16; -at=latest"), "{plain:?}");
+}
+
+#[test]
+fn only_a_full_restore_raises_the_index() {
+    for (flags, index, what) in [
+        (&[][..], 1_000_016, "Restored timeline"),
+        (&["-kv-prefix=bench/"], 12, "Restored kv of timeline"),
+    ] {
+        let mock = MockAgent::tcp(|_| MockResponse::ok(""));
+        let address = format!("-http-addr={}", mock.address);
+        let restored = snapshot(&[&["restore", &address, "-at=12"], flags, &[STORE]].concat());
+        assert!(restored.stdout.starts_with(what), "{restored:?}");
+        let sent = mock.requests().pop().unwrap().body;
+        assert_eq!(backup::verify_restore(&sent[..]).unwrap().meta.index, index);
+    }
+}
+
+#[test]
+fn nothing_is_built_across_a_gap() {
+    let dir = tempfile::tempdir().unwrap();
+    copy_with_gap(dir.path());
+    let (store, file) = (dir.path().to_str().unwrap(), dir.path().join("a.snap"));
+    let refused = snapshot(&["build", "-at=latest", store, file.to_str().unwrap()]);
+    assert!(refused.error().contains("a gap from index 13 to 14"), "{refused:?}");
+    assert!(refused.status == 1 && !file.exists());
+    let listed = json_of(&snapshot(&["list", "-timelines", "-format=json", store]));
+    assert_eq!(listed[0]["Gaps"], json!([{"From": 13, "To": 14}]));
+    assert_eq!(listed[0]["Restorable"], json!([{"From": 10, "To": 12}]));
+    let table = snapshot(&["list", "-timelines", store]).stdout;
+    assert!(table.contains("13-14") && table.contains("beyond index 12"), "{table}");
+    let history =
+        consul(&["history", "list", &format!("-store={store}"), "-format=json"], b"", &[]);
+    let indexes: Vec<Json> = json_of(&history)
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|change| change["Index"].clone())
+        .collect();
+    assert_eq!(indexes, [16, 15, 12, 11]);
+    assert!(history.stderr.contains("a gap from index 13 to 14"), "{history:?}");
+}
+
+#[test]
+fn bad_arguments_are_named() {
+    let empty = tempfile::tempdir().unwrap();
+    for (words, message) in [
+        (&["build", STORE, "-"][..], "Missing -at"),
+        (&["build", "-at=1", STORE], "STORE and FILE"),
+        (&["verify", "-at=yesterday", STORE], "Invalid point \"yesterday\""),
+        (&["verify", "-at=", STORE], "Invalid point \"\""),
+        (&["restore", "-timeline=0b", STORE], "-timeline requires -at"),
+        (&["verify", "-at=12", "-timeline=xyz", STORE], "no timeline \"xyz\"\n\nTimeline"),
+        (&["verify", "-at=-10m", STORE], "nearest restorable point is index 16"),
+        (&["verify", "-at=12", empty.path().to_str().unwrap()], "no continuous backup"),
+    ] {
+        let refused = snapshot(words);
+        assert!(refused.status == 1 && refused.error().contains(message), "{refused:?}");
+    }
+}

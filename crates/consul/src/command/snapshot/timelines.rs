@@ -1,0 +1,109 @@
+//! `consul snapshot list -timelines`: what the continuous backup in a store can restore.
+
+use std::time::SystemTime;
+
+use backup::history::{ShownPoint, ShownTimeline, StoredTimeline, Timelines};
+use jiff::Timestamp;
+use model::history::{Gap, Origin, RecordId};
+use serde_json::{Value as Json, json};
+
+use super::agent::store_arguments;
+use super::{stores, wants_json};
+use crate::command::kv::pretty_json;
+use crate::command::table::Table;
+use crate::console::Console;
+use crate::flags::Parsed;
+
+/// The number of gaps that the table names.
+const GAPS_SHOWN: usize = 3;
+
+pub(super) fn list(
+    store: Option<&str>,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<String, String> {
+    let as_json = wants_json(parsed)?;
+    let stores = stores::list_timelines(store, parsed, console)?;
+    let (mut texts, mut values) = (Vec::new(), Vec::new());
+    for (settings, timelines) in &stores {
+        let store = store_arguments(settings);
+        let title = if stores.len() > 1 { format!("{store}:\n") } else { String::new() };
+        texts.push(format!("{title}{}", text(timelines)));
+        values.extend(timelines.all.iter().rev().map(|timeline| to_json(timeline, &store)));
+    }
+    Ok(if as_json { pretty_json(&values, b"   ") } else { texts.join("\n\n") })
+}
+
+/// Formats the timelines, newest first.
+pub(super) fn text(timelines: &Timelines) -> String {
+    if timelines.all.is_empty() {
+        return "No timelines".to_owned();
+    }
+    let mut table = Table::new(["Timeline", "Origin", "From", "To", "Gaps"]);
+    let mut remarks = String::new();
+    for timeline in timelines.all.iter().rev() {
+        let id = ShownTimeline(timeline.id).to_string();
+        let (first, last) = ends(timeline);
+        let (first, last) = (ShownPoint(first).to_string(), ShownPoint(last).to_string());
+        table.row([&id, origin(timeline), &first, &last, &gaps(&timeline.gaps())]);
+        match timeline.restorable().last() {
+            None => remarks += &format!("\nTimeline {id} has no verified snapshot to start from."),
+            Some(range) if range.last < timeline.last_index() => {
+                remarks +=
+                    &format!("\nTimeline {id} can't be restored beyond index {}.", range.last);
+            }
+            Some(_) => {}
+        }
+    }
+    format!("{table}{}{remarks}", if remarks.is_empty() { "" } else { "\n" })
+}
+
+fn origin(timeline: &StoredTimeline) -> &'static str {
+    timeline.origin.map_or("unknown", Origin::name)
+}
+
+fn gaps(gaps: &[Gap]) -> String {
+    let shown = gaps.iter().take(GAPS_SHOWN).map(|Gap { from, to }| format!("{from}-{to}"));
+    let more = (gaps.len() > GAPS_SHOWN).then(|| format!("and {} more", gaps.len() - GAPS_SHOWN));
+    match shown.chain(more).collect::<Vec<_>>().join(", ") {
+        none if none.is_empty() => "none".to_owned(),
+        some => some,
+    }
+}
+
+/// Returns the first and the last index. Where no note has the time of one, it is that of the object's upload.
+fn ends(timeline: &StoredTimeline) -> (RecordId, RecordId) {
+    let at = |index| {
+        let mut bases = timeline.all_bases();
+        let base = bases.find(|base| (base.record.index..=base.summary.index).contains(&index));
+        let objects = timeline.objects.iter().filter(|object| object.name.last >= index);
+        let uploaded = || {
+            let stored = objects.map(|object| object.modified_at).min()?;
+            u64::try_from(stored.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_millis()).ok()
+        };
+        RecordId { index, time_ms: base.map(|it| it.record.time_ms).or_else(uploaded).unwrap_or(0) }
+    };
+    (at(timeline.first_index()), at(timeline.last_index()))
+}
+
+fn to_json(timeline: &StoredTimeline, store: &str) -> Json {
+    let (first, last) = ends(timeline);
+    let time = |point: RecordId| {
+        Some(Timestamp::from_millisecond(point.time_ms.try_into().ok()?).ok()?.to_string())
+    };
+    let range = |from, to| json!({"From": from, "To": to});
+    let gaps = timeline.gaps().into_iter().map(|gap| range(gap.from, gap.to));
+    let restorable = timeline.restorable().into_iter().map(|it| range(it.first.index, it.last));
+    json!({
+        "Timeline": timeline.id.to_string(),
+        "Origin": origin(timeline),
+        "FirstIndex": first.index,
+        "FirstTime": time(first),
+        "LastIndex": last.index,
+        "LastTime": time(last),
+        "Gaps": gaps.collect::<Vec<_>>(),
+        "Restorable": restorable.collect::<Vec<_>>(),
+        "ExcludePrefixes": timeline.exclude_prefixes,
+        "Store": store,
+    })
+}
