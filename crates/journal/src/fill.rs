@@ -26,7 +26,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The pause after each page, which leaves network and disk to the log.
-const PAGE_PAUSE: Duration = Duration::from_millis(10);
+const PAGE_PAUSE: Duration = Duration::from_millis(2);
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 

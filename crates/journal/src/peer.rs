@@ -17,7 +17,7 @@ use crate::task::blocking;
 const REQUEST: &[u8] = b"\0history";
 
 /// The size from which a response is complete.
-const PAGE_BYTES: usize = 1 << 20;
+const PAGE_BYTES: usize = 256 << 10;
 
 /// A request for the newest records that a server has of a gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -59,7 +59,8 @@ impl Protocol {
     /// The largest response message, in bytes: enough for a list of a few million keys.
     pub(crate) fn response_max(self) -> usize {
         match self {
-            Self::Raft => 1 << 20,
+            // A page of history has at least one change, with two images that may each fill a log entry.
+            Self::Raft => 64 << 20,
             Self::Requests => 1 << 30,
             Self::Snapshot => 64 << 10,
         }
