@@ -7,7 +7,7 @@ use std::sync::Arc;
 use model::history::{
     Author, Change, ChangeFilter, Image, Kind, Record, RowChange, ShownImage, Slot, Withheld,
 };
-use model::{Index, REDACTED_TOKEN, Text, TokenId};
+use model::{AclLink, AclToken, Index, REDACTED_TOKEN, Text, Token, TokenId, TokenKind};
 use store::View;
 use uuid::Uuid;
 
@@ -190,32 +190,44 @@ fn check_identity(missing: &Break) -> Result<(), BuildError> {
 /// The names of authors, policies and roles, which records don't repeat.
 struct Names {
     view: View,
-    /// The descriptions of the tokens in the records that were read, by accessor.
-    descriptions: BTreeMap<Uuid, Text>,
+    /// Those in the records that were read, by accessor or id.
+    learned: BTreeMap<Uuid, Text>,
 }
 
 impl Names {
     fn new() -> Self {
-        Self { view: store::archive::Loader::new(0).into_view(), descriptions: BTreeMap::new() }
+        Self { view: store::archive::Loader::new(0).into_view(), learned: BTreeMap::new() }
     }
 
     fn learn(&mut self, change: &RowChange) {
-        if let Some(Image::Token(token)) = change.after.image().or(change.before.image()) {
-            self.descriptions.insert(View::accessor_of(token), token.name.clone());
-        }
+        self.learned.extend(change.after.image().or(change.before.image()).and_then(id_and_name));
     }
 
-    fn description(&self, accessor: Uuid) -> Option<Text> {
-        self.descriptions.get(&accessor).cloned().or_else(|| {
-            let image = self.view.row(Kind::Token, accessor.to_string().as_bytes())?;
-            if let Image::Token(token) = image { Some(token.name.clone()) } else { None }
-        })
+    fn name_of(&self, kind: Kind, id: Uuid) -> Option<Text> {
+        let in_base = || Some(id_and_name(&self.view.row(kind, id.to_string().as_bytes())?)?.1);
+        self.learned.get(&id).cloned().or_else(in_base)
+    }
+
+    fn show_token(&self, row: &Arc<AclToken>) -> Arc<Token> {
+        let mut token = Arc::unwrap_or_clone(self.view.show_token(row));
+        token.secret = TokenId(REDACTED_TOKEN.into());
+        // The base hides the links to policies and roles that it doesn't have.
+        if let Some(stored) = row.details.as_ref().filter(|_| row.kind != TokenKind::Management) {
+            let named = |kind, links: &[AclLink]| {
+                let name =
+                    |link: &AclLink| self.name_of(kind, link.id).unwrap_or(link.name.clone());
+                links.iter().map(|link| AclLink { id: link.id, name: name(link) }).collect()
+            };
+            token.details.privileges.policies = named(Kind::Policy, &stored.privileges.policies);
+            token.details.privileges.roles = named(Kind::Role, &stored.privileges.roles);
+        }
+        Arc::new(token)
     }
 
     fn show(&self, record: &Record, change: &RowChange) -> Change {
         let RowChange { kind, name, before, after } = change;
         let (accessor, address) = (record.stamp.accessor, record.stamp.address.clone());
-        let description = accessor.and_then(|it| self.description(it)).unwrap_or_default();
+        let description = accessor.and_then(|it| self.name_of(Kind::Token, it)).unwrap_or_default();
         Change {
             index: record.index,
             time_ms: record.stamp.time_ms,
@@ -234,11 +246,7 @@ impl Names {
     /// Removes the secrets of tokens.
     fn redact(&self, image: &Image) -> ShownImage {
         match image {
-            Image::Token(row) => {
-                let mut token = self.view.show_token(row);
-                Arc::make_mut(&mut token).secret = TokenId(REDACTED_TOKEN.into());
-                ShownImage::Token(token)
-            }
+            Image::Token(row) => ShownImage::Token(self.show_token(row)),
             Image::Query(row) if !row.token.is_empty() => {
                 let mut row = Arc::clone(row);
                 Arc::make_mut(&mut row).token = REDACTED_TOKEN.into();
@@ -246,5 +254,14 @@ impl Names {
             }
             image => ShownImage::Row(image.clone()),
         }
+    }
+}
+
+fn id_and_name(image: &Image) -> Option<(Uuid, Text)> {
+    match image {
+        Image::Token(row) => Some((View::accessor_of(row), row.name.clone())),
+        Image::Policy(row) => Some((row.id, row.name.clone())),
+        Image::Role(row) => Some((row.id, row.name.clone())),
+        _ => None,
     }
 }

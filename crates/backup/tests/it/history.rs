@@ -10,7 +10,7 @@ use backup::history::{
     self, At, BuildError, ChangeName, ChangeReader, ChangeWriter, ObjectError, Query,
 };
 use backup::seal::Identities;
-use model::history::{ChangeFilter, Gap, Origin, Slot};
+use model::history::{ChangeFilter, Gap, Image, Kind, Origin, RowChange, ShownImage, Slot};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -248,6 +248,37 @@ async fn changes_are_listed_newest_first_with_their_gaps() {
         assert_eq!(indexes, expected);
         assert_eq!(warnings.len(), gaps, "{warnings:?}");
     }
+}
+
+#[tokio::test]
+async fn a_listed_token_has_its_links_and_no_secret() {
+    let (mut history, backup) = (History::new(1, 10, 2), Backup::new());
+    let id = uuid::Uuid::from_u128(5);
+    let mut details = model::TokenDetails::with_accessor(id);
+    details.privileges.policies.push(model::AclLink::by_id(uuid::Uuid::from_u128(6)));
+    let privileges = details.privileges.clone();
+    let (name, details) = ("deploy".into(), Some(Box::new(details)));
+    let token = model::AclToken { id: "s3cret".into(), name, details, ..Default::default() };
+    let (name, after) = (id.to_string().as_str().into(), Slot::Present(Image::Token(token.into())));
+    let record = &mut history.records[1];
+    record.changes = vec![RowChange { kind: Kind::Token, name, before: Slot::Absent, after }];
+    (record.total, record.stamp.accessor) = (1, Some(id));
+    backup.base(&history, 0);
+    backup.object(&history, 1..2);
+    let (timelines, mut changes) = (backup.timelines().await, Vec::new());
+    let query = Query { filter: ChangeFilter::default(), since: None };
+    let each = |change| {
+        changes.push(change);
+        ControlFlow::Continue(())
+    };
+    let listed = backup.read(&timelines, None, async |source, report| {
+        history::list(source, &query, report, each).await
+    });
+    listed.await.0.unwrap();
+    let Some(ShownImage::Token(shown)) = &changes[0].after else { panic!("{changes:?}") };
+    assert_eq!(shown.secret.0, model::Text::from(model::REDACTED_TOKEN));
+    assert_eq!(shown.details.privileges, privileges);
+    assert_eq!(changes[0].author.as_ref().unwrap().description, shown.description);
 }
 
 /// Damages, truncates, deletes, renames or swaps a file, or replaces it with one of another cluster.

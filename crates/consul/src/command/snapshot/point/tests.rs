@@ -71,7 +71,7 @@ fn only_a_full_restore_raises_the_index() {
         (&[][..], 1_000_016, "Restored timeline"),
         (&["-kv-prefix=bench/"], 12, "Restored kv of timeline"),
     ] {
-        let mock = MockAgent::tcp(|_| MockResponse::ok(""));
+        let mock = MockAgent::tcp(|_| MockResponse::ok(r#"{"Skipped": []}"#));
         let address = format!("-http-addr={}", mock.address);
         let restored = snapshot(&[&["restore", &address, "-at=12"], flags, &[STORE]].concat());
         assert!(restored.stdout.starts_with(what), "{restored:?}");
