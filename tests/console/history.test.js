@@ -193,7 +193,7 @@ test("a policy is reverted, and a deleted token returns only on request", async 
   const [{ ID }] = token.Policies;
   await agent.put(`acl/policy/${ID}`, { Name: "intern", Rules: 'key "two" { policy = "write" }' });
   const user = await open(t, `policies/${ID}?tab=history`);
-  await user.sees(/- +key "one"/, /\+ +key "two"/);
+  await user.sees('- Rules: key "one"', '+ Rules: key "two"');
   await user.click("Revert…");
   await user.sees("~ policy intern");
   await user.click("Revert");
@@ -281,7 +281,12 @@ test("the page of snapshots shows the restorable range and the lag", async (t) =
   const user = await open(t, "snapshots");
   await user.sees("consul snapshot agent -continuous");
   const uploader = agent.spawn("snapshot", "agent", "-continuous", "-flush-interval=100ms", "-local-path=backups");
-  await user.sees("Up to date", /Restorable from .*index \d+\) to .*index \d+\)/);
+  await user.sees(/Restorable from .*index \d+\) to .*index \d+\)/);
+  // A key takes along the changes of the agent's own checks, which would wait for a minute.
+  await until(async () => {
+    if ((await agent.get("history/status")).Archives[0].LagSeconds) await agent.setKeys({ flush: "1" });
+    return (await user.text(".continuous")).includes("Up to date");
+  });
   uploader.kill("SIGKILL");
   await agent.setKeys({ unsaved: "1" });
   await user.sees(/\d+ seconds? behind/);

@@ -34,7 +34,7 @@ function findDeleted(records, folder, filter) {
     const count = group.filter(({ Index }) => Index === group[0].Index).length;
     const isFolder = !filter && path !== folder && path.endsWith("/");
     return { path, isFolder, last: group[0], count, earlier: group.length - count };
-  });
+  }).sort((a, b) => b.last.Index - a.last.Index || +b.isFolder - +a.isFolder);
 }
 
 export class DeletedKeys {

@@ -10,12 +10,12 @@ import { command } from "../../components/controls.js";
 import { badge } from "../../components/status.js";
 import { hasStatus } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
-import { duration, shellQuote } from "../../lib/format.js";
+import { duration } from "../../lib/format.js";
 import { moment } from "../history/line.js";
 import { enableCommand, explain } from "../history/refusal.js";
 
-/** The lag at which the snapshot agent's own check fails. */
-const LAG_CRITICAL_SECONDS = 30;
+/** Changes of sessions and checks alone wait up to a minute, and the snapshot agent's check fails 30 s later. */
+const LAG_CRITICAL_SECONDS = 90;
 
 /** @param {import("../../lib/page.js").Page} page @returns {import("../../lib/dom.js").View} */
 export function openContinuous(page) {
@@ -69,6 +69,6 @@ function archiveLine({ Destination, Timeline, Index, Time, FirstIndex, FirstTime
         ? ["Restorable from ", point(FirstTime, FirstIndex), " to ", point(Time, Index)]
         : "Nothing to restore yet",
     ),
-    FirstIndex > 0 && command(`consul snapshot verify -at=latest ${shellQuote(Destination)}`),
+    LagSeconds > 0 && h("small", null, "Changes of sessions and checks alone wait up to a minute."),
   );
 }
