@@ -278,7 +278,7 @@ mod tests {
     fn bash_completes() {
         let cases: &[(&[&str], &[&str])] = &[
             (&["sn"], &["snapshot"]),
-            (&["kv", ""], &["delete", "export", "get", "import", "put"]),
+            (&["kv", ""], &["delete", "export", "get", "import", "put", "revert"]),
             (&["snapshot", "re"], &["redact", "release", "restore"]),
             (&["acl", "token", "c"], &["clone", "create"]),
             (&["acl", "token", "read", "-se"], &["-self"]),
