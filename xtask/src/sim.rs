@@ -31,6 +31,8 @@ pub(crate) enum Kind {
     Overload,
     /// Clusters with disasters, an operator and disks that return wrong data.
     Operator,
+    /// Clusters with history, its consumers and continuous backups.
+    History,
     /// Large clusters of agents with few faults, in which delays are measured.
     Crowd,
 }
@@ -46,6 +48,7 @@ impl Kind {
             Self::Datacenters => Some("tests/sim/ledger-datacenters.txt"),
             Self::Overload => Some("tests/sim/ledger-overload.txt"),
             Self::Operator => Some("tests/sim/ledger-operator.txt"),
+            Self::History => Some("tests/sim/ledger-history.txt"),
             Self::Crowd => None,
         }
     }
@@ -60,6 +63,7 @@ impl Kind {
             Self::Datacenters => &["--datacenters"],
             Self::Overload => &["--overload"],
             Self::Operator => &["--operator"],
+            Self::History => &["--history"],
             Self::Crowd => &["--crowd", "200"],
         }
     }
@@ -67,7 +71,7 @@ impl Kind {
     /// The default number of seeds: as many as take three minutes on two cores.
     fn seeds(self) -> u64 {
         match self {
-            Self::Keys | Self::Locks | Self::Datacenters | Self::Operator => 200,
+            Self::Keys | Self::Locks | Self::Datacenters | Self::Operator | Self::History => 200,
             Self::Agents | Self::Backups | Self::Overload => 100,
             Self::Crowd => 2,
         }
@@ -79,7 +83,7 @@ impl Kind {
             Self::Keys | Self::Agents | Self::Locks | Self::Datacenters | Self::Crowd => 120,
             Self::Backups => 400,
             Self::Operator => 60,
-            Self::Overload => 30,
+            Self::Overload | Self::History => 30,
         }
     }
 }
@@ -112,6 +116,8 @@ pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
         Kind::Overload
     } else if arguments.switch("--operator") {
         Kind::Operator
+    } else if arguments.switch("--history") {
+        Kind::History
     } else {
         Kind::Keys
     };
@@ -231,9 +237,17 @@ fn batch(
         println!("  to print its trace: cargo xtask sim SEED {flags}");
     }
     let is_summary = |line: &&str| {
-        ["catalogs ", "crowd: ", "locks: ", "snapshots: ", "datacenters: ", "overload: "]
-            .iter()
-            .any(|word| line.starts_with(word))
+        [
+            "catalogs ",
+            "crowd: ",
+            "locks: ",
+            "snapshots: ",
+            "datacenters: ",
+            "overload: ",
+            "history: ",
+        ]
+        .iter()
+        .any(|word| line.starts_with(word))
     };
     for line in text.lines().filter(is_summary) {
         println!("{line}");

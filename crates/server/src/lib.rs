@@ -63,6 +63,7 @@ pub use config::{Acl, Config, HistoryConfig, SnapshotExecution};
 pub use journal::{Journal, Limits as JournalLimits};
 pub use leader::acl_replication::ReplicationToken;
 pub use leader::kv_replication::KvReplication;
+pub use machine::Observer;
 pub use no_peers::NoPeers;
 pub use recovery::{
     GossipContext, PeersError, RecoveryError, read_peers_file, recover, recover_with_gossip,

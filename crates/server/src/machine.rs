@@ -27,6 +27,14 @@ use crate::metrics;
 /// other request waits for all that are woken at once.
 const WAKEUPS_PER_TURN: usize = 16;
 
+/// Sees each state of a server, so that a simulation can check what the server later says about it.
+pub trait Observer: Send + Sync {
+    /// Takes the state after a log entry. An entry of Raft itself is `None`.
+    fn applied(&self, entry: Option<&LogEntry>, view: &View);
+    /// Takes the state of a checkpoint: the server's own at a start, or the leader's.
+    fn installed(&self, view: &View);
+}
+
 /// Applies committed entries to the store and notifies the leader duties of their effects.
 pub(crate) struct Machine {
     store: Store,
@@ -44,6 +52,7 @@ pub(crate) struct Machine {
     lock_delays_pending: Arc<Notify>,
     digests: Arc<History>,
     journal: Journal,
+    pub(crate) observer: Option<Box<dyn Observer>>,
 }
 
 /// The entries that are applied but not published: the notifications to send once they are visible.
@@ -77,6 +86,7 @@ impl Machine {
             lock_delays_pending,
             digests,
             journal,
+            observer: None,
         }
     }
 
@@ -91,11 +101,13 @@ impl Machine {
     ) -> Result<Vec<ApplyResponse>, MachineError> {
         let mut replies: Vec<ApplyResponse> = Vec::with_capacity(batch.len());
         for Committed { index, term, payload } in batch {
+            let mut observed = None;
             match payload {
                 Payload::Command(bytes) => {
                     let entry = protocol::log::decode(&bytes).map_err(|error| {
                         MachineError::new(format!("cannot decode log entry {index}: {error}"))
                     })?;
+                    observed = self.observer.as_ref().map(|_| entry.clone());
                     replies.push(Box::new(self.apply_entry(index, term, entry).await));
                 }
                 Payload::Blank | Payload::Membership => {
@@ -104,6 +116,9 @@ impl Machine {
                 }
             }
             self.digests.record(self.store.digest());
+            if let Some(observer) = &self.observer {
+                observer.applied(observed.as_ref(), &self.store.freeze());
+            }
         }
         self.publish();
         Ok(replies)
@@ -225,6 +240,9 @@ impl StateMachine for Machine {
         self.journal.set_checkpoint_bytes(u64::MAX - source.limit());
         self.journal.installed();
         self.digests.restart(self.store.digest());
+        if let Some(observer) = &self.observer {
+            observer.installed(&self.store.freeze());
+        }
         self.notify_replaced();
         Ok(())
     }

@@ -20,7 +20,7 @@ use crate::handlers::{LocalBackend, MemberHandler};
 use crate::leader::{MachineSignals, SessionTimers};
 use crate::levels::{self, Levels};
 use crate::local::{IdGenerator, LocalServer};
-use crate::machine::Machine;
+use crate::machine::{Machine, Observer};
 use crate::{Config, ReplicationToken, WallClock, background, directory, leave, state_age};
 
 /// Why a server could not start.
@@ -116,6 +116,20 @@ impl Server {
         dependencies: Dependencies,
         start: BootstrapMode,
     ) -> Result<Self, StartError> {
+        Self::start_observed(config, log, dependencies, start, None).await
+    }
+
+    /// Like [`start`](Self::start), and shows each state to an observer.
+    ///
+    /// # Errors
+    /// Those of `start`.
+    pub async fn start_observed(
+        config: Config,
+        log: consensus::Config,
+        dependencies: Dependencies,
+        start: BootstrapMode,
+        observer: Option<Box<dyn Observer>>,
+    ) -> Result<Self, StartError> {
         let Dependencies { disk, history_disk, transport, calls: rpc, clock, gossip, wan } =
             dependencies;
         let store = Store::new();
@@ -129,7 +143,7 @@ impl Server {
             replaced: replaced.subscribe(),
             lock_delays_pending: Arc::new(Notify::new()),
         };
-        let machine = Machine::new(
+        let mut machine = Machine::new(
             store,
             config.step_rows_max,
             replaced,
@@ -137,6 +151,7 @@ impl Server {
             Arc::clone(&signals.lock_delays_pending),
             journal.clone(),
         );
+        machine.observer = observer;
         let repair = Repair::new(machine.digests());
         let machine = Box::new(machine);
         let peer_config = log.clone();

@@ -20,7 +20,12 @@ mod scenario;
 mod store;
 mod supervisor;
 
+pub(crate) use logs::listen;
+pub(crate) use machine::Host;
+pub(crate) use recorder::Recorder;
 pub use scenario::{BackupsReport, run_backups};
+pub(crate) use store::{Health, Removal, SimStore};
+pub(crate) use supervisor::{AgentSettings, ProcessFaults, Supervisor};
 
 /// The key that snapshot agents lock.
 const LOCK_KEY: &str = "consul-snapshot/lock";

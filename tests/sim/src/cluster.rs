@@ -61,6 +61,8 @@ pub(crate) struct Slot {
     /// The node name of its server.
     pub(crate) name: String,
     pub(crate) storage: Storage,
+    /// The disk of its journal, which loses power and is lost with the other.
+    pub(crate) journal: Storage,
     pub(crate) wall: Arc<SkewedClock>,
     /// Rate of its monotonic clock.
     drift: f64,
@@ -77,6 +79,9 @@ pub(crate) struct Slot {
     synced: u64,
 }
 
+/// Returns the observer of a server that starts.
+type Observe = Box<dyn Fn(&Slot) -> Box<dyn server::Observer> + Send + Sync>;
+
 /// All servers, running or not.
 pub(crate) struct Cluster {
     pub(crate) slots: Vec<Slot>,
@@ -88,6 +93,8 @@ pub(crate) struct Cluster {
     pub(crate) site: Option<Site>,
     /// The ACL settings of a cluster without a site.
     pub(crate) acl: server::Acl,
+    pub(crate) history: server::HistoryConfig,
+    pub(crate) observer: Option<Observe>,
     /// The servers' `bootstrap_expect`.
     expected: usize,
     /// Whether the servers discover each other by gossip and manage Raft membership themselves.
@@ -133,6 +140,8 @@ impl Cluster {
             counts: Counts::default(),
             site: None,
             acl: server::Acl::default(),
+            history: server::HistoryConfig::default(),
+            observer: None,
             expected: servers,
             has_gossip: rng.random_bool(0.7),
             is_settled: false,
@@ -267,7 +276,7 @@ impl Cluster {
             session_ttl_min: Duration::from_secs(1),
             rpc_hold_timeout: server::Config::RPC_HOLD_TIMEOUT,
             scratch_dir: std::env::temp_dir(),
-            history: server::HistoryConfig::default(),
+            history: self.history,
             kv_replication: Vec::new(),
             autopilot: model::AutopilotConfig::default(),
             behavior: model::BehaviorVersion::default(),
@@ -339,7 +348,7 @@ impl Cluster {
         let host = &self.slots[slot];
         let mut dependencies = Dependencies {
             disk: Arc::new(host.storage.attach()),
-            history_disk: None,
+            history_disk: self.observer.as_ref().map(|_| Arc::new(host.journal.attach()) as _),
             transport: self.network.transport(slot),
             calls: self.network.calls(slot),
             clock: host.wall.clone(),
@@ -355,13 +364,29 @@ impl Cluster {
         let storage = host.storage.clone();
         let is_marked = |name| storage.read(name).is_some();
         let may_repair = host.is_degraded || is_marked("fenced") || is_marked(IN_REPAIR);
-        let server = Server::start(config, log, dependencies, start).await?;
+        let observer = self.observer.as_ref().map(|observe| observe(host));
+        let server = Server::start_observed(config, log, dependencies, start, observer).await?;
         // A repair from the leader would hide a file that was never made durable.
         if is_marked(IN_REPAIR) && !may_repair {
             let what = format!("server {slot} has given up a part of its files");
             self.world.report_violation(Violation::new("only damage needs a repair", what));
         }
         self.started(slot, server);
+        Ok(())
+    }
+
+    /// Applies a `peers.json` that lists these slots to the disk of a stopped server.
+    pub(crate) async fn apply_peers_file(
+        &mut self,
+        slot: usize,
+        listed: &[usize],
+    ) -> Result<(), Box<dyn std::error::Error>> {
+        let folder = tempfile::tempdir()?;
+        let path = folder.path().join("peers.json");
+        let addresses: Vec<String> = listed.iter().map(|slot| address(*slot)).collect();
+        std::fs::write(&path, format!("{addresses:?}"))?;
+        let log = self.log_config(slot);
+        server::recover(&path, &log, Arc::new(self.slots[slot].storage.attach())).await?;
         Ok(())
     }
 
@@ -463,8 +488,13 @@ impl Cluster {
         self.world.record("crash", || format!("server {slot}, killed: {is_killed}, {status:?}"));
         if is_killed {
             host.storage.kill();
+            host.journal.kill();
         } else {
             host.storage.crash(may_tear);
+            // Only runs with history have it in their traces.
+            if self.observer.is_some() {
+                host.journal.crash(true);
+            }
         }
         // A torn write may look like a lost log tail.
         host.is_degraded |= may_tear && !is_killed;
@@ -493,6 +523,7 @@ impl Cluster {
         let host = &mut self.slots[slot];
         self.world.record("wipe", || format!("server {slot}, {} becomes {id}", host.id));
         host.storage = Storage::new(&format!("disk {slot}"), seed, self.world.trace.clone());
+        host.journal = Storage::new(&format!("journal {slot}"), !seed, self.world.trace.clone());
         host.id = id;
         host.synced = 0;
         host.is_degraded = true;
@@ -747,10 +778,12 @@ impl Slot {
     fn new(number: usize, started_at: Instant, rng: &mut ChaCha8Rng, world: &World) -> Self {
         let drift = 1.0 + rng.random_range(-DRIFT_MAX..=DRIFT_MAX);
         let offset_ms = AtomicI64::new(rng.random_range(-3_000..3_000));
+        let seed = rng.random();
         Self {
             number,
             name: format!("server-{number}"),
-            storage: Storage::new(&format!("disk {number}"), rng.random(), world.trace.clone()),
+            storage: Storage::new(&format!("disk {number}"), seed, world.trace.clone()),
+            journal: Storage::new(&format!("journal {number}"), !seed, world.trace.clone()),
             wall: Arc::new(SkewedClock { started_at, offset_ms, drift }),
             drift,
             id: rng.random(),

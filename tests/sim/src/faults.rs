@@ -98,6 +98,8 @@ enum Undo {
 #[derive(Default)]
 pub(crate) struct Nemesis {
     pending: Vec<(Instant, Undo)>,
+    /// The faults that have met a running server.
+    pub(crate) injected: Vec<Fault>,
 }
 
 impl Nemesis {
@@ -163,6 +165,7 @@ impl Nemesis {
         let slot = cluster.rng.random_range(0..servers);
         let is_up = cluster.slots[slot].handle.is_some() && !self.is_pending(slot);
         cluster.world.record("fault", || format!("{kind:?} at server {slot}, up: {is_up}"));
+        self.injected.extend(is_up.then_some(kind));
         match kind {
             Fault::PowerLoss if is_up => {
                 cluster.crash(slot, false).await;

@@ -11,7 +11,8 @@
 //! Each scenario has an entry point: [`run`] for the key/value store, [`run_agents`] for
 //! anti-entropy, [`run_crowd`] for a large pool, [`run_locks`] for sessions, locks and semaphores,
 //! [`run_backups`] for snapshot agents, [`run_datacenters`] for several datacenters,
-//! [`run_overload`] for bulk writes beside sessions, and [`run_operator`] for disasters.
+//! [`run_overload`] for bulk writes beside sessions, [`run_operator`] for disasters, and
+//! [`run_history`] for journals and continuous backup.
 //! A new fault goes into `faults.rs`; a new property is a function in [`check`].
 //!
 //! HTTP parsing, sockets, threads and processes are left out on purpose; `crates/consul/tests`
@@ -27,6 +28,7 @@ mod clients;
 mod cluster;
 mod datacenters;
 mod faults;
+mod journals;
 mod locks;
 mod network;
 mod operator;
@@ -39,6 +41,7 @@ pub use agents::{AgentsReport, CrowdReport, run_agents, run_crowd};
 pub use backups::{BackupsReport, run_backups};
 pub use cluster::Counts;
 pub use datacenters::{DatacentersReport, run_datacenters};
+pub use journals::{HistoryReport, run_history};
 pub use locks::{LocksReport, run_locks};
 pub use operator::{OperatorReport, run_operator};
 pub use overload::{OverloadReport, run_overload};

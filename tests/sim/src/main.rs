@@ -7,17 +7,18 @@
     reason = "results are printed: that is what this program is for"
 )]
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use simulation::{
-    Failure, Plan, run, run_agents, run_backups, run_crowd, run_datacenters, run_locks,
-    run_operator, run_overload,
+    Failure, Plan, run, run_agents, run_backups, run_crowd, run_datacenters, run_history,
+    run_locks, run_operator, run_overload,
 };
 
-const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --operator | --crowd AGENTS] [--seconds S] [--threads N] [--trace] [--twice EVERY]";
+const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --crowd AGENTS] [--seconds S] [--threads N] [--trace] [--twice EVERY]";
 
 /// The scenario to run. Each has independent seeds.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,6 +37,8 @@ enum Kind {
     Overload,
     /// An operator repairs disasters, and disks return wrong data.
     Operator,
+    /// Clients change everything and read its history, beside continuous backups.
+    History,
     /// A large pool of this many agents, with few faults.
     Crowd(usize),
 }
@@ -73,6 +76,7 @@ fn parse_arguments() -> Option<Arguments> {
             "--datacenters" => arguments.kind = Kind::Datacenters,
             "--overload" => arguments.kind = Kind::Overload,
             "--operator" => arguments.kind = Kind::Operator,
+            "--history" => arguments.kind = Kind::History,
             "--crowd" => arguments.kind = Kind::Crowd(args.next()?.parse().ok()?),
             "--trace" => arguments.trace = true,
             _ => return None,
@@ -103,6 +107,9 @@ fn main() -> ExitCode {
                     total.delay = total.delay.max(result.delay);
                     total.locks.add(&result.locks);
                     total.backups.add(&result.backups);
+                    for (case, count) in result.cases {
+                        *total.cases.entry(case).or_default() += count;
+                    }
                     total.seeds += 1;
                     total.hash ^= result.hash;
                     total.failures += result.failures;
@@ -151,6 +158,10 @@ fn print_summary(kind: Kind, total: &Total) {
                 total.delay.as_secs_f64()
             );
         }
+        Kind::History => {
+            let cases = total.cases.iter().map(|(case, count)| format!("{count} × {case}"));
+            println!("history: {}", cases.collect::<Vec<_>>().join(", "));
+        }
         Kind::Overload => println!(
             "overload: on saturated disks, the p99 of lock writes was at most {:?}",
             total.delay
@@ -170,6 +181,8 @@ struct Total {
     delay: Duration,
     locks: Locks,
     backups: Backups,
+    /// How often each fault and each case of a checker has occurred.
+    cases: BTreeMap<String, u64>,
     seeds: u64,
     failures: u64,
     /// The hashes of all seeds in one: equal behaviour gives an equal hash.
@@ -224,6 +237,7 @@ struct RunResult {
     delay: Duration,
     locks: Locks,
     backups: Backups,
+    cases: BTreeMap<String, u64>,
 }
 
 fn simulate(kind: Kind, plan: Plan) -> Result<RunResult, Box<Failure>> {
@@ -234,6 +248,7 @@ fn simulate(kind: Kind, plan: Plan) -> Result<RunResult, Box<Failure>> {
         delay: Duration::ZERO,
         locks: Locks::default(),
         backups: Backups::default(),
+        cases: BTreeMap::new(),
     };
     Ok(match kind {
         Kind::Keys => {
@@ -292,6 +307,12 @@ fn simulate(kind: Kind, plan: Plan) -> Result<RunResult, Box<Failure>> {
             let report = run_operator(plan)?;
             result(format!("{report:?}"), report.summary.simulated, report.summary.hash)
         }
+        Kind::History => {
+            let report = run_history(plan)?;
+            let common =
+                result(format!("{report:?}"), report.summary.simulated, report.summary.hash);
+            RunResult { cases: report.cases, ..common }
+        }
         Kind::Crowd(size) => {
             let measured = run_crowd(plan, size)?;
             println!("{measured}");
@@ -339,6 +360,7 @@ fn run_seed(arguments: &Arguments, seed: u64) -> Total {
                 delay: result.delay,
                 locks: result.locks,
                 backups: result.backups,
+                cases: result.cases,
                 ..Total::default()
             }
         }

@@ -24,7 +24,7 @@ pub(super) fn with_process<T>(process: u32, work: impl FnOnce() -> T) -> T {
 }
 
 /// Forwards the snapshot agents' log lines to the recorder until the guard is dropped.
-pub(super) fn listen(recorder: &Recorder) -> DefaultGuard {
+pub(crate) fn listen(recorder: &Recorder) -> DefaultGuard {
     tracing::subscriber::set_default(Listener(recorder.clone()))
 }
 

@@ -30,7 +30,7 @@ use crate::check::Violation;
 use crate::world::ExitSignal;
 
 /// A machine and its Consul agent.
-pub(super) struct Host {
+pub(crate) struct Host {
     pub(super) machine: Machine,
     running: Mutex<Option<Running>>,
 }
@@ -48,7 +48,7 @@ struct HttpApi {
 }
 
 impl Host {
-    pub(super) fn new(machine: Machine) -> Self {
+    pub(crate) fn new(machine: Machine) -> Self {
         Self { machine, running: Mutex::default() }
     }
 
@@ -57,7 +57,7 @@ impl Host {
     }
 
     /// Starts the Consul agent, with no registrations.
-    pub(super) async fn start(&self, rng: &mut ChaCha8Rng) -> Result<(), Violation> {
+    pub(crate) async fn start(&self, rng: &mut ChaCha8Rng) -> Result<(), Violation> {
         let definitions = agent::Definitions::default();
         let started = self.machine.start(definitions, TextMap::new(), rng);
         let agent = started.await?;
@@ -86,7 +86,7 @@ impl Host {
     }
 
     /// Kills the Consul agent.
-    pub(super) fn kill(&self) {
+    pub(crate) fn kill(&self) {
         if let Some(Running { agent, endpoint }) = self.running(Option::take) {
             endpoint.exit.fire();
             self.machine.kill(agent);

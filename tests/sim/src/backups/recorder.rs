@@ -10,7 +10,7 @@ use crate::world::World;
 
 /// The writer of the backup history. Clones share the history.
 #[derive(Clone)]
-pub(super) struct Recorder {
+pub(crate) struct Recorder {
     world: World,
 }
 
@@ -19,7 +19,7 @@ pub(super) struct Recorder {
 pub(super) struct Call(Option<usize>);
 
 impl Recorder {
-    pub(super) fn new(world: &World) -> Self {
+    pub(crate) fn new(world: &World) -> Self {
         Self { world: world.clone() }
     }
 

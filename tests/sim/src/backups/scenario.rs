@@ -85,6 +85,8 @@ fn draw(rng: &mut ChaCha8Rng) -> Setup {
         // A process rarely holds the lock through three failures, so a higher limit would hardly be tested.
         max_failures: [0, 1, 2][rng.random_range(0..3)],
         retentions: (0..stores).map(|_| retention(rng)).collect(),
+        continuous: None,
+        token: "",
     };
     let mut may = |probability| rng.random_bool(probability);
     let process_faults = ProcessFaults {
@@ -155,6 +157,7 @@ async fn run_scenario(mut sim: Simulation) -> Result<BackupsReport, Violation> {
             stores: stores.clone(),
             settings: settings.clone(),
             process_faults,
+            quiet_max_ms: 40_000,
             world: world.clone(),
             recorder: recorder.clone(),
             rng: split(&mut sim.rng),

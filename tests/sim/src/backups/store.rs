@@ -24,7 +24,7 @@ use crate::history::backups::EventKind;
 
 /// The fault mode of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Health {
+pub(crate) enum Health {
     /// No fault.
     Good,
     /// Calls take up to this many milliseconds.
@@ -48,7 +48,7 @@ pub(super) const EPOCH: Duration = Duration::from_secs(1_700_000_000);
 const CHUNK_BYTES: usize = 4096;
 
 /// A simulated snapshot store.
-pub(super) struct SimStore {
+pub(crate) struct SimStore {
     number: usize,
     state: Mutex<State>,
     recovered: Notify,
@@ -62,8 +62,17 @@ struct State {
     changes: BTreeMap<ChangeName, Object>,
     /// Snapshots published since the last `take_fresh`.
     fresh: Vec<(Name, Bytes)>,
+    removals: Vec<Removal>,
 }
 
+/// The removal of a change object, and what the store had afterwards.
+pub(crate) struct Removal {
+    pub(crate) name: ChangeName,
+    pub(crate) left: Vec<ChangeName>,
+    pub(crate) notes: Vec<Bytes>,
+}
+
+#[derive(Clone)]
 struct Object {
     content: Bytes,
     written: SystemTime,
@@ -87,7 +96,7 @@ enum Outcome {
 }
 
 impl SimStore {
-    pub(super) fn new(number: usize, rng: ChaCha8Rng, recorder: Recorder) -> Self {
+    pub(crate) fn new(number: usize, rng: ChaCha8Rng, recorder: Recorder) -> Self {
         Self {
             number,
             state: Mutex::new(State {
@@ -96,6 +105,7 @@ impl SimStore {
                 snapshots: BTreeMap::new(),
                 changes: BTreeMap::new(),
                 fresh: Vec::new(),
+                removals: Vec::new(),
             }),
             recovered: Notify::new(),
             recorder,
@@ -106,7 +116,7 @@ impl SimStore {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn set_health(&self, health: Health) {
+    pub(crate) fn set_health(&self, health: Health) {
         self.state().health = health;
         self.recovered.notify_waiters();
     }
@@ -121,6 +131,20 @@ impl SimStore {
     /// Takes the snapshots published since the previous call.
     pub(super) fn take_fresh(&self) -> Vec<(Name, Bytes)> {
         std::mem::take(&mut self.state().fresh)
+    }
+
+    /// Takes the removals of change objects since the previous call.
+    pub(crate) fn take_removals(&self) -> Vec<Removal> {
+        std::mem::take(&mut self.state().removals)
+    }
+
+    /// Returns a store without faults that has what this one has at the moment.
+    pub(crate) fn copy(&self) -> Arc<dyn Store> {
+        let state = self.state();
+        let copy = Arc::new(Self::new(self.number, state.rng.clone(), self.recorder.clone()));
+        copy.state().snapshots.clone_from(&state.snapshots);
+        copy.state().changes.clone_from(&state.changes);
+        copy.open(&Process::new(0, 0))
     }
 
     /// Returns a process's handle to the store.
@@ -362,8 +386,15 @@ impl Store for StoreHandle {
     }
 
     fn remove_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.call("remove changes from", move |store| drop(store.state().changes.remove(&name)))
-            .boxed()
+        self.call("remove changes from", move |store| {
+            let mut state = store.state();
+            if state.changes.remove(&name).is_some() {
+                let left = state.changes.keys().copied().collect();
+                let notes = state.snapshots.values().filter_map(|it| it.note.clone()).collect();
+                state.removals.push(Removal { name, left, notes });
+            }
+        })
+        .boxed()
     }
 }
 

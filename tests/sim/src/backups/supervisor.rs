@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use backup::Retention;
-use backup::agent::{AgentError, Clock, Destination, Environment, Settings, VerifyMode};
+use backup::agent::{
+    AgentError, Clock, Continuous, Destination, Environment, Settings, VerifyMode,
+};
 use client::{Client, Config};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -27,12 +29,12 @@ const SHUTDOWN_MAX: Duration = Duration::from_secs(120);
 
 /// The process faults that are enabled in a run.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct ProcessFaults {
-    pub(super) kills: bool,
-    pub(super) shutdowns: bool,
-    pub(super) suspensions: bool,
-    pub(super) hosts: bool,
-    pub(super) clocks: bool,
+pub(crate) struct ProcessFaults {
+    pub(crate) kills: bool,
+    pub(crate) shutdowns: bool,
+    pub(crate) suspensions: bool,
+    pub(crate) hosts: bool,
+    pub(crate) clocks: bool,
 }
 
 impl ProcessFaults {
@@ -43,24 +45,28 @@ impl ProcessFaults {
 
 /// The settings that all snapshot agents of a run share.
 #[derive(Clone, Debug)]
-pub(super) struct AgentSettings {
-    pub(super) interval: Duration,
-    pub(super) stale: bool,
-    pub(super) max_failures: u32,
-    pub(super) retentions: Vec<Retention>,
+pub(crate) struct AgentSettings {
+    pub(crate) interval: Duration,
+    pub(crate) stale: bool,
+    pub(crate) max_failures: u32,
+    pub(crate) retentions: Vec<Retention>,
+    pub(crate) continuous: Option<Continuous>,
+    pub(crate) token: &'static str,
 }
 
 /// The supervisor of one snapshot agent.
-pub(super) struct Supervisor {
-    pub(super) host: Arc<Host>,
-    pub(super) stores: Vec<Arc<SimStore>>,
-    pub(super) settings: AgentSettings,
-    pub(super) process_faults: ProcessFaults,
-    pub(super) world: World,
-    pub(super) recorder: Recorder,
-    pub(super) rng: ChaCha8Rng,
+pub(crate) struct Supervisor {
+    pub(crate) host: Arc<Host>,
+    pub(crate) stores: Vec<Arc<SimStore>>,
+    pub(crate) settings: AgentSettings,
+    pub(crate) process_faults: ProcessFaults,
+    /// The longest time between two chances of a fault, in milliseconds.
+    pub(crate) quiet_max_ms: u64,
+    pub(crate) world: World,
+    pub(crate) recorder: Recorder,
+    pub(crate) rng: ChaCha8Rng,
     /// Offset of the machine's clock, in milliseconds.
-    pub(super) offset_ms: Arc<AtomicI64>,
+    pub(crate) offset_ms: Arc<AtomicI64>,
 }
 
 /// A running snapshot agent.
@@ -72,7 +78,7 @@ struct Running {
 
 impl Supervisor {
     /// Keeps the snapshot agent running until the run ends.
-    pub(super) async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         if let Err(violation) = self.restart_loop().await {
             self.world.report_violation(violation);
         }
@@ -96,13 +102,15 @@ impl Supervisor {
             process: process.clone(),
             recorder: Some(self.recorder.clone()),
         };
-        let client = Client::with_transport(loopback, Config::default());
+        let config = Config { token: self.settings.token.to_owned(), ..Config::default() };
+        let client = Client::with_transport(loopback, config);
         let client = client.map_err(|reason| violation(reason.to_string()))?;
         let stores = self.stores.iter().zip(&self.settings.retentions);
         let settings = Settings {
             interval: self.settings.interval,
             stale: self.settings.stale,
             max_failures: self.settings.max_failures,
+            continuous: self.settings.continuous,
             lock_key: LOCK_KEY.to_owned(),
             destinations: stores
                 .map(|(store, retention)| Destination {
@@ -138,12 +146,12 @@ impl Supervisor {
     async fn supervise(&mut self, running: Running) -> Result<Option<Duration>, Violation> {
         let Running { process, mut task, stop } = running;
         loop {
-            let quiet = self.rng.random_range(1_000..40_000);
+            let quiet = self.rng.random_range(1_000..self.quiet_max_ms);
             let end = Instant::now() + Duration::from_millis(quiet);
             while Instant::now() < end && !self.world.is_stopping() {
                 tokio::select! {
                     biased;
-                    ended = &mut task => return Err(self.unexpected_exit(&process, ended)),
+                    ended = &mut task => return self.exited(&process, ended).map(Some),
                     () = sleep(Duration::from_millis(500)) => {}
                 }
             }
@@ -227,16 +235,18 @@ impl Supervisor {
         ended
     }
 
-    fn unexpected_exit(
+    /// Returns the restart delay if a process may end by itself: a continuous backup refuses to start without history.
+    fn exited(
         &self,
         process: &Process,
         ended: Result<Result<(), AgentError>, JoinError>,
-    ) -> Violation {
+    ) -> Result<Duration, Violation> {
         self.recorder.record(process, EventKind::Ended);
-        Violation::new(
-            "a snapshot agent keeps running",
-            format!("process {} has ended: {ended:?}", process.number),
-        )
+        if self.settings.continuous.is_some() && matches!(ended, Ok(Err(AgentError::Settings(_)))) {
+            return Ok(Duration::from_secs(1));
+        }
+        let what = format!("process {} has ended: {ended:?}", process.number);
+        Err(Violation::new("a snapshot agent keeps running", what))
     }
 
     /// Sleeps for `length`, or until the faults are over.

@@ -1,14 +1,10 @@
 //! The loss of all servers' power, and the recovery with `peers.json`.
 
-use std::error::Error;
-use std::sync::Arc;
-
 use rand::RngExt;
 use rpc::Consistency;
 
 use super::machines::Operator;
 use crate::check::Violation;
-use crate::network::address;
 use crate::world::within;
 
 impl Operator<'_> {
@@ -72,26 +68,12 @@ impl Operator<'_> {
             if position == prompt {
                 self.write_through(&listed[..prompt]).await?;
             }
-            Box::pin(self.apply_peers_file(*slot, listed)).await.map_err(|error| {
+            Box::pin(self.cluster.apply_peers_file(*slot, listed)).await.map_err(|error| {
                 Violation::new("peers.json is accepted", format!("server {slot}: {error}"))
             })?;
             self.start_all(&[*slot]).await?;
         }
         self.settle().await
-    }
-
-    async fn apply_peers_file(
-        &mut self,
-        slot: usize,
-        listed: &[usize],
-    ) -> Result<(), Box<dyn Error>> {
-        let folder = tempfile::tempdir()?;
-        let path = folder.path().join("peers.json");
-        let addresses: Vec<String> = listed.iter().map(|slot| address(*slot)).collect();
-        std::fs::write(&path, format!("{addresses:?}"))?;
-        let log = self.cluster.log_config(slot);
-        server::recover(&path, &log, Arc::new(self.cluster.slots[slot].storage.attach())).await?;
-        Ok(())
     }
 
     /// Starts the lost servers of a cluster of `size`: first those with their data, then empty ones.

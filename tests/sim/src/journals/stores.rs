@@ -1,0 +1,207 @@
+//! Checks a store of continuous backups: what it claims builds the observer's state, and merging loses nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use backup::Note;
+use backup::history::{
+    At, BuildError, Built, ChangeName, ChangeReader, Obstacle, Source, Timelines, build,
+};
+use backup::stores::Store;
+use futures::TryStreamExt;
+use model::history::{Kind, Record};
+use model::{Index, Uuid};
+use rand::RngExt;
+use rand_chacha::ChaCha8Rng;
+
+use super::rows::{difference, rows};
+use super::shown::{AGREEMENT, Between};
+use super::truth::{Run, Truth};
+use crate::backups::{Removal, SimStore};
+use crate::check::Violation;
+
+const BUILDS: &str = "each index that a store claims builds that state";
+
+fn failed(error: impl ToString) -> Violation {
+    Violation::new(BUILDS, error.to_string())
+}
+
+/// The contents of a store at one moment.
+pub(super) struct Contents {
+    run: Run,
+    store: Arc<dyn Store>,
+    pub(super) timelines: Timelines,
+}
+
+impl Contents {
+    pub(super) async fn read(run: &Run, store: &SimStore) -> Result<Self, Violation> {
+        let store = store.copy();
+        let timelines = Timelines::read(&*store).await.map_err(failed)?;
+        Ok(Self { run: run.clone(), store, timelines })
+    }
+
+    /// Returns the ranges that it claims to restore, each with its timeline.
+    pub(super) fn claims(&self) -> Vec<(Uuid, Index, Index)> {
+        let ranges = self.timelines.all.iter().flat_map(|timeline| {
+            let ranges = timeline.restorable().into_iter();
+            ranges.map(|range| (timeline.id, range.first.index, range.last))
+        });
+        ranges.collect()
+    }
+
+    /// Builds some claimed indexes. To build all would take too long, so [`Self::check_objects`] covers the others.
+    pub(super) async fn check_builds(
+        &self,
+        count: usize,
+        rng: &mut ChaCha8Rng,
+    ) -> Result<(), Violation> {
+        let claims = self.claims();
+        for _ in (0..count).filter(|_| !claims.is_empty()) {
+            let (timeline, first, last) = claims[rng.random_range(0..claims.len())];
+            let index = [first, last].get(rng.random_range(0..6)).copied();
+            self.build(timeline, index.unwrap_or_else(|| rng.random_range(first..=last))).await?;
+        }
+        Ok(())
+    }
+
+    /// Builds a claimed index, and compares it with the real state. Returns `None` if a purge prevents that.
+    pub(super) async fn build(
+        &self,
+        timeline: Uuid,
+        index: Index,
+    ) -> Result<Option<Built>, Violation> {
+        let id = timeline.to_string();
+        let (store, timelines) = (&*self.store, &self.timelines);
+        let source = Source { store, timelines, timeline: Some(&id), identities: None };
+        let built = Box::pin(build(source, At::Index(index), |_| ())).await;
+        let point = format!("index {index} of {timeline}");
+        self.run.world.record("build", || format!("{point}: {:?}", built.as_ref().err()));
+        self.run.truth(|truth| match built {
+            Ok(built) => truth.check_built(&built, index).map(|()| Some(built)),
+            Err(BuildError::Unrestorable(refused))
+                if matches!(refused.obstacle, Obstacle::Purged(_))
+                    && truth.has_purged_row(timeline, index) =>
+            {
+                truth.count("builds refused after a purge");
+                Ok(None)
+            }
+            Err(error) => Err(failed(format!("{point}: {error}"))),
+        })
+    }
+
+    /// Checks that each change object has exactly the records that its name promises.
+    pub(super) async fn check_objects(&self) -> Result<(), Violation> {
+        for object in self.timelines.all.iter().flat_map(|timeline| &timeline.objects) {
+            let content = self.store.get_changes(object.name).await.map_err(failed)?;
+            let bytes = content.try_collect::<Vec<_>>().await.map_err(failed)?.concat();
+            let mut reader = ChangeReader::new(object.name, &bytes[..], None).map_err(failed)?;
+            let mut parts = Vec::new();
+            while let Some(block) = reader.next_block().map_err(failed)? {
+                for part in store::history::decode(&block) {
+                    parts.push(part.map_err(failed)?);
+                }
+            }
+            self.run.truth(|truth| truth.check_object(object.name, &parts))?;
+        }
+        Ok(())
+    }
+}
+
+impl Truth {
+    fn check_built(&mut self, built: &Built, index: Index) -> Result<(), Violation> {
+        let found = rows(&built.view);
+        let differences = self.at(built.timeline, index).map(|id| {
+            let mut differing = difference(&self.steps[id].rows, &found);
+            differing.retain(|change| !self.steps[id].excludes(change.kind, &change.name));
+            differing
+        });
+        match differences.min_by_key(Vec::len) {
+            Some(differing) if differing.is_empty() => {}
+            differing => return Err(failed(format!("at index {index}: {differing:?}"))),
+        }
+        self.count("builds");
+        Ok(())
+    }
+
+    /// Returns whether a later purge has removed a version that is part of a state.
+    fn has_purged_row(&self, timeline: Uuid, index: Index) -> bool {
+        self.at(timeline, index).any(|id| {
+            let (mut rows, tips) = (self.steps[id].rows.iter(), [self.tip(id), self.newest()]);
+            rows.any(|((_, name), image)| {
+                tips.iter().any(|tip| self.is_purged(*tip, id, name, image))
+            })
+        })
+    }
+
+    fn check_object(&mut self, name: ChangeName, parts: &[Record]) -> Result<(), Violation> {
+        let differs = |what| Violation::new(AGREEMENT, format!("{name}: {what}"));
+        let last = parts.last().filter(|part| part.index == name.last);
+        let last = last.ok_or_else(|| differs("it lacks its last record".to_owned()))?;
+        let last = self.record((name.timeline, last.index, last.stamp.time_ms))?;
+        let records = self.records(last).take_while(|id| self.steps[*id].index > name.after);
+        let mut expected: Vec<_> = records.flat_map(|id| self.places(id).rev()).collect();
+        for (part, change) in
+            parts.iter().flat_map(|part| part.changes.iter().map(move |it| (part, it)))
+        {
+            let (id, position) =
+                expected.pop().ok_or_else(|| differs(format!("{change:?} is extra")))?;
+            let (step, real) = (&self.steps[id], &self.steps[id].changes[position]);
+            if (part.index, &part.stamp, change.kind, &change.name)
+                != (step.index, &step.stamp, real.kind, &real.name)
+            {
+                return Err(differs(format!("{part:?} has {real:?} at index {}", step.index)));
+            }
+            if real.kind != Kind::History {
+                // Backups keep what was purged after they had got it.
+                let between = Between { earliest: id, latest: self.tip(last) };
+                self.check_slot(&change.before, &real.before, (id, real), between)?;
+                self.check_slot(&change.after, &real.after, (id, real), between)?;
+            }
+        }
+        if !expected.is_empty() {
+            return Err(differs(format!("it lacks {} changes", expected.len())));
+        }
+        self.count("change objects");
+        Ok(())
+    }
+}
+
+/// Checks that no removal of a change object has made an index unrestorable. Nothing expires within a run.
+pub(super) fn check_removals(run: &Run, store: &SimStore) -> Result<(), Violation> {
+    let mut notes = BTreeMap::new();
+    for Removal { name, left, notes: present } in store.take_removals() {
+        for note in &present {
+            notes.entry(note.clone()).or_insert_with(|| Note::decode(note).ok());
+        }
+        let bases = present.iter().filter_map(|note| {
+            let note = notes[note].as_ref().filter(|note| note.failure.is_none())?;
+            (note.history?.timeline == name.timeline).then_some(note.summary.as_ref()?.index)
+        });
+        let (bases, before) = (bases.collect::<Vec<_>>(), [&left[..], &[name]].concat());
+        let ranges = |objects: &[ChangeName]| {
+            bases
+                .iter()
+                .map(|base| *base..=reach(*base, name.timeline, objects))
+                .collect::<Vec<_>>()
+        };
+        let (before, after) = (ranges(&before), ranges(&left));
+        let is_lost = |index: &Index| {
+            before.iter().any(|it| it.contains(index)) && !after.iter().any(|it| it.contains(index))
+        };
+        if let Some(index) = (name.after + 1..=name.last).find(is_lost) {
+            let what = format!("without {name}, no base of {bases:?} leads to index {index}");
+            return Err(Violation::new("what a store can restore stays restorable", what));
+        }
+        run.count("merged objects");
+    }
+    Ok(())
+}
+
+/// Returns the index up to which these objects continue a base.
+fn reach(base: Index, timeline: Uuid, objects: &[ChangeName]) -> Index {
+    let next = |index: &Index| {
+        let objects = objects.iter().filter(|it| it.timeline == timeline && it.after <= *index);
+        objects.map(|it| it.last).max().filter(|last| last > index)
+    };
+    std::iter::successors(Some(base), next).last().unwrap_or(base)
+}
