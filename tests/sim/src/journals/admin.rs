@@ -7,16 +7,13 @@ use model::{Command, Operation, OperationResponse, RestoreMode, RestorePart, Sec
 use rand::RngExt;
 use rpc::{OperateOptions, RestoreOptions, SaveOptions};
 
-use super::caller::{Caller, TIMEOUT};
+use super::caller::{Caller, TIMEOUT, UNLESS_UNCHANGED};
 use super::rows::key;
 use super::truth::{StepId, Truth};
 use super::writers::is_own;
 use crate::check::Violation;
 use crate::clients::{chunks, download, stream};
 use crate::world::answer;
-
-/// The name of the calls that undo or revert.
-pub(super) const REVERT: &str = "revert";
 
 /// Something that an administrator does. Each run draws a subset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,7 +152,8 @@ impl Caller {
             Operation::Revert(Box::new(RevertRequest { target: request, dry_run: false }));
         let call =
             server.cluster.operate(operation, OperateOptions { token, ..Default::default() });
-        let OperationResponse::Reverted(outcome) = self.authored(&server, REVERT, call).await?
+        let OperationResponse::Reverted(outcome) =
+            self.authored(&server, UNLESS_UNCHANGED, call).await?
         else {
             return None;
         };

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
 use std::time::Duration;
 
-use model::history::Timeline;
+use model::history::{HistoryOp, Timeline};
 use model::{Command, CommandResponse, Error, Text, TypedRead, Uuid};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -18,6 +18,9 @@ use crate::world::{ServerHandle, answer};
 
 /// Clients give up early, so that they keep meeting the faults.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The name of the calls that write no entry if they change nothing: undo, revert and the settings of history.
+pub(super) const UNLESS_UNCHANGED: &str = "history";
 
 /// A token of a client.
 #[derive(Clone)]
@@ -74,7 +77,10 @@ impl Caller {
     }
 
     pub(super) async fn write(&mut self, command: Command) -> Option<CommandResponse> {
-        let (server, name) = (self.server()?, command.name());
+        let configures =
+            matches!(&command, Command::History(op) if matches!(**op, HistoryOp::Configure(_)));
+        let (server, name) =
+            (self.server()?, if configures { UNLESS_UNCHANGED } else { command.name() });
         let options = WriteOptions { token: self.identity.secret.clone(), ..Default::default() };
         self.authored(&server, name, server.cluster.write(command, options)).await
     }
@@ -115,8 +121,7 @@ impl Caller {
         let own = truth.steps[before..].iter().rfind(|step| step.stamp.address == address);
         match own {
             Some(step) if step.stamp.accessor == Some(self.identity.accessor) => {}
-            // A revert that has nothing to do writes no entry; `admin.rs` checks the others.
-            None if name == super::admin::REVERT => return Ok(()),
+            None if name == UNLESS_UNCHANGED => return Ok(()),
             _ => {
                 let what = format!("{name} from {address:?} has {:?}", own.map(|it| &it.stamp));
                 return Err(Violation::new("a write has its client as author", what));
