@@ -8,10 +8,16 @@ use super::*;
 use crate::history::{ChangeReader, Timelines};
 
 const SECOND: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(5 * 60);
 const MOMENT: Duration = Duration::from_millis(200);
 
 fn continuous(stores: &[&Memory]) -> Settings {
     Settings { continuous: Some(Continuous::default()), ..settings(stores) }
+}
+
+/// Returns settings with a snapshot every [`INTERVAL`].
+fn frequent(store: &Memory) -> Settings {
+    Settings { interval: INTERVAL, ..continuous(&[store]) }
 }
 
 fn encrypted(store: &Memory) -> Settings {
@@ -211,9 +217,9 @@ async fn credentials_for_uploads_suffice() {
     let store = Memory::new("shelf");
     store.fail(Fault::ListDenied);
     store.fail(Fault::Read);
-    let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;
+    let (fixture, _agent) = Fixture::with_backup(frequent(&store)).await;
     fixture.write_slowly(2).await;
-    sleep(HOUR).await;
+    sleep(INTERVAL).await;
     assert_eq!((store.ranges(), store.names().len()), (vec![(2, 4), (4, 6)], 2));
     assert_eq!(fixture.alarm().0, "passing");
 }
@@ -303,20 +309,20 @@ async fn a_divergence_starts_one_timeline() {
 #[tokio::test(start_paused = true)]
 async fn objects_are_merged_only_into_a_sound_one() {
     let store = Memory::new("shelf");
-    let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;
+    let (fixture, _agent) = Fixture::with_backup(frequent(&store)).await;
     fixture.write_slowly(12).await;
-    sleep(HOUR).await;
+    sleep(INTERVAL).await;
     assert_eq!((store.ranges(), store.counts()), (vec![(2, 26)], vec![12]));
 
     fixture.write_slowly(2).await;
     store.fail(Fault::CorruptChanges);
-    sleep(HOUR).await;
+    sleep(INTERVAL).await;
     assert_eq!(store.ranges()[1..], [(26, 28), (28, 30)]);
     store.heal();
 
     fixture.write_slowly(2).await;
     fixture.cluster.journal(Journal::purge_last_record);
-    sleep(HOUR).await;
+    sleep(INTERVAL).await;
     assert_eq!(store.ranges()[3..], [(30, 32), (32, 34)]);
     assert_eq!(fixture.log.count("Keeping 2 change objects instead of merging them"), 2);
     assert_eq!(fixture.log.count("Skipping the proof"), 1);
@@ -326,17 +332,17 @@ async fn objects_are_merged_only_into_a_sound_one() {
 #[tokio::test(start_paused = true)]
 async fn the_proof_finds_a_change_that_was_not_recorded() {
     let store = Memory::new("shelf");
-    let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;
+    let (fixture, _agent) = Fixture::with_backup(frequent(&store)).await;
     fixture.write();
     fixture.cluster.journal(|journal| {
         journal.write(&["unrecorded"]);
         journal.lose_record();
     });
-    sleep(HOUR).await;
+    sleep(INTERVAL).await;
     let text = "the changes after index 2 don't lead to the snapshot of index 4";
     assert_eq!(fixture.alarm(), ("critical".to_owned(), text.to_owned()));
     fixture.write();
-    sleep(HOUR).await;
+    sleep(INTERVAL).await;
     assert_eq!(fixture.alarm().0, "passing");
 }
 

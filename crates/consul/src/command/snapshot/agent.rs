@@ -26,8 +26,8 @@ pub(in crate::command) const SYNTAX: Syntax = Syntax {
             For high availability, run two or three instances, each next to a Consul agent. They elect a leader, which \
             saves the snapshots; if it fails, another takes over. With -interval=0, save one snapshot and exit, for cron \
             and systemd timers.\n\n\
-            With -continuous, also upload the changes between snapshots within seconds, so that `consul snapshot restore \
-            -at` can restore any point.\n\n\
+            With -continuous, also upload the changes between snapshots within seconds, so that 'consul snapshot restore \
+            -at' can restore any point.\n\n\
             Flags override configuration files, which override environment variables. Several destinations require a \
             configuration file. SIGINT and SIGTERM stop the agent gracefully; SIGHUP reloads the configuration.",
     example: "consul snapshot agent -local-path=/var/backups/consul -retain=48 -retain-daily=30\n\
