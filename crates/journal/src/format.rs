@@ -15,10 +15,10 @@ use crate::place::{Place, Span};
 pub(crate) const MAGIC: &[u8; 8] = b"conshis1";
 
 /// The bytes of a frame before its content: length, checksum and tag.
-const FRAME_HEAD_BYTES: u64 = 9;
+const FRAME_HEAD_BYTES: u8 = 9;
 
 /// The size of the frame with [`Tag::End`].
-pub(crate) const END_BYTES: u64 = FRAME_HEAD_BYTES + 8;
+pub(crate) const END_BYTES: u64 = FRAME_HEAD_BYTES as u64 + 8;
 
 /// What a frame holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -178,7 +178,7 @@ pub(crate) fn for_each_frame(
     let (mut frames, mut end) = (FrameReader::new(input), 0);
     while let Some(payload) = frames.next_frame().map_err(damaged)? {
         let (tag, content) = payload.split_first().ok_or_else(|| damaged("a frame is empty"))?;
-        end += FRAME_HEAD_BYTES + content.len() as u64;
+        end += u64::from(FRAME_HEAD_BYTES) + content.len() as u64;
         if !visit(*tag, content, end)? {
             break;
         }
@@ -195,7 +195,7 @@ pub(crate) fn content(bytes: &[u8], expected: Tag) -> io::Result<&[u8]> {
     })?;
     let len =
         found.ok_or_else(|| damaged(format_args!("expected a frame of type {expected:?}")))?;
-    Ok(&bytes[FRAME_HEAD_BYTES as usize..][..len])
+    Ok(&bytes[usize::from(FRAME_HEAD_BYTES)..][..len])
 }
 
 /// The end of a file that frames are appended to, through a buffer.

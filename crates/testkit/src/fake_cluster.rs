@@ -47,7 +47,6 @@ pub enum FakeResponse {
 
 /// A request that a [`FakeCluster`] received.
 #[derive(Debug, Clone, PartialEq)]
-#[expect(clippy::large_enum_variant, reason = "tests match on the command, and keep few")]
 pub enum ReceivedRequest {
     /// A read.
     Read(ReadRequest, ReadOptions),

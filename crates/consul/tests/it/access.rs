@@ -220,6 +220,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             | "/v1/operator/usage"
             | "/v1/operator/verify"
             | "/v1/agent/configuration"
+            | "/v1/history/status"
             | "/v1/agent/doctor"
             | "/v1/agent/version"
             | "/v1/agent/host",
@@ -246,7 +247,6 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
         ("PUT", "/v1/history/undo/") => vec![put("/v1/history/undo/{index}", "")],
         ("PUT", "/v1/history/purge") => vec![put(path, r#"{"Kind":"kv","Name":"app/z"}"#)],
         ("PUT", "/v1/history/config") => vec![put(path, r#"{"Enabled":true}"#)],
-        ("GET", "/v1/history/status") => vec![send("GET", path, "")],
         ("GET", "/v1/history/export") => vec![send("GET", "/v1/history/export?after={index}", "")],
         ("PUT", "/v1/snapshot") => vec![put(path, "no snapshot")],
         ("PUT", "/v1/snapshot/part" | "/v1/snapshot/compare") => {

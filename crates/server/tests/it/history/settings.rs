@@ -139,6 +139,9 @@ async fn a_summary_has_exact_times_after_a_restart() {
     env.write(1, set("k", "v")).await.unwrap();
     env.kill(1).await;
     env.run(1).await;
-    let keys = Client::new(env.cluster(1)).read(KeySummaries { limit: 9, ..KeySummaries::default() }).await.unwrap();
+    let keys = Client::new(env.cluster(1))
+        .read(KeySummaries { limit: 9, ..KeySummaries::default() })
+        .await
+        .unwrap();
     assert!(keys.rows[0].metadata.as_ref().unwrap().modified.time.unwrap().is_exact);
 }
