@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
-pub(crate) use self::read::{is_read, read};
+pub(crate) use self::read::{describes_journal, is_read, read};
 pub(crate) use self::revert::revert;
 pub(crate) use self::stamp::{Author, Stamper};
 use crate::core::Core;

@@ -35,6 +35,10 @@ pub(crate) async fn read(
     request: &ReadRequest,
     options: &ReadOptions,
 ) -> Result<WithMeta<ReadResponse>, ServerError> {
+    if awaits_own_journal(core, request, options) {
+        // Members try another server after this error.
+        return Err(ServerError::NotLeader);
+    }
     if !core.local.serves(&options.datacenter) {
         // Boxed so that it doesn't enlarge the futures of local requests.
         return Box::pin(core.datacenters.read(hop, request, options)).await;
@@ -96,7 +100,8 @@ pub(crate) async fn read_in_process(
     options: &ReadOptions,
 ) -> Result<WithMeta<ReadResponse>, ServerError> {
     let can_answer = || {
-        (core.local.has_state() && !core.repair.is_quarantined()) || core.leadership.knows_leader()
+        let has_state = core.local.has_state() && !core.repair.is_quarantined();
+        (has_state || core.leadership.knows_leader()) && !awaits_own_journal(core, request, options)
     };
     if options.consistency == Consistency::Stale
         && core.local.serves(&options.datacenter)
@@ -108,6 +113,15 @@ pub(crate) async fn read_in_process(
         }
     }
     read(core, Hop::First, request, options).await
+}
+
+/// Returns whether a stale read asks what this server's journal has, while other stale reads go to the leader.
+fn awaits_own_journal(core: &Core, request: &ReadRequest, options: &ReadOptions) -> bool {
+    let is_catching_up = || core.local.is_behind_relayed_reads() && core.leadership.knows_leader();
+    options.consistency == Consistency::Stale
+        && history::describes_journal(request)
+        && core.local.serves(&options.datacenter)
+        && (!core.local.has_state() || is_catching_up())
 }
 
 /// Serves a read from the local state, at the requested consistency.

@@ -26,6 +26,15 @@ pub(crate) fn is_read(request: &ReadRequest) -> bool {
     matches!(request, HistoryChanges(_) | HistoryKv(_) | HistoryStatus(_) | HistoryExport(_))
 }
 
+/// Returns whether the response tells what the answering server retains, so that no other can answer in its place.
+pub(crate) fn describes_journal(request: &ReadRequest) -> bool {
+    match request {
+        ReadRequest::HistoryChanges(list) => list.after.is_none() && list.before.is_none(),
+        ReadRequest::HistoryStatus(_) => true,
+        _ => false,
+    }
+}
+
 /// Serves a read of history from this server's journal. Until the deadline, an empty response waits for records.
 ///
 /// [`Error::NoLeader`] means that the leader has to answer.
@@ -108,7 +117,8 @@ fn refuse(core: &Core, request: &ReadRequest, refusal: Refusal) -> Result<ReadRe
         ReadRequest::HistoryExport(_) => ReadResponse::HistoryExport(Err(refusal)),
         _ => return Ok(ReadResponse::HistoryStatus(Status::default())),
     };
-    if is_local_fault && !core.leadership.leads() && core.leadership.knows_leader() {
+    let has_other_leader = !core.leadership.leads() && core.leadership.knows_leader();
+    if is_local_fault && has_other_leader && !describes_journal(request) {
         return Err(Error::NoLeader);
     }
     Ok(response)

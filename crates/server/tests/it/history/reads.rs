@@ -173,6 +173,20 @@ async fn only_the_leader_calls_a_cursor_diverged() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_server_describes_its_own_journal() {
+    let mut env = start_three(Acl::default()).await;
+    let root = Client::new(env.cluster(env.leader().await));
+    for n in 0..100 {
+        root.put(&n.to_string(), "v").await;
+    }
+    env.run(4).await;
+    env.join(4).await;
+    let stale = Client::new(env.cluster(4)).with(|it| it.consistency = Consistency::Stale);
+    let status = stale.status().await;
+    assert!(status.last.index <= env.servers[&4].status().index);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_leader_learns_what_a_backup_has_and_shows_its_lag() {
     let env = start_three(acl()).await;
     let root = Client::new(env.cluster(env.follower().await));
