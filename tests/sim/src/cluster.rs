@@ -523,11 +523,11 @@ impl Cluster {
         let host = &mut self.slots[slot];
         self.world.record("wipe", || format!("server {slot}, {} becomes {id}", host.id));
         host.storage = Storage::new(&format!("disk {slot}"), seed, self.world.trace.clone());
-        host.journal = Storage::new(&format!("journal {slot}"), !seed, self.world.trace.clone());
         host.id = id;
         host.synced = 0;
         host.is_degraded = true;
         self.is_settled = false;
+        host.journal = Storage::new(&format!("journal {slot}"), !seed, self.world.trace.clone());
     }
 
     /// Flips a random bit in a log segment or a checkpoint.
