@@ -3,6 +3,7 @@
 use client::history::{Change, ChangeFilter};
 use model::{Text, Uuid};
 
+use crate::command::kv;
 use crate::flags::{Flag, Parsed, flags};
 
 flags! {
@@ -49,9 +50,9 @@ impl Filter {
         }
         let conditions = ChangeFilter {
             kinds: kinds.collect::<Result<_, _>>()?,
-            name: non_empty("name", name)?,
-            prefix: prefix.into(),
-            service: non_empty("service", service)?,
+            name: non_empty("name", name.as_deref().map(kv::strip_slash))?,
+            prefix: kv::strip_slash(&prefix).into(),
+            service: non_empty("service", service.as_deref())?,
             accessor: whole,
         };
         Ok(Self { conditions, accessor_prefix })
@@ -68,9 +69,9 @@ impl Filter {
 }
 
 /// An unset variable in a script must not select everything.
-fn non_empty(flag: &str, value: Option<String>) -> Result<Option<Text>, String> {
+fn non_empty(flag: &str, value: Option<&str>) -> Result<Option<Text>, String> {
     match value {
-        Some(name) if name.is_empty() => Err(format!("Invalid -{flag}: it is empty")),
+        Some("") => Err(format!("Invalid -{flag}: it is empty")),
         name => Ok(name.map(Text::from)),
     }
 }

@@ -23,8 +23,8 @@ flags! {
         limit: u64 as "number" = 100,
         /// Show only changes after this point: an index, an RFC 3339 time, or an age such as -10m.
         since: Option<String> as "point",
-        /// Read the continuous backup in this store instead of the servers: a directory or a URL, as for 'consul snapshot
-        /// list'.
+        /// Read the continuous backup in this store instead of the servers: a directory, or a URL with its endpoint and
+        /// credentials in the environment.
         store: Option<String> as "store",
     }
 }

@@ -58,7 +58,7 @@ pub(in crate::command) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 
         let filter = ChangeFilter { kinds: vec![kind], name, prefix, ..ChangeFilter::default() };
         if is_unknown(client, parsed, filter).await {
             console.eprintln(format_args!(
-                "Warning: history has no change of {subject}; check the name."
+                "Warning: history has no change of {subject}; check the name, and use -recurse for a folder."
             ));
         }
         console.eprintln(REMAINS);

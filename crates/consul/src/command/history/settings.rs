@@ -9,7 +9,7 @@ use super::explain::{self, NEEDS_MANAGEMENT};
 use super::time;
 use crate::command::snapshot::human_size;
 use crate::command::table::Table;
-use crate::command::{http, output};
+use crate::command::{http, kv, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -104,7 +104,7 @@ fn record(RecordId { index, time_ms }: RecordId) -> String {
     if index == 0 { "none".to_owned() } else { format!("{index} ({})", time(time_ms)) }
 }
 
-fn prefixes(all: &[Text]) -> String {
+pub(super) fn prefixes(all: &[Text]) -> String {
     or_none(&Vec::from_iter(all.iter().map(|prefix| escape::bytes(prefix))))
 }
 
@@ -121,7 +121,7 @@ pub(in crate::command) async fn enable(
     let exclude_prefixes = match &given[..] {
         [] => None,
         [only] if only.is_empty() => Some(Vec::new()),
-        all => Some(all.iter().map(|prefix| Text::from(prefix.as_str())).collect()),
+        all => Some(all.iter().map(|prefix| Text::from(kv::strip_slash(prefix))).collect()),
     };
     let change = Configure { enabled: Some(true), exclude_prefixes, ..Configure::default() };
     let (before, after) = configure(client, parsed, &change).await?;
@@ -137,13 +137,21 @@ pub(in crate::command) async fn enable(
         Some(before) if before.id == timeline.id => {
             console.println(format_args!("History is already enabled; excluded: {excluded}"));
         }
-        Some(_) => {
+        Some(before) => {
             console
                 .println(format_args!("Started a timeline at index {index}; excluded: {excluded}"));
             console.eprintln(
                 "Earlier changes stay listed, but can't be undone. 'consul history purge -recurse PREFIX' removes the \
                  recorded values of excluded keys.",
             );
+            let mut dropped = before.exclude_prefixes.clone();
+            dropped.retain(|prefix| !timeline.excludes(prefix));
+            if !dropped.is_empty() {
+                console.eprintln(format_args!(
+                    "Warning: the flags replace the list, so these prefixes are recorded again: {}",
+                    prefixes(&dropped)
+                ));
+            }
         }
     }
     Ok(())

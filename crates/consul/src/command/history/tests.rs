@@ -185,14 +185,46 @@ fn undo_and_revert_report_what_they_write() {
             "Reverted app/: 214 created",
         ),
     ] {
-        let mock = agent([(200, response)]);
+        let mock = agent([(200, response), (403, json!("Permission denied"))]);
         let printed = run(&mock, line);
         assert!(
             printed.status == status && printed.text().starts_with(text),
             "{line}: {printed:?}"
         );
-        assert_eq!(mock.request_lines(), [format!("PUT /v1/history/{request}")]);
+        assert_eq!(mock.request_lines()[0], format!("PUT /v1/history/{request}"));
     }
+}
+
+#[test]
+fn warns_of_what_exclusions_and_a_missing_recurse_leave_out() {
+    let excluding = |timeline, prefix: &str| {
+        let (code, mut body) = status(Some(timeline));
+        body["ExcludePrefixes"] = json!([prefix]);
+        (code, body)
+    };
+    let reverted = |created: u64| {
+        let counts = json!({"Index": 9, "Created": created, "Changed": 0, "Deleted": 0, "Skipped": 0, "Objects": []});
+        (200, counts)
+    };
+    for (line, responses, warning) in [
+        ("history undo 7", vec![reverted(1), excluding(1, "vault/")], "history excludes vault/"),
+        ("kv revert -at=7 app/", vec![reverted(0)], "add -recurse"),
+        (
+            "history enable -exclude-prefix=hot/",
+            vec![excluding(1, "vault/"), excluding(2, "hot/")],
+            "recorded again: vault/",
+        ),
+    ] {
+        let printed = run(&agent(responses), line);
+        assert!(printed.status == 0 && printed.stderr.contains(warning), "{line}: {printed:?}");
+    }
+}
+
+#[test]
+fn a_leading_slash_is_removed_as_in_the_commands_for_keys() {
+    let mock = agent([page([], 9, false)]);
+    run(&mock, "history list -prefix=/app");
+    assert!(mock.request_lines()[0].contains("prefix=app"), "{:?}", mock.request_lines());
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! `consul history undo` and `consul kv revert`: new writes that return objects to earlier versions.
 
+use client::Client;
 use client::history::{RevertRequest, RevertTarget, Reverted};
 use telemetry::escape;
 
-use super::{explain, point};
+use super::{explain, point, settings};
 use crate::command::{OK, http, kv, usage_error};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
@@ -114,9 +115,24 @@ fn reverse(parsed: &Parsed, console: &mut Console<'_>, mut target: RevertTarget)
         let reverted = explain::outcome(result, needs)?;
         is_changed = count(&reverted) > 0;
         print(&request, &reverted, console);
+        if matches!(request.target, RevertTarget::Record { .. }) {
+            warn_of_exclusions(client, parsed, console).await;
+        }
         Ok(())
     });
     if status == OK && dry_run && is_changed { WOULD_CHANGE } else { status }
+}
+
+/// A record doesn't tell whether its write has also changed excluded keys. A token may be unable to read the exclusions.
+async fn warn_of_exclusions(client: &Client, parsed: &Parsed, console: &mut Console<'_>) {
+    let status = client.history_status(&http::query_options(parsed)).await;
+    let timeline = status.ok().and_then(|status| status.timeline);
+    if let Some(timeline) = timeline.filter(|it| !it.exclude_prefixes.is_empty()) {
+        console.eprintln(format_args!(
+            "Warning: history excludes {}. If that write changed such keys, only a snapshot brings them back.",
+            settings::prefixes(&timeline.exclude_prefixes)
+        ));
+    }
 }
 
 fn count(reverted: &Reverted) -> u64 {
@@ -134,6 +150,9 @@ fn print(request: &RevertRequest, reverted: &Reverted, console: &mut Console<'_>
     };
     if count(reverted) == 0 {
         console.println(format_args!("Nothing to {verb} for {subject}: no object would change"));
+        if matches!(request.target, RevertTarget::Keys { recurse: false, .. }) {
+            console.eprintln("Only this one key was compared; add -recurse for the keys below it.");
+        }
         return;
     }
     for object in objects {
