@@ -567,6 +567,7 @@ mod tests {
             ("services deregister", &[&flag, "-id=a"]),
             ("services register", &[&flag, "-name=a"]),
             ("snapshot agent", &["-config-file=/nonexistent.json"]),
+            ("snapshot build", &["-at=latest", "/nonexistent", "/nonexistent/b"]),
             ("snapshot decode", &["/nonexistent"]),
             ("snapshot diff", &["/nonexistent", "/nonexistent"]),
             ("snapshot inspect", &["/nonexistent"]),

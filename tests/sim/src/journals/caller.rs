@@ -119,7 +119,11 @@ impl Caller {
         }
         let address = Text::from(address.to_string());
         let own = truth.steps[before..].iter().rfind(|step| step.stamp.address == address);
+        // A restore may have removed the token, and some writes need none. An unknown secret has no accessor.
+        let token = (model::history::Kind::Token, Text::from(self.identity.accessor.to_string()));
+        let was_unknown = truth.steps[before..].iter().any(|step| !step.rows.contains_key(&token));
         match own {
+            Some(step) if step.stamp.accessor.is_none() && was_unknown => {}
             Some(step) if step.stamp.accessor == Some(self.identity.accessor) => {}
             None if name == UNLESS_UNCHANGED => return Ok(()),
             _ => {

@@ -293,7 +293,8 @@ impl server::Observer for ServerObserver {
         let names = self.journal.attach().list().unwrap_or_default();
         let segments = names.iter().filter(|name| !name.ends_with(".tmp"));
         let bytes: usize = segments.filter_map(|name| Some(self.journal.read(name)?.len())).sum();
-        if bytes as u64 > self.max_bytes {
+        // The oldest segment is removed only after the newest has grown.
+        if bytes as u64 > self.max_bytes + self.max_bytes / 8 {
             let what = format!("server {} has {bytes} of {} bytes", self.slot, self.max_bytes);
             self.run.world.report_violation(Violation::new("max_bytes holds", what));
         }
