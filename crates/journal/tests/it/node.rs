@@ -187,7 +187,7 @@ pub(crate) fn collect(scan: impl Iterator<Item = Item>, order: Order) -> Vec<Row
     rows.collect()
 }
 
-/// Lets the writers finish.
+/// Lets the writers finish. It takes no real time, since all tests have `start_paused`.
 pub(crate) async fn settle() {
     tokio::time::sleep(Duration::from_secs(3)).await;
 }

@@ -44,6 +44,8 @@ fn acl() -> Acl {
 }
 
 /// Starts a new server with history, and returns a client with the master token.
+///
+/// The test must have `start_paused`, on which the clock of the server runs.
 async fn start(acl: Acl) -> (SingleServer, Client) {
     let config = with_history(Config { acl, ..config("one") });
     let clock = Arc::new(PausedClock(Instant::now()));
