@@ -92,7 +92,7 @@ impl Store {
                 .args(["-aws-s3-force-path-style", &format!("-aws-s3-endpoint=http://{address}")]),
             None => command.arg(format!("-local-path={}", self.directory())),
         };
-        Ok(Process(command.spawn().context("starting the snapshot agent")?))
+        Ok(Process(command.stdout(Stdio::null()).spawn().context("starting the snapshot agent")?))
     }
 
     /// Returns a command that reads the store at a point, up to its first operand.
