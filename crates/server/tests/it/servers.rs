@@ -292,7 +292,7 @@ impl TestServers {
         };
         let log =
             consensus::Config { id: raft_id, address: config.raft_address(), ..log_config(id) };
-        let server = Server::start(config, log, dependencies, start).await.unwrap();
+        let server = Box::pin(Server::start(config, log, dependencies, start)).await.unwrap();
         self.network.connect(server.consensus());
         let listening = (at.to_string(), raft_id);
         self.listening.lock().unwrap().extend([listening]);

@@ -70,8 +70,9 @@ impl SingleServer {
             gossip: None,
             wan: None,
         };
-        let server =
-            Server::start(config, log, dependencies, BootstrapMode::Bootstrap).await.unwrap();
+        let server = Box::pin(Server::start(config, log, dependencies, BootstrapMode::Bootstrap))
+            .await
+            .unwrap();
         let cluster = server.cluster();
         Self { server, cluster }
     }
