@@ -102,6 +102,7 @@ struct Member {
     tracker: Arc<CheckpointTracker>,
     handler: RequestHandler,
     lost_tail: Arc<LostTail>,
+    given_up_after: Option<u64>,
     /// Limits the proposals in flight.
     permits: Semaphore,
     barriers: mpsc::Sender<barrier::Waiter>,
@@ -185,8 +186,12 @@ impl Consensus {
         .map_err(|fatal| start_error(&*disk, &fatal))?;
         let known_state = KnownState::load(&*disk, &log, tracker.applied())?;
 
+        let (had_lost_tail, end) = (is_tail_lost, log.bounds().1.map_or(0, |last| last.index));
         let is_tail_lost =
             prepare_elections(&raft, &*disk, &log, identity.id, is_tail_lost).await?;
+        let given_up_after = (had_lost_tail && !is_tail_lost)
+            .then_some(end)
+            .or(recovered_members.as_ref().map(|recovered| recovered.through.index));
         let stop = Stop::default();
         if let Some(recovered) = recovered_members {
             spawn_membership_recovery(&raft, recovered, &config, &tasks, stop.clone());
@@ -283,6 +288,7 @@ impl Consensus {
             tracker,
             handler,
             lost_tail,
+            given_up_after,
             barriers,
             barrier_rounds,
             last_contact,
@@ -319,6 +325,12 @@ impl Consensus {
     ) -> Result<(), StartError> {
         recovery::recover(config, &disk, voters).await?;
         Ok(manifest::remove(&*disk)?)
+    }
+
+    /// Returns the index after which the cluster may have given up committed entries, and used their indexes again: where
+    /// this log ended at a [recovery](Self::recover), or when a sole voter found its tail damaged at this start.
+    pub fn given_up_after(&self) -> Option<u64> {
+        self.member.given_up_after
     }
 
     /// Returns the id of this data directory.

@@ -6,13 +6,13 @@ use std::sync::atomic::AtomicBool;
 
 use consensus::disk::File;
 use consensus::{Disk, MemoryDisk};
-use model::history::{Cursor, Record, Slot};
-use model::{Index, Text};
+use model::Index;
+use model::history::{Cursor, Kind, Record, Slot};
 
 use crate::format::{
     self, Block, Extent, MAGIC, Output, StoredChange, StoredPart, StoredSlot, Summary, Tag, damaged,
 };
-use crate::names::{self, Pattern};
+use crate::names::{self, Fingerprint, Pattern};
 use crate::place::Span;
 use crate::segment::Segment;
 
@@ -61,6 +61,10 @@ impl Builder {
         let mut builder =
             Self { output: Output::new(Arc::clone(&file), len), ..Self::new(Arc::clone(&file)) };
         for_each_part(&*file, |part, end| {
+            let block = builder.next_block();
+            for change in &part.changes {
+                builder.names.add(&change.name, block);
+            }
             builder.register(&part, end);
             true
         })?;
@@ -83,38 +87,32 @@ impl Builder {
 
     /// Appends a record, or a part of one, that it [accepts](Self::accepts).
     pub(crate) fn push(&mut self, record: &Record) -> io::Result<()> {
+        if self.summary().is_some_and(|it| it.span.end.timeline != record.timeline) {
+            self.names.forget_images();
+        }
         let (mut part, mut bytes) = (StoredPart::new(record, record.offset), 0);
         for change in &record.changes {
-            let name = change.name.clone();
-            let before = self.store(&name, &change.before, &mut bytes)?;
-            let after = self.store(&name, &change.after, &mut bytes)?;
-            bytes += name.len() as u64;
+            let (name, block) = (change.name.clone(), self.next_block());
+            let newest = &mut self.names.add(&name, block).newest_image;
+            let before = store(&mut self.output, &change.before, newest)?;
+            newest.take_if(|(known, _)| matches!(known, Fingerprint::Key(_)));
+            let after = store(&mut self.output, &change.after, newest)?;
+            bytes += name.len() as u64 + before.len() + after.len();
             part.changes.push(StoredChange { kind: change.kind, name, before, after });
             if bytes >= BLOCK_BYTES || part.end() == record.end() {
                 self.append(&part)?;
-                (part, bytes) = (StoredPart::new(record, part.end()), 0);
+                (part.offset, bytes) = (part.end(), 0);
+                part.changes.clear();
             }
         }
         Ok(())
     }
 
-    /// Appends an image unless the segment has it, and adds its size to `bytes`.
-    fn store(&mut self, name: &Text, slot: &Slot, bytes: &mut u64) -> io::Result<StoredSlot> {
-        let image = match slot {
-            Slot::Absent => return Ok(StoredSlot::Absent),
-            Slot::Purged => return Ok(StoredSlot::Purged),
-            Slot::Present(image) => image,
-        };
-        let payload = self.output.begin(Tag::Image);
-        store::history::encode_image(image, payload);
-        let fingerprint = (image.modify_index(), payload.len(), crc32fast::hash(payload));
-        let newest = self.names.newest_image(name);
-        let extent = match *newest {
-            Some((known, extent)) if known == fingerprint => extent,
-            _ => newest.insert((fingerprint, self.output.finish()?)).1,
-        };
-        *bytes += extent.len;
-        Ok(StoredSlot::Image(extent))
+    /// Returns the number of the block that gets the next part.
+    fn next_block(&self) -> u32 {
+        let blocks = self.summary().map_or(&[][..], |summary| &summary.blocks);
+        let has_room = blocks.last().is_some_and(|block| block.extent.len < BLOCK_BYTES);
+        u32::try_from(blocks.len() - usize::from(has_room)).unwrap_or(u32::MAX)
     }
 
     fn append(&mut self, part: &StoredPart) -> io::Result<()> {
@@ -123,7 +121,7 @@ impl Builder {
         if self.names.is_full() { self.write_names() } else { Ok(()) }
     }
 
-    /// Adds a part whose frame ends at `end` to the summary and the names.
+    /// Adds a part whose frame ends at `end` to the summary.
     fn register(&mut self, part: &StoredPart, end: u64) {
         let (span, time_ms) = (part.span(), part.id.time_ms);
         let summary = self.summary.get_or_insert_with(|| Summary {
@@ -151,7 +149,6 @@ impl Builder {
         block.times_ms = (block.times_ms.0.min(time_ms), block.times_ms.1.max(time_ms));
         for change in &part.changes {
             block.kinds |= format::kind_bit(change.kind);
-            self.names.add(&change.name, u32::try_from(number).unwrap_or(u32::MAX));
         }
     }
 
@@ -185,6 +182,34 @@ impl Builder {
         self.sync()?;
         Ok(Segment::closed(summary, self.len()))
     }
+}
+
+/// Appends an image, unless it is the newest one of its name.
+fn store(
+    output: &mut Output,
+    slot: &Slot,
+    newest: &mut Option<(Fingerprint, Extent)>,
+) -> io::Result<StoredSlot> {
+    let image = match slot {
+        Slot::Absent => return Ok(StoredSlot::Absent),
+        Slot::Purged => return Ok(StoredSlot::Purged),
+        Slot::Present(image) => image,
+    };
+    let (payload, index) = (output.begin(Tag::Image), image.modify_index());
+    let is_key = image.kind() == Kind::Kv;
+    let fingerprint = if is_key {
+        Fingerprint::Key(index)
+    } else {
+        store::history::encode_image(image, payload);
+        Fingerprint::Row(index, payload.len(), crc32fast::hash(payload))
+    };
+    if let Some((_, extent)) = newest.filter(|(known, _)| *known == fingerprint) {
+        return Ok(StoredSlot::Image(extent));
+    }
+    if is_key {
+        store::history::encode_image(image, payload);
+    }
+    Ok(StoredSlot::Image(newest.insert((fingerprint, output.finish()?)).1))
 }
 
 fn empty() -> io::Error {

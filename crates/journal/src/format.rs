@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use consensus::disk::File;
-use model::history::{Kind, Record, RecordId, Stamp};
+use model::history::{Cursor, Kind, Record, RecordId, Stamp};
 use model::{Index, Text, Uuid};
 use serde::{Deserialize, Serialize};
 use wire::frame::{FrameReader, FrameWriter};
@@ -68,6 +68,13 @@ pub(crate) enum StoredSlot {
     Image(Extent),
 }
 
+impl StoredSlot {
+    /// Returns the size of its image.
+    pub(crate) fn len(self) -> u64 {
+        if let Self::Image(extent) = self { extent.len } else { 0 }
+    }
+}
+
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StoredChange {
     pub(crate) kind: Kind,
@@ -104,7 +111,7 @@ impl StoredPart {
             operation: record.operation.clone(),
             offset,
             total: record.total,
-            changes: Vec::new(),
+            changes: Vec::with_capacity(1),
         }
     }
 
@@ -122,7 +129,8 @@ impl StoredPart {
     }
 
     pub(crate) fn span(&self) -> Span {
-        Span::of(&self.head(), self.offset, self.end())
+        let start = Cursor { timeline: self.timeline, record: self.id, position: self.offset };
+        Span::new(self.previous, start, self.end(), self.total)
     }
 }
 
@@ -207,8 +215,8 @@ pub(crate) struct Output {
     payload: Vec<u8>,
 }
 
-/// The size from which the buffer is written.
-const BUFFER_BYTES: usize = 256 << 10;
+/// The size from which the buffer is written. A larger one would not stay in the CPU's cache.
+const BUFFER_BYTES: usize = 64 << 10;
 
 impl Output {
     /// Continues a file of `written` bytes. An empty one gets the mark.

@@ -2,10 +2,10 @@
 //!
 //! It is searched in the file, page by page, so the names of closed segments take no memory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 
-use model::Text;
+use model::{Index, Text};
 use serde_bytes::Bytes;
 
 use crate::format::{self, Extent, Output, Tag};
@@ -22,41 +22,51 @@ const ENTRY_BYTES: usize = 192;
 /// Names, each with the numbers of its blocks as little-endian `u32`.
 type Page<'a> = Vec<(&'a Bytes, &'a Bytes)>;
 
-/// Recognizes an image among those of one object: its modify index, and the length and checksum of its bytes.
-pub(crate) type Fingerprint = (u64, usize, u32);
+/// Recognizes an image among those of one name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fingerprint {
+    /// The modify index of a key. It identifies only the version that the next change in the same timeline replaces.
+    Key(Index),
+    /// The modify index of another row, and the length and checksum of its bytes.
+    Row(Index, usize, u32),
+}
 
-#[derive(Debug, Default)]
-struct Entry {
-    blocks: Vec<u8>,
-    newest_image: Option<(Fingerprint, Extent)>,
+/// What an open segment has of one name.
+#[derive(Debug)]
+pub(crate) struct Entry {
+    number: u32,
+    last_block: Option<u32>,
+    /// The image that the next change begins with.
+    pub(crate) newest_image: Option<(Fingerprint, Extent)>,
 }
 
 /// The names of an open segment that are not written yet.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
-    entries: BTreeMap<Text, Entry>,
+    /// Sorted before they are written, so their order has no effect.
+    entries: HashMap<Text, Entry>,
+    /// The number of an entry, and a block that has its name.
+    uses: Vec<(u32, u32)>,
     bytes: usize,
 }
 
 impl Table {
-    fn entry(&mut self, name: &Text) -> &mut Entry {
-        self.entries.entry(name.clone()).or_insert_with(|| {
+    /// Notes that a block has this name, and returns its entry.
+    pub(crate) fn add(&mut self, name: &Text, block: u32) -> &mut Entry {
+        let number = u32::try_from(self.entries.len()).unwrap_or(u32::MAX);
+        let entry = self.entries.entry(name.clone()).or_insert_with(|| {
             self.bytes += name.len() + ENTRY_BYTES;
-            Entry::default()
-        })
-    }
-
-    /// Notes that a block has this name.
-    pub(crate) fn add(&mut self, name: &Text, block: u32) {
-        let (blocks, block) = (&mut self.entry(name).blocks, block.to_le_bytes());
-        if blocks.last_chunk() != Some(&block) {
-            blocks.extend(block);
+            Entry { number, last_block: None, newest_image: None }
+        });
+        if entry.last_block.replace(block) != Some(block) {
+            self.uses.push((entry.number, block));
         }
+        entry
     }
 
-    /// Returns the place for the newest image of this name, which the next change begins with.
-    pub(crate) fn newest_image(&mut self, name: &Text) -> &mut Option<(Fingerprint, Extent)> {
-        &mut self.entry(name).newest_image
+    /// Forgets the newest images, because rows may have changed without a record.
+    pub(crate) fn forget_images(&mut self) {
+        self.entries.values_mut().for_each(|entry| entry.newest_image = None);
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -65,15 +75,21 @@ impl Table {
 
     /// Appends its names to a segment, and returns their pages. It is empty afterwards.
     pub(crate) fn write(&mut self, output: &mut Output) -> io::Result<Vec<Extent>> {
-        let entries = std::mem::take(self).entries;
-        let (mut pages, mut page, mut bytes) = (Vec::new(), Page::new(), 0);
-        for (number, (name, entry)) in entries.iter().enumerate() {
-            page.push((Bytes::new(name), Bytes::new(&entry.blocks)));
-            bytes += name.len() + entry.blocks.len();
-            if bytes >= PAGE_BYTES || number + 1 == entries.len() {
-                pages.push(output.append(Tag::Names, &page)?);
-                page.clear();
-                bytes = 0;
+        let Self { entries, uses, .. } = std::mem::take(self);
+        let mut blocks = vec![Vec::new(); entries.len()];
+        for (number, block) in uses {
+            blocks[number as usize].extend(block.to_le_bytes());
+        }
+        let mut all: Page<'_> = (entries.iter())
+            .map(|(name, entry)| (Bytes::new(name), Bytes::new(&blocks[entry.number as usize])))
+            .collect();
+        all.sort_unstable();
+        let (mut pages, mut start, mut bytes) = (Vec::new(), 0, 0);
+        for (position, (name, blocks)) in all.iter().enumerate() {
+            bytes += name.len() + blocks.len();
+            if bytes >= PAGE_BYTES || position + 1 == all.len() {
+                pages.push(output.append(Tag::Names, &&all[start..=position])?);
+                (start, bytes) = (position + 1, 0);
             }
         }
         Ok(pages)

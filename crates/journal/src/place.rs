@@ -83,9 +83,14 @@ pub(crate) struct Span {
 impl Span {
     /// Returns the span of a record's changes from `offset` to `end`.
     pub(crate) fn of(record: &Record, offset: u32, end: u32) -> Self {
-        let cursor = |position| Cursor { timeline: record.timeline, record: record.id(), position };
-        let end = if end >= record.total { Cursor::END } else { end };
-        Self { previous: record.previous, start: cursor(offset), end: cursor(end) }
+        let start = Cursor { timeline: record.timeline, record: record.id(), position: offset };
+        Self::new(record.previous, start, end, record.total)
+    }
+
+    /// Returns the span from `start` to the position `end` of a record with `total` changes.
+    pub(crate) fn new(previous: RecordId, start: Cursor, end: u32, total: u32) -> Self {
+        let position = if end >= total { Cursor::END } else { end };
+        Self { previous, start, end: Cursor { position, ..start } }
     }
 
     pub(crate) fn first(&self) -> RecordId {

@@ -16,13 +16,17 @@ const TEMPORARY_FILE: &str = "purge.tmp";
 /// Applies purges to a change of the record at `index`. The view must not be older than they are.
 pub(crate) fn apply(purges: &[Purge], view: &View, index: Index, change: &mut RowChange) {
     let RowChange { kind, name, before, after } = change;
-    if !purges.iter().any(|purge| index <= purge.index && purge.matches(*kind, name)) {
+    let Some(first) = purges.iter().find(|it| index <= it.index && it.matches(*kind, name)) else {
         return;
-    }
+    };
     if before.image().is_some() {
         *before = Slot::Purged;
     }
-    let is_current = |image| view.row(*kind, name).is_some_and(|row| row.is_same_version(image));
+    // A later restore may have brought back the very version that was to be removed.
+    let is_current = |image| {
+        view.restore_index() < first.index
+            && view.row(*kind, name).is_some_and(|row| row.is_same_version(image))
+    };
     if after.image().is_some_and(|image| !is_current(image)) {
         *after = Slot::Purged;
     }

@@ -37,7 +37,7 @@ pub enum Origin {
     Enable,
     /// A full restore.
     Restore,
-    /// A backup has indexes that the cluster has lost and uses again.
+    /// The cluster has lost the end of its log, and uses those indexes again.
     Diverged,
 }
 

@@ -155,8 +155,8 @@ async fn lead(
         metrics::record(&metrics::BARRIER, started);
         metrics::BARRIERS.increment(1);
         proposer.resume_log_clock();
-        while let Err(error) = history::settings::bootstrap(local, proposer).await {
-            tracing::warn!("cannot enable history in the new cluster: {error}");
+        while let Err(error) = history::settings::start_timeline(local, proposer).await {
+            tracing::warn!("cannot start a timeline of history: {error}");
             if !matches!(error, Error::NoLeader | Error::OutcomeUnknown) {
                 break;
             }

@@ -207,11 +207,13 @@ impl<F: FnMut(Event)> Builder<'_, F> {
         let point = RecordId { index, ..state.last };
         let view = match state.replay.view() {
             Ok(view) => view,
-            Err(reason) => {
-                let before = state.known;
-                let after = first_known(&mut walk, &mut state, timeline.last_index()).await;
+            Err(_) => {
+                let (before, mut at_point) = (state.known, state.replay.clone());
+                let end = timeline.last_index();
+                let after = look_ahead(&mut walk, &mut state, &mut at_point, end).await;
                 let after = after.or_else(|| self.base_after(index));
-                return Err(self.refuse(Obstacle::Purged(reason), Some(before), after));
+                let refuse = |reason| self.refuse(Obstacle::Purged(reason), Some(before), after);
+                at_point.view().map_err(refuse)?
             }
         };
         for (name, fault) in walk.into_faults() {
@@ -310,9 +312,15 @@ impl<F: FnMut(Event)> Builder<'_, F> {
     }
 }
 
-/// Replays on, and returns the first point at which no row is unknown.
-async fn first_known(walk: &mut Walk<'_>, state: &mut Replayed, end: Index) -> Option<RecordId> {
+/// Replays on, and returns the first point at which no row is unknown. On the way, `at_point` learns what it lacks.
+async fn look_ahead(
+    walk: &mut Walk<'_>,
+    state: &mut Replayed,
+    at_point: &mut Replay,
+    end: Index,
+) -> Option<RecordId> {
     let each = |record: Record| {
+        at_point.learn(&state.replay, &record);
         if state.apply(&record) && state.replay.has_unknown_rows() {
             Continue(())
         } else {

@@ -204,7 +204,7 @@ async fn a_purged_version_is_never_built() {
     let (written, version) = versions.find(|(_, it)| it.after != Slot::Absent).unwrap();
     version.after = Slot::Purged;
     let (replaced, next) = versions.next().unwrap();
-    next.before = Slot::Purged;
+    let kept = std::mem::replace(&mut next.before, Slot::Purged);
     backup.base(&history, 0);
     backup.object(&history, 1..40);
     let nearest = ["purge", &format!("index {} (", written - 1), &format!("index {replaced} (")];
@@ -212,6 +212,14 @@ async fn a_purged_version_is_never_built() {
     for index in [written - 1, replaced] {
         assert_eq!(backup.build(&history, At::Index(index)).await, Ok(index));
     }
+
+    // It was current at the purge, so the change that replaced it has it.
+    let record = history.records.iter_mut().find(|record| record.index == replaced).unwrap();
+    record.changes.iter_mut().find(|change| change.name == key).unwrap().before = kept;
+    let backup = Backup::new();
+    backup.base(&history, 0);
+    backup.object(&history, 1..40);
+    assert_eq!(backup.build(&history, At::Index(written)).await, Ok(written));
 }
 
 #[tokio::test]

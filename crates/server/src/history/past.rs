@@ -13,6 +13,9 @@ use super::lookup::{Lookup, Stop};
 /// The most bytes of earlier versions that one request holds in memory.
 const VERSIONS_MAX: usize = 256 << 20;
 
+/// How far a client's clock may be ahead of the server's, in milliseconds.
+const CLOCK_SKEW_MAX_MS: u64 = 60_000;
+
 /// The bytes that a version takes besides its name and value.
 pub(super) const VERSION_OVERHEAD: usize = 64;
 
@@ -71,9 +74,24 @@ fn index_of(lookup: &Lookup, point: Point) -> Result<Index, Stop> {
             let text = format!("index {index} is in the future; the newest is {newest}");
             return Err(Error::Invalid(text).into());
         }
-        Point::Time(_) | Point::Age(_) => lookup.start_after(point)?.place.index,
+        Point::Time(_) | Point::Age(_) => return index_of_time(lookup, point),
     };
     lookup.require_current_timeline(index).map(|()| index)
+}
+
+fn index_of_time(lookup: &Lookup, point: Point) -> Result<Index, Stop> {
+    let now_ms = lookup.now_ms.max(lookup.reader.state().last.time_ms);
+    if let Point::Time(time_ms) = point
+        && time_ms > now_ms.saturating_add(CLOCK_SKEW_MAX_MS)
+    {
+        let minutes = (time_ms - now_ms).div_ceil(60_000);
+        let text = format!("the time is {minutes} minutes in the future; check its time zone");
+        return Err(Error::Invalid(text).into());
+    }
+    let index = lookup.start_after(point)?.place.index;
+    lookup.require_current_timeline(index)?;
+    // A clock may have gone back across the time within a later hole.
+    lookup.reader.holes(index, Index::MAX).first().map_or(Ok(index), |it| Err(lookup.hole(*it)))
 }
 
 fn versions_at(lookup: &Lookup, request: &HistoryKv, index: Index) -> Result<Versions, Stop> {

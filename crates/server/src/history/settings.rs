@@ -1,4 +1,4 @@
-//! Prepares the commands that configure and purge history, and enables it in a new cluster.
+//! Prepares the commands that configure and purge history, and starts the timelines of new and recovered clusters.
 
 use model::history::{Configure, EXCLUDED_PREFIXES_MAX, HistoryOp, HistoryState, Kind, Purge};
 use model::{Command, CommandResponse, Error, Text};
@@ -94,23 +94,31 @@ fn changes_state(settings: &Configure, state: Option<&HistoryState>) -> Result<b
     }))
 }
 
-/// Enables history if the cluster has never had a command. A new leader calls it before all else that it writes.
-pub(crate) async fn bootstrap(local: &LocalServer, proposer: &Proposer) -> Result<(), Error> {
-    let view = local.state.view();
-    // The log clock is 0 before a cluster's first command.
-    if !local.config.history.bootstrap || view.clock_ms() > 0 || view.history().is_some() {
-        return Ok(());
-    }
-    drop(view);
-    let command = Command::History(Box::new(HistoryOp::Configure(Configure {
-        enabled: Some(true),
-        timeline: local.ids.generate(),
-        is_bootstrap: true,
-        ..Configure::default()
-    })));
+/// Starts the timeline that a new leader owes, if any. It calls this before all else that it writes.
+pub(crate) async fn start_timeline(local: &LocalServer, proposer: &Proposer) -> Result<(), Error> {
+    let Some(settings) = owed_timeline(local) else { return Ok(()) };
+    let settings = Configure { timeline: local.ids.generate(), ..settings };
+    let command = Command::History(Box::new(HistoryOp::Configure(settings)));
     if let Err(error) = directory::require_level(local, command.level()) {
-        tracing::info!("history stays disabled: {error}");
+        tracing::info!("history starts no timeline: {error}");
         return Ok(());
     }
     proposer.propose(command).await.map(drop)
+}
+
+/// A cluster that has never had a command needs its first timeline, and one that uses indexes again needs another.
+fn owed_timeline(local: &LocalServer) -> Option<Configure> {
+    let view = local.state.view();
+    let Some(history) = view.history() else {
+        // The log clock is 0 before a cluster's first command.
+        let is_new = local.config.history.bootstrap && view.clock_ms() == 0;
+        return is_new.then(|| Configure {
+            enabled: Some(true),
+            is_bootstrap: true,
+            ..Configure::default()
+        });
+    };
+    let entries_since = view.log_index().saturating_sub(local.consensus.given_up_after()?);
+    let is_older = history.timeline.first_index <= view.index().saturating_sub(entries_since);
+    is_older.then(|| Configure { new_timeline: true, ..Configure::default() })
 }

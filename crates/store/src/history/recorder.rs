@@ -38,12 +38,14 @@ impl Recorder {
         // The sort is stable, so the first version of each row stays.
         self.touched.sort_by(|(one, _), (other, _)| one.cmp(other));
         self.touched.dedup_by(|(later, _), (first, _)| later == first);
+        // The journal's queue keeps it, so it has no spare capacity.
+        let mut changes = Vec::with_capacity(self.touched.len());
         let rows = self.touched.into_iter().map(|(key, before)| {
             let after = state.row(&key);
             (key, before, after)
         });
         let event = self.event.map(|event| (RowKey::of(&event), None, Some(event)));
-        let mut changes: Vec<RowChange> = rows.chain(event).filter_map(change).collect();
+        changes.extend(rows.chain(event).filter_map(change));
         changes.sort_by(|one, other| (one.kind, &one.name).cmp(&(other.kind, &other.name)));
         changes
     }

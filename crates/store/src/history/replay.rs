@@ -40,7 +40,7 @@ pub enum ReplayError {
 }
 
 /// A state to which records are applied. What isn't recorded stays as the snapshot has it.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Replay {
     /// The keys, and what isn't recorded.
     state: State,
@@ -98,8 +98,7 @@ impl Replay {
         let was_unknown =
             !self.unknown.is_empty() && self.unknown.remove(&(*kind, name.clone())).is_some();
         let replaced = match after {
-            Slot::Present(Image::Kv(entry)) => self.state.kv.insert(entry.clone()).map(Image::Kv),
-            Slot::Present(image) => self.rows.insert(RowKey::of(image), image.clone()),
+            Slot::Present(image) => self.put(image),
             Slot::Absent => self.remove(index, change),
             Slot::Purged => {
                 self.unknown.insert((*kind, name.clone()), index);
@@ -111,6 +110,29 @@ impl Replay {
             (Slot::Present(expected), Some(found)) => hash_image(expected) == hash_image(&found),
             (Slot::Purged, Some(_)) => true,
             (Slot::Present(_) | Slot::Purged, None) => was_unknown,
+        }
+    }
+
+    fn put(&mut self, image: &Image) -> Option<Image> {
+        match image {
+            Image::Kv(entry) => self.state.kv.insert(entry.clone()).map(Image::Kv),
+            image => self.rows.insert(RowKey::of(image), image.clone()),
+        }
+    }
+
+    /// Takes unknown versions from the record that `later`, a continuation of this replay, is about to apply.
+    ///
+    /// A server that applies a purge late also removes the version that was current at the purge, if it was replaced
+    /// meanwhile. The change that replaced it still has it.
+    pub fn learn(&mut self, later: &Self, record: &Record) {
+        for change in &record.changes {
+            let object = (change.kind, change.name.clone());
+            if let Some((image, index)) = change.before.image().zip(self.unknown.get(&object))
+                && later.unknown.get(&object) == Some(index)
+            {
+                self.unknown.remove(&object);
+                self.put(image);
+            }
         }
     }
 

@@ -104,7 +104,7 @@ impl Truth {
         }
         let expected: Vec<Place> =
             held.iter().rev().flat_map(|id| self.places(*id).rev()).collect();
-        let between = Between { earliest: head, latest: self.tip(head) };
+        let between = Between { earliest: head, latest: head };
         self.check_changes(AGREEMENT, (&page.changes, &expected), between)?;
         self.count(if missing.is_empty() { "audits without gaps" } else { "audits with gaps" });
         if self.records(head).count() > held.len() + missing.len() {

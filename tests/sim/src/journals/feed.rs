@@ -104,7 +104,7 @@ impl Truth {
             (start..end).contains(place) && prefix.is_none_or(matches)
         });
         let earliest = head.filter(|head| self.leads_to(end.0, *head)).unwrap_or(end.0);
-        let between = Between { earliest, latest: self.tip(end.0) };
+        let between = Between { earliest, latest: end.0 };
         self.check_changes(PROPERTY, (&page.changes, &expected), between)?;
         self.count("pages of the feed");
         if end.1 < self.steps[end.0].changes.len() {

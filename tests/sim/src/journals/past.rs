@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::history::{HistoryKv, Kind, MissingReason, Point, Refusal};
+use model::history::{HistoryKv, Kind, MissingReason, Origin, Point, Refusal};
 use model::{KvEntry, Text};
 
 use super::caller::{Caller, read};
@@ -73,7 +73,14 @@ impl Truth {
             Point::Time(time_ms) | Point::Age(time_ms) => {
                 let precedes = |id: &StepId| self.steps[*id].stamp.time_ms <= time_ms;
                 let heads = asked.oldest..self.steps.len();
-                heads.filter_map(|head| self.records(head).find(precedes)).collect()
+                // A new cluster was empty before its first record.
+                let bootstrap = |head| {
+                    let first = self.records(head).last()?;
+                    (self.steps[first].timeline.as_ref()?.origin == Origin::Bootstrap)
+                        .then_some(first)
+                };
+                let meaning = |head| self.records(head).find(precedes).or_else(|| bootstrap(head));
+                heads.filter_map(meaning).collect()
             }
         };
         found.dedup();
@@ -130,7 +137,8 @@ impl Truth {
                     }
                     MissingReason::Purged => {
                         let mut meanings = self.meanings(asked).into_iter();
-                        meanings.any(|id| self.needs_purged(id, asked, self.tip(end)))
+                        let tips = self.tips(end);
+                        meanings.any(|id| tips.iter().any(|tip| self.needs_purged(id, asked, *tip)))
                     }
                     MissingReason::Diverged => false,
                 };

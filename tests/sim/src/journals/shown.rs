@@ -14,7 +14,7 @@ pub(super) type Place = (StepId, usize);
 pub(super) struct Between {
     /// Purges up to this entry must be honoured.
     pub(super) earliest: StepId,
-    /// Purges up to this entry may be.
+    /// An entry that it had. Purges of any log with this entry may be honoured.
     pub(super) latest: StepId,
 }
 
@@ -92,13 +92,9 @@ impl Truth {
         between: Between,
     ) -> Result<(), Violation> {
         let object = (change.kind, change.name.clone());
-        // A server that applies a purge late keeps only the version that is current then.
         let may_be_purged = |image| {
-            self.purges(between.latest, id, &object).next().is_some_and(|at| {
-                let mut later = self.branch(between.latest).take_while(|later| *later >= at);
-                *real != change.after
-                    || later.any(|it| self.steps[it].rows.get(&object) != Some(image))
-            })
+            let written = (*real == change.after).then_some(image);
+            self.may_be_purged((id, between.latest), &object, written)
         };
         let property = match (found, real) {
             (Slot::Present(found), Slot::Present(real)) if comparable(found) == *real => {

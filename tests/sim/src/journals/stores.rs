@@ -10,13 +10,13 @@ use backup::history::{
 use backup::stores::Store;
 use futures::TryStreamExt;
 use model::history::{Kind, Record};
-use model::{Index, Uuid};
+use model::{Index, Text, Uuid};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::rows::{difference, rows};
 use super::shown::{AGREEMENT, Between};
-use super::truth::{Run, Truth};
+use super::truth::{Run, StepId, Truth};
 use crate::backups::{Removal, SimStore};
 use crate::check::Violation;
 
@@ -74,13 +74,15 @@ impl Contents {
         let (store, timelines) = (&*self.store, &self.timelines);
         let source = Source { store, timelines, timeline: Some(&id), identities: None };
         let built = Box::pin(build(source, At::Index(index), |_| ())).await;
+        let covers = |it: &(Uuid, Index, Index)| it.0 == timeline && (it.1..=it.2).contains(&index);
+        let last = self.claims().into_iter().find(covers).map_or(index, |claim| claim.2);
         let point = format!("index {index} of {timeline}");
         self.run.world.record("build", || format!("{point}: {:?}", built.as_ref().err()));
         self.run.truth(|truth| match built {
             Ok(built) => truth.check_built(&built, index).map(|()| Some(built)),
             Err(BuildError::Unrestorable(refused))
                 if matches!(refused.obstacle, Obstacle::Purged(_))
-                    && truth.has_purged_row(timeline, index) =>
+                    && truth.has_purged_row(timeline, index, last) =>
             {
                 truth.count("builds refused after a purge");
                 Ok(None)
@@ -123,14 +125,23 @@ impl Truth {
         Ok(())
     }
 
-    /// Returns whether a later purge has removed a version that is part of a state.
-    fn has_purged_row(&self, timeline: Uuid, index: Index) -> bool {
+    /// Returns whether a later purge has removed a version of a state, which no change up to the index `last` has either.
+    fn has_purged_row(&self, timeline: Uuid, index: Index, last: Index) -> bool {
         self.at(timeline, index).any(|id| {
-            let (mut rows, tips) = (self.steps[id].rows.iter(), [self.tip(id), self.newest()]);
-            rows.any(|((_, name), image)| {
-                tips.iter().any(|tip| self.is_purged(*tip, id, name, image))
+            let tips = self.tips(id);
+            self.steps[id].rows.iter().any(|(object, image)| {
+                let is_kept = |end: StepId| self.steps[end].rows.get(object) == Some(image);
+                tips.iter().any(|tip| self.is_purged(*tip, id, &object.1, image))
+                    || (self.at(timeline, last).any(is_kept) && self.was_purged_late(id, object))
             })
         })
+    }
+
+    /// Returns whether a server may have purged the version of an object in the state after entry `id`.
+    fn was_purged_late(&self, id: StepId, object: &(Kind, Text)) -> bool {
+        let image = self.steps[id].rows.get(object);
+        let since = self.branch(id).take_while(|it| self.steps[*it].rows.get(object) == image);
+        since.last().is_some_and(|written| self.may_be_purged((written, id), object, image))
     }
 
     fn check_object(&mut self, name: ChangeName, parts: &[Record]) -> Result<(), Violation> {
@@ -153,7 +164,7 @@ impl Truth {
             }
             if real.kind != Kind::History {
                 // Backups keep what was purged after they had got it.
-                let between = Between { earliest: id, latest: self.tip(last) };
+                let between = Between { earliest: id, latest: last };
                 self.check_slot(&change.before, &real.before, (id, real), between)?;
                 self.check_slot(&change.after, &real.after, (id, real), between)?;
             }

@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use consensus::Disk;
 use consensus::sim::Storage;
-use model::history::{Cursor, HistoryOp, Image, Kind, Purge, RowChange, Slot, Stamp, Timeline};
+use model::history::{
+    Cursor, HistoryOp, Image, Kind, Origin, Purge, RowChange, Slot, Stamp, Timeline,
+};
 use model::{Command, Index, LogEntry, Text, Uuid};
 use store::View;
 
@@ -47,6 +49,11 @@ impl Step {
         self.timeline.as_ref().map(|timeline| timeline.id)
     }
 
+    fn is_restore(&self) -> bool {
+        let timeline = self.timeline.as_ref();
+        timeline.is_some_and(|it| (it.origin, it.first_index) == (Origin::Restore, self.index))
+    }
+
     /// Returns whether changes of this object are left out.
     pub(super) fn excludes(&self, kind: Kind, name: &[u8]) -> bool {
         let mut prefixes = self.timeline.iter().flat_map(|timeline| &timeline.exclude_prefixes);
@@ -57,6 +64,8 @@ impl Step {
 /// What the observer knows of one server.
 #[derive(Default)]
 pub(super) struct Observed {
+    /// Its Raft id, which changes when it loses its disk.
+    id: consensus::NodeId,
     /// The last entry of its state.
     pub(super) head: Option<StepId>,
     /// The entries that it has applied since the last fault that may cost its journal records.
@@ -109,12 +118,19 @@ impl Truth {
         std::iter::successors(self.steps[head].record, previous)
     }
 
-    /// Returns the last entry of the log that has this one, before history is disabled.
-    pub(super) fn tip(&self, id: StepId) -> StepId {
-        let continues = |tip, next: StepId| {
-            self.steps[next].parent == Some(tip) && self.steps[next].timeline.is_some()
-        };
-        (id..self.steps.len()).fold(id, |tip, next| if continues(tip, next) { next } else { tip })
+    /// Returns the last entry of each log that has this one, before history is disabled.
+    pub(super) fn tips(&self, id: StepId) -> BTreeSet<StepId> {
+        let (mut reached, mut tips) = (BTreeSet::from([id]), BTreeSet::from([id]));
+        for (next, step) in self.steps.iter().enumerate().skip(id) {
+            if let Some(parent) = step.parent.filter(|it| reached.contains(it))
+                && step.timeline.is_some()
+            {
+                reached.insert(next);
+                tips.remove(&parent);
+                tips.insert(next);
+            }
+        }
+        tips
     }
 
     /// Returns the changes of a record, each as the record and its position.
@@ -147,6 +163,26 @@ impl Truth {
     pub(super) fn is_purged(&self, head: StepId, id: StepId, name: &Text, image: &Image) -> bool {
         let object = (image.kind(), name.clone());
         self.purges(head, id, &object).any(|at| self.steps[at].rows.get(&object) != Some(image))
+    }
+
+    /// Returns whether a server may have removed a version that entry `id` wrote, in any log that has entry `had`.
+    ///
+    /// One that applies a purge late keeps only the version that is current then, and after a restore none.
+    pub(super) fn may_be_purged(
+        &self,
+        (id, had): (StepId, StepId),
+        object: &(Kind, Text),
+        written: Option<&Image>,
+    ) -> bool {
+        self.tips(had).into_iter().any(|tip| {
+            self.purges(tip, id, object).next().is_some_and(|at| {
+                let mut later = self.branch(tip).take_while(|later| *later >= at);
+                written.is_none()
+                    || later.any(|it| {
+                        self.steps[it].is_restore() || self.steps[it].rows.get(object) != written
+                    })
+            })
+        })
     }
 
     /// Returns the purges of an object after entry `id`, up to `head`.
@@ -271,7 +307,13 @@ impl Run {
         max_bytes: u64,
     ) -> Box<dyn server::Observer> {
         let (slot, journal) = (host.number, host.journal.clone());
-        self.truth(|truth| truth.servers.entry(slot).or_default().head = None);
+        self.truth(|truth| {
+            let server = truth.servers.entry(slot).or_default();
+            server.head = None;
+            if std::mem::replace(&mut server.id, host.id) != host.id {
+                server.owed.clear();
+            }
+        });
         Box::new(ServerObserver { run: self.clone(), slot, journal, max_bytes })
     }
 }

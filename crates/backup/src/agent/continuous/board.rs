@@ -36,6 +36,8 @@ pub(super) struct Lane {
     pub(super) upkeep: Option<NewBase>,
     /// The oldest point from which all later ones can be restored; `None` while there is no position.
     pub(super) first: Option<Cursor>,
+    /// The newest record that the destination was seen or reported to have.
+    pub(super) stored: Option<Cursor>,
     /// Since when changes should be in the store and are not, or may not be. It can lie ahead.
     pub(super) due: Option<Instant>,
     /// Why the last attempt has failed.

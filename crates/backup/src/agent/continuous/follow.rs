@@ -300,6 +300,7 @@ impl<'a, 's> Follower<'a, 's> {
         let due = self.due(run).into_iter().chain(is_blind.then(Instant::now)).min();
         let keeps_earlier = is_blind || run.has_more || run.refusal.is_some();
         self.update_lane(|lane| {
+            lane.stored = Some(run.batch.start());
             lane.due = due.into_iter().chain(lane.due.filter(|_| keeps_earlier)).min();
         });
     }

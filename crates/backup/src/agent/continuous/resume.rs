@@ -85,7 +85,7 @@ impl Follower<'_, '_> {
         loop {
             let seen @ (is_leading, base) = board.get(news);
             self.update_lane(|lane| {
-                lane.first = None;
+                (lane.first, lane.stored) = (None, None);
                 lane.due = lane.due.or_else(|| Some(Instant::now()));
             });
             let found = self.look(base).await;

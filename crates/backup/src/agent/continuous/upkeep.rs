@@ -1,11 +1,15 @@
 //! The leader's work at a destination after a snapshot: merges the objects before it, and removes expired ones.
+//! Between snapshots it checks that the destination still has what was uploaded.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use model::Index;
 use model::history::Cursor;
+use tokio::time::{Instant, timeout};
 
+use super::board::State;
 use super::object::{Contents, CopyError, copy, step_timeout};
 use super::retain::expired_changes;
 use super::{Backup, NewBase};
@@ -19,6 +23,9 @@ use crate::stores::{StoreError, StoredChanges};
 /// The number of objects that are removed at once.
 const REMOVALS: usize = 8;
 
+/// How often a destination is listed to find what others have removed.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(5 * 60);
+
 struct Upkeep<'a> {
     backup: &'a Backup<'a>,
     place: &'a Destination,
@@ -30,12 +37,18 @@ pub(super) async fn run(backup: &Backup<'_>, position: usize, lock: &LeaderLock<
     let place = &backup.settings.destinations[position];
     let upkeep = Upkeep { backup, place, lock };
     // Rotation may have removed the base before the new one.
-    let mut previous: Option<Cursor> = None;
+    let (mut previous, mut is_broken) = (None::<Cursor>, false);
     loop {
-        let base = backup.board.until(|state| state.lanes[position].upkeep.take()).await;
+        let next = backup.board.until(|state| state.lanes[position].upkeep.take());
+        let Ok(base) = timeout(AUDIT_INTERVAL, next).await else {
+            is_broken |= upkeep.audit(position).await;
+            continue;
+        };
         let from = previous.replace(base.place.cursor());
         let from = from.filter(|it| it.timeline == base.place.timeline).map(|it| it.record.index);
-        match upkeep.after(base, from).await {
+        let first = upkeep.after(base, from).await;
+        let restart = std::mem::take(&mut is_broken).then(|| base.place.cursor());
+        match first.map(|first| restart.or(first)) {
             Ok(Some(first)) => backup.board.update(|state| {
                 let known = state.lanes[position].first.as_mut();
                 // The follower may have begun behind a gap in the meantime.
@@ -56,6 +69,29 @@ pub(super) async fn run(backup: &Backup<'_>, position: usize, lock: &LeaderLock<
 }
 
 impl Upkeep<'_> {
+    /// Raises the alarm and asks for a base if the destination can't restore the last upload. Returns whether it did.
+    async fn audit(&self, position: usize) -> bool {
+        let (board, store) = (&self.backup.board, &*self.place.store);
+        let lane = |state: &State| state.lanes[position].first.and(state.lanes[position].stored);
+        let Some(Cursor { timeline, record, .. }) = board.get(lane) else { return false };
+        // Uploads report a destination that fails, and credentials may permit no listing.
+        let Ok(listed) = within(LONG_STORE_TIMEOUT, Timelines::read(store)).await else {
+            return false;
+        };
+        let ranges = listed.get(timeline).map(StoredTimeline::restorable).unwrap_or_default();
+        if ranges.last().is_some_and(|range| range.last >= record.index) {
+            return false;
+        }
+        let gap = "a snapshot or changes that were uploaded are missing from it".to_owned();
+        tracing::error!("The continuous backup in {} has a gap: {gap}", store.describe());
+        metrics::GAPS.increment(1);
+        board.update(|state| {
+            let lane = &mut state.lanes[position];
+            (lane.gap, lane.wants_base) = (Some((Instant::now(), gap)), true);
+        });
+        true
+    }
+
     /// Returns the oldest base of the timeline that still has its changes.
     async fn after(
         &self,

@@ -270,6 +270,30 @@ async fn a_gap_is_an_alarm_and_causes_a_base() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn what_others_remove_is_an_alarm_and_causes_a_base() {
+    for removes_base in [false, true] {
+        let store = Memory::new("shelf");
+        let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;
+        fixture.write_slowly(3).await;
+        sleep(6 * MINUTE).await;
+        assert_eq!(fixture.alarm().0, "passing");
+        if removes_base {
+            store.remove_notes();
+        } else {
+            store.remove_changes(store.changes()[1]).await.unwrap();
+        }
+        sleep(5 * MINUTE).await;
+        let (status, text) = fixture.alarm();
+        assert!(status == "critical" && text.contains("are missing from it"), "{text}");
+        let last = fixture.write_slowly(1).await;
+        let timelines = Timelines::read(&store).await.unwrap();
+        assert_eq!(timelines.all[0].restorable().pop().unwrap().last, last);
+        sleep(11 * MINUTE).await;
+        assert_eq!((&*fixture.alarm().0, store.names().len()), ("passing", 2));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn bases_that_do_not_help_become_rarer() {
     let store = Memory::new("shelf");
     store.fail(Fault::Note);

@@ -89,7 +89,12 @@ fn lines<'a>(objects: impl Iterator<Item = (&'a str, &'a [u8])>, count: u64) -> 
 pub(super) fn missing(missing: &Missing) -> String {
     let range = indexes(missing.range);
     match missing.reason {
-        MissingReason::Expired => format!("History doesn't reach back that far: it lacks {range}."),
+        MissingReason::Expired => {
+            format!(
+                "History doesn't reach back that far: it begins after index {}.",
+                missing.range.to
+            )
+        }
         MissingReason::Gap => format!("The server's history has a gap at {range}."),
         MissingReason::Timeline => {
             "That point is in another timeline: a restore or 'consul history enable' came after it."

@@ -23,8 +23,8 @@ flags! {
         limit: u64 as "number" = 100,
         /// Show only changes after this point: an index, an RFC 3339 time, or an age such as -10m.
         since: Option<String> as "point",
-        /// Read the continuous backup in this store instead of the servers: a directory, or a URL with its endpoint and
-        /// credentials in the environment.
+        /// Read the continuous backup in this store instead of the servers: a directory or a URL. Storage flags and the
+        /// snapshot agent's files complete it, as for 'consul snapshot list'.
         store: Option<String> as "store",
     }
 }
@@ -49,6 +49,8 @@ pub(in crate::command) const SYNTAX: Syntax = Syntax {
         http::AGENT,
         http::DATACENTER,
         http::STALE,
+        snapshot::agent::FILES,
+        snapshot::agent::STORAGE_FLAGS,
     ],
 };
 
@@ -148,6 +150,9 @@ pub(in crate::command) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 
     }
     if parsed.has_any(snapshot::IDENTITY) || parsed.has_any(snapshot::point::TIMELINE) {
         return http::fail(console, "-identity and -timeline require -store");
+    }
+    if parsed.has_any(snapshot::agent::FILES) || parsed.has_any(snapshot::agent::STORAGE_FLAGS) {
+        return http::fail(console, "Storage flags and configuration files require -store");
     }
     autopilot::run(parsed, console, async |client, parsed, console| {
         let selection = Selection::read(parsed)?;

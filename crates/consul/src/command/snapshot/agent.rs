@@ -39,10 +39,11 @@ pub(in crate::command) const SYNTAX: Syntax = Syntax {
 };
 
 /// The flags of the destinations, which other commands accept too.
-pub(super) const STORAGE_FLAGS: &[Flag] = KEY_FLAGS.split_at(KEYS.position("local_storage.path")).1;
+pub(in crate::command) const STORAGE_FLAGS: &[Flag] =
+    KEY_FLAGS.split_at(KEYS.position("local_storage.path")).1;
 
 /// Flags for configuration files.
-pub(super) const FILES: &[Flag] = FileFlags::TABLE;
+pub(in crate::command) const FILES: &[Flag] = FileFlags::TABLE;
 
 pub(in crate::command) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let started = RawSettings::read(parsed).and_then(|raw| {
