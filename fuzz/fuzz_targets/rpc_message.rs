@@ -1,12 +1,18 @@
 //! Requests and responses between members, which reach most types of the compact encoding.
 #![no_main]
 
+use model::subscription::{Rows, Splice};
 use protocol::handshake::{self, Hello};
 use protocol::{Call, FeatureLevel, Reply, Response, SnapshotRequest};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let _ =
         (handshake::welcome(bytes), Hello::FIRST.outcome(bytes), SnapshotRequest::decode(bytes));
+    let splice = [Splice { at: 0, removed: 0, inserted: bytes.into() }];
+    let lists = [Rows::Instances(Vec::new()), Rows::Entries(Vec::new()), Rows::Services(Vec::new())];
+    for mut rows in lists {
+        let _ = protocol::subscription::apply(&mut rows, &splice);
+    }
     // A member must be able to forward what it accepts, in either format.
     let levels = [FeatureLevel::Four, FeatureLevel::Five];
     for (from, to) in levels.into_iter().flat_map(|from| levels.map(|to| (from.format(), to))) {

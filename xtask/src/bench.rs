@@ -6,6 +6,7 @@
 //! load on the machine.
 
 mod acl;
+mod agent_path;
 mod ceiling;
 mod checkpoints;
 mod cluster;

@@ -33,6 +33,8 @@ pub(crate) enum Kind {
     Operator,
     /// Clusters with history, its consumers and continuous backups.
     History,
+    /// Clusters with agents whose readers share subscriptions.
+    Subscriptions,
     /// Large clusters of agents with few faults, in which delays are measured.
     Crowd,
 }
@@ -49,6 +51,7 @@ impl Kind {
             Self::Overload => Some("tests/sim/ledger-overload.txt"),
             Self::Operator => Some("tests/sim/ledger-operator.txt"),
             Self::History => Some("tests/sim/ledger-history.txt"),
+            Self::Subscriptions => Some("tests/sim/ledger-subscriptions.txt"),
             Self::Crowd => None,
         }
     }
@@ -64,6 +67,7 @@ impl Kind {
             Self::Overload => &["--overload"],
             Self::Operator => &["--operator"],
             Self::History => &["--history"],
+            Self::Subscriptions => &["--subscriptions"],
             Self::Crowd => &["--crowd", "200"],
         }
     }
@@ -73,6 +77,7 @@ impl Kind {
         match self {
             Self::Keys | Self::Locks | Self::Datacenters | Self::Operator | Self::History => 200,
             Self::Agents | Self::Backups | Self::Overload => 100,
+            Self::Subscriptions => 1000,
             Self::Crowd => 2,
         }
     }
@@ -84,6 +89,7 @@ impl Kind {
             Self::Backups => 400,
             Self::Operator => 60,
             Self::Overload | Self::History => 30,
+            Self::Subscriptions => 20,
         }
     }
 }
@@ -118,6 +124,8 @@ pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
         Kind::Operator
     } else if arguments.switch("--history") {
         Kind::History
+    } else if arguments.switch("--subscriptions") {
+        Kind::Subscriptions
     } else {
         Kind::Keys
     };
@@ -237,17 +245,9 @@ fn batch(
         println!("  to print its trace: cargo xtask sim SEED {flags}");
     }
     let is_summary = |line: &&str| {
-        [
-            "catalogs ",
-            "crowd: ",
-            "locks: ",
-            "snapshots: ",
-            "datacenters: ",
-            "overload: ",
-            "history: ",
-        ]
-        .iter()
-        .any(|word| line.starts_with(word))
+        ["catalogs ", "crowd: ", "locks: ", "snapshots: ", "datacenters: ", "overload: ", "cases: "]
+            .iter()
+            .any(|word| line.starts_with(word))
     };
     for line in text.lines().filter(is_summary) {
         println!("{line}");

@@ -48,6 +48,8 @@ pub struct Config {
     pub restrictions: Restrictions,
     /// How stale reads of the catalog may be if they name no consistency mode. Default: the leader answers them.
     pub discovery_max_stale: Option<Duration>,
+    /// Whether `?cached` has an effect. Default: true.
+    pub use_cache: bool,
     /// Maximum total size of the request bodies in memory, in bytes. Bodies up to 16 KiB don't count. Further bodies are
     /// read when others are done. Default: 256 MiB.
     pub bodies_bytes_max: u32,
@@ -111,6 +113,7 @@ impl Default for Config {
             txn_bytes_max: None,
             restrictions: Restrictions::default(),
             discovery_max_stale: None,
+            use_cache: true,
             json_bytes_max: 2 * 1024 * 1024,
             bodies_bytes_max: 256 * 1024 * 1024,
             wait_default: Duration::from_secs(5 * 60),

@@ -203,6 +203,8 @@ declare! {
         /// reads under `/v1/catalog/` and `/v1/health/` without a consistency mode or `?leader` are stale, and are repeated
         /// on the leader if their server has not heard from it for longer; default 0, the leader answers
         discovery_max_stale: Duration => restart!(api.limits.discovery_max_stale);
+        /// whether [`?cached`](../concepts/subscriptions.md#cached-reads) has an effect
+        http_config_use_cache "http_config.use_cache": Bool = "true" => restart!(api.limits.use_cache);
     } [
         alias("allow_write_http_from", List, "http_config.allow_write_http_from"),
     ]
@@ -462,6 +464,10 @@ declare! {
         dns_config_allow_stale "dns_config.allow_stale": Bool = "true" => DNS_CONFIG, replaces;
         /// longest time since such a server heard from the leader; beyond it the leader is asked
         dns_config_max_stale "dns_config.max_stale": Duration = "87600h" => DNS_CONFIG;
+        /// answer for services and nodes from the agent's [own copy](../concepts/subscriptions.md#cached-reads); needs `behavior_version` 1.22
+        dns_config_use_cache "dns_config.use_cache": Bool = "false" => DNS_CONFIG;
+        /// age of that copy from which a server has to answer; default 0, any age is used
+        dns_config_cache_max_age "dns_config.cache_max_age": Duration => DNS_CONFIG;
         /// TTL of records of nodes
         dns_config_node_ttl "dns_config.node_ttl": Duration = "0s" => DNS_CONFIG;
         /// TTL of records of services, by name in any case; `web*` for a prefix, `*` for all others; default `0s`
@@ -624,9 +630,7 @@ declare! {
         ignored("disable_kv_key_validation", "a key may have any characters"),
         ignored("disable_host_node_id", "ids don't depend on the machine"),
         ignored("disable_http_unprintable_char_filter", ""),
-        ignored("dns_config.cache_max_age", "agents don't cache responses"),
         ignored("dns_config.prefer_namespace", "there are no namespaces"),
-        ignored("dns_config.use_cache", "agents don't cache responses"),
         ignored("enable_acl_replication", "see `acl_replication_token`"),
         ignored("enable_central_service_config", NO_MESH),
         ignored("enable_xds_load_balancing", NO_MESH),
@@ -638,7 +642,6 @@ declare! {
         ignored("http_config.read_timeout", "this [limit](limits.md) is not configurable"),
         ignored("http_config.write_timeout", "this [limit](limits.md) is not configurable"),
         ignored("http_config.max_header_bytes", "the limit is fixed"),
-        ignored("http_config.use_cache", "agents don't cache responses"),
         ignored("license_path", "no licence is needed"),
         ignored("limits.https_handshake_timeout", "this [limit](limits.md) is not configurable"),
         ignored("limits.request_limits", "writes have [budgets](../concepts/overload.md#budgets) for the whole datacenter; reads have no rate limit"),

@@ -32,6 +32,10 @@ pub struct Config {
     pub allow_stale: bool,
     /// How long ago such a server may have heard from the leader. If it is longer, the read is repeated on the leader. Default: 10 years.
     pub max_stale: Duration,
+    /// Whether services and nodes are looked up in the agent's subscriptions, if `behavior` allows it. Default: false.
+    pub use_cache: bool,
+    /// The age of a subscription from which a server has to answer. Default: any age is used.
+    pub cache_max_age: Option<Duration>,
     /// The TTL of answers about nodes. Default: 0.
     pub node_ttl: Duration,
     /// The TTL of answers about services, by service name in lower case; a final `*` makes the name a prefix. Default: 0.
@@ -71,6 +75,8 @@ impl Default for Config {
             recursor_timeout: Duration::from_secs(2),
             allow_stale: true,
             max_stale: Duration::from_secs(87_600 * 60 * 60),
+            use_cache: false,
+            cache_max_age: None,
             node_ttl: Duration::ZERO,
             service_ttl: BTreeMap::new(),
             enable_truncate: false,

@@ -77,6 +77,8 @@ pub(crate) struct Resolver {
     source: QuerySource,
     only_passing: bool,
     allow_stale: bool,
+    /// What it accepts from the agent's subscriptions, if it uses them.
+    cache: Option<rpc::CacheControl>,
     max_stale: Duration,
     recursors: Recursors,
     node_cache: NodeCache,
@@ -115,6 +117,8 @@ impl Resolver {
             },
             only_passing: config.only_passing,
             allow_stale: config.allow_stale,
+            cache: (config.use_cache && config.behavior.has(model::BehaviorChange::Parameters))
+                .then(|| rpc::CacheControl { max_age: config.cache_max_age, ..Default::default() }),
             max_stale: config.max_stale,
             encode_options: EncodeOptions {
                 recursion_available: !config.recursors.is_empty(),
@@ -316,7 +320,7 @@ impl Resolver {
                 let source = self.source(datacenter.as_ref());
                 let scope = self.scope(datacenter.as_ref(), limits);
                 let request = NodeLookup { node: name.clone() };
-                let Some(node) = self.read(request, scope).await? else {
+                let Some(node) = self.read_node(request, scope).await? else {
                     let exists = self.nodes(scope).await.is_some_and(|it| it.has_below(&name));
                     return Ok(if exists { zone.no_data(query) } else { zone.nx_domain(query) });
                 };
@@ -337,7 +341,7 @@ impl Resolver {
                     limit: self.limit(query),
                     seed: self.next_seed(),
                 };
-                let instances = self.read(request, scope).await?;
+                let instances = self.read_service(request, scope).await?;
                 let has_names_below = !instances.has_healthy
                     && match &tag {
                         // `_tcp`, above `_web._tcp`.
@@ -440,7 +444,7 @@ impl Resolver {
             limit: NAME_SERVERS_MAX,
             seed: self.next_seed(),
         };
-        self.read(request, Scope::default()).await
+        self.read_service(request, Scope::default()).await
     }
 
     /// Returns the scope of reads in a datacenter. Local reads have no deadline, so that they outlast an election.

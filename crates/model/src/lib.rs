@@ -27,6 +27,8 @@ mod query;
 mod read;
 mod restore;
 mod session;
+mod shuffle;
+pub mod subscription;
 mod text;
 
 pub use acl::authorize::{StateLookup, authorize_session};
@@ -124,6 +126,7 @@ pub use session::{
     Behavior, CheckLists, LOCK_DELAY_MAX, Session, SessionInfo, SessionList, SessionNode,
     SessionStatus,
 };
+pub use shuffle::Shuffle;
 pub use text::{Text, to_lowercase};
 pub use uuid::Uuid;
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::history::{
     Changes, Export, HistoryChanges, HistoryExport, HistoryKv, HistoryStatus, Refusal, Status,
 };
+use crate::subscription::{ListChanges, ListOutcome};
 use crate::{
     Access, AclInfo, AclList, AclObject, AclObjects, AclPolicy, AclRole, AclToken, AddressLookup,
     CONSUL, CatalogNode, CatalogNodes, CatalogService, CatalogServices, CatalogTxnOutcome,
@@ -140,6 +141,7 @@ read_requests! {
     HistoryKv => Result<Vec<KvEntry>, Refusal>, token Exists;
     HistoryStatus => Status, token Exists;
     HistoryExport => Result<Export, Refusal>, token Management;
+    ListChanges => ListOutcome, token Exists; // servers apply the check of its query
 }
 
 /// Implements [`Row`] for rows whose visibility depends on a service and on the node that it runs on.

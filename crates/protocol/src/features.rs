@@ -242,7 +242,8 @@ impl Leveled for ReadRequest {
             | Self::HistoryChanges(_)
             | Self::HistoryKv(_)
             | Self::HistoryStatus(_)
-            | Self::HistoryExport(_) => FeatureLevel::Five,
+            | Self::HistoryExport(_)
+            | Self::ListChanges(_) => FeatureLevel::Five,
             Self::QueryExecuteRemote(read) if read.service.details.is_some() => FeatureLevel::Four,
             Self::KvGet(_)
             | Self::KvList(_)

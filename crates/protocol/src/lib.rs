@@ -29,6 +29,7 @@ mod recorded;
 mod reply;
 mod snapshot;
 mod source;
+pub mod subscription;
 
 pub use features::{Feature, Leveled};
 pub use format::Format;

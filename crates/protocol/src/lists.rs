@@ -1,5 +1,6 @@
 //! The list in each response that grows with the state.
 
+use model::subscription::ListOutcome;
 use model::{CommandResponse, QueryInstances, ReadResponse};
 use serde::Serialize;
 use wire::compact::EncodeError;
@@ -95,11 +96,13 @@ fn list_of_read(response: &mut ReadResponse) -> Option<&mut dyn List> {
         R::ServiceLookup(service) => Some(&mut service.endpoints),
         R::HistoryChanges(result) => Some(&mut result.as_mut().ok()?.changes),
         R::HistoryKv(result) => Some(result.as_mut().ok()?),
+        R::ListChanges(ListOutcome::Update(update)) => Some(&mut update.splices),
         // The list of services is shared, so taking its rows would copy more than their encoding.
         R::CatalogServices(_)
         | R::CatalogUsage(_)
         | R::HistoryStatus(_)
         | R::HistoryExport(_)
+        | R::ListChanges(ListOutcome::Declined)
         | R::KvGet(_)
         | R::SessionInfo(_)
         | R::AclInfo(_)

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::Source;
 
 /// The consistency mode of a read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub enum Consistency {
     /// The leader answers within its lease.
     #[default]

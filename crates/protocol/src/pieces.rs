@@ -126,6 +126,7 @@ mod tests {
         for format in [Format::One, Format::Two] {
             let many = ReadResponse::KvKeys(vec![Text::from("k"); 65_536]);
             let recorded = crate::recorded::answers().into_iter();
+            let recorded = recorded.chain([crate::recorded::subscription::response()]);
             for response in recorded.chain([0, 1, 15, 16, 3000].map(keys)).chain([many]) {
                 let (reply, mut whole) = (reply(response, format), Vec::new());
                 reply.write(Some(&mut whole), usize::MAX).unwrap();

@@ -20,6 +20,7 @@ mod catalog;
 mod comparison;
 mod envelope;
 mod history;
+pub(crate) mod subscription;
 
 mod acl;
 mod autopilot;
@@ -908,8 +909,8 @@ fn messages_match_their_recordings() {
             AddressLookup, ServiceLookup, KvChanges, CatalogTxnRead, CatalogUsage,
             ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
             MatchingServices, MatchingChecks, ReverseLookup,
-            HistoryChanges, HistoryKv, HistoryStatus, HistoryExport,
-        } of acl::requests(read_requests()).into_iter().chain(history::requests()))),
+            HistoryChanges, HistoryKv, HistoryStatus, HistoryExport, ListChanges,
+        } of acl::requests(read_requests()).into_iter().chain(history::requests()).chain([subscription::request()]))),
         encoded(each_variant!(ReadResponse {
             KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,
@@ -919,8 +920,8 @@ fn messages_match_their_recordings() {
             AddressLookup, ServiceLookup, KvChanges, CatalogTxnRead, CatalogUsage,
             ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
             MatchingServices, MatchingChecks, ReverseLookup,
-            HistoryChanges, HistoryKv, HistoryStatus, HistoryExport,
-        } of acl::responses(answers()).into_iter().chain(history::responses()))),
+            HistoryChanges, HistoryKv, HistoryStatus, HistoryExport, ListChanges,
+        } of acl::responses(answers()).into_iter().chain(history::responses()).chain([subscription::response()]))),
         encoded(each_variant!(Operation {
             Peers, RaftConfiguration, RaftRemovePeer, Keyring, PoolKeyring, ResolveToken, SessionRenew,
             FireEvent, UpdateCoordinate, BootstrapPromise, TransferLeader,

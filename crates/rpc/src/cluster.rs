@@ -2,21 +2,27 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures::TryFutureExt as _;
 use futures::future::BoxFuture;
 use model::{
     Command, CommandResponse, Error, Operation, OperationResponse, Peers, ReadRequest,
     ReadResponse, TypedRead,
 };
 use protocol::{
-    Leveled as _, Meta, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions,
-    SnapshotHistory, WithMeta, WriteOptions,
+    Consistency, Leveled as _, Meta, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary,
+    SaveOptions, SnapshotHistory, WithMeta, WriteOptions,
 };
 
 use crate::ByteStream;
+use crate::remote::unexpected_response;
+use crate::subscriptions::Subscriptions;
 
 mod first_write;
-mod max_stale;
+mod lists;
+
+pub use lists::Listed;
 
 /// A snapshot that is being sent.
 #[derive(Debug)]
@@ -37,6 +43,11 @@ pub trait Backend: Send + Sync + 'static {
         request: ReadRequest,
         options: ReadOptions,
     ) -> BoxFuture<'static, Result<WithMeta<ReadResponse>, Error>>;
+
+    /// Returns whether lists that are read with these options come from other members, which all serve subscriptions.
+    fn subscribes(&self, _options: &ReadOptions) -> bool {
+        false
+    }
 
     /// Applies a command; when it returns, the effect is durable.
     fn write(
@@ -65,7 +76,11 @@ pub trait Backend: Send + Sync + 'static {
 
 /// A handle to the servers; all layers above use it.
 #[derive(Clone)]
-pub struct Cluster(Arc<dyn Backend>);
+pub struct Cluster {
+    backend: Arc<dyn Backend>,
+    subscriptions: Arc<Subscriptions>,
+    max_stale: Option<Duration>,
+}
 
 impl fmt::Debug for Cluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -76,7 +91,19 @@ impl fmt::Debug for Cluster {
 impl Cluster {
     /// Creates a handle to this backend.
     pub fn new(backend: impl Backend) -> Self {
-        Self(Arc::new(backend))
+        let backend: Arc<dyn Backend> = Arc::new(backend);
+        let subscriptions = Arc::new(Subscriptions::new(Arc::clone(&backend)));
+        Self { backend, subscriptions, max_stale: None }
+    }
+
+    /// Returns a handle that repeats a stale read on the leader if its server has not heard from one for longer than `limit`.
+    #[must_use]
+    pub fn with_max_stale(&self, limit: Duration) -> Self {
+        Self { max_stale: Some(limit), ..self.clone() }
+    }
+
+    fn is_too_stale(&self, consistency: Consistency, meta: &Meta) -> bool {
+        consistency == Consistency::Stale && self.max_stale.is_some_and(|it| meta.last_contact > it)
     }
 
     /// Reads state. The index of the result is at least 1, so that a blocking query with it waits.
@@ -88,13 +115,37 @@ impl Cluster {
         request: Q,
         options: ReadOptions,
     ) -> Result<WithMeta<Q::Response>, Error> {
-        let WithMeta { response, mut meta } =
-            first_write::read(&self.0, request.into(), options).await?;
-        meta.index = meta.index.max(first_write::NEVER_WRITTEN);
-        match Q::from_response(response) {
-            Some(response) => Ok(WithMeta { response, meta }),
-            None => Err(Error::Internal("a server sent a response of the wrong type".to_owned())),
+        typed::<Q>(self.read_any(request.into(), options).await?)
+    }
+
+    fn read_any(
+        &self,
+        request: ReadRequest,
+        options: ReadOptions,
+    ) -> impl Future<Output = Result<WithMeta<ReadResponse>, Error>> {
+        let (token, datacenter) = (options.token.clone(), options.datacenter.clone());
+        let read: BoxFuture<'_, _> = match self.max_stale {
+            Some(_) => Box::pin(self.read_fresh(request, options)),
+            None => first_write::read(&self.backend, request, options),
+        };
+        read.inspect_err(move |error| self.subscriptions.note_error(&token, &datacenter, error))
+    }
+
+    async fn read_fresh(
+        &self,
+        request: ReadRequest,
+        options: ReadOptions,
+    ) -> Result<WithMeta<ReadResponse>, Error> {
+        let started = tokio::time::Instant::now();
+        let first = first_write::read(&self.backend, request.clone(), options.clone()).await?;
+        if !self.is_too_stale(options.consistency, &first.meta) {
+            return Ok(first);
         }
+        drop(first);
+        let (consistency, wait) =
+            (Consistency::Default, options.wait.saturating_sub(started.elapsed()));
+        first_write::read(&self.backend, request, ReadOptions { consistency, wait, ..options })
+            .await
     }
 
     /// Applies a command; when it returns, the effect is durable.
@@ -107,7 +158,10 @@ impl Cluster {
         options: WriteOptions,
     ) -> Result<CommandResponse, Error> {
         let feature = command.feature().map(|feature| feature.name);
-        let result = self.0.write(command, options).await;
+        let (token, datacenter) = (options.token.clone(), options.datacenter.clone());
+        let result = self.backend.write(command, options).await;
+        let result =
+            result.inspect_err(|it| self.subscriptions.note_error(&token, &datacenter, it));
         result.map_err(|error| match error.kind() {
             // Only for writes: lock holders retry their reads after status 500 alone.
             Error::Busy(cause) => Error::Overloaded { retry_seconds: 1, cause: cause.clone() },
@@ -120,7 +174,7 @@ impl Cluster {
     /// # Errors
     /// The servers' errors. A failure after the first bytes ends the stream with an error.
     pub async fn save(&self, options: SaveOptions) -> Result<SnapshotStream, Error> {
-        self.0.save(options).await
+        self.backend.save(options).await
     }
 
     /// Replaces the state, or a part of it, by a snapshot.
@@ -132,7 +186,7 @@ impl Cluster {
         options: RestoreOptions,
         archive: ByteStream,
     ) -> Result<RestoreSummary, Error> {
-        self.0.restore(options, archive).await
+        self.backend.restore(options, archive).await
     }
 
     /// Runs an operation outside of the replicated state.
@@ -144,7 +198,7 @@ impl Cluster {
         operation: Operation,
         options: OperateOptions,
     ) -> Result<OperationResponse, Error> {
-        self.0.operate(operation, options).await
+        self.backend.operate(operation, options).await
     }
 
     /// Returns the leader and the voters, without a request to the leader.
@@ -154,7 +208,16 @@ impl Cluster {
     pub async fn peers(&self) -> Result<Peers, Error> {
         match self.operate(Operation::Peers, OperateOptions::default()).await? {
             OperationResponse::Peers(peers) => Ok(peers),
-            _ => Err(Error::Internal("a server sent a response of the wrong type".to_owned())),
+            _ => Err(unexpected_response()),
         }
     }
+}
+
+/// Returns the response to a request of type `Q`.
+fn typed<Q: TypedRead>(result: WithMeta<ReadResponse>) -> Result<WithMeta<Q::Response>, Error> {
+    let meta = Meta { index: result.meta.index.max(first_write::NEVER_WRITTEN), ..result.meta };
+    Ok(WithMeta {
+        response: Q::from_response(result.response).ok_or_else(unexpected_response)?,
+        meta,
+    })
 }

@@ -18,6 +18,7 @@ mod calls;
 mod stream;
 
 mod remote;
+mod subscriptions;
 
 mod envelope;
 mod trace;
@@ -57,7 +58,7 @@ mod profile;
 mod recorded;
 
 pub use calls::{CallError, DisconnectedClient, RpcClient, RpcHandler, ServerAddress};
-pub use cluster::{Backend, Cluster, SnapshotStream};
+pub use cluster::{Backend, Cluster, Listed, SnapshotStream};
 pub use envelope::{
     Envelope, current_source, forward, sender_level, with_source, with_source_sync,
 };
@@ -70,4 +71,5 @@ pub use protocol::{
 pub use remote::{RPC_HOLD_TIMEOUT, RemoteBackend};
 pub use server_list::ServerList;
 pub use stream::{Bodies, ByteSender, ByteStream, CheckedSender, StreamError, byte_stream};
+pub use subscriptions::{CacheControl, List, Subscribed};
 pub use trace::handle_traced;

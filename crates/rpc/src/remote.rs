@@ -273,6 +273,10 @@ pub(crate) fn unexpected_response() -> Error {
 }
 
 impl Backend for RemoteBackend {
+    fn subscribes(&self, _: &ReadOptions) -> bool {
+        self.servers().require_level(protocol::FeatureLevel::Five).is_ok()
+    }
+
     fn read(
         &self,
         question: ReadRequest,

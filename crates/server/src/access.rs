@@ -78,25 +78,37 @@ impl Resolver {
         token: &Text,
         check: TokenCheck,
     ) -> Result<Permissions, Error> {
+        Ok(self.authorize_until(view, token, check).await?.0)
+    }
+
+    /// Like [`Self::authorize`], and also returns the rest of the token's life.
+    pub(crate) async fn authorize_until(
+        &self,
+        view: &View,
+        token: &Text,
+        check: TokenCheck,
+    ) -> Result<(Permissions, Option<std::time::Duration>), Error> {
         let acl = &self.local.config.acl;
         if !acl.is_enabled() {
-            return Ok(Permissions::unlimited());
+            return Ok((Permissions::unlimited(), None));
         }
         match check {
             // The request needs no permissions. Deny everything, so that a mistaken check fails closed.
-            TokenCheck::Skip => Ok(Permissions::limited(Policy::new([], Access::Deny), true)),
+            TokenCheck::Skip => {
+                Ok((Permissions::limited(Policy::new([], Access::Deny), true), None))
+            }
             TokenCheck::ExistsIfVersion8 if !acl.enforce_version_8 => {
-                Ok(Permissions::limited(Policy::new([], Access::Write), false))
+                Ok((Permissions::limited(Policy::new([], Access::Write), false), None))
             }
             TokenCheck::ExistsIfVersion8 | TokenCheck::Exists | TokenCheck::Management => {
                 let datacenter = self.local.config.datacenter.as_bytes();
-                let permissions =
-                    resolve(self, Hop::First, view, token, datacenter).await?.permissions;
+                let Resolved { permissions, expires_in, .. } =
+                    resolve(self, Hop::First, view, token, datacenter).await?;
                 let permissions = self.denial_log.observe(permissions);
                 if check == TokenCheck::Management {
                     permissions.require_management()?;
                 }
-                Ok(permissions)
+                Ok((permissions, expires_in))
             }
         }
     }

@@ -9,7 +9,7 @@ use crate::access::refresh_tokens;
 use crate::comparison::repair;
 use crate::core::Core;
 use crate::leader::{self, MachineSignals};
-use crate::{coordinates, history, levels, state_age, tombstones, wan};
+use crate::{coordinates, history, levels, state_age, subscriptions, tombstones, wan};
 
 /// Runs the server's background work until shutdown.
 pub(crate) async fn run(core: Arc<Core>, signals: MachineSignals, mut stop: watch::Receiver<bool>) {
@@ -29,6 +29,7 @@ pub(crate) async fn run(core: Arc<Core>, signals: MachineSignals, mut stop: watc
         () = Box::pin(levels::run(local)) => {}
         () = label("leader", leader::run(&core, &signals)) => {}
         () = label("history", Box::pin(history::run(&core))) => {}
+        () = label("subscriptions", Box::pin(subscriptions::run(&core))) => {}
         () = label("coordinates", coordinates::run(&core)) => {}
         () = core.change_times.run() => {}
         () = state_age::run(local) => {}

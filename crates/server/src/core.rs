@@ -16,6 +16,7 @@ use crate::local::LocalServer;
 use crate::proposer::Proposer;
 use crate::read_executor::ReadExecutor;
 use crate::snapshots::Snapshots;
+use crate::subscriptions::Subscriptions;
 
 /// All parts of a server. Each has one job and keeps its locks private; none knows `Core`.
 ///
@@ -27,6 +28,7 @@ pub(crate) struct Core {
     pub(crate) resolver: Resolver,
     pub(crate) proposer: Proposer,
     pub(crate) reads: ReadExecutor,
+    pub(crate) subscriptions: Subscriptions,
     pub(crate) change_times: Sampler,
     pub(crate) history: History,
     pub(crate) snapshots: Snapshots,
@@ -51,6 +53,7 @@ impl Core {
             resolver: Resolver::new(local.clone(), leadership.clone(), datacenters.clone()),
             proposer: Proposer::new(local.clone(), leadership.clone()),
             reads: ReadExecutor::new(local.state.clone(), local.config.step_rows_max),
+            subscriptions: Subscriptions::default(),
             change_times: Sampler::new(local.clone(), leadership.clone()),
             history: History::new(),
             snapshots: Snapshots::new(),

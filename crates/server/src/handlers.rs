@@ -8,14 +8,15 @@ use futures::future::BoxFuture;
 use model::{
     Command, CommandResponse, Error, Operation, OperationResponse, ReadRequest, ReadResponse,
 };
+use protocol::FeatureLevel;
 use rpc::{
-    Backend, ByteStream, Hop, OperateOptions, ReadOptions, Request, Response, RestoreOptions,
-    RestoreSummary, RpcHandler, SaveOptions, ServerError, SnapshotStream, WithMeta, WriteOptions,
-    client_metrics,
+    Backend, ByteStream, Consistency, Hop, OperateOptions, ReadOptions, Request, Response,
+    RestoreOptions, RestoreSummary, RpcHandler, SaveOptions, ServerError, SnapshotStream, WithMeta,
+    WriteOptions, client_metrics,
 };
 
 use crate::core::Core;
-use crate::{access, acl, operate, read, restore, save, write};
+use crate::{access, acl, directory, operate, read, restore, save, write};
 
 /// Serves in-process requests.
 pub(crate) struct LocalBackend(pub(crate) Arc<Core>);
@@ -29,6 +30,14 @@ impl LocalBackend {
 }
 
 impl Backend for LocalBackend {
+    /// A list that this server reads from its own state needs no subscription.
+    fn subscribes(&self, options: &ReadOptions) -> bool {
+        let Core { local, leadership, .. } = &*self.0;
+        let is_own = local.serves(&options.datacenter)
+            && (options.consistency == Consistency::Stale || leadership.leads());
+        !is_own && directory::require_level(local, FeatureLevel::Five).is_ok()
+    }
+
     fn read(
         &self,
         request: ReadRequest,

@@ -53,6 +53,7 @@ mod server;
 mod snapshots;
 mod space;
 mod state_age;
+mod subscriptions;
 mod tombstones;
 mod transport;
 mod wan;

@@ -238,22 +238,32 @@ pub(crate) fn record_read(request: &ReadRequest, response: &ReadResponse, starte
         (ReadRequest::QueryExecute(_), _) => record(&QUERY_EXECUTE, started),
         (ReadRequest::QueryExecuteRemote(_), _) => record(&QUERY_EXECUTE_REMOTE, started),
         (ReadRequest::QueryExplain(_), _) => record(&QUERY_EXPLAIN, started),
-        (ReadRequest::CatalogService(query), ReadResponse::CatalogService(found)) => {
+        (ReadRequest::ServiceLookup(query), ReadResponse::ServiceLookup(found)) => {
+            count_health_query(&query.service, query.tag.as_ref(), !found.has_healthy);
+        }
+        (_, ReadResponse::CatalogService(found) | ReadResponse::HealthService(found)) => {
+            count_query(request, found.is_empty());
+        }
+        _ => {}
+    }
+}
+
+/// Counts a request for the instances of a service; no other.
+pub(crate) fn count_query(request: &ReadRequest, is_missing: bool) {
+    match request {
+        ReadRequest::CatalogService(query) => {
             let service = || name(&query.service);
             counter!("consul.catalog.service.query", "service" => service()).increment(1);
             if let Some(tag) = &query.tag {
                 counter!("consul.catalog.service.query-tag", "service" => service(), "tag" => name(tag)).increment(1);
                 counter!("consul.catalog.service.query-tags", "service" => service(), "tag" => name(tag)).increment(1);
             }
-            if found.is_empty() {
+            if is_missing {
                 counter!("consul.catalog.service.not-found", "service" => service()).increment(1);
             }
         }
-        (ReadRequest::ServiceLookup(query), ReadResponse::ServiceLookup(found)) => {
-            count_health_query(&query.service, query.tag.as_ref(), !found.has_healthy);
-        }
-        (ReadRequest::HealthService(query), ReadResponse::HealthService(found)) => {
-            count_health_query(&query.service, query.tag.as_ref(), found.is_empty());
+        ReadRequest::HealthService(query) => {
+            count_health_query(&query.service, query.tag.as_ref(), is_missing);
         }
         _ => {}
     }

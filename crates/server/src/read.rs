@@ -18,6 +18,7 @@ use crate::metrics;
 use crate::read_executor::{Attempt, Outcome};
 use crate::registry;
 use crate::route::{self, ForwardOutcome, LeaderRequest, Target};
+use crate::subscriptions;
 
 /// A blocking query that was served for this long before it lost its leader gets a new hold
 /// timeout.
@@ -135,6 +136,9 @@ async fn read_local(
 ) -> Result<WithMeta<ReadResponse>, Error> {
     if history::is_read(request) {
         return Box::pin(history::read(core, request, options, deadline)).await;
+    }
+    if let ReadRequest::ListChanges(request) = request {
+        return Box::pin(subscriptions::read(core, request, options, deadline)).await;
     }
     let mut result = loop {
         let started = Instant::now();

@@ -107,10 +107,7 @@ impl Attempt {
         if budget.is_exceeded() {
             return None;
         }
-        let is_concealed = found.response.conceal_for(request, permissions);
-        if is_concealed {
-            found.conceal_changes(&self.view);
-        }
+        let is_concealed = found.conceal_for(request, &self.view, permissions);
         if !found.is_newer_than(self.after) {
             return None;
         }

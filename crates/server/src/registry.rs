@@ -59,6 +59,7 @@ pub(crate) fn read(
         | ReadRequest::HistoryKv(_)
         | ReadRequest::HistoryStatus(_)
         | ReadRequest::HistoryExport(_) => unreachable!("`history::read` answers from the journal"),
+        ReadRequest::ListChanges(_) => unreachable!("`subscriptions::read` executes its query"),
     }
 }
 

@@ -23,7 +23,6 @@ mod lookup;
 mod query;
 mod selection;
 mod session;
-mod shuffle;
 mod summary;
 mod txn;
 mod usage;

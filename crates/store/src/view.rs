@@ -4,10 +4,13 @@ use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use model::{AclToken, Index, Permissions, Session, TypedRead, Uuid};
+use model::subscription::Recency;
+use model::{AclToken, Index, Permissions, ReadRequest, ReadResponse, Session, TypedRead, Uuid};
 
 use crate::budget::RowBudget;
+use crate::changes::{ChangeKey, ChangeKind};
 use crate::state::State;
+use crate::tables::Table;
 use crate::watch::{ChangeSet, Registry, Subscription, Wakeups, WatchSet};
 
 /// An immutable version of the state. Holding it doesn't block the writer.
@@ -95,6 +98,27 @@ impl View {
         self.0.state.acls.iter()
     }
 
+    /// Watches what changes the rows of a response without waking a blocking query, and returns the indexes of what changes
+    /// only its own indexes.
+    pub fn watch_closely(&self, request: &ReadRequest, watch: &mut WatchSet) -> [Index; 2] {
+        let State { indexes, reaped_index, .. } = self.state();
+        match request {
+            // Each check has the tags of its service.
+            ReadRequest::HealthNode(it) => {
+                watch.subject(&ChangeKey::new(ChangeKind::Node, &it.node.to_lowercase()));
+            }
+            ReadRequest::HealthChecks(_) | ReadRequest::HealthState(_) => {
+                watch.table(Table::Services)
+            }
+            // The index of a partly hidden prefix depends on the ACLs.
+            ReadRequest::KvList(_) | ReadRequest::KvKeys(_) => {
+                return [*reaped_index, indexes.get(Table::Acls)];
+            }
+            _ => {}
+        }
+        [*reaped_index, 0]
+    }
+
     /// Returns the number of keys.
     pub fn key_count(&self) -> usize {
         self.0.state.kv.len()
@@ -148,7 +172,7 @@ impl StoreReader {
     /// Makes a version visible, and returns the subscriptions that its changes concern.
     pub(crate) fn publish(&self, view: View, changed: &mut ChangeSet) -> Wakeups {
         self.current.store(Arc::clone(&view.0));
-        self.registry.take_affected(changed, view.state())
+        self.registry.take_affected(changed, &view)
     }
 }
 
@@ -227,13 +251,6 @@ impl<A> IndexedResponse<A> {
         }
     }
 
-    /// Sets the indexes to those for a name that never existed, so that blocking queries reveal nothing about it.
-    pub fn conceal_changes(&mut self, view: &View) {
-        self.reaped = view.state().reaped_index;
-        self.index = self.index.max(self.reaped);
-        self.last_change = 0;
-    }
-
     /// Converts the response and keeps the indexes.
     pub fn map<B>(self, shape: impl FnOnce(A) -> B) -> IndexedResponse<B> {
         let Self {
@@ -254,17 +271,34 @@ impl<A> IndexedResponse<A> {
         }
     }
 
+    /// Returns the indexes that decide about a blocking query for a list.
+    pub fn recency(&self) -> Recency {
+        let Self { last_change, restore_index, reaped, .. } = *self;
+        Recency { last_change, restore_index, reaped }
+    }
+
     /// Returns whether a blocking query with this index should return the response instead of waiting.
     pub fn is_newer_than(&self, since: Index) -> bool {
-        // A query with index 0 never blocks.
-        if since == 0 || self.last_change > since {
-            return true;
+        // Some clients (Patroni) wait with the modify index from the body, which a restore doesn't change.
+        let has_entry = self.is_single_entry && since != 0 && self.last_change == since;
+        !has_entry && self.recency().is_newer_than(since)
+    }
+}
+
+impl IndexedResponse<ReadResponse> {
+    /// Returns whether the rules hide the requested name. It then has the indexes of one that never existed, so that
+    /// blocking queries reveal nothing about it.
+    pub fn conceal_for(
+        &mut self,
+        request: &ReadRequest,
+        view: &View,
+        permissions: &Permissions,
+    ) -> bool {
+        let is_concealed = self.response.conceal_for(request, permissions);
+        if is_concealed {
+            self.reaped = view.state().reaped_index;
+            (self.index, self.last_change) = (self.index.max(self.reaped), 0);
         }
-        let is_other = self.last_change != since;
-        if self.is_single_entry {
-            // Some clients (Patroni) wait with the modify index from the body, which a restore doesn't change.
-            return is_other && since < self.restore_index;
-        }
-        since < self.restore_index || (is_other && since < self.reaped)
+        is_concealed
     }
 }

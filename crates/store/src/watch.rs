@@ -15,6 +15,7 @@ use model::{KvEntry, Text};
 use crate::changes::{ChangeKey, ChangeKind};
 use crate::state::State;
 use crate::tables::Table;
+use crate::view::View;
 
 /// An object that can be watched and changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -187,6 +188,8 @@ pub(crate) struct Registry(Mutex<WaitersByTopic>);
 #[derive(Default)]
 struct WaitersByTopic {
     next_id: u64,
+    /// The number of the newest version whose changes have removed their waiters.
+    version: u64,
     keys: BTreeMap<Text, Waiters>,
     prefixes: BTreeMap<Text, Waiters>,
     subjects: BTreeMap<ChangeKey, Waiters>,
@@ -219,11 +222,13 @@ impl Registry {
         }
     }
 
-    /// Removes and returns the waiters for changed objects. `state` is the version that has just become visible.
-    pub(crate) fn take_affected(&self, changed: &mut ChangeSet, state: &State) -> Wakeups {
+    /// Removes and returns the waiters for changed objects. `view` is the version that has just become visible.
+    pub(crate) fn take_affected(&self, changed: &mut ChangeSet, view: &View) -> Wakeups {
         let changed = std::mem::take(changed);
         let mut woken = Vec::new();
-        lock(&self.0).collect(&changed, state, &mut woken);
+        let mut waiting = lock(&self.0);
+        waiting.collect(&changed, view.state(), &mut woken);
+        waiting.version = view.version();
         Wakeups(woken.into_iter().flatten())
     }
 }
@@ -368,6 +373,22 @@ impl Subscription {
     /// Returns whether [`Subscription::changed`] would complete at once.
     pub fn has_changed(&self) -> bool {
         self.waiter.fired.load(Ordering::SeqCst)
+    }
+
+    /// Returns whether it is certain that nothing has changed up to this view. Waking lags behind, so that can't tell.
+    pub fn is_unchanged_in(&self, view: &View) -> bool {
+        let waiting = lock(&self.registry.0);
+        let is_registered = |topic: &Topic| {
+            let waiters = match topic {
+                Topic::Key(key) => waiting.keys.get(key),
+                Topic::Prefix(prefix) => waiting.prefixes.get(prefix),
+                Topic::Subject(subject) => waiting.subjects.get(subject),
+            };
+            waiters.is_some_and(|waiters| waiters.contains_key(&self.id))
+        };
+        view.version() <= waiting.version
+            && !self.has_changed()
+            && self.topics.iter().all(is_registered)
     }
 
     pub(crate) fn fire(&self) {

@@ -11,8 +11,8 @@
 //! Each scenario has an entry point: [`run`] for the key/value store, [`run_agents`] for
 //! anti-entropy, [`run_crowd`] for a large pool, [`run_locks`] for sessions, locks and semaphores,
 //! [`run_backups`] for snapshot agents, [`run_datacenters`] for several datacenters,
-//! [`run_overload`] for bulk writes beside sessions, [`run_operator`] for disasters, and
-//! [`run_history`] for journals and continuous backup.
+//! [`run_overload`] for bulk writes beside sessions, [`run_operator`] for disasters,
+//! [`run_history`] for journals and continuous backup, and [`run_subscriptions`] for the lists that agents keep.
 //! A new fault goes into `faults.rs`; a new property is a function in [`check`].
 //!
 //! HTTP parsing, sockets, threads and processes are left out on purpose; `crates/consul/tests`
@@ -35,6 +35,7 @@ mod operator;
 mod overload;
 mod scenario;
 mod site;
+mod subscriptions;
 mod world;
 
 pub use agents::{AgentsReport, CrowdReport, run_agents, run_crowd};
@@ -46,3 +47,4 @@ pub use locks::{LocksReport, run_locks};
 pub use operator::{OperatorReport, run_operator};
 pub use overload::{OverloadReport, run_overload};
 pub use scenario::{Failure, Plan, Report, RunSummary, run};
+pub use subscriptions::{SubscriptionsReport, run_subscriptions};

@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 
 use simulation::{
     Failure, Plan, run, run_agents, run_backups, run_crowd, run_datacenters, run_history,
-    run_locks, run_operator, run_overload,
+    run_locks, run_operator, run_overload, run_subscriptions,
 };
 
-const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --crowd AGENTS] [--seconds S] [--threads N] [--trace] [--twice EVERY]";
+const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --subscriptions | --crowd AGENTS] [--seconds S] [--threads N] [--trace] [--twice EVERY]";
 
 /// The scenario to run. Each has independent seeds.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,6 +39,8 @@ enum Kind {
     Operator,
     /// Clients change everything and read its history, beside continuous backups.
     History,
+    /// Readers at agents share subscriptions.
+    Subscriptions,
     /// A large pool of this many agents, with few faults.
     Crowd(usize),
 }
@@ -77,6 +79,7 @@ fn parse_arguments() -> Option<Arguments> {
             "--overload" => arguments.kind = Kind::Overload,
             "--operator" => arguments.kind = Kind::Operator,
             "--history" => arguments.kind = Kind::History,
+            "--subscriptions" => arguments.kind = Kind::Subscriptions,
             "--crowd" => arguments.kind = Kind::Crowd(args.next()?.parse().ok()?),
             "--trace" => arguments.trace = true,
             _ => return None,
@@ -158,9 +161,9 @@ fn print_summary(kind: Kind, total: &Total) {
                 total.delay.as_secs_f64()
             );
         }
-        Kind::History => {
+        Kind::History | Kind::Subscriptions => {
             let cases = total.cases.iter().map(|(case, count)| format!("{count} × {case}"));
-            println!("history: {}", cases.collect::<Vec<_>>().join(", "));
+            println!("cases: {}", cases.collect::<Vec<_>>().join(", "));
         }
         Kind::Overload => println!(
             "overload: on saturated disks, the p99 of lock writes was at most {:?}",
@@ -309,6 +312,12 @@ fn simulate(kind: Kind, plan: Plan) -> Result<RunResult, Box<Failure>> {
         }
         Kind::History => {
             let report = run_history(plan)?;
+            let common =
+                result(format!("{report:?}"), report.summary.simulated, report.summary.hash);
+            RunResult { cases: report.cases, ..common }
+        }
+        Kind::Subscriptions => {
+            let report = run_subscriptions(plan)?;
             let common =
                 result(format!("{report:?}"), report.summary.simulated, report.summary.hash);
             RunResult { cases: report.cases, ..common }

@@ -192,6 +192,18 @@ impl Network {
         self.links().servers.insert(slot, server);
     }
 
+    /// Returns when the pings on a connection to this address would show that its process has ended.
+    async fn until_replaced(&self, address: SocketAddr) {
+        let process = || Some(Arc::downgrade(&self.server(slot_at(address)?)?));
+        let called = process();
+        loop {
+            sleep(SILENCE_MAX / 2).await;
+            if !called.as_ref().zip(process()).is_some_and(|(called, now)| called.ptr_eq(&now)) {
+                return;
+            }
+        }
+    }
+
     /// Makes a slot unreachable.
     pub(crate) fn disconnect(&self, slot: usize) {
         self.links().servers.remove(&slot);
@@ -460,12 +472,21 @@ impl RpcClient for Endpoint {
                 Duration::ZERO
             }
         };
+        let is_poll = matches!(request, Request::Read(model::ReadRequest::ListChanges(_), _));
         Box::pin(async move {
             let sender = pool_address(endpoint.from).ip();
             let call = move |server: Arc<dyn RpcHandler>| {
                 envelope.dispatch(sender, &*server, hop, request)
             };
-            endpoint.call_at(&server, "request", DEADLINE + waits, call).await
+            let network = endpoint.network.clone();
+            tokio::select! {
+                biased;
+                result = endpoint.call_at(&server, "request", DEADLINE + waits, call) => result,
+                // Other calls end within seconds anyway.
+                () = network.until_replaced(server.address), if is_poll => {
+                    Err(CallError::outcome_unknown("connection lost"))
+                }
+            }
         })
     }
 

@@ -19,6 +19,16 @@ use super::{Benchmark, Setup};
 /// The benchmarks of clusters. In the names of measures, the value of Consul 0.7.1 stands in brackets.
 pub(super) const BENCHMARKS: &[Benchmark] = &[
     Benchmark {
+        name: "agent",
+        about: "through a client agent with TLS and ACLs: health, watchers, a lone write",
+        measure: super::agent_path::agent_path,
+    },
+    Benchmark {
+        name: "churn",
+        about: "five minutes of 100 changes a second in a service that ten agents watch",
+        measure: super::agent_path::churn,
+    },
+    Benchmark {
         name: "cluster-put",
         about: "three servers: durable writes through the leader",
         measure: put_at_leader,

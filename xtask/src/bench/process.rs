@@ -197,15 +197,21 @@ impl Agent {
     pub(super) fn cpu_during<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<(T, Duration)> {
         let before = self.thread_times()?;
         let result = work()?;
+        Ok((result, self.cpu_since(&before)?))
+    }
+
+    /// Returns the CPU time since an earlier result of [`Self::thread_times`].
+    pub(super) fn cpu_since(&self, before: &BTreeMap<PathBuf, u64>) -> Result<Duration> {
         // The kernel updates the time of a thread when the thread blocks.
         std::thread::sleep(Duration::from_millis(2));
         let used = |(thread, time): (PathBuf, u64)| {
             time.saturating_sub(before.get(&thread).copied().unwrap_or(0))
         };
-        Ok((result, Duration::from_nanos(self.thread_times()?.into_iter().map(used).sum())))
+        Ok(Duration::from_nanos(self.thread_times()?.into_iter().map(used).sum()))
     }
 
-    fn thread_times(&self) -> Result<BTreeMap<PathBuf, u64>> {
+    /// Returns the CPU time of each thread, in nanoseconds.
+    pub(super) fn thread_times(&self) -> Result<BTreeMap<PathBuf, u64>> {
         let folder = format!("/proc/{}/task", self.child.id());
         let mut times = BTreeMap::new();
         for thread in std::fs::read_dir(&folder).with_context(|| format!("listing {folder}"))? {

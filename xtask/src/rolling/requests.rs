@@ -20,6 +20,9 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ("GET", "/v1/kv/t/{me}?raw", ""),
     ("GET", "/v1/kv/t/{me}?consistent", ""),
     ("GET", "/v1/kv/t/{me}?index=1&wait=100ms", ""),
+    // An agent subscribes to these once all servers allow it.
+    ("GET", "/v1/kv/t/{me}?recurse&index=1&wait=100ms", ""),
+    ("GET", "/v1/kv/t/{me}?keys&index=999999999&wait=100ms", ""),
     (
         "PUT",
         "/v1/txn",

@@ -8,11 +8,11 @@ use model::{
     Coordinate, CoordinateLookup, CoordinateNodes, Error, NodeCoordinate, Text, TypedRead,
     to_lowercase,
 };
-use rpc::{Cluster, Consistency, ReadOptions, WithMeta};
+use rpc::{Cluster, Consistency, ReadOptions};
 use scheduler::Priority;
 
 use crate::call::selection::Selection;
-use crate::call::{Call, ResponseFuture, read_error, with_meta};
+use crate::call::{Call, ResponseFuture, read_error};
 
 impl Call<'_> {
     /// Like [`read`](Self::read) for a list, which is filtered, and sorted by distance if the request has `?near=`.
@@ -30,12 +30,11 @@ impl Call<'_> {
         Q: TypedRead<Response = Vec<Arc<T>>> + 'static,
         T: Send + Sync + 'static,
     {
-        let with_consistency = self.consistency_header(&options);
-        let show = move |list| with_consistency(show(list));
-        let source = self.near_node();
+        let (read, source) = (self.list_read(&options), self.near_node());
         // Most blocking queries take this path, which has a smaller future.
         if source.is_none() && selection.is_empty() {
-            return self.read(request, options, show);
+            let show = |list| std::future::ready(Ok(show(list)));
+            return ResponseFuture::new(read.respond((request, options), read_error, show));
         }
         let cluster = self.read_cluster();
         ResponseFuture::new(async move {
@@ -47,13 +46,14 @@ impl Call<'_> {
                 consistency: Consistency::Stale,
                 ..ReadOptions::default()
             };
-            let result = cluster.read(request, options).await;
-            let WithMeta { response: list, meta } = result.map_err(|error| read_error(&error))?;
-            let mut list = filter.apply(list).await?;
-            if let Some(source) = source {
-                list = sort_by_distance(&cluster, distances, source, list, node).await;
-            }
-            Ok(with_meta(show(list), &meta))
+            let show = |list| async move {
+                let mut list = filter.apply(list).await?;
+                if let Some(source) = source {
+                    list = sort_by_distance(&cluster, distances, source, list, node).await;
+                }
+                Ok(show(list))
+            };
+            read.respond((request, options), read_error, show).await
         })
     }
 

@@ -15,7 +15,7 @@ impl Call<'_> {
     ///
     /// They are validated in the order of the original: consistency mode, `wait`, `index`.
     pub(crate) fn read_options(&self) -> Result<ReadOptions, Response> {
-        let consistency = self.with_cached(self.consistency()?);
+        let consistency = self.with_cached(self.consistency()?)?;
         let (index, wait) = self.wait()?;
         Ok(ReadOptions {
             token: self.token(),
@@ -88,11 +88,9 @@ impl Call<'_> {
     /// The value of `discovery_max_stale`, if it applies to this request.
     fn discovery_max_stale(&self) -> Option<Duration> {
         let limit = self.api.config.discovery_max_stale?;
-        let path = self.request.path();
-        let is_discovery = path.starts_with(b"/v1/catalog/") || path.starts_with(b"/v1/health/");
         let has_mode =
             ["stale", "consistent", "leader", "max_stale"].iter().any(|it| self.query.has(it));
-        (is_discovery && !has_mode).then_some(limit)
+        (self.is_discovery() && !has_mode).then_some(limit)
     }
 
     /// The handle for reads, which enforces `?max_stale` and `discovery_max_stale`.
@@ -128,6 +126,9 @@ impl Call<'_> {
             };
             if let Some(status) = cache {
                 response.set_header("X-Cache", status);
+                if status == "HIT" {
+                    response.set_header("Age", 0);
+                }
             }
             response.with_header("X-Consul-Effective-Consistency", name)
         }

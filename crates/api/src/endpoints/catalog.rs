@@ -66,30 +66,29 @@ pub(crate) fn nodes(call: Call<'_>) -> Result<ResponseFuture, Response> {
 pub(crate) fn services(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let pretty = call.pretty();
-    let cluster = call.read_cluster();
-    let with_consistency = call.consistency_header(&options);
     let request = MatchingServices {
         expression: call.filter_expression(),
         node_meta: call.node_meta(),
         datacenter: call.row_format().datacenter,
     };
     let selection = call.selection(filter::catalog::service_node);
-    let matching = (!selection.is_empty() || !request.node_meta.is_empty())
-        .then(|| Box::pin(matching_services(cluster.clone(), selection, request, options.clone())));
-    Ok(ResponseFuture::new(async move {
-        let WithMeta { response: list, meta } = match matching {
-            Some(read) => read.await?,
-            None => {
-                cluster.read(CatalogServices, options).await.map_err(|error| read_error(&error))?
-            }
-        };
+    let show = move |list: ServiceTags| async move {
         let is_long = list.len() > INLINE_SERVICES_MAX && list.rendered(pretty).get().is_none();
         let encode =
             move || Arc::clone(list.rendered(pretty).get_or_init(|| render(&list, pretty).into()));
         let encoded =
             if is_long { scheduler::offload(Priority::Low, encode).await } else { encode() };
-        let response = json_body(ResponseBody::Full(Bytes::from_owner(encoded)));
-        Ok(with_meta(with_consistency(response), &meta))
+        Ok(json_body(ResponseBody::Full(Bytes::from_owner(encoded))))
+    };
+    if selection.is_empty() && request.node_meta.is_empty() {
+        let read = call.list_read(&options).respond((CatalogServices, options), read_error, show);
+        return Ok(ResponseFuture::new(read));
+    }
+    let (cluster, with_consistency) = (call.read_cluster(), call.consistency_header(&options));
+    Ok(ResponseFuture::new(async move {
+        let WithMeta { response, meta } =
+            matching_services(cluster, selection, request, options).await?;
+        Ok(with_meta(with_consistency(show(response).await?), &meta))
     }))
 }
 

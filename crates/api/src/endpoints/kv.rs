@@ -1,5 +1,7 @@
 //! `/v1/kv/`: keys and values.
 
+use std::future::ready;
+
 use http_server::{Body, Response, StatusCode};
 use model::{
     BehaviorChange, BehaviorVersion, Command, CommandResponse, KvEntry, KvGet, KvKeys, KvList,
@@ -18,40 +20,27 @@ pub(crate) const MISSING_KEY: &str = "Missing key name";
 pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let pretty = call.pretty();
-    let cluster = call.read_cluster();
     let key = Text::from(call.path_param);
     if call.query.has("keys") {
         // The original has this misspelled parameter, and clients use it.
         let separator = call.query.get("separator");
         let separator = separator.or_else(|| call.query.get("seperator")).unwrap_or_default();
         let request = KvKeys { prefix: key, separator: Text::from(separator) };
-        return Ok(ResponseFuture::new(async move {
-            let everything = request.prefix.is_empty();
-            let result = cluster.read(request, options).await;
-            let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
-            let found = everything || !response.is_empty();
-            Ok(if found {
-                with_meta(json_list(response, pretty), &meta)
-            } else {
-                key_not_found(&meta)
-            })
-        }));
+        let everything = request.prefix.is_empty();
+        let show = move |keys| ready(Ok(list_or_not_found(keys, everything, pretty)));
+        let read = call.list_read(&options).respond((request, options), cluster_error, show);
+        return Ok(ResponseFuture::new(read));
     }
     if call.query.has("recurse") {
-        return Ok(ResponseFuture::new(async move {
-            let result = cluster.read(KvList { prefix: key }, options).await;
-            let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
-            let found = !response.is_empty();
-            Ok(if found {
-                with_meta(json_list(response, pretty), &meta)
-            } else {
-                key_not_found(&meta)
-            })
-        }));
+        let request = KvList { prefix: key };
+        let show = move |entries| ready(Ok(list_or_not_found(entries, false, pretty)));
+        let read = call.list_read(&options).respond((request, options), cluster_error, show);
+        return Ok(ResponseFuture::new(read));
     }
     if key.is_empty() {
         return Err(bad_request(MISSING_KEY));
     }
+    let cluster = call.read_cluster();
     let (is_raw, behavior) = (call.query.has("raw"), options.behavior);
     Ok(ResponseFuture::new(async move {
         let result = cluster.read(KvGet { key }, options).await;
@@ -63,6 +52,18 @@ pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
             Some(entry) => with_meta(json(&[entry], pretty), &meta),
         })
     }))
+}
+
+fn list_or_not_found<T: Encode + Send + 'static>(
+    rows: Vec<T>,
+    may_be_empty: bool,
+    pretty: bool,
+) -> Response {
+    if may_be_empty || !rows.is_empty() {
+        json_list(rows, pretty)
+    } else {
+        Response::new(StatusCode::NOT_FOUND)
+    }
 }
 
 /// The 404 response for a missing key. Its index lets a blocking query wait for the key.

@@ -43,6 +43,8 @@ pub(super) fn read(
         recursor_timeout: values.dns_config_recursor_timeout.non_zero().get(),
         allow_stale: values.dns_config_allow_stale.get(),
         max_stale: values.dns_config_max_stale.non_zero().get(),
+        use_cache: values.dns_config_use_cache.get(),
+        cache_max_age: values.dns_config_cache_max_age.non_zero().given(),
         node_ttl: values.dns_config_node_ttl.non_zero().get(),
         service_ttl: service_ttl(values),
         enable_truncate: values.dns_config_enable_truncate.get(),

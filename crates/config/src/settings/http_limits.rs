@@ -24,6 +24,7 @@ pub struct HttpLimits {
     pub(crate) wait_default: Duration,
     pub(crate) wait_max: Duration,
     pub(crate) discovery_max_stale: Option<Duration>,
+    pub(crate) use_cache: bool,
 }
 
 impl HttpLimits {
@@ -42,6 +43,7 @@ impl HttpLimits {
             wait_default: self.wait_default.min(wait_max),
             wait_max,
             discovery_max_stale: self.discovery_max_stale,
+            use_cache: self.use_cache,
             ..default
         }
     }
@@ -60,6 +62,7 @@ pub(super) fn read(values: &Values<'_>, warnings: &mut Vec<String>) -> Result<Ht
         wait_default: values.default_query_time.non_zero().get(),
         wait_max: values.max_query_time.non_zero().get(),
         discovery_max_stale: values.discovery_max_stale.non_zero().given(),
+        use_cache: values.http_config_use_cache.get(),
     })
 }
 

@@ -4,11 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use model::subscription::{ListQuery, Rows};
 use model::{
-    AddressLookup, AddressOwner, CatalogNodes, Error, QueryList, ReverseLookup, ServiceLookup,
-    Text, TypedRead,
+    AddressLookup, AddressOwner, CatalogNodes, Error, HealthService, Node, NodeLookup, QueryList,
+    ReverseLookup, ServiceEndpoints, ServiceLookup, Text, TypedRead,
 };
-use rpc::{Consistency, ReadOptions};
+use rpc::{Consistency, List, ReadOptions};
 
 use super::{INSTANCES_MAX, Resolver};
 use crate::node_cache::{Network, NodeNames};
@@ -39,25 +40,78 @@ impl Scope<'_> {
     }
 }
 
+fn log_error(error: &Error) {
+    // The caller repeats the read in a form that older servers understand.
+    if !error.is_server_too_old() {
+        tracing::warn!("cannot read from the catalog for a DNS request: {error}");
+    }
+}
+
 impl Resolver {
+    fn options(&self, scope: Scope<'_>) -> ReadOptions {
+        ReadOptions {
+            token: (self.token.0)(),
+            datacenter: scope.datacenter.unwrap_or(&self.local_datacenter).clone(),
+            consistency: if self.allow_stale { Consistency::Stale } else { Consistency::Default },
+            ..ReadOptions::default()
+        }
+    }
+
+    /// Reads a list from the agent's subscription; `None` if the servers keep none for it.
+    async fn read_cached(
+        &self,
+        query: ListQuery,
+        scope: Scope<'_>,
+    ) -> Result<Option<Arc<List>>, Error> {
+        let (cluster, mut options) =
+            (self.cluster.with_max_stale(self.max_stale), self.options(scope));
+        let read =
+            async { cluster.read_subscribed(&query, &mut options, self.cache).await.transpose() };
+        Ok(Box::pin(scope.wait(read)).await.inspect_err(log_error)?.map(|found| found.list))
+    }
+
+    /// Looks up a node.
+    pub(super) async fn read_node(
+        &self,
+        request: NodeLookup,
+        scope: Scope<'_>,
+    ) -> Result<Option<Arc<Node>>, Error> {
+        if self.cache.is_some()
+            && let Some(list) = self.read_cached(request.clone().into(), scope).await?
+            && let Rows::Nodes(nodes) = &list.rows
+        {
+            return Ok(nodes.first().cloned());
+        }
+        self.read(request, scope).await
+    }
+
+    /// Selects healthy instances of a service.
+    pub(super) async fn read_service(
+        &self,
+        request: ServiceLookup,
+        scope: Scope<'_>,
+    ) -> Result<ServiceEndpoints, Error> {
+        let all = || HealthService {
+            service: request.service.clone(),
+            tag: request.tag.clone(),
+            passing_only: false,
+        };
+        if self.cache.is_some()
+            && let Some(list) = self.read_cached(all().into(), scope).await?
+            && let Rows::Instances(instances) = &list.rows
+        {
+            return Ok(request.among(instances));
+        }
+        self.read(request, scope).await
+    }
+
     /// Reads from the catalog, and again from the leader if the answer is older than `max_stale`.
     pub(super) async fn read<Q: TypedRead + Clone>(
         &self,
         request: Q,
         scope: Scope<'_>,
     ) -> Result<Q::Response, Error> {
-        let mut options = ReadOptions {
-            token: (self.token.0)(),
-            datacenter: scope.datacenter.unwrap_or(&self.local_datacenter).clone(),
-            consistency: if self.allow_stale { Consistency::Stale } else { Consistency::Default },
-            ..ReadOptions::default()
-        };
-        let log_error = |error: &Error| {
-            // The caller repeats the read in a form that older servers understand.
-            if !error.is_server_too_old() {
-                tracing::warn!("cannot read from the catalog for a DNS request: {error}");
-            }
-        };
+        let mut options = self.options(scope);
         if !self.allow_stale {
             let result = scope.wait(self.cluster.read(request, options)).await;
             return Ok(result.inspect_err(log_error)?.response);
@@ -126,7 +180,7 @@ impl Resolver {
             limit: INSTANCES_MAX,
             seed: self.next_seed(),
         };
-        let Ok(instances) = self.read(request, scope).await else {
+        let Ok(instances) = self.read_service(request, scope).await else {
             return false;
         };
         let mut tags = instances.endpoints.iter().flat_map(|it| it.service.tags.iter().flatten());

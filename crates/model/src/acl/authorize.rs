@@ -208,6 +208,7 @@ impl ReadRequest {
                 authorize_past(&read.key, read.recurse, permissions).map(|()| None)
             }
             Self::KvChanges(read) => read.source.authorize(permissions).map(|()| None),
+            Self::ListChanges(read) => Self::from(read.query.clone()).authorize(permissions),
             // The responses to these are filtered row by row.
             Self::KvGet(_)
             | Self::KvList(_)

@@ -3,12 +3,13 @@
 //! A DNS response contains only a few of many instances, so these requests carry the criteria for selecting them in the
 //! store.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Node, Service, Text};
+use crate::{DualStack, Instance, Node, Service, Shuffle, Text};
 
 /// The tag of the address at which other datacenters reach a node.
 pub const WAN: &str = "wan";
@@ -97,6 +98,68 @@ pub struct ServiceEndpoints {
     pub has_healthy: bool,
     /// The selected endpoints.
     pub endpoints: Vec<Endpoint>,
+}
+
+impl ServiceEndpoints {
+    /// Selects up to `limit` distinct endpoints for a record type. Each candidate is healthy, and says whether it is passing.
+    ///
+    /// A name with a CNAME record has no other records (RFC 2181, section 10.1). So except for SRV, the result has either
+    /// endpoints with IP addresses, or the first one with a host name.
+    pub fn select<'a>(
+        candidates: impl Iterator<Item = (&'a Arc<Node>, &'a Arc<Service>, bool)>,
+        record_type: RecordType,
+        prefer_wan: bool,
+        limit: usize,
+    ) -> Self {
+        let endpoint = |(node, service, is_passing)| {
+            Endpoint::new(Arc::clone(node), Arc::clone(service), is_passing)
+        };
+        let (mut seen_ports, mut seen_ips, mut with_host) =
+            (BTreeSet::new(), BTreeSet::new(), None);
+        let mut response = Self::default();
+        for candidate @ (node, service, _) in candidates {
+            response.has_healthy = true;
+            if record_type == RecordType::Other || response.endpoints.len() >= limit {
+                break;
+            }
+            let mut is_new = false;
+            if record_type == RecordType::Srv {
+                let (_, port) = service.address_and_port(prefer_wan);
+                is_new = seen_ports.insert((
+                    &node.name,
+                    DualStack::of_service(service, prefer_wan),
+                    port,
+                ));
+            } else {
+                let addresses = DualStack::of_instance(node, service, prefer_wan);
+                with_host = with_host.or(addresses.host.map(|_| candidate));
+                for ip in addresses.ips(record_type) {
+                    is_new |= seen_ips.insert(ip);
+                }
+            }
+            if is_new {
+                response.endpoints.push(endpoint(candidate));
+            }
+        }
+        if response.endpoints.is_empty() {
+            response.endpoints.extend(with_host.map(endpoint));
+        }
+        response
+    }
+}
+
+impl ServiceLookup {
+    /// Answers the request from the instances that have its service and tag.
+    pub fn among(&self, instances: &[Arc<Instance>]) -> ServiceEndpoints {
+        let shuffled = Shuffle::new(instances.len(), self.seed).map(|at| &*instances[at]);
+        let healthy = shuffled.filter_map(|Instance { node, service, checks, .. }| {
+            let is_passing = checks.iter().all(|check| check.is_passing());
+            let is_critical = checks.iter().any(|check| check.is_critical());
+            (is_passing || !(self.only_passing || is_critical))
+                .then_some((node, service, is_passing))
+        });
+        ServiceEndpoints::select(healthy, self.record_type, self.prefer_wan, self.limit)
+    }
 }
 
 /// The endpoint of a service instance: its node and service, which hold address and port.

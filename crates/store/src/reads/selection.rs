@@ -1,13 +1,10 @@
 //! Random selection of healthy instances, for DNS and prepared queries.
 
-use std::collections::BTreeSet;
 use std::iter;
-use std::sync::Arc;
 
-use model::{DualStack, Endpoint, RecordType, ServiceEndpoints, Text};
+use model::{RecordType, ServiceEndpoints, Shuffle, Text};
 
 use crate::budget::RowBudget;
-use crate::reads::shuffle::Shuffle;
 use crate::tables::catalog::{AddressGroup, Catalog, HealthyInstance, HealthyInstances};
 
 /// The number of instances that are drawn before a selection continues by address. They fill a UDP response unless
@@ -88,47 +85,15 @@ impl<'a> Selection<'a> {
 }
 
 /// Selects up to `limit` distinct endpoints that are suitable for the DNS record type.
-///
-/// A name with a CNAME record has no other records (RFC 2181, section 10.1). So except for SRV, the result has either
-/// endpoints with IP addresses, or the first one with a host name.
 pub(super) fn select_endpoints<'a>(
     catalog: &'a Catalog,
     candidates: impl Iterator<Item = &'a HealthyInstance>,
     EndpointFilter { record_type, prefer_wan }: EndpointFilter,
     limit: usize,
 ) -> ServiceEndpoints {
-    let endpoint = |it: &HealthyInstance| {
-        let (node, service) = (catalog.node_of(it), &it.instance.service);
-        Endpoint::new(Arc::clone(node), Arc::clone(service), it.is_passing)
-    };
-    let (mut seen_ports, mut seen_ips, mut with_host) = (BTreeSet::new(), BTreeSet::new(), None);
-    let mut response = ServiceEndpoints::default();
-    for candidate in candidates {
-        response.has_healthy = true;
-        if record_type == RecordType::Other || response.endpoints.len() >= limit {
-            break;
-        }
-        let (node, service) = (&candidate.instance.node, &candidate.instance.service);
-        let mut is_new = false;
-        if record_type == RecordType::Srv {
-            let (_, port) = service.address_and_port(prefer_wan);
-            is_new =
-                seen_ports.insert((&node.name, DualStack::of_service(service, prefer_wan), port));
-        } else {
-            let addresses = DualStack::of_instance(node, service, prefer_wan);
-            with_host = with_host.or(addresses.host.map(|_| candidate));
-            for ip in addresses.ips(record_type) {
-                is_new |= seen_ips.insert(ip);
-            }
-        }
-        if is_new {
-            response.endpoints.push(endpoint(candidate));
-        }
-    }
-    if response.endpoints.is_empty() {
-        response.endpoints.extend(with_host.map(endpoint));
-    }
-    response
+    let candidates =
+        candidates.map(|it| (catalog.node_of(it), &it.instance.service, it.is_passing));
+    ServiceEndpoints::select(candidates, record_type, prefer_wan, limit)
 }
 
 /// The criteria for suitable and distinct endpoints.

@@ -726,6 +726,7 @@ impl Naive {
             | ReadRequest::HistoryKv(_)
             | ReadRequest::HistoryStatus(_)
             | ReadRequest::HistoryExport(_)
+            | ReadRequest::ListChanges(_)
             | ReadRequest::KeySummaries(_) => return Ok(()),
             ReadRequest::CatalogNodes(_)
             | ReadRequest::NodeLookup(_)

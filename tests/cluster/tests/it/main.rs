@@ -21,3 +21,4 @@ mod restore;
 mod rounds;
 mod secured;
 mod snapshot_agent;
+mod subscriptions;

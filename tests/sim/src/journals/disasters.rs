@@ -130,6 +130,7 @@ impl Saboteur<'_> {
             self.cluster.crash(slot, true).await;
         }
         self.excuse(slot);
+        self.run.truth(|it| it.servers.entry(slot).or_default().damaged_upto = Some(it.newest()));
         let (journal, rng) = (&self.cluster.slots[slot].journal, &mut self.cluster.rng);
         let names = journal.attach().list().unwrap_or_default();
         if let Some(name) = names.get(rng.random_range(0..names.len().max(1))) {

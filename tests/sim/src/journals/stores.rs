@@ -9,8 +9,8 @@ use backup::history::{
 };
 use backup::stores::Store;
 use futures::TryStreamExt;
-use model::history::{Kind, Record};
-use model::{Index, Text, Uuid};
+use model::history::{Image, Kind, Record, RowChange};
+use model::{Check, Index, Text, Uuid};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
@@ -24,6 +24,15 @@ const BUILDS: &str = "each index that a store claims builds that state";
 
 fn failed(error: impl ToString) -> Violation {
     Violation::new(BUILDS, error.to_string())
+}
+
+/// Returns whether a check differs only in the name of its service, which loading any snapshot takes from that service.
+fn renames_service(change: &RowChange) -> bool {
+    let unnamed = |check: &Check| Check { service_name: Text::default(), ..check.clone() };
+    matches!(
+        (change.before.image(), change.after.image()),
+        (Some(Image::Check(one)), Some(Image::Check(other))) if unnamed(one) == unnamed(other)
+    )
 }
 
 /// The contents of a store at one moment.
@@ -115,6 +124,7 @@ impl Truth {
         let differences = self.at(built.timeline, index).map(|id| {
             let mut differing = difference(&self.steps[id].rows, &found);
             differing.retain(|change| !self.steps[id].excludes(change.kind, &change.name));
+            differing.retain(|change| !renames_service(change));
             differing
         });
         match differences.min_by_key(Vec::len) {
@@ -128,20 +138,16 @@ impl Truth {
     /// Returns whether a later purge has removed a version of a state, which no change up to the index `last` has either.
     fn has_purged_row(&self, timeline: Uuid, index: Index, last: Index) -> bool {
         self.at(timeline, index).any(|id| {
-            let tips = self.tips(id);
             self.steps[id].rows.iter().any(|(object, image)| {
-                let is_kept = |end: StepId| self.steps[end].rows.get(object) == Some(image);
-                tips.iter().any(|tip| self.is_purged(*tip, id, &object.1, image))
-                    || (self.at(timeline, last).any(is_kept) && self.was_purged_late(id, object))
+                let has = |step: StepId| self.steps[step].rows.get(object) == Some(image);
+                let written = self.branch(id).take_while(|step| has(*step)).last().unwrap_or(id);
+                self.tips(written)
+                    .into_iter()
+                    .any(|tip| self.is_purged(tip, written, &object.1, image))
+                    || (self.at(timeline, last).any(has)
+                        && self.may_be_purged((written, written), object, Some(image)))
             })
         })
-    }
-
-    /// Returns whether a server may have purged the version of an object in the state after entry `id`.
-    fn was_purged_late(&self, id: StepId, object: &(Kind, Text)) -> bool {
-        let image = self.steps[id].rows.get(object);
-        let since = self.branch(id).take_while(|it| self.steps[*it].rows.get(object) == image);
-        since.last().is_some_and(|written| self.may_be_purged((written, id), object, image))
     }
 
     fn check_object(&mut self, name: ChangeName, parts: &[Record]) -> Result<(), Violation> {
@@ -181,6 +187,13 @@ impl Truth {
 pub(super) fn check_removals(run: &Run, store: &SimStore) -> Result<(), Violation> {
     let mut notes = BTreeMap::new();
     for Removal { name, left, notes: present } in store.take_removals() {
+        let is_inside = |it: &&ChangeName| {
+            it.timeline == name.timeline && name.after <= it.after && it.last <= name.last
+        };
+        // A merged object that can't be read back is withdrawn. Its last changes may be yet to be uploaded otherwise.
+        if left.iter().filter(is_inside).count() > 1 {
+            continue;
+        }
         for note in &present {
             notes.entry(note.clone()).or_insert_with(|| Note::decode(note).ok());
         }

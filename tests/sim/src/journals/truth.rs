@@ -72,6 +72,8 @@ pub(super) struct Observed {
     pub(super) owed: BTreeSet<StepId>,
     /// Whether such a fault lasts.
     pub(super) is_excused: bool,
+    /// The newest entry when a file was damaged. That may show only after a replay has skipped the records in it.
+    pub(super) damaged_upto: Option<StepId>,
 }
 
 /// All entries that any server has applied.
@@ -211,7 +213,7 @@ impl Truth {
         if server.head.replace(id).is_none() {
             server.owed.clear();
         }
-        if !server.is_excused {
+        if !server.is_excused && Some(id) > server.damaged_upto {
             server.owed.insert(id);
         }
     }

@@ -4,7 +4,8 @@
 const SPARSE_MAX: usize = 24;
 
 /// A lazy Fisher-Yates shuffle: returns the numbers below a bound in random order, and only does the work for the returned ones.
-pub(super) struct Shuffle {
+#[derive(Debug)]
+pub struct Shuffle {
     rng_state: u64,
     bound: usize,
     drawn: usize,
@@ -12,13 +13,15 @@ pub(super) struct Shuffle {
 }
 
 /// The permutation so far. In the sparse form, positions that are not listed contain their own number.
+#[derive(Debug)]
 enum Order {
     Sparse(Vec<(usize, usize)>),
     Full(Vec<usize>),
 }
 
 impl Shuffle {
-    pub(super) fn new(bound: usize, seed: u64) -> Self {
+    /// Creates the permutation that a seed determines.
+    pub fn new(bound: usize, seed: u64) -> Self {
         Self { rng_state: seed, bound, drawn: 0, order: Order::Sparse(Vec::new()) }
     }
 

@@ -1,0 +1,154 @@
+//! One read of a subscription: decides when the list that the agent has is good enough.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::{Error, Index};
+use tokio::time::{Instant, sleep_until};
+
+use super::state::{LINGER, State, Subscription};
+use super::{CacheControl, Subscribed};
+use crate::{RPC_HOLD_TIMEOUT, ReadOptions};
+
+/// How long a list is kept up to date after its last cached read, as a current Consul does.
+const CACHE_LINGER: Duration = Duration::from_secs(72 * 60 * 60);
+
+/// A read in progress. Its subscription doesn't end before it.
+pub(super) struct Reader {
+    subscription: Arc<Subscription>,
+    is_watching: bool,
+}
+
+/// What a read asks for.
+struct Asked {
+    /// The number of requests that were sent before it arrived.
+    ticket: u64,
+    arrived: Instant,
+    /// The index that the list has to be newer than, until the deadline; 0 accepts any.
+    index: Index,
+    deadline: Instant,
+    cache: Option<CacheControl>,
+    /// Whether it has taken a second ticket, because it has waited in vain or beyond the token's life.
+    has_new_ticket: bool,
+}
+
+enum Step {
+    Return(Option<Result<Subscribed, Error>>),
+    /// It needs the answer to a request that was sent after it arrived.
+    Ask,
+    Watch,
+}
+
+impl Reader {
+    pub(super) fn new(subscription: Arc<Subscription>) -> Self {
+        subscription.lock().readers += 1;
+        Self { subscription, is_watching: false }
+    }
+
+    /// Returns `None` if the servers don't keep the list.
+    pub(super) async fn read(
+        mut self,
+        options: &ReadOptions,
+        cache: Option<CacheControl>,
+    ) -> Option<Result<Subscribed, Error>> {
+        let (arrived, ticket) = (Instant::now(), self.subscription.lock().sent);
+        let deadline = if options.index > 0 { arrived + options.wait } else { arrived };
+        let mut asked =
+            Asked { ticket, arrived, index: options.index, deadline, cache, has_new_ticket: false };
+        let Self { subscription, is_watching } = &mut self;
+        let mut now = arrived;
+        loop {
+            // Created before the state is read, so that no notification is lost.
+            let (answered, changed) =
+                (subscription.answered.notified(), subscription.changed.notified());
+            let waits_for_change = {
+                let mut state = subscription.lock();
+                match asked.decide(&state, now) {
+                    Step::Return(result) => {
+                        if cache.is_some() && matches!(result, Some(Ok(_))) {
+                            if state.followed_until(now) <= now {
+                                subscription.needed.notify_one();
+                            }
+                            state.cached_until = now + CACHE_LINGER;
+                        }
+                        return result;
+                    }
+                    Step::Ask => {
+                        let is_asked = state.checking > asked.ticket.max(state.forgotten);
+                        if !is_asked && !std::mem::replace(&mut state.wants_check, true) {
+                            subscription.needed.notify_one();
+                        }
+                        false
+                    }
+                    Step::Watch => {
+                        if state.followed_until(now) <= now {
+                            subscription.needed.notify_one();
+                        }
+                        state.watchers += usize::from(!std::mem::replace(is_watching, true));
+                        true
+                    }
+                }
+            };
+            if waits_for_change {
+                futures::future::select(pin!(changed), pin!(sleep_until(deadline))).await;
+            } else {
+                answered.await;
+            }
+            now = Instant::now();
+        }
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        let (mut state, now) = (self.subscription.lock(), Instant::now());
+        (state.readers, state.used) = (state.readers - 1, now);
+        if self.is_watching {
+            (state.watchers, state.watched_until) = (state.watchers - 1, now + LINGER);
+        }
+    }
+}
+
+impl Asked {
+    fn decide(&mut self, state: &State, now: Instant) -> Step {
+        if now < state.declined_until {
+            return Step::Return(None);
+        }
+        let error = self.error(state);
+        let Some(held) = &state.held else {
+            return error.map_or(Step::Ask, |error| Step::Return(Some(Err(error))));
+        };
+        let age =
+            state.lost_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
+        let is_expired = held.expires.is_some_and(|expires| expires <= now);
+        let cache = self.cache.filter(|_| now < state.cached_until && !is_expired);
+        let is_cached = cache.is_some_and(|cache| {
+            cache.max_age.is_none_or(|max| age < max)
+                || (error.is_some() && age < cache.stale_if_error)
+        });
+        if let Some(error) = error.filter(|_| !is_cached) {
+            return Step::Return(Some(Err(error)));
+        }
+        let is_unchanged = !held.version.recency.is_newer_than(self.index);
+        if is_unchanged && now < self.deadline {
+            return Step::Watch;
+        }
+        // An old answer doesn't tell whether its server still hears from the leader.
+        if (is_expired || is_unchanged) && !std::mem::replace(&mut self.has_new_ticket, true) {
+            self.ticket = state.sent;
+        }
+        if !is_cached && state.confirmed <= self.ticket {
+            return Step::Ask;
+        }
+        let (list, meta, age) = (Arc::clone(&held.list), held.meta, is_cached.then_some(age));
+        Step::Return(Some(Ok(Subscribed { list, meta, age })))
+    }
+
+    /// Returns the error of a request that this read would have got itself.
+    fn error(&self, state: &State) -> Option<Error> {
+        let (number, at, error) = state.failure.as_ref()?;
+        // A request that was sent earlier may have waited for a leader for most of its time before this read arrived.
+        (*number > self.ticket || *at >= self.arrived + RPC_HOLD_TIMEOUT).then(|| error.clone())
+    }
+}

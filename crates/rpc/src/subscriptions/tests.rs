@@ -1,0 +1,263 @@
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, join_all};
+use model::subscription::{ListOutcome, ListUpdate, ListVersion, Recency};
+use model::{Command, CommandResponse, KvKeys, Operation, OperationResponse, ReadRequest};
+use protocol::subscription::Published;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::*;
+use crate::{
+    ByteStream, Cluster, Listed, OperateOptions, RestoreOptions, RestoreSummary, SaveOptions,
+    SnapshotStream, WithMeta, WriteOptions,
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+const ONE_WAY: Duration = Duration::from_millis(10);
+
+/// Servers with one list, which has as many keys as its index says.
+#[derive(Clone, Default)]
+struct Servers(watch::Sender<Remote>);
+
+#[derive(Clone, Default)]
+struct Remote {
+    index: u64,
+    error: Option<Error>,
+    declines: bool,
+    expires: Option<Instant>,
+    /// What they claim as the list's size.
+    bytes: usize,
+    plain: usize,
+    checks: usize,
+    polls: usize,
+}
+
+impl Servers {
+    fn start() -> (Self, Cluster) {
+        let servers = Self::default();
+        servers.change(|remote| remote.index = 2);
+        (servers.clone(), Cluster::new(servers))
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Remote)) {
+        self.0.send_modify(change);
+    }
+
+    /// Returns the numbers of plain reads, checks and polls since the last call.
+    fn take_calls(&self) -> [usize; 3] {
+        let mut calls = [0; 3];
+        self.change(|it| {
+            calls = [&mut it.plain, &mut it.checks, &mut it.polls].map(std::mem::take)
+        });
+        calls
+    }
+
+    async fn answer(
+        self,
+        request: ReadRequest,
+        options: ReadOptions,
+    ) -> Result<WithMeta<ReadResponse>, Error> {
+        sleep(ONE_WAY).await;
+        let ReadRequest::ListChanges(request) = request else {
+            self.change(|remote| remote.plain += 1);
+            let Remote { index, error, .. } = self.0.borrow().clone();
+            let meta = Meta { index, ..Meta::default() };
+            return error
+                .map_or(Ok(WithMeta { response: ReadResponse::KvKeys(keys(index)), meta }), Err);
+        };
+        self.change(|it| *if options.index > 0 { &mut it.polls } else { &mut it.checks } += 1);
+        let (known, mut changes) =
+            (request.known.map(|it| it.recency.last_change), self.0.subscribe());
+        let changed =
+            changes.wait_for(|it| Some(it.index) != known || it.error.is_some()).map(drop);
+        let _ = tokio::time::timeout(options.wait, changed).await;
+        let Remote { index, error, declines, expires, bytes, .. } = self.0.borrow().clone();
+        let expires_in = expires.map(|at| at - Instant::now());
+        sleep(ONE_WAY).await;
+        error.map_or(Ok(()), Err)?;
+        let mut list = Published::new(&request.query);
+        list.replace(Rows::Keys(keys(index)), usize::MAX).unwrap();
+        let (splices, starts_over) = list.changes(&request, usize::MAX).unwrap();
+        let recency = Recency { last_change: index, ..Recency::default() };
+        let version = ListVersion { digest: list.digest(), recency };
+        let update =
+            ListUpdate { version, applied: index, bytes, starts_over, splices, expires_in };
+        let outcome = if declines { ListOutcome::Declined } else { ListOutcome::Update(update) };
+        Ok(WithMeta {
+            response: ReadResponse::ListChanges(outcome),
+            meta: Meta { index, ..Meta::default() },
+        })
+    }
+}
+
+type Pending<T> = BoxFuture<'static, Result<T, Error>>;
+
+fn refused<T: Send + 'static>() -> Pending<T> {
+    std::future::ready(Err(Error::AclNotFound)).boxed()
+}
+
+impl Backend for Servers {
+    fn read(&self, request: ReadRequest, options: ReadOptions) -> Pending<WithMeta<ReadResponse>> {
+        self.clone().answer(request, options).boxed()
+    }
+
+    fn subscribes(&self, _: &ReadOptions) -> bool {
+        true
+    }
+
+    fn write(&self, _: Command, _: WriteOptions) -> Pending<CommandResponse> {
+        refused()
+    }
+
+    fn save(&self, _: SaveOptions) -> Pending<SnapshotStream> {
+        refused()
+    }
+
+    fn restore(&self, _: RestoreOptions, _: ByteStream) -> Pending<RestoreSummary> {
+        refused()
+    }
+
+    fn operate(&self, _: Operation, _: OperateOptions) -> Pending<OperationResponse> {
+        refused()
+    }
+}
+
+fn keys(count: u64) -> Vec<Text> {
+    (0..count).map(|number| Text::from(format!("{number:04}"))).collect()
+}
+
+/// Returns the index of the list, and its age in seconds if no server was asked.
+async fn read(
+    agent: &Cluster,
+    token: &str,
+    index: u64,
+    cache: Option<CacheControl>,
+) -> Result<(u64, Option<u64>), Error> {
+    let options =
+        ReadOptions { token: token.into(), index, wait: 60 * SECOND, ..ReadOptions::default() };
+    let request = KvKeys { prefix: Text::default(), separator: Text::default() };
+    let listed = agent.read_list(request, options, cache).await?;
+    let age = if let Listed::Subscribed(found) = &listed { found.age } else { None };
+    let WithMeta { response, meta } = listed.into_own::<KvKeys>()?;
+    assert_eq!(response, keys(meta.index));
+    Ok((meta.index, age.map(|age| age.as_secs())))
+}
+
+async fn cached(agent: &Cluster, token: &str) -> Result<(u64, Option<u64>), Error> {
+    read(agent, token, 0, Some(CacheControl::default())).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn watchers_share_one_poll_which_ends_after_them() {
+    let (servers, agent) = Servers::start();
+    let change = async {
+        sleep(SECOND).await;
+        servers.change(|remote| remote.index = 3);
+    };
+    let (answers, ()) = tokio::join!(join_all((0..500).map(|_| read(&agent, "", 2, None))), change);
+    assert!(answers.iter().all(|answer| *answer == Ok((3, None))));
+    assert_eq!(servers.take_calls(), [0, 1, 1]);
+
+    // A watcher that has waited in vain asks once more.
+    assert_eq!(read(&agent, "", 3, None).await, Ok((3, None)));
+    assert_eq!(servers.take_calls(), [0, 1, 1]);
+    sleep(31 * SECOND).await;
+    assert_eq!(servers.0.receiver_count(), 0, "the poll was cancelled");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_shares_only_a_check_that_is_sent_after_it_arrives() {
+    let (servers, agent) = Servers::start();
+    for calls in [[1, 0, 0], [0, 1, 0]] {
+        assert_eq!(read(&agent, "", 0, None).await, Ok((2, None)));
+        assert_eq!(servers.take_calls(), calls);
+    }
+    let late = async {
+        // The answer to the first read is on its way back.
+        sleep(ONE_WAY * 3 / 2).await;
+        servers.change(|remote| remote.index = 3);
+        join_all((0..10).map(|_| read(&agent, "", 0, None))).await
+    };
+    let (first, late) = tokio::join!(read(&agent, "", 0, None), late);
+    assert_eq!((first, late), (Ok((2, None)), vec![Ok((3, None)); 10]));
+    assert_eq!(servers.take_calls(), [0, 2, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_cached_reads_of_the_same_token_outlast_the_servers() {
+    let (servers, agent) = Servers::start();
+    assert_eq!(cached(&agent, "a").await, Ok((2, None)));
+    servers.change(|remote| remote.index = 3);
+    sleep(SECOND).await;
+    assert_eq!(cached(&agent, "a").await, Ok((3, Some(0))));
+
+    servers.change(|remote| remote.error = Some(Error::NoServers));
+    sleep(100 * SECOND).await;
+    let with = |max_age: u32, stale_if_error: u32| {
+        let (max_age, stale_if_error) = (Some(max_age * SECOND), stale_if_error * SECOND);
+        read(&agent, "a", 0, Some(CacheControl { max_age, stale_if_error }))
+    };
+    for answer in [cached(&agent, "a").await, with(200, 0).await, with(50, 200).await] {
+        assert!(matches!(answer, Ok((3, Some(100..=101)))), "{answer:?}");
+    }
+    for answer in [
+        with(50, 0).await,
+        with(50, 60).await,
+        cached(&agent, "b").await,
+        read(&agent, "a", 0, None).await,
+    ] {
+        assert_eq!(answer, Err(Error::NoServers));
+    }
+
+    servers.change(|remote| (remote.error, remote.index) = (None, 4));
+    sleep(2 * SECOND).await;
+    assert_eq!(cached(&agent, "a").await, Ok((4, Some(0))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_answered_past_an_expiry_or_a_known_revocation() {
+    let (servers, agent) = Servers::start();
+    for token in ["revoked", "other"] {
+        cached(&agent, token).await.unwrap();
+    }
+    servers.change(|remote| remote.expires = Some(Instant::now() + 60 * SECOND));
+    cached(&agent, "expiring").await.unwrap();
+    servers.change(|remote| remote.error = Some(Error::NoServers));
+    sleep(50 * SECOND).await;
+    assert!(cached(&agent, "expiring").await.is_ok() && cached(&agent, "revoked").await.is_ok());
+
+    let options = WriteOptions { token: "revoked".into(), ..WriteOptions::default() };
+    assert_eq!(agent.write(Command::TombstoneReap(1), options).await, Err(Error::AclNotFound));
+    sleep(10 * SECOND).await;
+    for (token, is_answered) in [("expiring", false), ("revoked", false), ("other", true)] {
+        assert_eq!(cached(&agent, token).await.is_ok(), is_answered, "{token}");
+    }
+
+    servers.change(|remote| remote.error = Some(Error::PermissionDenied));
+    sleep(2 * SECOND).await;
+    servers.change(|remote| remote.error = Some(Error::NoServers));
+    assert_eq!(cached(&agent, "other").await, Err(Error::NoServers));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_declined_list_is_read_whole() {
+    let (servers, agent) = Servers::start();
+    servers.change(|remote| remote.declines = true);
+    for calls in [[1, 1, 0], [1, 0, 0]] {
+        assert_eq!(cached(&agent, "").await, Ok((2, None)));
+        assert_eq!(servers.take_calls(), calls);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_list_that_was_unused_for_longest_makes_room() {
+    let (servers, agent) = Servers::start();
+    servers.change(|remote| remote.bytes = BYTES_MAX / 2);
+    for (token, is_hit) in
+        [("a", false), ("b", false), ("a", true), ("c", false), ("a", true), ("b", false)]
+    {
+        assert_eq!(cached(&agent, token).await.unwrap().1.is_some(), is_hit, "{token}");
+        sleep(SECOND).await;
+    }
+    assert_eq!(servers.0.receiver_count(), 2);
+}

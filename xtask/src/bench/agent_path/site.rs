@@ -1,0 +1,109 @@
+//! Three servers and client agents as production runs them: with TLS, a gossip key, and ACLs that deny by default.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use crate::bench::Setup;
+use crate::bench::cluster::Cluster;
+use crate::bench::process::Agent;
+
+/// The rules of the applications' token. They hide something, as real ones do.
+const RULES: &str = r#"key "" { policy = "write" } key "secret/" { policy = "deny" }
+    service "" { policy = "write" } service "secret" { policy = "deny" } node "" { policy = "write" }"#;
+
+pub(super) struct Site {
+    pub(super) cluster: Cluster,
+    pub(super) clients: Vec<Agent>,
+}
+
+/// For each end of a connection between members, by its two addresses: the bytes that it has received, and whether it
+/// belongs to a client agent.
+pub(super) struct Traffic(BTreeMap<String, (f64, bool)>);
+
+impl Site {
+    /// Starts the agents. A request without a token has the rights of an application at a client, and all at a server.
+    pub(super) fn start(setup: &Setup, clients: usize) -> Result<Self> {
+        let folder = setup.scratch.path();
+        make_certificates(folder)?;
+        let mut servers = settings(folder, "server", "master");
+        servers["acl_master_token"] = json!("master");
+        let cluster = Cluster::start_with(setup, servers)?;
+        let token = json!({"ID": "application", "Rules": RULES});
+        cluster.leading()?.put("/v1/acl/create", token.to_string().as_bytes())?;
+        let start = |number| {
+            let mut client = settings(folder, "client", "application");
+            client["node_name"] = json!(format!("bench-client-{number}"));
+            client["behavior_version"] = json!("1.22");
+            client["limits"] = json!({"http_max_conns_per_client": 10_000});
+            cluster.client_agent_with(setup, client)
+        };
+        Ok(Self { clients: (0..clients).map(start).collect::<Result<_>>()?, cluster })
+    }
+
+    /// Returns the servers, and then the client agents.
+    pub(super) fn agents(&self) -> Vec<&Agent> {
+        self.cluster.servers.iter().chain(&self.clients).collect()
+    }
+
+    /// Reads the kernel's counters with `ss`.
+    pub(super) fn traffic(&self) -> Result<Traffic> {
+        let listed = Command::new("ss").arg("-tinpHO").output().context("running ss")?;
+        let servers: Vec<String> =
+            self.cluster.servers.iter().map(|it| it.ports.server()).collect();
+        let end = |line: &str| {
+            let addresses: Vec<&str> = line.split_whitespace().skip(3).take(2).collect();
+            addresses.iter().find(|address| servers.iter().any(|server| server == *address))?;
+            let bytes = line.split_once("bytes_received:")?.1.split(' ').next()?.parse().ok()?;
+            let is_client =
+                self.clients.iter().any(|it| line.contains(&format!("pid={},", it.id())));
+            Some((addresses.join(" "), (bytes, is_client)))
+        };
+        Ok(Traffic(String::from_utf8_lossy(&listed.stdout).lines().filter_map(end).collect()))
+    }
+}
+
+impl Traffic {
+    /// Returns the bytes that all members have received since then, and those that the client agents have.
+    pub(super) fn since(&self, earlier: &Self) -> (f64, f64) {
+        self.0.iter().fold((0.0, 0.0), |(all, clients), (name, (bytes, is_client))| {
+            let more = bytes - earlier.0.get(name).map_or(0.0, |it| it.0);
+            (all + more, if *is_client { clients + more } else { clients })
+        })
+    }
+}
+
+fn settings(folder: &Path, role: &str, token: &str) -> Value {
+    json!({
+        "encrypt": "YmVuY2htYXJrIG9ubHkhIQ==",
+        "ca_file": folder.join("ca.pem"),
+        "cert_file": folder.join(format!("{role}.pem")),
+        "key_file": folder.join(format!("{role}.key")),
+        "verify_incoming": true,
+        "verify_outgoing": true,
+        "verify_server_hostname": true,
+        "acl_datacenter": "dc1",
+        "acl_default_policy": "deny",
+        "acl_token": token,
+    })
+}
+
+fn make_certificates(folder: &Path) -> Result<()> {
+    for name in ["ca", "server", "client"] {
+        let mut words = format!(
+            "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN={name} -keyout {name}.key -out {name}.pem"
+        );
+        if name != "ca" {
+            words = format!(
+                "{words} -CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:{name}.dc1.consul"
+            );
+        }
+        let made = Command::new("openssl").args(words.split(' ')).current_dir(folder).output();
+        let made = made.context("running openssl")?;
+        ensure!(made.status.success(), "openssl: {}", String::from_utf8_lossy(&made.stderr));
+    }
+    Ok(())
+}
