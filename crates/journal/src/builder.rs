@@ -171,12 +171,13 @@ impl Builder {
         self.output.file.sync_data()
     }
 
-    /// Appends names and summary, and syncs the file, since a start trusts a segment that has a summary.
+    /// Appends names and summary. A start trusts a segment that has its last frame, so all else is synced before that.
     pub(crate) fn close(mut self) -> io::Result<Segment> {
         self.write_names()?;
         let mut summary = self.summary.take().ok_or_else(empty)?;
         summary.blocks.shrink_to_fit();
         let offset = self.output.append(Tag::Summary, &summary)?.offset;
+        self.sync()?;
         self.output.begin(Tag::End).extend(offset.to_le_bytes());
         self.output.finish()?;
         self.sync()?;

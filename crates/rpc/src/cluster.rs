@@ -8,7 +8,7 @@ use futures::TryFutureExt as _;
 use futures::future::BoxFuture;
 use model::{
     Command, CommandResponse, Error, Operation, OperationResponse, Peers, ReadRequest,
-    ReadResponse, TypedRead,
+    ReadResponse, Text, TypedRead,
 };
 use protocol::{
     Consistency, Leveled as _, Meta, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary,
@@ -102,6 +102,13 @@ impl Cluster {
         Self { max_stale: Some(limit), ..self.clone() }
     }
 
+    /// Tells the subscriptions of an error, with the token and the datacenter of its request.
+    fn note_error(&self, caller: Option<(Text, Text)>, error: &Error) {
+        if let Some((token, datacenter)) = caller {
+            self.subscriptions.note_error(&token, &datacenter, error);
+        }
+    }
+
     fn is_too_stale(&self, consistency: Consistency, meta: &Meta) -> bool {
         consistency == Consistency::Stale && self.max_stale.is_some_and(|it| meta.last_contact > it)
     }
@@ -123,12 +130,14 @@ impl Cluster {
         request: ReadRequest,
         options: ReadOptions,
     ) -> impl Future<Output = Result<WithMeta<ReadResponse>, Error>> {
-        let (token, datacenter) = (options.token.clone(), options.datacenter.clone());
+        // A prepared query may have a token of its own.
+        let is_caller = !matches!(request, ReadRequest::QueryExecute(_));
+        let caller = is_caller.then(|| (options.token.clone(), options.datacenter.clone()));
         let read: BoxFuture<'_, _> = match self.max_stale {
             Some(_) => Box::pin(self.read_fresh(request, options)),
             None => first_write::read(&self.backend, request, options),
         };
-        read.inspect_err(move |error| self.subscriptions.note_error(&token, &datacenter, error))
+        read.inspect_err(move |error| self.note_error(caller, error))
     }
 
     async fn read_fresh(
@@ -158,10 +167,11 @@ impl Cluster {
         options: WriteOptions,
     ) -> Result<CommandResponse, Error> {
         let feature = command.feature().map(|feature| feature.name);
-        let (token, datacenter) = (options.token.clone(), options.datacenter.clone());
+        // These name other tokens.
+        let is_caller = !matches!(command, Command::Acl(_) | Command::AclSet(_));
+        let caller = is_caller.then(|| (options.token.clone(), options.datacenter.clone()));
         let result = self.backend.write(command, options).await;
-        let result =
-            result.inspect_err(|it| self.subscriptions.note_error(&token, &datacenter, it));
+        let result = result.inspect_err(|error| self.note_error(caller, error));
         result.map_err(|error| match error.kind() {
             // Only for writes: lock holders retry their reads after status 500 alone.
             Error::Busy(cause) => Error::Overloaded { retry_seconds: 1, cause: cause.clone() },

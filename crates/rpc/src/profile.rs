@@ -11,8 +11,11 @@ use crate::Request;
 #[cold]
 pub(crate) fn label(request: &Request, sender: IpAddr) -> RequestLabel {
     let (kind, watch) = match request {
+        Request::Read(ReadRequest::ListChanges(it), options) => {
+            return label(&Request::Read(it.query.clone().into(), options.clone()), sender);
+        }
         Request::Read(read, options) => {
-            (read.name(), (options.index > 0).then(|| (read.name(), watched_name(read))))
+            (read.name(), (options.index > 0).then(|| (read.name(), watched_name(read).to_vec())))
         }
         Request::Write(command, _) => (command.name(), None),
         Request::Operate(operation, _) => (operation.name(), None),
@@ -24,8 +27,8 @@ pub(crate) fn label(request: &Request, sender: IpAddr) -> RequestLabel {
     )
 }
 
-fn watched_name(request: &ReadRequest) -> Vec<u8> {
-    let name: &[u8] = match request {
+fn watched_name(request: &ReadRequest) -> &[u8] {
+    match request {
         ReadRequest::KvGet(it) => &it.key,
         ReadRequest::KvList(it) => &it.prefix,
         ReadRequest::KvKeys(it) => &it.prefix,
@@ -34,8 +37,6 @@ fn watched_name(request: &ReadRequest) -> Vec<u8> {
         ReadRequest::CatalogService(it) => &it.service,
         ReadRequest::HealthNode(it) => &it.node,
         ReadRequest::CatalogNode(it) => &it.node,
-        ReadRequest::ListChanges(it) => return watched_name(&it.query.clone().into()),
         _ => b"",
-    };
-    name.to_vec()
+    }
 }

@@ -143,7 +143,7 @@ impl RemoteBackend {
             let server =
                 self.server_for(&request).inspect_err(|_| client_metrics::count_failure(None))?;
             let is_foreign = server.is_outside(request.datacenter());
-            let is_idempotent = request.is_idempotent();
+            let (is_idempotent, is_poll) = (request.is_idempotent(), is_poll(&request));
             let error = match forward(&*self.client, &server, Hop::First, request).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
@@ -153,6 +153,13 @@ impl RemoteBackend {
                 self.note_wan_error(build().datacenter(), &error);
             }
             let is_retryable = match &error {
+                // Its subscription has to know since when it lacks changes, and asks again itself.
+                CallError::NotSent(Error::Unavailable(_))
+                | CallError::OutcomeUnknown(Error::Unavailable(_))
+                    if is_poll =>
+                {
+                    false
+                }
                 // Nothing was done in either case. `NotLeader` comes from a server that lacks the cluster's state.
                 CallError::NotSent(_) | CallError::Server(ServerError::NotLeader) => true,
                 CallError::OutcomeUnknown(_) => is_idempotent,
@@ -191,6 +198,10 @@ impl RemoteBackend {
             }
         }
     }
+}
+
+fn is_poll(request: &Request) -> bool {
+    matches!(request, Request::Read(ReadRequest::ListChanges(_), options) if options.index > 0)
 }
 
 /// Consecutive failed attempts.

@@ -70,7 +70,7 @@ fn parse(header: &[u8]) -> Result<CacheControl, Response> {
         match &name[..] {
             b"max-age" => control.max_age = Some(seconds?),
             b"stale-if-error" => control.stale_if_error = seconds?,
-            b"must-revalidate" => revalidates = true,
+            b"must-revalidate" | b"no-cache" => revalidates = true,
             _ => {}
         }
     }

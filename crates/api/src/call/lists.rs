@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use http_server::{HeaderValue, Response, ResponseBody, StatusCode};
-use model::{Error, TypedRead};
+use model::{Error, Text, TypedRead};
 use rpc::{CacheControl, Cluster, List, Listed, ReadOptions, Subscribed, WithMeta};
 use scheduler::Priority;
 use tokio::sync::OnceCell;
@@ -46,6 +46,8 @@ type Variants = Mutex<Vec<(Vec<u8>, Arc<OnceCell<Rendered>>)>>;
 pub(crate) struct ListRead<C> {
     cluster: Cluster,
     cache: Option<CacheControl>,
+    /// Whether it is for the agent's datacenter, which has one subscription whether or not requests name it.
+    is_local: bool,
     /// The parameters that affect the response; `None` if it is never shared.
     variant: Option<Vec<u8>>,
     with_consistency: Option<C>,
@@ -60,10 +62,13 @@ impl<C: FnOnce(Response) -> Response> ListRead<C> {
         F: Future<Output = Result<Response, Response>>,
     >(
         self,
-        (request, options): (Q, ReadOptions),
+        (request, mut options): (Q, ReadOptions),
         fail: fn(&Error) -> Response,
         show: impl FnOnce(Q::Response) -> F,
     ) -> Result<Response, Response> {
+        if self.is_local {
+            options.datacenter = Text::default();
+        }
         let listed = self.cluster.read_list(request, options, self.cache).await;
         // Boxed, so that rendering doesn't enlarge the future of each waiting query.
         let (mut response, meta, age) = match listed.map_err(|error| fail(&error))? {
@@ -95,6 +100,7 @@ impl Call<'_> {
         ListRead {
             cluster: self.read_cluster(),
             cache: self.cache_control(),
+            is_local: *options.datacenter == *self.api.agent.datacenter().as_bytes(),
             // Coordinates change while the list stays.
             variant: self.query.non_empty("near").is_none().then(|| self.variant()),
             with_consistency: self.is_discovery().then(|| self.consistency_header(options)),

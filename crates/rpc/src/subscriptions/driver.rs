@@ -36,6 +36,9 @@ const CHECKS_MAX: usize = 16;
 /// The pause between attempts to reach a server that no read waits for.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
+/// The least time from a poll to the check that follows its broken connection.
+const POLL_PAUSE: Duration = Duration::from_millis(50);
+
 /// How long reads go to the servers as they are, after these have declined a list.
 const DECLINE_PAUSE: Duration = Duration::from_secs(5 * 60);
 
@@ -46,6 +49,7 @@ const TRANSIT_MAX: Duration = Duration::from_secs(1);
 struct Answer {
     number: u64,
     sent: Instant,
+    is_poll: bool,
     /// What the agent had when it was sent.
     base: Option<Arc<Held>>,
     /// `None` if the servers decline the list.
@@ -119,7 +123,7 @@ impl Driver {
         } else {
             // A poll would not tell when the servers are back.
             let retries = is_followed && state.lost_since.is_some() && self.checks.is_empty();
-            state.failure.as_ref().filter(|_| retries).map(|(_, failed, _)| *failed + RETRY_PAUSE)
+            retries.then_some(state.retry_at)
         };
         match check_at {
             Some(at) if at <= now => {
@@ -175,7 +179,7 @@ impl Driver {
                 Err(error) if error.is_server_too_old() => Ok(None),
                 Err(error) => Err(error),
             };
-            Answer { number, sent, base, result }
+            Answer { number, sent, is_poll: waits, base, result }
         })
     }
 }
@@ -203,7 +207,7 @@ async fn apply(
     if is_long { Box::pin(scheduler::offload(Priority::Low, work)).await } else { work() }
 }
 
-fn record(subscription: &Subscription, Answer { number, sent, base, result }: Answer) {
+fn record(subscription: &Subscription, Answer { number, sent, is_poll, base, result }: Answer) {
     let (mut state, now) = (subscription.lock(), Instant::now());
     let mut has_changed = true;
     if state.checking == number {
@@ -225,7 +229,13 @@ fn record(subscription: &Subscription, Answer { number, sent, base, result }: An
             (state.confirmed, state.failure, state.lost_since) =
                 (state.confirmed.max(number), None, None);
         }
+        // One connection has broken. The check that follows tries all servers, and its error counts.
+        Err(error) if is_poll && matches!(error.kind(), Error::Unavailable(_)) => {
+            state.lost_since.get_or_insert(now);
+            (state.retry_at, has_changed) = (sent + POLL_PAUSE, false);
+        }
         Err(error) => {
+            state.retry_at = now + RETRY_PAUSE;
             if is_outage(&error) {
                 // The request has tried all servers for that long.
                 let since = now.checked_sub(RPC_HOLD_TIMEOUT).map_or(sent, |tried| tried.max(sent));

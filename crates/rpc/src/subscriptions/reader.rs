@@ -14,6 +14,9 @@ use crate::{RPC_HOLD_TIMEOUT, ReadOptions};
 /// How long a list is kept up to date after its last cached read, as a current Consul does.
 const CACHE_LINGER: Duration = Duration::from_secs(72 * 60 * 60);
 
+/// The same for an empty list. Any name that a DNS client has misspelled is one.
+const EMPTY_CACHE_LINGER: Duration = Duration::from_secs(10 * 60);
+
 /// A read in progress. Its subscription doesn't end before it.
 pub(super) struct Reader {
     subscription: Arc<Subscription>,
@@ -66,11 +69,13 @@ impl Reader {
                 let mut state = subscription.lock();
                 match asked.decide(&state, now) {
                     Step::Return(result) => {
-                        if cache.is_some() && matches!(result, Some(Ok(_))) {
+                        if let Some((Ok(found), _)) = result.as_ref().zip(cache) {
                             if state.followed_until(now) <= now {
                                 subscription.needed.notify_one();
                             }
-                            state.cached_until = now + CACHE_LINGER;
+                            let is_empty = found.list.rows.count() == 0;
+                            state.cached_until =
+                                now + if is_empty { EMPTY_CACHE_LINGER } else { CACHE_LINGER };
                         }
                         return result;
                     }

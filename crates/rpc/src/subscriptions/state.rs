@@ -44,6 +44,8 @@ pub(super) struct State {
     pub(super) failure: Option<(u64, Instant, Error)>,
     /// Since when no server could be reached.
     pub(super) lost_since: Option<Instant>,
+    /// When they are tried again then, if no read asks for that.
+    pub(super) retry_at: Instant,
     /// The number of reads, and of those that wait for a change.
     pub(super) readers: usize,
     pub(super) watchers: usize,
@@ -127,6 +129,7 @@ impl Subscription {
             forgotten: 0,
             failure: None,
             lost_since: None,
+            retry_at: now,
             readers: 0,
             watchers: 0,
             used: now,

@@ -240,6 +240,22 @@ async fn nothing_is_answered_past_an_expiry_or_a_known_revocation() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_broken_poll_counts_as_age_at_once_and_fails_no_watcher() {
+    let (servers, agent) = Servers::start();
+    cached(&agent, "").await.unwrap();
+    let outage = async {
+        sleep(SECOND).await;
+        servers.change(|remote| remote.error = Some(Error::Unavailable("closed".into())));
+        sleep(ONE_WAY * 3 / 2).await;
+        let young = CacheControl { max_age: Some(ONE_WAY / 4), ..CacheControl::default() };
+        servers.change(|remote| (remote.error, remote.index) = (None, 3));
+        read(&agent, "", 0, Some(young)).await
+    };
+    let answers = tokio::join!(read(&agent, "", 2, None), outage);
+    assert!(matches!(answers, (Ok((3, None)), Ok((3, _)))), "{answers:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_declined_list_is_read_whole() {
     let (servers, agent) = Servers::start();
     servers.change(|remote| remote.declines = true);

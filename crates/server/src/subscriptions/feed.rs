@@ -19,6 +19,9 @@ const LIST_BYTES_MAX: usize = 16 << 20;
 /// The most rows that are visited for a list.
 const LIST_ROWS_MAX: usize = 250_000;
 
+/// The most spellings of one service's name in a list.
+const SPELLINGS_MAX: usize = 64;
+
 /// The most bytes that are encoded on the event loop.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 
@@ -206,7 +209,7 @@ impl State {
                 (found.index, if is_lookup { Recency::default() } else { found.recency() });
             let rows = request.query.rows(found.response).filter(|it| it.count() <= effort.rows);
             let rows = rows.ok_or(TooLarge)?;
-            note_services(&mut self.services, &request.query, &rows);
+            note_services(&mut self.services, &request.query, &rows)?;
             list.replace(rows, effort.bytes)?;
             self.read = basis.take().map(|basis| Read { index, recency, is_filtered, basis });
         }
@@ -237,17 +240,22 @@ impl Drop for State {
     }
 }
 
-fn note_services(known: &mut Arc<Vec<Text>>, query: &ListQuery, rows: &Rows) {
+fn note_services(
+    known: &mut Arc<Vec<Text>>,
+    query: &ListQuery,
+    rows: &Rows,
+) -> Result<(), TooLarge> {
     let mut note = |name: &Text| {
         if !known.contains(name) {
             Arc::make_mut(known).push(name.clone());
         }
+        if known.len() > SPELLINGS_MAX { Err(TooLarge) } else { Ok(()) }
     };
     match (query, rows) {
-        (_, Rows::Instances(rows)) => rows.iter().for_each(|row| note(&row.service.name)),
+        (_, Rows::Instances(rows)) => rows.iter().try_for_each(|row| note(&row.service.name)),
         (ListQuery::HealthChecks(_), Rows::Checks(rows)) => {
-            rows.iter().for_each(|row| note(&row.service_name));
+            rows.iter().try_for_each(|row| note(&row.service_name))
         }
-        _ => {}
+        _ => Ok(()),
     }
 }

@@ -70,12 +70,12 @@ fn only_cached_reads_outlast_the_servers() {
     assert_eq!([first.header("X-Cache"), first.header("Age")], [Some("MISS"), None]);
     assert_eq!([second.header("X-Cache"), second.header("Age")], [Some("HIT"), Some("0")]);
     assert_eq!(get(&cluster, "?cached&consistent").status, 400);
-    resolves_to(&["10.0.0.1"]);
+    resolves_to(&["A 10.0.0.1"]);
 
     register(&cluster.agents[0], "one", "10.0.0.2");
     let changed = get(&cluster, &format!("?cached&index={}", second.index()));
     assert_eq!(changed.json()[0]["Node"]["Address"], "10.0.0.2");
-    resolves_to(&["10.0.0.2"]);
+    resolves_to(&["A 10.0.0.2"]);
 
     cluster.agents[0].kill();
     assert_eq!(get(&cluster, "?stale").status, 500);
@@ -84,5 +84,5 @@ fn only_cached_reads_outlast_the_servers() {
         assert_eq!((&old.body, old.header("X-Cache")), (&changed.body, Some("HIT")));
         if old.header("Age") == Some("0") { Err("none yet") } else { Ok(()) }
     });
-    resolves_to(&["10.0.0.2"]);
+    resolves_to(&["A 10.0.0.2"]);
 }

@@ -247,7 +247,7 @@ fn each_refusal_says_what_to_do() {
     for (line, response, expected) in [
         ("history list", conflict("disabled"), "'consul history enable'"),
         ("history list", (404, json!("")), "needs release 0.4.0"),
-        ("history list -since=-1h", gone("expired"), "it lacks indexes 5 to 7"),
+        ("history list -since=-1h", gone("expired"), "it begins after index 7"),
         (
             "history undo 7",
             conflict("changed"),

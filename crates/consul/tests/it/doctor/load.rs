@@ -25,7 +25,7 @@ fn watches_are_ranked_and_named_as_far_as_the_token_may_read() {
     server.request_ok("PUT", "/v1/acl/create?token=root", rules);
     server.request_ok("PUT", "/v1/kv/large/a", &vec![7; 500_000]);
     let watch = || {
-        for path in ["ready?", "large/?recurse&"] {
+        for path in ["ready?", "large/a?"] {
             client.request_ok("GET", &format!("/v1/kv/{path}index=1"), b"");
         }
         server.request_ok("PUT", "/v1/kv/other", b"");
@@ -35,13 +35,13 @@ fn watches_are_ranked_and_named_as_far_as_the_token_may_read() {
         // The small watch follows the remedy of the large one.
         let second = "the requests.\nINFO      watch: /v1/kv/ \"ready\"";
         let output = wait_for(&[&at(&client), sample], 0, second);
-        assert!(output.contains("watch: /v1/kv/ \"large/\" took "), "{output}");
+        assert!(output.contains("watch: /v1/kv/ \"large/a\" took "), "{output}");
         assert!(output.contains("client: 127.0.0.1 took "), "{output}");
-        wait_for(&[&at(&server), sample], 0, "watch: KvList \"large/\" took ");
+        wait_for(&[&at(&server), sample], 0, "watch: KvGet \"large/a\" took ");
         let output = wait_for(&[&at(&client), sample, "-token=limited"], 0, "/v1/kv/ took ");
         assert!(!output.contains("large"), "{output}");
 
-        let stacks = ["http;PUT /v1/kv/ ", "rpc;KvList;read KvList ", "raft;apply;Kv "];
+        let stacks = ["http;PUT /v1/kv/ ", "rpc;KvGet;read KvGet ", "raft;apply;Kv "];
         server.wait_for_response("/v1/agent/profile?sample=200ms", "has the stacks", |profile| {
             stacks.iter().all(|it| profile.text().contains(it))
         });
