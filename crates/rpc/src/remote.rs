@@ -145,7 +145,12 @@ impl RemoteBackend {
             let is_foreign = server.is_outside(request.datacenter());
             let (is_idempotent, is_poll) = (request.is_idempotent(), is_poll(&request));
             let error = match forward(&*self.client, &server, Hop::First, request).await {
-                Ok(response) => return Ok(response),
+                Ok(response) => {
+                    if !is_foreign && is_cut_off(&response) {
+                        self.servers().mark_failed(&server);
+                    }
+                    return Ok(response);
+                }
                 Err(error) => error,
             };
             client_metrics::count_failure(Some(&server.node));
@@ -202,6 +207,12 @@ impl RemoteBackend {
 
 fn is_poll(request: &Request) -> bool {
     matches!(request, Request::Read(ReadRequest::ListChanges(_), options) if options.index > 0)
+}
+
+/// Whether a subscription has been answered by a server that gets no changes itself.
+fn is_cut_off(response: &Response) -> bool {
+    let Response::Read(WithMeta { response, meta }) = response else { return false };
+    matches!(response, ReadResponse::ListChanges(_)) && !meta.known_leader
 }
 
 /// Consecutive failed attempts.

@@ -69,8 +69,10 @@ pub(crate) async fn read(
                 return Ok(respond(ListOutcome::Declined, meta(core, state.view().index())));
             }
         };
-        let is_known = request.known == Some(found.update.version);
-        let Some(deadline) = deadline.filter(|at| is_known && Instant::now() < *at) else {
+        // Without a leader no change would come, and another server may have one.
+        let may_wait =
+            request.known == Some(found.update.version) && core.leadership.knows_leader();
+        let Some(deadline) = deadline.filter(|at| may_wait && Instant::now() < *at) else {
             metrics::count_query(&plain, found.is_empty);
             let meta = Meta { is_filtered: found.is_filtered, ..meta(core, found.index) };
             let update = model::subscription::ListUpdate { expires_in, ..found.update };
@@ -91,7 +93,7 @@ pub(crate) async fn read(
     }
 }
 
-/// Wakes the subscribers whose rights have changed, and removes unused lists. Never returns.
+/// Wakes the subscribers whose rights have changed, or all if the leader is lost, and removes unused lists. Never returns.
 pub(crate) async fn run(core: &Core) {
     let (Subscriptions { feeds, rights }, state) = (&core.subscriptions, &core.local.state);
     loop {
@@ -101,7 +103,7 @@ pub(crate) async fn run(core: &Core) {
             view.acl_index(&mut watch);
             state.subscribe(&view, &watch)
         };
-        rights.sweep(&core.resolver, state).await;
+        rights.sweep(&core.resolver, state, !core.leadership.knows_leader()).await;
         feeds.sweep();
         if timeout(SWEEP_INTERVAL, acls.changed()).await.is_ok() {
             sleep(ACL_PAUSE).await;

@@ -223,11 +223,15 @@ fn record(subscription: &Subscription, Answer { number, sent, is_poll, base, res
             });
             has_changed =
                 state.held.as_ref().is_none_or(|held| is_newest && held.version != new.version);
+            // A server without a leader keeps no poll waiting.
+            let silence = (!new.meta.known_leader).then_some(new.meta.last_contact);
             if is_newest {
                 state.hold(Some(Arc::new(new)));
             }
-            (state.confirmed, state.failure, state.lost_since) =
-                (state.confirmed.max(number), None, None);
+            (state.confirmed, state.failure) = (state.confirmed.max(number), None);
+            state.lost_since =
+                silence.map(|it| state.lost_since.or(now.checked_sub(it)).unwrap_or(now));
+            state.retry_at = now + RETRY_PAUSE;
         }
         // One connection has broken. The check that follows tries all servers, and its error counts.
         Err(error) if is_poll && matches!(error.kind(), Error::Unavailable(_)) => {

@@ -42,7 +42,7 @@ pub(super) struct State {
     pub(super) forgotten: u64,
     /// The number of the last request that failed, with the time and the cause.
     pub(super) failure: Option<(u64, Instant, Error)>,
-    /// Since when no server could be reached.
+    /// Since when no server with a leader could be reached.
     pub(super) lost_since: Option<Instant>,
     /// When they are tried again then, if no read asks for that.
     pub(super) retry_at: Instant,

@@ -24,6 +24,7 @@ struct Remote {
     index: u64,
     error: Option<Error>,
     declines: bool,
+    lacks_leader: bool,
     expires: Option<Instant>,
     /// What they claim as the list's size.
     bytes: usize,
@@ -68,10 +69,12 @@ impl Servers {
         self.change(|it| *if options.index > 0 { &mut it.polls } else { &mut it.checks } += 1);
         let (known, mut changes) =
             (request.known.map(|it| it.recency.last_change), self.0.subscribe());
-        let changed =
-            changes.wait_for(|it| Some(it.index) != known || it.error.is_some()).map(drop);
+        let changed = changes
+            .wait_for(|it| Some(it.index) != known || it.error.is_some() || it.lacks_leader)
+            .map(drop);
         let _ = tokio::time::timeout(options.wait, changed).await;
-        let Remote { index, error, declines, expires, bytes, .. } = self.0.borrow().clone();
+        let Remote { index, error, declines, expires, bytes, lacks_leader, .. } =
+            self.0.borrow().clone();
         let expires_in = expires.map(|at| at - Instant::now());
         sleep(ONE_WAY).await;
         error.map_or(Ok(()), Err)?;
@@ -85,7 +88,7 @@ impl Servers {
         let outcome = if declines { ListOutcome::Declined } else { ListOutcome::Update(update) };
         Ok(WithMeta {
             response: ReadResponse::ListChanges(outcome),
-            meta: Meta { index, ..Meta::default() },
+            meta: Meta { index, known_leader: !lacks_leader, ..Meta::default() },
         })
     }
 }
@@ -276,4 +279,17 @@ async fn the_list_that_was_unused_for_longest_makes_room() {
         sleep(SECOND).await;
     }
     assert_eq!(servers.0.receiver_count(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_ages_while_its_server_has_no_leader() {
+    let (servers, agent) = Servers::start();
+    cached(&agent, "").await.unwrap();
+    servers.change(|remote| remote.lacks_leader = true);
+    sleep(10 * SECOND + 10 * ONE_WAY).await;
+    assert_eq!(cached(&agent, "").await, Ok((2, Some(10))));
+    assert_eq!(servers.take_calls(), [0, 10, 1]);
+    servers.change(|remote| remote.lacks_leader = false);
+    sleep(2 * SECOND).await;
+    assert_eq!(cached(&agent, "").await, Ok((2, Some(0))));
 }

@@ -60,8 +60,8 @@ impl Rights {
         held
     }
 
-    /// Resolves all tokens again.
-    pub(super) async fn sweep(&self, resolver: &Resolver, state: &StoreReader) {
+    /// Resolves all tokens again, and wakes the subscribers of those that differ, or of all.
+    pub(super) async fn sweep(&self, resolver: &Resolver, state: &StoreReader, wakes_all: bool) {
         let all: Vec<Weak<Held>> = {
             let mut all = self.lock();
             all.retain(|_, held| held.strong_count() > 0);
@@ -72,7 +72,9 @@ impl Rights {
             for held in step.iter().filter_map(Weak::upgrade) {
                 // If that needs another server, its subscribers wait for it, and not all others.
                 let now = resolver.authorize(&view, &held.token, held.check).now_or_never();
-                if !matches!(now, Some(Ok(permissions)) if permissions == held.permissions) {
+                if wakes_all
+                    || !matches!(now, Some(Ok(permissions)) if permissions == held.permissions)
+                {
                     held.latch.close();
                 }
             }

@@ -155,6 +155,8 @@ impl Reader {
             Ok(Listed::Subscribed(_)) => "confirmed reads",
         };
         self.oracle.count(case);
+        // A server that has left the cluster still answers stale reads, and says that it has no leader.
+        let is_followed = matches!(&listed, Ok(Listed::Subscribed(it)) if it.meta.known_leader);
         let result = listed
             .and_then(|listed| listed.into_own::<Q>().map_err(|it| it.to_string()))
             .map(|it| {
@@ -166,9 +168,8 @@ impl Reader {
         world.record("read", || {
             format!("{case} with {}: {:?}", self.token, result.as_ref().map(|it| it.index))
         });
-        let is_subscribed = case != "reads without a subscription";
         let checked = self.oracle.with(|states| match &result {
-            Ok(found) => self.check(states, (&request, &asked), found, is_subscribed),
+            Ok(found) => self.check(states, (&request, &asked), found, is_followed),
             Err(_) => self.check_error(states, &asked),
         });
         let checked = checked.map_err(|property| Violation::new(property, what()));
@@ -193,7 +194,7 @@ impl Reader {
         states: &States,
         (request, asked): (&Q, &Asked),
         found: &Answer,
-        is_subscribed: bool,
+        is_followed: bool,
     ) -> Result<(), &'static str> {
         let is_stale = asked.options.consistency == Consistency::Stale;
         let matches = |view: &View| match oracle::permissions(view, self.token) {
@@ -211,7 +212,7 @@ impl Reader {
         if !is_stale && asked.cache.is_none() && newest < asked.acknowledged {
             return Err("a default read has every acknowledged write");
         }
-        if !asked.is_healthy || !is_subscribed {
+        if !asked.is_healthy || !is_followed {
             return Ok(());
         }
         // The header's index may lag, so rows and rights alone say whether an answer is current.
