@@ -83,7 +83,12 @@ async fn run_scenario(mut sim: Simulation) -> Result<SubscriptionsReport, Violat
     sim.world.record("plan", || format!("{kinds:?}, {queries:?}"));
     sim.inject_faults(&kinds, Instant::now() + sim.plan.length).await?;
     for (phase, length) in [(Phase::Recovering, RECOVERY), (Phase::Healthy, HEALTHY)] {
-        oracle.begin(phase);
+        // The leader takes up to a minute to add a removed server again. Stale reads at that one are late, or fail.
+        let is_early = phase == Phase::Healthy && !sim.cluster.is_complete();
+        oracle.begin(if is_early { Phase::Faults } else { phase });
+        if is_early {
+            oracle.count("runs that end without all servers");
+        }
         let end = Instant::now() + length;
         while Instant::now() < end {
             sleep(Duration::from_millis(500)).await;

@@ -155,8 +155,7 @@ impl Reader {
             Ok(Listed::Subscribed(_)) => "confirmed reads",
         };
         self.oracle.count(case);
-        // A server that has left the cluster still answers stale reads, and says that it has no leader.
-        let is_followed = matches!(&listed, Ok(Listed::Subscribed(it)) if it.meta.known_leader);
+        let is_followed = matches!(&listed, Ok(Listed::Subscribed(_)));
         let result = listed
             .and_then(|listed| listed.into_own::<Q>().map_err(|it| it.to_string()))
             .map(|it| {
