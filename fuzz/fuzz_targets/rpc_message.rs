@@ -9,7 +9,8 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let _ =
         (handshake::welcome(bytes), Hello::FIRST.outcome(bytes), SnapshotRequest::decode(bytes));
     let splice = [Splice { at: 0, removed: 0, inserted: bytes.into() }];
-    let lists = [Rows::Instances(Vec::new()), Rows::Entries(Vec::new()), Rows::Services(Vec::new())];
+    let lists =
+        [Rows::Instances(Vec::new()), Rows::Entries(Vec::new()), Rows::Services(Vec::new())];
     for mut rows in lists {
         let _ = protocol::subscription::apply(&mut rows, &splice);
     }
