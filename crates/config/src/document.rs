@@ -69,13 +69,14 @@ pub fn decode(bytes: &[u8]) -> Result<Document, DecodeError> {
 /// # Errors
 /// As for [`decode`].
 pub fn decode_as(bytes: &[u8], format: Format) -> Result<Document, DecodeError> {
-    check(&Parsed::new(bytes, format)?)
+    check(&Parsed::new(bytes, format)?).map(|(document, _)| document)
 }
 
-/// Checks the keys and value types of a parsed file.
-pub(super) fn check(parsed: &Parsed) -> Result<Document, DecodeError> {
+/// Checks the keys and value types of a parsed file. Returns warnings about the values that it leaves out.
+pub(super) fn check(parsed: &Parsed) -> Result<(Document, Vec<String>), DecodeError> {
     let decoder = read(parsed)?;
-    messages::error(&decoder, parsed).map_or_else(|| Ok(decoder.into_document()), Err)
+    let warnings = messages::warnings(&decoder, parsed);
+    messages::error(&decoder, parsed).map_or_else(|| Ok((decoder.into_document(), warnings)), Err)
 }
 
 /// Returns the document of the valid keys of a parsed file, those keys, and a finding for every other key.

@@ -134,6 +134,8 @@ pub struct Key {
     pub(crate) zero_disables: bool,
     /// Whether a number is accepted in place of its text.
     pub(crate) takes_number: bool,
+    /// Whether an earlier release ignored the key whatever its value. An invalid value then causes only a warning.
+    pub(crate) was_ignored: bool,
     /// What the key does.
     pub text: &'static str,
     /// What the manual adds to a text that is also the help of a flag.
@@ -171,6 +173,7 @@ impl Key {
             later_default: None,
             zero_disables: false,
             takes_number: false,
+            was_ignored: false,
             text: text.trim_ascii_start(),
             note: "",
             section: "",
@@ -219,6 +222,10 @@ impl Key {
 
     pub(crate) const fn or_number(self) -> Self {
         Self { takes_number: true, ..self }
+    }
+
+    pub(crate) const fn was_ignored(self) -> Self {
+        Self { was_ignored: true, ..self }
     }
 
     pub(crate) const fn in_section(self, section: &'static str) -> Self {

@@ -204,7 +204,7 @@ declare! {
         /// on the leader if their server has not heard from it for longer; default 0, the leader answers
         discovery_max_stale: Duration => restart!(api.limits.discovery_max_stale);
         /// whether [`?cached`](../concepts/subscriptions.md#cached-reads) has an effect
-        http_config_use_cache "http_config.use_cache": Bool = "true" => restart!(api.limits.use_cache);
+        http_config_use_cache "http_config.use_cache": Bool = "true" => restart!(api.limits.use_cache), was_ignored;
     } [
         alias("allow_write_http_from", List, "http_config.allow_write_http_from"),
     ]
@@ -465,9 +465,9 @@ declare! {
         /// longest time since such a server heard from the leader; beyond it the leader is asked
         dns_config_max_stale "dns_config.max_stale": Duration = "87600h" => DNS_CONFIG;
         /// answer for services and nodes from the agent's [own copy](../concepts/subscriptions.md#cached-reads); needs `behavior_version` 1.22
-        dns_config_use_cache "dns_config.use_cache": Bool = "false" => DNS_CONFIG;
+        dns_config_use_cache "dns_config.use_cache": Bool = "false" => DNS_CONFIG, was_ignored;
         /// age of that copy from which a server has to answer; default 0, any age is used
-        dns_config_cache_max_age "dns_config.cache_max_age": Duration => DNS_CONFIG;
+        dns_config_cache_max_age "dns_config.cache_max_age": Duration => DNS_CONFIG, was_ignored;
         /// TTL of records of nodes
         dns_config_node_ttl "dns_config.node_ttl": Duration = "0s" => DNS_CONFIG;
         /// TTL of records of services, by name in any case; `web*` for a prefix, `*` for all others; default `0s`
@@ -488,7 +488,7 @@ declare! {
         dns_config_a_record_limit "dns_config.a_record_limit": Int => DNS_CONFIG;
         /// add the metadata of nodes to A, AAAA and SRV responses, as additional TXT records
         dns_config_enable_additional_node_meta_txt "dns_config.enable_additional_node_meta_txt": Bool = "true"
-            => DNS_CONFIG, replaces;
+            => DNS_CONFIG, replaces, was_ignored;
         /// field of the SOA record, in seconds
         dns_config_soa_refresh "dns_config.soa.refresh": Int = "3600" => DNS_CONFIG;
         /// field of the SOA record, in seconds
@@ -528,9 +528,9 @@ declare! {
         follow_redirects: Bool = "false" => restart!(local.follow_redirects), replaces;
         /// let checks that use TLS trust the authorities of calls between members instead of the system's, and present the
         /// agent's certificate
-        enable_agent_tls_for_checks: Bool = "false" => restart!(local.enable_agent_tls_for_checks), replaces;
+        enable_agent_tls_for_checks: Bool = "false" => restart!(local.enable_agent_tls_for_checks), replaces, was_ignored;
         /// store no output of checks, so that only a new status is written to the catalog
-        discard_check_output: Bool = "false" => restart!(local.discard_check_output), replaces;
+        discard_check_output: Bool = "false" => restart!(local.discard_check_output), replaces, was_ignored;
         /// see [watches.md](../guides/watches.md); every reload restarts them
         watches: Definitions => Live(Watches);
     } [
@@ -550,9 +550,9 @@ declare! {
         /// [names](telemetry.md#names) as in releases since 1.0, where 0.7.1 has `consul.consul.…`; not in 0.7.1
         telemetry_single_prefix "telemetry.single_prefix": Bool = "false" => TELEMETRY, since_1_22(Defaults, "true");
         /// measure the host's memory and processors, and the disk of `data_dir`
-        telemetry_enable_host_metrics "telemetry.enable_host_metrics": Bool = "false" => TELEMETRY;
+        telemetry_enable_host_metrics "telemetry.enable_host_metrics": Bool = "false" => TELEMETRY, was_ignored;
         /// start even if the name of a destination doesn't resolve, and keep trying it
-        telemetry_retry_failed_connection "telemetry.retry_failed_connection": Bool = "true" => TELEMETRY, replaces;
+        telemetry_retry_failed_connection "telemetry.retry_failed_connection": Bool = "true" => TELEMETRY, replaces, was_ignored;
         /// `host:port` of Datadog's daemon (UDP), or `unix://PATH`
         telemetry_dogstatsd_addr "telemetry.dogstatsd_addr": Text => TELEMETRY;
         /// tags of all metrics for Datadog; a later file's list replaces an earlier one's

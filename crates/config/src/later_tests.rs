@@ -307,3 +307,31 @@ fn the_behavior_version_selects_defaults_and_meanings() {
     let it = from_hcl("behavior_version = 1.22 limits { http_max_conns_per_client = 0 }").unwrap();
     assert!(it.api.limits.client_connections_max.is_none() && !it.acl.server.enforce_version_8);
 }
+
+/// 0.3.2 accepts any value for these keys.
+#[test]
+fn invalid_values_of_formerly_ignored_keys_cause_a_warning() {
+    for path in [
+        "discard_check_output",
+        "dns_config.cache_max_age",
+        "dns_config.enable_additional_node_meta_txt",
+        "dns_config.use_cache",
+        "enable_agent_tls_for_checks",
+        "http_config.use_cache",
+        "telemetry.enable_host_metrics",
+        "telemetry.retry_failed_connection",
+    ] {
+        for value in ["0", r#""yes""#, "[1, 2]"] {
+            let text = match path.split_once('.') {
+                Some((group, name)) => format!("{group} {{ {name} = {value} }}"),
+                None => format!("{path} = {value}"),
+            };
+            let warnings = from_hcl(&text).unwrap().diagnostics.warnings;
+            let is_reported = |it: &String| it.starts_with("-hcl: ignoring a value: ");
+            assert!(warnings.iter().any(is_reported), "{text}: {warnings:?}");
+            let document = document::decode_as(text.as_bytes(), syntax::Format::Hcl).unwrap();
+            assert_eq!(document.get(path), None, "{text}");
+        }
+    }
+    from_hcl("dns_config { use_cache = 0 allow_stale = 0 }").unwrap_err();
+}

@@ -65,7 +65,8 @@ impl Loaded {
     }
 
     fn check_and_add(&mut self, path: &Path, parsed: Parsed) -> Result<(), ConfigError> {
-        let document = document::check(&parsed).map_err(in_file(path))?;
+        let (document, warnings) = document::check(&parsed).map_err(in_file(path))?;
+        self.warnings.extend(warnings.iter().map(|it| format!("{}: {it}", path.display())));
         let unknown = definitions::unknown_keys(&document);
         let unusable = definitions::unusable_fields(&document);
         let mesh = definitions::mesh_fields(&document);
