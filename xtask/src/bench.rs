@@ -29,6 +29,7 @@ mod overload;
 mod probe;
 pub(crate) mod process;
 mod random;
+mod release;
 mod s3;
 mod services;
 mod snapshots;
@@ -158,6 +159,7 @@ const BENCHMARKS: &[Benchmark] = &[
 #[derive(Debug)]
 struct Setup {
     program: PathBuf,
+    release: release::Release,
     /// On the disk of the build directory, not in memory, so that fsync has its real cost.
     scratch: TempDir,
     /// The duration of a load.
@@ -175,7 +177,8 @@ impl Setup {
             .and_then(|()| TempDir::with_prefix_in("bench-", &target))
             .context("creating a scratch folder")?;
         let time = Duration::from_secs(if quick { 2 } else { 4 });
-        Ok(Self { program, scratch, time, collector: Collector::default() })
+        let release = release::Release::of(&program)?;
+        Ok(Self { program, release, scratch, time, collector: Collector::default() })
     }
 
     fn agent(&self) -> Result<Agent> {
@@ -193,7 +196,8 @@ pub(crate) fn bench(mut arguments: Arguments) -> Result<()> {
     let original = arguments.path("--original")?;
     let named = arguments.operands()?;
     let single = if only_cluster { &[] } else { BENCHMARKS };
-    let mut benchmarks: Vec<&Benchmark> = single.iter().chain(cluster::BENCHMARKS).collect();
+    let mut benchmarks: Vec<&Benchmark> =
+        agent_path::BENCHMARKS.iter().chain(single).chain(cluster::BENCHMARKS).collect();
     if list {
         for benchmark in benchmarks {
             println!("{:<19} {}", benchmark.name, benchmark.about);

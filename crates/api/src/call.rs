@@ -18,7 +18,7 @@ mod authorization;
 pub(crate) mod blocking;
 mod cached;
 mod datacenter;
-mod lists;
+pub(crate) mod lists;
 mod near;
 pub(crate) mod options;
 pub(crate) mod query_string;

@@ -12,7 +12,7 @@ mod list;
 pub(crate) use decode::{DecodeError, Reader, decode};
 pub(crate) use encode::{Base64, Encode, Lossy, Object, object};
 use indent::indent;
-pub(crate) use list::{Envelope, list_body};
+pub(crate) use list::{Envelope, list_body, parts_body};
 
 /// Encodes a value as compact or indented JSON.
 pub(crate) fn render(value: &(impl Encode + ?Sized), pretty: bool) -> Vec<u8> {

@@ -25,6 +25,7 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("domain", json!("example")),
         alone("protocol", json!(3)),
         alone("pid_file", json!("/run/consul.pid")),
+        alone("performance.worker_threads", json!(2)),
         alone("performance.raft_multiplier", json!(1)),
         alone("log_level", json!("warn")),
         alone("leave_on_terminate", json!(true)),
@@ -432,8 +433,11 @@ fn keys_whose_names_suggest_a_secret_are_declared_as_such() {
 #[test]
 fn writing_a_declared_default_changes_nothing() {
     let base = settings(&[]);
-    // The base is a server, and configured times of probes also hold in small pools.
-    let is_exempt = |key: &Key| key.path == "server" || key.path.contains(".probe_");
+    // The base is a server, and configured times of probes also hold in small pools. Any multiplier fixes Raft's timing.
+    let is_exempt = |key: &Key| {
+        ["server", "performance.raft_multiplier"].contains(&key.path)
+            || key.path.contains(".probe_")
+    };
     for key in KEYS.iter().filter(|key| !key.default.is_empty() && !is_exempt(key)) {
         let mut written = Document::new();
         written.set_text(key.path, key.default).unwrap();

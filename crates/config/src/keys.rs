@@ -53,8 +53,12 @@ declare! {
         protocol: Int = "2" => restart!(node.protocol);
         /// file for the process id
         pid_file: Text => restart!(process.pid_file);
-        /// factor for Raft's timeouts, 1 to 10; with `-dev` the default is 1
-        performance_raft_multiplier "performance.raft_multiplier": Int = "5" => restart!(server.raft_multiplier);
+        /// factor for Raft's timeouts, 1 to 10; with `-dev` the default is 1. Any value turns off the
+        /// [fast failover](../guides/cluster.md#failover)
+        performance_raft_multiplier "performance.raft_multiplier": Int = "5" => restart!(server.raft_multiplier, server.fast_failover);
+        /// [threads](../internals/scheduling.md#threads) for DNS and the requests between members, 0 to 64; by default they
+        /// follow the cores
+        performance_worker_threads "performance.worker_threads": Int => restart!(process.worker_threads);
         /// the [Consul version](../guides/cluster.md#version) that the agent announces; `0.7.1` gives the responses of that
         /// release
         compatible_version: Text = COMPATIBLE_VERSION => restart!(api.compatible_version);

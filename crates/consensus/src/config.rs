@@ -24,6 +24,8 @@ pub struct Config {
     pub election_timeout_min: Duration,
     /// Maximum of that time. More than the minimum; default 1.2 s.
     pub election_timeout_max: Duration,
+    /// Lets followers replace a leader before these timeouts. Default `None`.
+    pub fast_failover: Option<FastFailover>,
     /// Maximum number of proposals in flight; further ones wait in order of arrival. 1 to 65,536; default 4,096.
     pub proposals_in_flight_max: usize,
     /// Entries after which a new checkpoint is made. 16 to 10 million; default 8,192.
@@ -53,6 +55,16 @@ pub struct Config {
     pub seed: u64,
 }
 
+/// The timing of a failover that doesn't wait for an election timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FastFailover {
+    /// The lease that this server states as leader. More than a heartbeat interval, and at most the minimum election
+    /// timeout, for which a server doesn't vote after its start.
+    pub lease: Duration,
+    /// The shortest silence after the end of a lease for which a follower suspects the leader.
+    pub silence: Duration,
+}
+
 impl Default for Config {
     fn default() -> Self {
         Self {
@@ -63,6 +75,7 @@ impl Default for Config {
             heartbeat_interval: Duration::from_millis(150),
             election_timeout_min: Duration::from_millis(600),
             election_timeout_max: Duration::from_millis(1200),
+            fast_failover: None,
             proposals_in_flight_max: 4096,
             checkpoint_entries: 8192,
             checkpoint_bytes: 128 << 20,
@@ -113,6 +126,13 @@ impl Config {
                     && self.election_timeout_max <= Duration::from_secs(600),
                 "election_timeout_max",
                 "more than election_timeout_min and at most 10 minutes",
+            ),
+            (
+                self.fast_failover.is_none_or(|FastFailover { lease, .. }| {
+                    self.heartbeat_interval < lease && lease <= self.election_timeout_min
+                }),
+                "fast_failover.lease",
+                "more than heartbeat_interval and at most election_timeout_min",
             ),
             (
                 (1..=65_536).contains(&self.proposals_in_flight_max),

@@ -29,10 +29,12 @@ pub use status::{State, Status};
 use crate::checkpointer::{Checkpointer, Checkpoints};
 use crate::config::{Config, ConfigError};
 use crate::disk::Disk;
+use crate::failover::{Failover, LEASE_STEPS};
 use crate::fence::Fence;
 use crate::known_state::KnownState;
 use crate::last_contact::LastContact;
 use crate::leader_health::{LeaderHealth, Watchdog};
+use crate::lease::{GrantedLease, HeldLease};
 use crate::log::{EntryId, Log};
 use crate::lost_tail::LostTail;
 use crate::machine::{ApplyResponse, StateMachine};
@@ -253,6 +255,20 @@ impl Consensus {
         };
         tasks.spawn(scrubber.run(stop.clone()));
         tasks.spawn(fence.clone().enforce(raft.clone(), Arc::clone(&disk), stop.clone()));
+        let (granted, receiving) = (Arc::new(GrantedLease::new()), Receiving::default());
+        if let Some(timing) = config.fast_failover {
+            let failover = Failover {
+                id: identity.id,
+                config: config.clone(),
+                step: timing.lease / LEASE_STEPS,
+                raft: raft.clone(),
+                network: network.clone(),
+                granted: Arc::clone(&granted),
+                lost_tail: Arc::clone(&lost_tail),
+                append_lock: Arc::clone(&receiving.append_lock),
+            };
+            tasks.spawn(failover.run(timing, stop.clone()));
+        }
         let rebuilds = Arc::new(Rebuilds {
             raft: raft.clone(),
             network,
@@ -273,11 +289,14 @@ impl Consensus {
             tracker: Arc::clone(&tracker),
             fence: fence.clone(),
             rebuilds: Arc::clone(&rebuilds),
+            health: health.clone(),
+            held: HeldLease::new(&config),
+            granted,
             votes_allowed_from: tokio::time::Instant::now()
                 + initial_vote_delay(&config, identity.vote),
             last_vote: is_bootstrap_incomplete.then_some(identity.vote),
             has_restarted: identity.vote.leader_id.term > 0,
-            receiving: Receiving::default(),
+            receiving,
         };
         let member = Member {
             id: identity.id,
@@ -496,8 +515,13 @@ impl Consensus {
             return false;
         };
         // Both clocks may be off by 1 %, in opposite directions.
-        let lease = member.config.election_timeout_min.mul_f64(0.98);
+        let lease = member.handler.held.length().mul_f64(0.98);
         acked.elapsed() < lease && member.suspension.awake_for() > acked.elapsed()
+    }
+
+    /// Says whether all servers know [short leases](crate::FastFailover). Otherwise this one states none when it leads.
+    pub fn allow_short_leases(&self, is_allowed: bool) {
+        self.member.handler.held.allow_stating(is_allowed);
     }
 
     pub(crate) fn raft(&self) -> &Raft {

@@ -179,6 +179,7 @@ impl Claim {
             Request::Transfer(request) => (*request.from_leader(), false, None),
             Request::Readmit { .. }
             | Request::Introduce(_)
+            | Request::Probe(_)
             | Request::Rebuild { .. }
             | Request::Space { .. } => {
                 return None;

@@ -167,7 +167,7 @@ impl Watchdog {
             tokio::select! {
                 biased;
                 () = stop.stopped() => return,
-                () = tokio::time::sleep(self.interval) => {}
+                () = scheduler::grid::sleep(self.interval) => {}
             }
             // If this task was delayed, responses may have been, too.
             let is_late = last_check.elapsed() > self.interval * 2;

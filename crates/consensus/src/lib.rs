@@ -31,12 +31,14 @@ mod checkpoint_pacing;
 mod checkpoint_policy;
 mod checkpointer;
 mod durable;
+mod failover;
 mod fence;
 mod format;
 mod identity;
 mod known_state;
 mod last_contact;
 mod leader_health;
+mod lease;
 mod log;
 mod lost_tail;
 mod manifest;
@@ -57,7 +59,7 @@ mod decode;
 pub mod sim;
 
 pub use aside::is_unread;
-pub use config::{Config, ConfigError};
+pub use config::{Config, ConfigError, FastFailover};
 pub use consensus::{
     BarrierError, COMMAND_BYTES_MAX, Consensus, Leadership, MembershipError, ProposeError,
     Proposed, StartError, State, Status,

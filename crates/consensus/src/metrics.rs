@@ -125,6 +125,7 @@ pub(crate) fn request_duration(request: &Request) -> Option<&'static Histogram> 
         Request::Transfer(_)
         | Request::Readmit { .. }
         | Request::Introduce(_)
+        | Request::Probe(_)
         | Request::Rebuild { .. }
         | Request::Space { .. } => return None,
     })

@@ -4,6 +4,7 @@ pub(crate) mod codec;
 pub(crate) mod failures;
 pub(crate) mod machine;
 pub(crate) mod network;
+mod notices;
 pub(crate) mod runtime;
 pub(crate) mod storage;
 mod watch;

@@ -6,7 +6,7 @@ use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
 use openraft::ServerState;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::storage::Snapshot;
 use tokio::sync::{Mutex, RwLock};
 use tokio::time::Instant;
@@ -16,6 +16,8 @@ use crate::disk::Disk;
 use crate::fence::{self, Fence, History, Verdict};
 use crate::known_state::KnownState;
 use crate::last_contact::LastContact;
+use crate::leader_health::LeaderHealth;
+use crate::lease::{GrantedLease, HeldLease};
 use crate::log::{EntryId, Log};
 use crate::lost_tail::LostTail;
 use crate::metrics;
@@ -42,6 +44,9 @@ pub(crate) struct RequestHandler {
     pub(crate) tracker: Arc<CheckpointTracker>,
     pub(crate) fence: Fence,
     pub(crate) rebuilds: Arc<Rebuilds>,
+    pub(crate) health: LeaderHealth,
+    pub(crate) held: HeldLease,
+    pub(crate) granted: Arc<GrantedLease>,
     /// Start of voting after a restart. An earlier vote could break a lease that was granted before the restart.
     pub(crate) votes_allowed_from: Instant,
     /// The vote of an interrupted bootstrap, which the library doesn't know. The server grants no other vote in that term.
@@ -61,8 +66,8 @@ pub(crate) struct Receiving {
     /// Number of transfers since the start.
     transfers: AtomicU64,
     /// Shared by leaders' entries, and taken alone by a checkpoint until the machine has it; see
-    /// [`RequestHandler::prepare_install`].
-    append_lock: Arc<RwLock<()>>,
+    /// [`RequestHandler::prepare_install`]. A vote before the end of the library's lease takes it alone, too.
+    pub(crate) append_lock: Arc<RwLock<()>>,
 }
 
 #[derive(Debug)]
@@ -140,14 +145,9 @@ impl RequestHandler {
             {
                 refuse("this server has voted in this term")
             }
-            Request::Vote(request) => match self.raft.vote(request).await {
-                Ok(response) => Response::Vote(response),
-                Err(error) => Response::Refused(error.to_string()),
-            },
-            Request::PreVote(request) => match self.raft.pre_vote(request).await {
-                Ok(response) => Response::Vote(response),
-                Err(error) => Response::Refused(error.to_string()),
-            },
+            Request::Vote(request) => self.vote(request).await,
+            Request::PreVote(request) => self.pre_vote(request).await,
+            Request::Probe(vote) => self.probe(vote).await,
             Request::Snapshot(chunk) => self
                 .receive_chunk(chunk)
                 .await
@@ -168,6 +168,49 @@ impl RequestHandler {
                 let served = Box::pin(self.rebuilds.serve(node, at_least)).await;
                 served.unwrap_or_else(|error| refuse(&error.to_string()))
             }
+        }
+    }
+
+    async fn vote(&self, mut request: VoteRequest<Types>) -> Response {
+        let mut no_appends = None;
+        if self.granted.released().is_some() {
+            no_appends = Some(self.receiving.append_lock.write().await);
+            let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await;
+            // This flag is the library's only way to vote before its own lease has ended.
+            request.leadership_transfer |= vote.is_ok_and(|it| self.granted.released() == Some(it));
+        }
+        let candidate = request.vote.leader_id.voted_for;
+        let response = self.raft.vote(request).await;
+        drop(no_appends);
+        if response.as_ref().is_ok_and(|response| response.vote_granted) {
+            self.granted.note_rival(candidate, true);
+        }
+        response.map_or_else(|error| refuse(&error.to_string()), Response::Vote)
+    }
+
+    async fn pre_vote(&self, request: VoteRequest<Types>) -> Response {
+        let (candidate, last) = (request.vote.leader_id, request.last_log_id);
+        let mut response = match self.raft.pre_vote(request).await {
+            Ok(response) => response,
+            Err(error) => return refuse(&error.to_string()),
+        };
+        response.vote_granted |= self.granted.released() == Some(response.vote)
+            && candidate.term > response.vote.leader_id.term
+            && last >= response.last_log_id;
+        if response.vote_granted {
+            self.granted.note_rival(candidate.voted_for, false);
+        }
+        Response::Vote(response)
+    }
+
+    async fn probe(&self, vote: Vote) -> Response {
+        let leads = self.raft.with_raft_state(move |state| {
+            state.server_state == ServerState::Leader && *state.vote_ref() == vote
+        });
+        if leads.await.is_ok_and(|leads| leads) && self.health.may_lead(vote.leader_id.term) {
+            Response::Leads(self.held.state())
+        } else {
+            Response::Deposed
         }
     }
 
@@ -193,6 +236,7 @@ impl RequestHandler {
             request.leader_commit = None;
         }
         let append_lock = self.receiving.append_lock.read().await;
+        self.granted.renew();
         let response = self.raft.append_entries(request).await.map_err(io::Error::other)?;
         drop(append_lock);
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
@@ -284,6 +328,7 @@ impl RequestHandler {
             return Ok(refuse("this server is the leader"));
         }
         self.last_contact.record(Instant::now(), None, 0);
+        self.granted.renew();
         if chunk.bytes.len() > CHUNK_MAX {
             return Ok(refuse("the chunk is too large"));
         }
@@ -375,6 +420,7 @@ impl RequestHandler {
     /// the log already, it treats them as not written.
     async fn prepare_install(&self, vote: Vote, last: EntryId) -> io::Result<Option<AppendLock>> {
         let guard = Arc::clone(&self.receiving.append_lock).write_owned().await;
+        self.granted.renew();
         let nothing = |previous: Option<EntryId>| AppendEntriesRequest {
             vote,
             prev_log_id: previous.map(to_log_id),

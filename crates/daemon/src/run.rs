@@ -42,6 +42,7 @@ mod tasks;
 mod thread_cpu;
 mod tokens;
 mod watches;
+mod workers;
 
 use components::Components;
 use listeners::Listeners;
@@ -66,6 +67,7 @@ struct Process<'a> {
     notifier: Notifier,
     /// The limit on open file descriptors.
     open_files: usize,
+    workers: workers::Workers,
 }
 
 /// Runs an agent until it stops, and returns the exit status.
@@ -100,8 +102,16 @@ pub fn agent(settings: Settings, arguments: &Arguments) -> anyhow::Result<u8> {
         // Install the handlers first, so that a signal during startup is not lost.
         let signals = Signals::listen(metrics.clone())?;
         let notifier = Notifier::from_environment();
-        let mut process =
-            Process { log: &log, metrics: &metrics, tracer, signals, notifier, open_files };
+        let workers = workers::Workers::start(&settings)?;
+        let mut process = Process {
+            log: &log,
+            metrics: &metrics,
+            tracer,
+            signals,
+            notifier,
+            open_files,
+            workers,
+        };
         Box::pin(run(settings, arguments, &mut process)).await
     })?;
     if let Some(traces) = traces {
@@ -145,7 +155,7 @@ async fn run(
     )?;
     let watches = watches::Prepared::new(&settings.watches, &settings, &settings.tls)?;
     // Bind before gossip starts, so that other members never see an agent whose port is in use.
-    let listeners = Listeners::bind(&settings.network, &tls)?;
+    let listeners = Listeners::bind(&settings.network, &tls, process.workers.handle())?;
     let Some(components) = Box::pin(Components::start(&settings, &tls, process)).await? else {
         return Ok(EXIT_STOPPED);
     };

@@ -391,8 +391,8 @@ impl Pool {
                 }
                 TimerEvent::Gossip => {
                     self.gossip(now);
-                    self.timers
-                        .schedule_wall(now + self.timing.gossip_interval, TimerEvent::Gossip);
+                    let next = scheduler::grid::after(now, self.timing.gossip_interval);
+                    self.timers.schedule_wall(next, TimerEvent::Gossip);
                 }
                 TimerEvent::Sync => self.periodic_sync(now),
                 TimerEvent::EarlySync => self.early_sync(now),

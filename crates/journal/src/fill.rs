@@ -53,7 +53,7 @@ impl Journal {
         // What the last attempt has failed at, and when it is repeated.
         let (mut failed, mut pause, mut retry) = (None, INTERVAL, Instant::now());
         loop {
-            sleep(INTERVAL).await;
+            scheduler::grid::sleep(INTERVAL).await;
             while let Some(Coverage { gaps, .. }) = self.coverage() {
                 if gaps.is_empty() || !self.has_space() {
                     break;

@@ -23,6 +23,7 @@ pub mod history;
 mod kv;
 mod open_enum;
 mod operator;
+pub mod pages;
 mod query;
 mod read;
 mod restore;

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::history::{
     Changes, Export, HistoryChanges, HistoryExport, HistoryKv, HistoryStatus, Refusal, Status,
 };
+use crate::pages::{ListPage, Page};
 use crate::subscription::{ListChanges, ListOutcome};
 use crate::{
     Access, AclInfo, AclList, AclObject, AclObjects, AclPolicy, AclRole, AclToken, AddressLookup,
@@ -142,6 +143,7 @@ read_requests! {
     HistoryStatus => Status, token Exists;
     HistoryExport => Result<Export, Refusal>, token Management;
     ListChanges => ListOutcome, token Exists; // servers apply the check of its query
+    ListPage => Page, token Skip; // the id of the list is a secret
 }
 
 /// Implements [`Row`] for rows whose visibility depends on a service and on the node that it runs on.

@@ -243,7 +243,8 @@ impl Leveled for ReadRequest {
             | Self::HistoryKv(_)
             | Self::HistoryStatus(_)
             | Self::HistoryExport(_)
-            | Self::ListChanges(_) => FeatureLevel::Five,
+            | Self::ListChanges(_)
+            | Self::ListPage(_) => FeatureLevel::Five,
             Self::QueryExecuteRemote(read) if read.service.details.is_some() => FeatureLevel::Four,
             Self::KvGet(_)
             | Self::KvList(_)

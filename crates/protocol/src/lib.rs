@@ -23,6 +23,7 @@ mod lists;
 pub mod log;
 mod message;
 mod options;
+pub mod pages;
 mod pieces;
 #[cfg(test)]
 mod recorded;

@@ -3,7 +3,8 @@
 use model::subscription::ListOutcome;
 use model::{CommandResponse, QueryInstances, ReadResponse};
 use serde::Serialize;
-use wire::compact::EncodeError;
+use serde::de::DeserializeOwned;
+use wire::compact::{DecodeError, EncodeError};
 
 use crate::{Format, Response};
 
@@ -15,14 +16,22 @@ impl Response {
 }
 
 /// A list in a response, of any type of row.
-pub(crate) trait List {
+pub(crate) trait List: Send + Sync {
     fn len(&self) -> usize;
 
     /// Takes all rows, and leaves copies of the first `keep`.
     fn take_rows(&mut self, keep: usize) -> Box<dyn Rows>;
+
+    fn take_all(&mut self) -> Box<dyn List>;
+
+    /// Appends a row in format 2.
+    fn encode_row(&self, position: usize, out: &mut Vec<u8>);
+
+    /// Appends the rows of an encoded array.
+    fn decode_rows(&mut self, bytes: &[u8]) -> Result<(), DecodeError>;
 }
 
-impl<T: Serialize + Clone + Send + 'static> List for Vec<T> {
+impl<T: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> List for Vec<T> {
     fn len(&self) -> usize {
         Self::len(self)
     }
@@ -30,6 +39,24 @@ impl<T: Serialize + Clone + Send + 'static> List for Vec<T> {
     fn take_rows(&mut self, keep: usize) -> Box<dyn Rows> {
         let kept = self.iter().take(keep).cloned().collect();
         Box::new(std::mem::replace(self, kept).into_iter())
+    }
+
+    fn take_all(&mut self) -> Box<dyn List> {
+        Box::new(std::mem::take(self))
+    }
+
+    fn encode_row(&self, position: usize, out: &mut Vec<u8>) {
+        Format::Two.append(out, &self[position]).expect("messages can encode every row");
+    }
+
+    fn decode_rows(&mut self, bytes: &[u8]) -> Result<(), DecodeError> {
+        let mut rows: Self = crate::format::receive(bytes)?;
+        if self.is_empty() {
+            *self = rows;
+        } else {
+            self.append(&mut rows);
+        }
+        Ok(())
     }
 }
 
@@ -59,7 +86,7 @@ pub(crate) fn list_of(response: &mut Response) -> Option<&mut dyn List> {
     }
 }
 
-fn list_of_read(response: &mut ReadResponse) -> Option<&mut dyn List> {
+pub(crate) fn list_of_read(response: &mut ReadResponse) -> Option<&mut dyn List> {
     use ReadResponse as R;
     match response {
         R::KvList(entries) => Some(entries),
@@ -103,6 +130,7 @@ fn list_of_read(response: &mut ReadResponse) -> Option<&mut dyn List> {
         | R::HistoryStatus(_)
         | R::HistoryExport(_)
         | R::ListChanges(ListOutcome::Declined)
+        | R::ListPage(_)
         | R::KvGet(_)
         | R::SessionInfo(_)
         | R::AclInfo(_)

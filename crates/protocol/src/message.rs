@@ -48,6 +48,9 @@ pub enum Hop {
     /// A server of another datacenter has sent it. The server may forward it to its leader, but to no further datacenter:
     /// it answers [`ServerError::NotLeader`] unless the request names its own.
     Wan,
+    /// A client agent has sent it to the server that it takes for the leader. It is served like a forwarded one, except by
+    /// a server that is short of connections.
+    Direct,
 }
 
 /// A request from one member to another.

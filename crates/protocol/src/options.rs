@@ -36,6 +36,9 @@ pub struct ReadOptions {
     /// The version of the agent that received the request. Servers below level 5 don't get it.
     #[serde(default, skip_serializing_if = "model::is_default")]
     pub behavior: BehaviorVersion,
+    /// Whether a list may be answered by its first [page](model::pages). Servers below level 5 don't get it.
+    #[serde(rename = "pages", default, skip_serializing_if = "model::is_default")]
+    pub accepts_pages: bool,
 }
 
 /// Options of a write.
@@ -143,7 +146,7 @@ macro_rules! shown_without_token {
 }
 
 shown_without_token! {
-    ReadOptions { datacenter, consistency, index, wait, behavior }
+    ReadOptions { datacenter, consistency, index, wait, behavior, accepts_pages }
     WriteOptions { datacenter, behavior }
     SaveOptions { datacenter, stale }
     RestoreOptions { datacenter, skip_unknown, part, dry_run; without source }

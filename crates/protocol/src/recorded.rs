@@ -20,6 +20,7 @@ mod catalog;
 mod comparison;
 mod envelope;
 mod history;
+mod pages;
 pub(crate) mod subscription;
 
 mod acl;
@@ -909,8 +910,8 @@ fn messages_match_their_recordings() {
             AddressLookup, ServiceLookup, KvChanges, CatalogTxnRead, CatalogUsage,
             ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
             MatchingServices, MatchingChecks, ReverseLookup,
-            HistoryChanges, HistoryKv, HistoryStatus, HistoryExport, ListChanges,
-        } of acl::requests(read_requests()).into_iter().chain(history::requests()).chain([subscription::request()]))),
+            HistoryChanges, HistoryKv, HistoryStatus, HistoryExport, ListChanges, ListPage,
+        } of acl::requests(read_requests()).into_iter().chain(history::requests()).chain([subscription::request(), pages::request()]))),
         encoded(each_variant!(ReadResponse {
             KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,
@@ -920,8 +921,8 @@ fn messages_match_their_recordings() {
             AddressLookup, ServiceLookup, KvChanges, CatalogTxnRead, CatalogUsage,
             ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
             MatchingServices, MatchingChecks, ReverseLookup,
-            HistoryChanges, HistoryKv, HistoryStatus, HistoryExport, ListChanges,
-        } of acl::responses(answers()).into_iter().chain(history::responses()).chain([subscription::response()]))),
+            HistoryChanges, HistoryKv, HistoryStatus, HistoryExport, ListChanges, ListPage,
+        } of acl::responses(answers()).into_iter().chain(history::responses()).chain([subscription::response(), pages::response()]))),
         encoded(each_variant!(Operation {
             Peers, RaftConfiguration, RaftRemovePeer, Keyring, PoolKeyring, ResolveToken, SessionRenew,
             FireEvent, UpdateCoordinate, BootstrapPromise, TransferLeader,

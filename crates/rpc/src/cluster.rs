@@ -22,7 +22,7 @@ use crate::subscriptions::Subscriptions;
 mod first_write;
 mod lists;
 
-pub use lists::Listed;
+pub use lists::{ListBody, ListStream, Listed};
 
 /// A snapshot that is being sent.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub trait Backend: Send + Sync + 'static {
         options: ReadOptions,
     ) -> BoxFuture<'static, Result<WithMeta<ReadResponse>, Error>>;
 
-    /// Returns whether lists that are read with these options come from other members, which all serve subscriptions.
+    /// Returns whether lists that are read with these options come from other members, which all serve subscriptions and pages.
     fn subscribes(&self, _options: &ReadOptions) -> bool {
         false
     }

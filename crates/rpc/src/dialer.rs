@@ -21,10 +21,19 @@ pub(crate) struct Dialer {
     pub(crate) timeout: Duration,
 }
 
-/// A stream to a server, with or without TLS.
+/// A stream between members, with or without TLS.
 pub(crate) enum MaybeTlsStream {
     Plain(TcpStream),
     Tls(Box<Stream<TcpStream>>),
+}
+
+impl MaybeTlsStream {
+    pub(crate) fn socket(&mut self) -> &mut TcpStream {
+        match self {
+            Self::Plain(socket) => socket,
+            Self::Tls(stream) => stream.get_mut().0,
+        }
+    }
 }
 
 impl AsyncRead for MaybeTlsStream {

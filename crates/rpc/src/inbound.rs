@@ -34,7 +34,7 @@ use crate::frame_io::{BATCH_MAX, FrameIo, SendQueue};
 use crate::limits::Budgets;
 use crate::preface::{PROGRESS_INTERVAL, Protocol, RESPONSE, WRITE_TIMEOUT};
 use crate::turn::{self, Quota, TurnEnd};
-use crate::{Envelope, Request, Response, RpcHandler, ServerError};
+use crate::{Envelope, Hop, Request, Response, RpcHandler, ServerError};
 
 /// How often deadlines are checked.
 const TICK: Duration = Duration::from_secs(5);
@@ -88,6 +88,7 @@ impl Shared {
 /// Serves a connection until it ends, and returns the reason.
 ///
 /// Its requests are charged to these budgets, together with those of other connections from the same address.
+/// With `is_crowded` it serves no agent that only takes a shortcut to the leader.
 pub(crate) async fn run<T>(
     io: T,
     peer: IpAddr,
@@ -95,6 +96,7 @@ pub(crate) async fn run<T>(
     handler: Arc<dyn RpcHandler>,
     shared: Arc<Shared>,
     budgets: Budgets,
+    is_crowded: bool,
 ) -> String
 where
     T: AsyncRead + AsyncWrite + Unpin,
@@ -124,6 +126,7 @@ where
         handler,
         shared,
         running_bytes,
+        is_crowded,
         has_request: false,
         level: FeatureLevel::One,
         last_received: now,
@@ -165,6 +168,8 @@ struct InboundConnection<T> {
     shared: Arc<Shared>,
     /// The memory of running requests.
     running_bytes: Arc<ByteBudget>,
+    /// Whether the listener was short of connections when it accepted this one.
+    is_crowded: bool,
     /// Whether the peer has ever sent a request.
     has_request: bool,
     /// The level that the peer has announced in the handshake; the lowest without one.
@@ -418,6 +423,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
                 return self.respond_with_error(id, Error::Internal(text));
             }
         };
+        if hop == Hop::Direct && self.is_crowded {
+            let text = "this server is short of connections".to_owned();
+            return self.respond_with_error(id, Error::Busy(text));
+        }
         let (is_read, is_blocking) = match &request {
             Request::Read(_, options) => (true, options.index > 0),
             Request::Write(..) | Request::Operate(..) | Request::Ping => (false, false),

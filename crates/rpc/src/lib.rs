@@ -17,6 +17,7 @@ mod calls;
 
 mod stream;
 
+mod pages;
 mod remote;
 mod subscriptions;
 
@@ -58,7 +59,7 @@ mod profile;
 mod recorded;
 
 pub use calls::{CallError, DisconnectedClient, RpcClient, RpcHandler, ServerAddress};
-pub use cluster::{Backend, Cluster, Listed, SnapshotStream};
+pub use cluster::{Backend, Cluster, ListBody, ListStream, Listed, SnapshotStream};
 pub use envelope::{
     Envelope, current_source, forward, sender_level, with_source, with_source_sync,
 };

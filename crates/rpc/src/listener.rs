@@ -3,17 +3,19 @@
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd as _, AsRawFd};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tls::{PeerIdentity, Tls};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::timeout;
 
+use crate::dialer::MaybeTlsStream;
 use crate::frame::ByteBudget;
 use crate::inbound::{self, Shared};
 use crate::limits::{Budgets, ConnectionPermit, LimitReached, SourceLimits};
@@ -39,10 +41,13 @@ pub struct ListenerConfig {
 }
 
 impl ListenerConfig {
-    fn admits(&self, socket: &impl AsRawFd, connections: usize) -> bool {
+    /// Returns whether a new connection stays within so many quarters of the limits.
+    fn admits(&self, socket: &impl AsRawFd, connections: usize, quarters: usize) -> bool {
+        let share = |limit: usize| limit - limit / 4 * (4 - quarters);
         // A new descriptor has the lowest free number, so all below it are open.
-        connections < self.connections_max
-            && usize::try_from(socket.as_raw_fd()).is_ok_and(|open| open < self.descriptors_max)
+        let open = usize::try_from(socket.as_raw_fd());
+        connections < share(self.connections_max)
+            && open.is_ok_and(|open| open < share(self.descriptors_max))
     }
 }
 
@@ -70,6 +75,7 @@ const BACKLOG: u32 = 4096;
 pub struct Listener {
     socket: TcpListener,
     config: ListenerConfig,
+    raft_runtime: Option<Handle>,
 }
 
 impl Listener {
@@ -81,7 +87,13 @@ impl Listener {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         socket.set_reuseaddr(true)?;
         socket.bind(address)?;
-        Ok(Self { socket: socket.listen(BACKLOG)?, config })
+        Ok(Self { socket: socket.listen(BACKLOG)?, config, raft_runtime: None })
+    }
+
+    /// Moves the connections for Raft messages to this runtime after their handshake.
+    #[must_use]
+    pub fn with_raft_on(self, runtime: Handle) -> Self {
+        Self { raft_runtime: Some(runtime), ..self }
     }
 
     /// Returns the address, with the selected port.
@@ -99,10 +111,11 @@ impl Listener {
         tls: Option<Tls>,
         stop: impl Future<Output = ()>,
     ) {
-        let Self { socket, config } = self;
+        let Self { socket, config, raft_runtime } = self;
         let handler = Arc::new(ConnectionHandler {
             shared: Arc::new(Shared::new(config.requests_max)),
             preface_timeout: config.preface_timeout,
+            raft_runtime: raft_runtime.filter(|it| it.id() != Handle::current().id()),
             rpc_handler,
             tls,
         });
@@ -125,15 +138,17 @@ impl Listener {
                 accepted = socket.accept() => accepted,
             };
             match accepted {
-                Ok((stream, peer)) if config.admits(&stream, connections.len()) => {
+                Ok((stream, peer)) if config.admits(&stream, connections.len(), 4) => {
                     is_full = false;
+                    // The last quarter is left to servers, and to agents without another way.
+                    let is_crowded = !config.admits(&stream, connections.len(), 3);
                     match limits.acquire(peer.ip()) {
                         Ok(permit) => {
                             metrics::counter!("consul.rpc.accept_conn").increment(1);
                             let _ = stream.set_nodelay(true);
                             connections.spawn(scheduler::profile::label(
                                 "rpc",
-                                Arc::clone(&handler).handle(stream, peer, permit),
+                                Arc::clone(&handler).handle(stream, peer, permit, is_crowded),
                             ));
                         }
                         Err(LimitReached { limit, is_first: is_new }) => {
@@ -195,6 +210,7 @@ struct ConnectionHandler {
     tls: Option<Tls>,
     shared: Arc<Shared>,
     preface_timeout: Duration,
+    raft_runtime: Option<Handle>,
 }
 
 /// Why a connection was rejected. Logged once for each.
@@ -213,8 +229,9 @@ impl ConnectionHandler {
         stream: TcpStream,
         peer: SocketAddr,
         permit: ConnectionPermit,
+        is_crowded: bool,
     ) {
-        match self.admit(stream, &permit).await {
+        match self.admit(stream, &permit, is_crowded).await {
             Ok(reason) => tracing::debug!("connection from {peer} closed: {reason}"),
             Err(Rejected(reason)) => {
                 metrics::counter!("consul.rpc.request_error").increment(1);
@@ -227,6 +244,7 @@ impl ConnectionHandler {
         &self,
         mut stream: TcpStream,
         permit: &ConnectionPermit,
+        is_crowded: bool,
     ) -> Result<String, Rejected> {
         // Load balancers open and close connections without sending anything to check the port. That is not worth a log line.
         let Some(first) = self.read_byte(&mut stream).await? else {
@@ -240,12 +258,20 @@ impl ConnectionHandler {
             let Some(first) = self.read_byte(&mut stream).await? else {
                 return Ok("no data received".to_owned());
             };
-            return self.run(stream, first, Some(&identity), permit).await;
+            return self
+                .run(
+                    MaybeTlsStream::Tls(Box::new(stream)),
+                    first,
+                    Some(&identity),
+                    permit,
+                    is_crowded,
+                )
+                .await;
         }
         if self.tls.as_ref().is_some_and(|tls| !tls.accepts_plaintext()) {
             return Err("TLS is required by verify_incoming".into());
         }
-        self.run(stream, first, None, permit).await
+        self.run(MaybeTlsStream::Plain(stream), first, None, permit, is_crowded).await
     }
 
     async fn read_byte(
@@ -259,16 +285,14 @@ impl ConnectionHandler {
         Ok((count > 0).then_some(byte[0]))
     }
 
-    async fn run<T>(
+    async fn run(
         &self,
-        mut stream: T,
+        mut stream: MaybeTlsStream,
         first: u8,
         identity: Option<&PeerIdentity>,
         permit: &ConnectionPermit,
-    ) -> Result<String, Rejected>
-    where
-        T: AsyncRead + AsyncWrite + Unpin,
-    {
+        is_crowded: bool,
+    ) -> Result<String, Rejected> {
         let protocol =
             Protocol::from_byte(first).ok_or_else(|| format!("unknown protocol byte {first}"))?;
         let version = self.read_byte(&mut stream).await?;
@@ -283,15 +307,29 @@ impl ConnectionHandler {
             metrics::counter!("consul.rpc.raft_handoff").increment(1);
         }
         let rpc_handler = Arc::clone(&self.rpc_handler);
-        Ok(match protocol {
-            Protocol::Snapshot => {
-                snapshots::serve(stream, permit.address, format, rpc_handler).await
+        let (address, shared, budgets) =
+            (permit.address, Arc::clone(&self.shared), permit.budgets.clone());
+        let serve = move |stream, handler| {
+            inbound::run(stream, address, protocol, handler, shared, budgets, is_crowded)
+        };
+        match (protocol, &self.raft_runtime) {
+            (Protocol::Snapshot, _) => {
+                Ok(snapshots::serve(stream, address, format, rpc_handler).await)
             }
-            Protocol::Raft | Protocol::Requests => {
-                let (shared, budgets) = (Arc::clone(&self.shared), permit.budgets.clone());
-                inbound::run(stream, permit.address, protocol, rpc_handler, shared, budgets).await
+            (Protocol::Raft, Some(runtime)) => {
+                let moved = async move {
+                    // A socket belongs to the runtime that has registered it.
+                    let socket = stream.socket();
+                    *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+                    io::Result::Ok(serve(stream, rpc_handler).await)
+                };
+                // The set aborts the task with this one.
+                let mut task = JoinSet::new();
+                task.spawn_on(scheduler::profile::label("rpc", moved), runtime);
+                Ok(task.join_next().await.ok_or("its task is missing")???)
             }
-        })
+            (Protocol::Raft | Protocol::Requests, _) => Ok(serve(stream, rpc_handler).await),
+        }
     }
 
     fn may_use_raft(&self, identity: Option<&PeerIdentity>) -> bool {

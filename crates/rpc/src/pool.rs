@@ -76,6 +76,7 @@ struct Inner {
     dialer: Dialer,
     config: PoolConfig,
     runtime: Handle,
+    requests_runtime: Handle,
     slots: Mutex<Slots>,
 }
 
@@ -121,6 +122,16 @@ impl Pool {
     ///
     /// `datacenter` is the local datacenter.
     pub fn new(config: PoolConfig, tls: Option<Tls>, datacenter: &str) -> Self {
+        Self::with_requests_on(Handle::current(), config, tls, datacenter)
+    }
+
+    /// Like [`Self::new`], but the connections for requests run on `runtime`.
+    pub fn with_requests_on(
+        runtime: Handle,
+        config: PoolConfig,
+        tls: Option<Tls>,
+        datacenter: &str,
+    ) -> Self {
         Self(Arc::new(Inner {
             dialer: Dialer {
                 tls,
@@ -129,6 +140,7 @@ impl Pool {
             },
             config,
             runtime: Handle::current(),
+            requests_runtime: runtime,
             slots: Mutex::default(),
         }))
     }
@@ -277,7 +289,10 @@ impl Pool {
         let task = scheduler::profile::label("rpc client", task);
         // Removes finished tasks.
         while slots.tasks.try_join_next().is_some() {}
-        slots.tasks.spawn_on(task, &self.0.runtime);
+        let is_raft = key.protocol == Protocol::Raft;
+        slots
+            .tasks
+            .spawn_on(task, if is_raft { &self.0.runtime } else { &self.0.requests_runtime });
         let agreement = agreement::start(Arc::clone(&connection), self.0.config.response_timeout);
         let slot = Slot { connection, agreement, failures };
         slots.by_server.insert(key.clone(), slot.clone());

@@ -14,12 +14,14 @@ use protocol::Leveled as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+use self::leader_path::LeaderPath;
 use crate::{
     Backend, ByteStream, CallError, Hop, OperateOptions, ReadOptions, Request, Response,
     RestoreOptions, RestoreSummary, RpcClient, SaveOptions, ServerAddress, ServerError, ServerList,
     SnapshotStream, WithMeta, WriteOptions, client_metrics, forward,
 };
 
+mod leader_path;
 mod wan_path;
 
 /// How long a request is retried until a server responds. The original holds requests as long while there is no leader.
@@ -36,6 +38,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct RemoteBackend {
     client: Arc<dyn RpcClient>,
     servers: Arc<Mutex<ServerList>>,
+    leader: Arc<LeaderPath>,
     hold_timeout: Duration,
     /// The last datacenter that a server could not reach.
     unreachable: watch::Sender<Text>,
@@ -53,6 +56,7 @@ impl RemoteBackend {
         Self {
             client,
             servers: Arc::new(Mutex::new(servers)),
+            leader: Arc::default(),
             hold_timeout: RPC_HOLD_TIMEOUT,
             unreachable: watch::Sender::default(),
         }
@@ -63,11 +67,12 @@ impl RemoteBackend {
         self.servers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Shuffles the servers every few minutes and avoids those without a WAN path, for as long as it is polled.
+    /// Shuffles the servers every few minutes, avoids those without a WAN path and follows the leader, for as long as it is polled.
     ///
     /// `members` returns the size of the gossip pool: in large pools the order is kept for longer.
     pub async fn rebalance(&self, members: impl Fn() -> usize) {
-        futures::future::join(self.keep_shuffling(&members), self.search_wan_paths(&members)).await;
+        let (shuffles, wan) = (self.keep_shuffling(&members), self.search_wan_paths(&members));
+        futures::future::join3(shuffles, wan, self.follow_leader(&members)).await;
     }
 
     async fn keep_shuffling(&self, members: impl Fn() -> usize) {
@@ -140,13 +145,24 @@ impl RemoteBackend {
             let build = || request(begun.elapsed());
             let request = build();
             client_metrics::count_request();
-            let server =
+            let mut server =
                 self.server_for(&request).inspect_err(|_| client_metrics::count_failure(None))?;
             let is_foreign = server.is_outside(request.datacenter());
             let (is_idempotent, is_poll) = (request.is_idempotent(), is_poll(&request));
-            let error = match forward(&*self.client, &server, Hop::First, request).await {
+            let is_subscription = matches!(request, Request::Read(ReadRequest::ListChanges(_), _));
+            let result = match (!is_foreign).then(|| self.leader.for_request(&request)).flatten() {
+                Some(direct) => {
+                    let Some(result) = direct.call(self, request).await else { continue };
+                    if result.is_err() {
+                        server = direct.server().clone();
+                    }
+                    result
+                }
+                None => forward(&*self.client, &server, Hop::First, request).await,
+            };
+            let error = match result {
                 Ok(response) => {
-                    if !is_foreign && is_cut_off(&response) {
+                    if !is_foreign && is_subscription && is_cut_off(&response) {
                         self.servers().mark_failed(&server);
                     }
                     return Ok(response);
@@ -209,10 +225,9 @@ fn is_poll(request: &Request) -> bool {
     matches!(request, Request::Read(ReadRequest::ListChanges(_), options) if options.index > 0)
 }
 
-/// Whether a subscription has been answered by a server that gets no changes itself.
+/// Whether a read has been answered by a server that gets no changes itself.
 fn is_cut_off(response: &Response) -> bool {
-    let Response::Read(WithMeta { response, meta }) = response else { return false };
-    matches!(response, ReadResponse::ListChanges(_)) && !meta.known_leader
+    matches!(response, Response::Read(WithMeta { meta, .. }) if !meta.known_leader)
 }
 
 /// Consecutive failed attempts.

@@ -7,6 +7,8 @@
 //! Worker threads exist only in a process that has called [`enable_threads`]. Elsewhere, as in the simulation, offloaded
 //! work is a step of its own on the caller's runtime, so that a seed still decides the order of everything.
 
+pub mod backlog;
+pub mod grid;
 mod offload;
 mod pool;
 pub mod profile;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use scheduler::profile::label;
 use tokio::sync::watch;
 
@@ -25,19 +26,25 @@ pub(crate) async fn run(core: Arc<Core>, signals: MachineSignals, mut stop: watc
     tokio::select! {
         biased;
         _ = stop.wait_for(|stop| *stop) => {}
-        () = tracking_addresses => {}
-        () = Box::pin(levels::run(local)) => {}
-        () = label("leader", leader::run(&core, &signals)) => {}
-        () = label("history", Box::pin(history::run(&core))) => {}
-        () = label("subscriptions", Box::pin(subscriptions::run(&core))) => {}
-        () = label("coordinates", coordinates::run(&core)) => {}
-        () = core.change_times.run() => {}
-        () = state_age::run(local) => {}
-        () = Box::pin(local.journal.fill_gaps(&*local.transport, || local.peers())) => {}
-        () = Box::pin(repair::run(local, leadership, repair, &duties.comparisons)) => {}
-        () = Box::pin(refresh_tokens(&core.resolver)) => {}
-        () = core.bootstrapper.run() => {}
-        () = label("tombstones", tombstones::run(local, leadership, proposer, &signals.replaced)) => {}
-        () = label("wan", wan::run(local, leadership)) => {}
+        () = job(tracking_addresses) => {}
+        () = job(levels::run(local)) => {}
+        () = job(label("leader", leader::run(&core, &signals))) => {}
+        () = job(label("history", history::run(&core))) => {}
+        () = job(label("subscriptions", subscriptions::run(&core))) => {}
+        () = job(label("coordinates", coordinates::run(&core))) => {}
+        () = job(core.lists.run()) => {}
+        () = job(core.change_times.run()) => {}
+        () = job(state_age::run(local)) => {}
+        () = job(local.journal.fill_gaps(&*local.transport, || local.peers())) => {}
+        () = job(repair::run(local, leadership, repair, &duties.comparisons)) => {}
+        () = job(refresh_tokens(&core.resolver)) => {}
+        () = job(core.bootstrapper.run()) => {}
+        () = job(label("tombstones", tombstones::run(local, leadership, proposer, &signals.replaced))) => {}
+        () = job(label("wan", wan::run(local, leadership))) => {}
     }
+}
+
+/// Moves a job to the heap, where it is polled only when it is woken itself, and not with all others of the task.
+fn job(work: impl Future<Output = ()>) -> impl Future<Output = ()> {
+    FuturesUnordered::from_iter([work]).collect()
 }

@@ -84,7 +84,7 @@ pub(crate) fn check(coordinate: &NodeCoordinate) -> Result<(), Error> {
 /// Flushes the buffer periodically. Never returns.
 pub(crate) async fn run(core: &Core) {
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        scheduler::grid::sleep(INTERVAL).await;
         let (entries, dropped) = core.coordinates.drain();
         if dropped > 0 {
             tracing::warn!("dropped {dropped} coordinate updates: the buffer is full");

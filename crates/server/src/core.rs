@@ -13,6 +13,7 @@ use crate::history::History;
 use crate::leader::{Duties, SessionTimers};
 use crate::leadership::LeaderTracker;
 use crate::local::LocalServer;
+use crate::pages::HeldLists;
 use crate::proposer::Proposer;
 use crate::read_executor::ReadExecutor;
 use crate::snapshots::Snapshots;
@@ -29,6 +30,7 @@ pub(crate) struct Core {
     pub(crate) proposer: Proposer,
     pub(crate) reads: ReadExecutor,
     pub(crate) subscriptions: Subscriptions,
+    pub(crate) lists: HeldLists,
     pub(crate) change_times: Sampler,
     pub(crate) history: History,
     pub(crate) snapshots: Snapshots,
@@ -54,6 +56,7 @@ impl Core {
             proposer: Proposer::new(local.clone(), leadership.clone()),
             reads: ReadExecutor::new(local.state.clone(), local.config.step_rows_max),
             subscriptions: Subscriptions::default(),
+            lists: HeldLists::default(),
             change_times: Sampler::new(local.clone(), leadership.clone()),
             history: History::new(),
             snapshots: Snapshots::new(),

@@ -74,7 +74,7 @@ impl Datacenters {
     pub(crate) fn admit(&self, hop: Hop, datacenter: &[u8]) -> Result<Hop, ServerError> {
         match hop {
             Hop::First => Ok(Hop::First),
-            Hop::Forwarded => Ok(Hop::Forwarded),
+            Hop::Forwarded | Hop::Direct => Ok(Hop::Forwarded),
             Hop::Wan if datacenter == self.local.config.datacenter.as_bytes() => Ok(Hop::First),
             Hop::Wan => Err(ServerError::NotLeader),
         }

@@ -69,7 +69,8 @@ async fn execute_remotely(
             dns_ttl: query.dns_ttl.clone(),
             options: ExecuteOptions { datacenter: datacenter.clone(), ..execute.options.clone() },
         };
-        let options = ReadOptions { token: token.clone(), datacenter, index: 0, ..options.clone() };
+        let (token, accepts_pages) = (token.clone(), false);
+        let options = ReadOptions { token, datacenter, index: 0, accepts_pages, ..options.clone() };
         // The read pipeline routes the request to that datacenter.
         async move { read::read(core, Hop::First, &request.into(), &options).await }
     })

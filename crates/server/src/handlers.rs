@@ -127,7 +127,13 @@ impl RpcHandler for MemberHandler {
         };
         match request {
             Request::Read(request, options) => Box::pin(async move {
-                read::read(&core, hop, &request, &options).await.map(Response::Read)
+                let WithMeta { mut response, meta } =
+                    read::read(&core, hop, &request, &options).await?;
+                // Requests for pages go to the datacenter of the read.
+                if options.accepts_pages && core.local.serves(&options.datacenter) {
+                    response = core.lists.divide(&core.local, response).await;
+                }
+                Ok(Response::Read(WithMeta { response, meta }))
             }),
             Request::Write(command, options) => Box::pin(async move {
                 acl::older_senders::check_update(&core, hop, &command, &options).await?;

@@ -198,12 +198,20 @@ impl LeaderTracker {
     }
 
     /// Waits until this server is the leader and has caught up.
-    pub(crate) async fn wait_until_leader(&self) {
+    pub(crate) fn wait_until_leader(&self) -> impl Future<Output = ()> {
+        self.until_leads(true)
+    }
+
+    /// Waits until this server is not the leader.
+    pub(crate) fn until_deposed(&self) -> impl Future<Output = ()> {
+        self.until_leads(false)
+    }
+
+    async fn until_leads(&self, leads: bool) {
         loop {
-            let mut notified = pin!(self.changed.notified());
-            // Register before checking, so that no notification is lost.
-            notified.as_mut().enable();
-            if self.leads() {
+            // Created before the check, so that no notification is lost.
+            let notified = self.changed.notified();
+            if self.leads() == leads {
                 return;
             }
             notified.await;

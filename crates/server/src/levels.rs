@@ -13,7 +13,7 @@ use consensus::{NodeId, SideFile};
 use gossip::{Gossip, Member, Status};
 use model::Error;
 use protocol::FeatureLevel;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use crate::directory::{self, ServerInfo};
 use crate::local::LocalServer;
@@ -93,6 +93,7 @@ pub(crate) async fn run(local: &LocalServer) {
     let (mut saved, mut has_warned) = (String::new(), false);
     loop {
         let content = update(local, gossip);
+        local.consensus.allow_short_leases(require(local, FeatureLevel::Five).is_ok());
         if content != saved {
             match local.levels.file.replace(content.as_bytes()).await {
                 Ok(()) => (saved, has_warned) = (content, false),
@@ -102,7 +103,8 @@ pub(crate) async fn run(local: &LocalServer) {
                 Err(_) => {}
             }
         }
-        if let Ok(None) = timeout(CHECK_INTERVAL, events.next()).await {
+        let next = scheduler::grid::after(Instant::now(), CHECK_INTERVAL);
+        if let Ok(None) = timeout_at(next, events.next()).await {
             // Gossip has ended, and so will this server.
             return std::future::pending().await;
         }

@@ -38,6 +38,7 @@ mod no_peers;
 mod node_identity;
 mod node_locks;
 mod operate;
+mod pages;
 mod prepare;
 mod proposer;
 mod read;

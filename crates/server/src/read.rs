@@ -42,7 +42,10 @@ pub(crate) async fn read(
     }
     if !core.local.serves(&options.datacenter) {
         // Boxed so that it doesn't enlarge the futures of local requests.
-        return Box::pin(core.datacenters.read(hop, request, options)).await;
+        return Box::pin(core.datacenters.relay_read(hop, request, options)).await;
+    }
+    if let ReadRequest::ListPage(request) = request {
+        return Box::pin(core.lists.read(&core.local, hop, request, options)).await;
     }
     let deadline = (options.index > 0).then(|| Instant::now() + options.wait);
     let is_stale = options.consistency == Consistency::Stale;
@@ -65,10 +68,18 @@ pub(crate) async fn read(
         let target = routing.target().await?;
         let started = Instant::now();
         match &target {
-            Target::Local => match read_local(core, request, options, deadline).await {
-                Err(Error::NoLeader) => {}
-                result => return result.map_err(ServerError::Failed),
-            },
+            Target::Local => {
+                // A deposed leader may be cut off from the changes, and the caller can ask its successor.
+                let is_handed_back = hop == Hop::Forwarded && deadline.is_some();
+                let result = tokio::select! {
+                    biased;
+                    result = read_local(core, request, options, deadline) => result,
+                    () = core.leadership.until_deposed(), if is_handed_back => Err(Error::NoLeader),
+                };
+                if !matches!(result, Err(Error::NoLeader)) {
+                    return result.map_err(ServerError::Failed);
+                }
+            }
             Target::Remote(leader) => {
                 let wait = deadline.map_or(Duration::ZERO, |at| at.duration_since(started));
                 let forwarded =
@@ -105,6 +116,7 @@ pub(crate) async fn read_in_process(
         (has_state || core.leadership.knows_leader()) && !awaits_own_journal(core, request, options)
     };
     if options.consistency == Consistency::Stale
+        && !matches!(request, ReadRequest::ListPage(_))
         && core.local.serves(&options.datacenter)
         && !can_answer()
     {
@@ -174,7 +186,7 @@ async fn read_local(
         let after = if is_due { 0 } else { options.index };
         let times = core.change_times.for_request(request);
         let attempt = Attempt { view, times, permissions, after, started };
-        let mut subscription = match core.reads.execute(request, attempt).await {
+        let mut subscription = match core.reads.execute(request, attempt).await? {
             Outcome::Ready { found, is_filtered } => {
                 let meta = Meta { is_filtered, ..meta(core, found.index) };
                 break WithMeta { meta, response: found.response };

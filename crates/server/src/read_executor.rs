@@ -1,19 +1,26 @@
 //! Executes authorized reads: short ones on the event loop, long ones in the background.
 //!
 //! Every read starts on the event loop with a row budget, since changing threads costs more than most reads do. A read that
-//! exceeds the budget starts over in the background, on the same view.
+//! exceeds the budget starts over in the background, on the same view. One that exceeds a second budget there waits for its
+//! turn, so that the longest reads neither queue in front of other work nor hold rows without a bound.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use model::{Index, Permissions, ReadRequest, ReadResponse};
-use scheduler::Priority;
+use model::{Error, Index, Permissions, ReadRequest, ReadResponse};
+use scheduler::{Priority, backlog};
 use store::{IndexedResponse, ReadContext, RowBudget, StoreReader, Subscription, View, WatchSet};
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
+use tokio::time::{Duration, Instant, timeout};
 
 use crate::change_times::ChangeTimes;
 use crate::{metrics, registry};
+
+/// The most reads of more than [`backlog::SHORT_ROWS_MAX`] rows that run at a time.
+const LONGEST_READS_MAX: usize = 2;
+
+/// How long such a read waits for the readers of earlier lists to take their rows.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The executor of a server's reads.
 pub(crate) struct ReadExecutor {
@@ -22,6 +29,9 @@ pub(crate) struct ReadExecutor {
     longest_inline: AtomicUsize,
     /// One filter expression runs at a time, so that other long reads don't queue behind expensive ones.
     filter_permits: Arc<Semaphore>,
+    longest_permits: Arc<Semaphore>,
+    /// Since when such reads have waited for the backlog.
+    full_since: Mutex<Option<Instant>>,
 }
 
 /// One attempt to answer a read.
@@ -52,6 +62,8 @@ impl ReadExecutor {
             rows_max,
             longest_inline: AtomicUsize::new(0),
             filter_permits: Arc::new(Semaphore::new(1)),
+            longest_permits: Arc::new(Semaphore::new(LONGEST_READS_MAX)),
+            full_since: Mutex::default(),
         }
     }
 
@@ -60,7 +72,11 @@ impl ReadExecutor {
         self.longest_inline.load(Ordering::Relaxed)
     }
 
-    pub(crate) async fn execute(&self, request: &ReadRequest, attempt: Attempt) -> Outcome {
+    pub(crate) async fn execute(
+        &self,
+        request: &ReadRequest,
+        attempt: Attempt,
+    ) -> Result<Outcome, Error> {
         let subscription = {
             let budget = RowBudget::new(self.rows_max);
             let mut watch =
@@ -68,20 +84,58 @@ impl ReadExecutor {
             let found = attempt.run(request, &mut watch, &budget);
             self.longest_inline.fetch_max(budget.spent(), Ordering::Relaxed);
             if let Some(found) = found {
-                return found;
+                return Ok(found);
             }
             // A long read subscribes before it runs. Afterwards its view is likely outdated, so the subscription would fire
             // at once, and unrelated writes would make it repeat forever.
             let subscription = self.state.subscribe(&attempt.view, &watch);
             if !budget.is_exceeded() {
-                return Outcome::Unchanged(subscription);
+                return Ok(Outcome::Unchanged(subscription));
             }
             subscription
         };
         // The box keeps this rare state out of the future of every waiting query.
-        let found =
-            Box::pin(attempt.run_in_background(request.clone(), &self.filter_permits)).await;
-        found.unwrap_or(Outcome::Unchanged(subscription))
+        let found = Box::pin(self.run_in_background(request.clone(), attempt)).await?;
+        Ok(found.unwrap_or(Outcome::Unchanged(subscription)))
+    }
+
+    async fn run_in_background(
+        &self,
+        mut request: ReadRequest,
+        mut attempt: Attempt,
+    ) -> Result<Option<Outcome>, Error> {
+        let is_filter = matches!(request, ReadRequest::MatchingServices(_));
+        if !registry::is_table_summary(&request) {
+            let work = move || {
+                let budget = RowBudget::new(backlog::SHORT_ROWS_MAX);
+                let found = attempt.run(&request, &mut WatchSet::disabled(), &budget);
+                if budget.is_exceeded() { Err(Box::new((request, attempt))) } else { Ok(found) }
+            };
+            match scheduler::offload(Priority::Low, work).await {
+                Ok(found) => return Ok(found),
+                Err(longer) => (request, attempt) = *longer,
+            }
+        }
+        let permits = if is_filter { &self.filter_permits } else { &self.longest_permits };
+        let permit = Arc::clone(permits).acquire_owned().await;
+        self.await_backlog().await?;
+        let work = move || {
+            let _permit = permit;
+            attempt.run(&request, &mut WatchSet::disabled(), &RowBudget::unlimited())
+        };
+        Ok(scheduler::offload(Priority::Low, work).await)
+    }
+
+    /// Waits while too many rows are held. Once that has lasted for the timeout, reads fail at once.
+    async fn await_backlog(&self) -> Result<(), Error> {
+        let full_since = || self.full_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let waited = full_since().get_or_insert_with(Instant::now).elapsed();
+        if timeout(BACKLOG_TIMEOUT.saturating_sub(waited), backlog::until_short()).await.is_err() {
+            let rows = backlog::ROWS_MAX;
+            return Err(Error::Busy(format!("{rows} rows of long lists wait for slow clients")));
+        }
+        *full_since() = None;
+        Ok(())
     }
 }
 
@@ -117,23 +171,5 @@ impl Attempt {
         }
         let is_filtered = found.response.filter_for(request, permissions) || is_concealed;
         Some(Outcome::Ready { found, is_filtered })
-    }
-
-    async fn run_in_background(
-        self,
-        request: ReadRequest,
-        filter_permits: &Arc<Semaphore>,
-    ) -> Option<Outcome> {
-        let permit = match request {
-            ReadRequest::MatchingServices(_) => {
-                Arc::clone(filter_permits).acquire_owned().await.ok()
-            }
-            _ => None,
-        };
-        let work = move || {
-            let _permit = permit;
-            self.run(&request, &mut WatchSet::disabled(), &RowBudget::unlimited())
-        };
-        scheduler::offload(Priority::Low, work).await
     }
 }

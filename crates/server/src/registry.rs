@@ -60,6 +60,7 @@ pub(crate) fn read(
         | ReadRequest::HistoryStatus(_)
         | ReadRequest::HistoryExport(_) => unreachable!("`history::read` answers from the journal"),
         ReadRequest::ListChanges(_) => unreachable!("`subscriptions::read` executes its query"),
+        ReadRequest::ListPage(_) => unreachable!("`pages` answers from the lists that it holds"),
     }
 }
 

@@ -61,7 +61,7 @@ impl<'a> LeaderRequest<'a> {
             if now >= deadline {
                 return Err(match self.hop {
                     Hop::First | Hop::Wan => ServerError::Failed(Error::NoLeader),
-                    Hop::Forwarded => ServerError::NotLeader,
+                    Hop::Forwarded | Hop::Direct => ServerError::NotLeader,
                 });
             }
             let mut until = deadline;
@@ -88,8 +88,8 @@ impl<'a> LeaderRequest<'a> {
         }
         match self.hop {
             Hop::First | Hop::Wan => Ok(self.leadership.leader().map(Target::Remote)),
-            Hop::Forwarded if self.leadership.is_elected() => Ok(None),
-            Hop::Forwarded => Err(ServerError::NotLeader),
+            Hop::Forwarded | Hop::Direct if self.leadership.is_elected() => Ok(None),
+            Hop::Forwarded | Hop::Direct => Err(ServerError::NotLeader),
         }
     }
 
@@ -144,7 +144,7 @@ pub(crate) async fn target_without_hold(
             Ok(Target::Remote(leader))
         }
         (Hop::First | Hop::Wan, _) => Err(ServerError::Failed(Error::NoLeader)),
-        (Hop::Forwarded, _) => Err(ServerError::NotLeader),
+        (Hop::Forwarded | Hop::Direct, _) => Err(ServerError::NotLeader),
     }
 }
 

@@ -43,7 +43,7 @@ pub(crate) async fn save(
         match route::target_without_hold(&core.leadership, hop).await? {
             Target::Local => core.local.consensus.read_barrier().await.map_err(|_| match hop {
                 Hop::First | Hop::Wan => ServerError::Failed(Error::NoLeader),
-                Hop::Forwarded => ServerError::NotLeader,
+                Hop::Forwarded | Hop::Direct => ServerError::NotLeader,
             })?,
             Target::Remote(leader) => {
                 let save = core.local.rpc.save(&leader.server, Hop::Forwarded, options).await;

@@ -46,6 +46,8 @@ pub struct ServerStatus {
     pub index: model::Index,
     /// Whether this server leads.
     pub is_leader: bool,
+    /// Whether it may pass stale reads to the leader, because its own state is missing or too old.
+    pub relays_stale_reads: bool,
     /// The most rows that a client's read has visited on the event loop.
     pub longest_inline_read: usize,
 }
@@ -223,6 +225,8 @@ impl Server {
             log: self.core.leadership.log_status(),
             index: self.core.local.state.view().index(),
             is_leader: self.core.leadership.leads(),
+            relays_stale_reads: !self.core.local.has_state()
+                || self.core.local.is_behind_relayed_reads(),
             longest_inline_read: self.core.reads.longest_inline(),
         }
     }

@@ -402,6 +402,7 @@ impl Client {
             let index = before.meta.index;
             let options = ReadOptions { index, wait, ..options };
             let called = self.world.now();
+            let is_own = is_stale && !handle.server.status().relays_stale_reads;
             let call = handle.cluster.read(query, options);
             let CallOutcome::Answer(after) = self.world.call(&handle, wait + TIMEOUT, call).await
             else {
@@ -420,9 +421,9 @@ impl Client {
             };
             self.world.record("waited", || format!("{waiting:?} {row:?}"));
             self.world.with(|state| {
-                if is_stale {
+                if is_own {
                     state.history.waits.push(waiting);
-                } else {
+                } else if !is_stale {
                     state.history.operations.push(Operation {
                         client: self.number,
                         key,
@@ -590,8 +591,8 @@ fn padded_number(value: &[u8]) -> Option<Generation> {
 pub(crate) async fn sample(world: &World, handle: &ServerHandle) -> Option<Vec<u64>> {
     let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
     let query = KvList { prefix: Text::default() };
-    // A server without the cluster's state forwards the read, so the result wouldn't be its own.
-    if !handle.server.consensus().has_state() {
+    // The result of a relayed read wouldn't be this server's own.
+    if handle.server.status().relays_stale_reads {
         return None;
     }
     // The sample counts only if the applied index is the same before and after the read.

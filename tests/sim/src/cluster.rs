@@ -29,6 +29,10 @@ pub(crate) const HEARTBEAT: Duration = Duration::from_millis(250);
 pub(crate) const ELECTION_MIN: Duration = Duration::from_millis(1000);
 pub(crate) const ELECTION_MAX: Duration = Duration::from_millis(2000);
 
+/// The timing of a fast failover, in the same proportion to the heartbeats as in production.
+const LEASE: Duration = Duration::from_millis(300);
+const SILENCE: Duration = Duration::from_millis(800);
+
 /// Maximum relative drift of a monotonic clock.
 const DRIFT_MAX: f64 = 0.01;
 
@@ -106,6 +110,8 @@ pub(crate) struct Cluster {
     /// Log entries between checkpoints; `trailing_entries` are kept behind one.
     checkpoint_entries: u64,
     trailing_entries: u64,
+    /// Whether the servers have no explicit multiplier.
+    has_fast_failover: bool,
     /// The bytes per second that each disk writes, if that is limited.
     disk_bandwidth: Option<u32>,
 }
@@ -149,6 +155,7 @@ impl Cluster {
             checkpoint_entries,
             // With few trailing entries, even a slightly lagging follower needs a checkpoint.
             trailing_entries: rng.random_range(2..=checkpoint_entries / 4),
+            has_fast_failover: rng.random_bool(0.75),
             disk_bandwidth: None,
             rng,
         }
@@ -254,6 +261,10 @@ impl Cluster {
             heartbeat_interval: HEARTBEAT.div_f64(rate),
             election_timeout_min: ELECTION_MIN.div_f64(rate),
             election_timeout_max: ELECTION_MAX.div_f64(rate),
+            fast_failover: self.has_fast_failover.then(|| consensus::FastFailover {
+                lease: LEASE.div_f64(rate),
+                silence: SILENCE.div_f64(rate),
+            }),
             checkpoint_entries: self.checkpoint_entries,
             trailing_entries: self.trailing_entries,
             first_segment_bytes: 8 << 10,

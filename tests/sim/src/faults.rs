@@ -40,6 +40,8 @@ pub(crate) enum Fault {
     Partial,
     /// Messages are dropped, delayed and duplicated.
     BadNetwork,
+    /// The connections of a living leader are reset.
+    Resets,
     /// A server is paused.
     Pause,
     /// A wall clock jumps.
@@ -68,6 +70,7 @@ pub(crate) const FAULTS: &[Fault] = &[
     Fault::OneWay,
     Fault::Partial,
     Fault::BadNetwork,
+    Fault::Resets,
     Fault::Pause,
     Fault::ClockJump,
     Fault::Membership,
@@ -225,6 +228,11 @@ impl Nemesis {
                 let delay = cluster.rng.random_range(1..400);
                 cluster.network.set_quality(loss, duplication, delay);
                 self.schedule(cluster, 2_000, 15_000, Undo::ResetQuality);
+            }
+            Fault::Resets => {
+                let leader = cluster.world.leader().map_or(slot, |leader| leader.slot);
+                let length = Duration::from_millis(cluster.rng.random_range(10..1_200));
+                cluster.network.reset_connections(leader, length);
             }
             Fault::Pause if is_up => {
                 let length = cluster.rng.random_range(200..PAUSE_MAX_MS);

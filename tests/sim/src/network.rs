@@ -104,6 +104,8 @@ struct Links {
     servers: BTreeMap<usize, Arc<dyn RpcHandler>>,
     /// Links that are cut, as `(from, to)`.
     cut: BTreeSet<(usize, usize)>,
+    /// Slots whose connections are all reset, until then.
+    resetting: BTreeMap<usize, Instant>,
     /// Slots whose calls arrive at another slot.
     redirected: BTreeMap<usize, usize>,
     /// Slots whose messages are held back, with the start of the pause.
@@ -135,6 +137,7 @@ impl Network {
             trace,
             servers: BTreeMap::new(),
             cut: BTreeSet::new(),
+            resetting: BTreeMap::new(),
             redirected: BTreeMap::new(),
             paused: BTreeMap::new(),
             pauses: Vec::new(),
@@ -217,6 +220,11 @@ impl Network {
         self.pool.cut(&[pool_address(from)], &[pool_address(to)]);
     }
 
+    /// Resets every connection from and to a slot for a while, as if its process had died. Gossip goes on.
+    pub(crate) fn reset_connections(&self, slot: usize, length: Duration) {
+        self.links().resetting.insert(slot, Instant::now() + length);
+    }
+
     /// Delivers the calls for a slot to another one, until [`Network::heal`].
     pub(crate) fn redirect(&self, slot: usize, to: usize) {
         self.links().redirected.insert(slot, to);
@@ -230,6 +238,7 @@ impl Network {
     /// Restores all links.
     pub(crate) fn heal(&self) {
         self.links().cut.clear();
+        self.links().resetting.clear();
         self.links().redirected.clear();
         self.pool.heal();
     }
@@ -293,7 +302,11 @@ impl Network {
             let mut guard = self.links();
             let links = &mut *guard;
             let is_lost = links.loss > 0.0 && links.rng.random_bool(links.loss);
-            let outcome = if !is_lost && !links.cut.contains(&(from, to)) {
+            let is_reset =
+                |slot| links.resetting.get(&slot).is_some_and(|end| Instant::now() < *end);
+            let outcome = if is_reset(from) || is_reset(to) {
+                Delivery::Reset
+            } else if !is_lost && !links.cut.contains(&(from, to)) {
                 Delivery::Delivered
             } else if links.rng.random_bool(links.reset) {
                 Delivery::Reset

@@ -68,12 +68,17 @@ async fn run_scenario(mut sim: Simulation) -> Result<SubscriptionsReport, Violat
     tasks.spawn(writer.administer());
     tasks.spawn(Writer::new(&oracle, &mut sim.rng).write_rows());
     let queries = readers::draw_queries(&mut sim.rng);
-    let mut agents = vec![None];
+    let (mut agents, mut background) = (vec![None], JoinSet::new());
     for slot in AGENT_SLOTS {
         let servers = ServerList::new(sim.rng.random());
         let backend = RemoteBackend::new(sim.world.network.calls(slot), servers);
         backend.servers().set(server_addresses(sim.cluster.slots.len(), "dc1"));
         agents.push(Some(Cluster::new(backend.clone())));
+        // One agent always calls the server that it has drawn.
+        if agents.len() > 2 {
+            let backend = backend.clone();
+            background.spawn(async move { backend.rebalance(|| 5).await });
+        }
         tasks.spawn(Writer::new(&oracle, &mut sim.rng).change_servers(backend));
     }
     for agent in agents.iter().cycle().take(9) {

@@ -1,6 +1,9 @@
 //! The path that applications use: through a client agent, with TLS and a token. Ratios are to one plain server in the same run.
 
 mod churn;
+mod costs;
+mod failover;
+mod large;
 mod site;
 
 use std::net::SocketAddr;
@@ -8,16 +11,54 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-pub(super) use self::churn::churn;
 use self::site::Site;
-use super::Setup;
-use super::cluster::cost;
+use super::cluster::{KEYS, cost};
 use super::connection::{Pool, request, succeed};
 use super::load::{Until, run};
 use super::process::Agent;
 use super::services::{register, registration};
 use super::table::{Measure, median};
 use super::watchers::{expect_success, watch_from};
+use super::{Benchmark, Setup};
+
+/// The benchmarks through a client agent.
+pub(super) const BENCHMARKS: &[Benchmark] = &[
+    Benchmark {
+        name: "agent",
+        about: "through a client agent with TLS and ACLs: keys, health, watchers",
+        measure: requests,
+    },
+    Benchmark {
+        name: "agent-large",
+        about: "the same path with a prefix of 2,000 keys, 10,000 instances and lists of 47 MB",
+        measure: large::large,
+    },
+    Benchmark {
+        name: "agent-threads",
+        about: "the share of the leader's event loop in the reads of agents",
+        measure: costs::threads,
+    },
+    Benchmark {
+        name: "agent-rest",
+        about: "idle agents, and services that are registered at one",
+        measure: costs::rest,
+    },
+    Benchmark {
+        name: "failover",
+        about: "the first write through an agent after the leader is killed or falls silent",
+        measure: failover::failover,
+    },
+    Benchmark {
+        name: "starvation",
+        about: "three minutes of pauses and busy cores: elections with and without the fast failover",
+        measure: failover::starvation,
+    },
+    Benchmark {
+        name: "churn",
+        about: "five minutes of 100 changes a second in a service that ten agents watch",
+        measure: churn::churn,
+    },
+];
 
 /// The loads at the agent and at the server alternate this often, so that other load on the machine affects both.
 const ROUNDS: usize = 5;
@@ -40,7 +81,7 @@ struct Wake {
     bytes: (f64, f64),
 }
 
-pub(super) fn agent_path(setup: &Setup) -> Result<Vec<Measure>> {
+fn requests(setup: &Setup) -> Result<Vec<Measure>> {
     let (site, server) = (Site::start(setup, 1)?, setup.agent()?);
     let (all, only) = (site.agents(), [&server]);
     let through = Path { entry: site.clients[0].address, agents: &all };
@@ -49,6 +90,14 @@ pub(super) fn agent_path(setup: &Setup) -> Result<Vec<Measure>> {
         fill(path.entry, "small", 100)?;
     }
     let mut measures = Vec::new();
+    site.cluster.fill()?;
+    for (method, body) in [("GET", &[][..]), ("PUT", &[b'v'; 64])] {
+        let each = |number, out: &mut Vec<u8>| {
+            request(out, method, &format!("/v1/kv/bench/{}", number % KEYS), body);
+        };
+        let (cpu, _) = cost(all.iter().copied(), through.entry, setup.time / 2, each)?;
+        measures.push(Measure::info(format!("{method}, 64 connections: CPU"), "µs", cpu));
+    }
     for (name, query, target) in
         [("health of 100 instances", "", 2.5), ("with ?cached", "?cached", 1.2)]
     {
@@ -77,8 +126,6 @@ pub(super) fn agent_path(setup: &Setup) -> Result<Vec<Measure>> {
     let name = "2,000 watchers, one change";
     measures.extend(compare(name, "ms", 1.3, at_agent, || Ok(herd(direct)?.cpu[0]))?);
     measures.push(Measure::at_most(format!("{name}: between members"), "kB", median(bytes), 50.0));
-    measures.push(watched_prefix(&site, through)?);
-    measures.extend(large_service(&site, through)?);
     Ok(measures.into_iter().map(|row| row.prefixed("agent")).collect())
 }
 
@@ -151,52 +198,4 @@ fn wake(
         pool.receive(count, |pool, at| expect_success(&pool.connections[at]))
     })?;
     Ok(Wake { cpu, bytes: site.traffic()?.since(&before) })
-}
-
-fn watched_prefix(site: &Site, path: Path<'_>) -> Result<Measure> {
-    let put = |number, out: &mut Vec<u8>| {
-        request(out, "PUT", &format!("/v1/kv/tree/{number}"), &[b'v'; 64])
-    };
-    run(path.entry, 32, Until::Count(2_000), put)?;
-    let change = || site.cluster.leading()?.put("/v1/kv/tree/7", b"changed");
-    let received = wake(site, path, ("/v1/kv/tree/?recurse", 300), change)?.bytes.1;
-    Ok(Measure::at_most(
-        "one key of 2,000 changes, 300 watchers: to the agent",
-        "kB",
-        received / 1e3,
-        10.0,
-    ))
-}
-
-fn large_service(site: &Site, path: Path<'_>) -> Result<Vec<Measure>> {
-    let leader = site.cluster.address(true)?;
-    fill(leader, "large", 10_000)?;
-    path.agents.iter().try_for_each(|agent| agent.settle())?;
-    let mut bytes = Vec::new();
-    let servers_cpu = |woken: &Wake| woken.cpu[..site.cluster.servers.len()].iter().sum::<f64>();
-    let large = || {
-        let woken = wake(site, path, (LARGE, 1), || change_check(leader, "large"))?;
-        bytes.push(woken.bytes.1 / 1e3);
-        Ok(servers_cpu(&woken))
-    };
-    let small =
-        || Ok(servers_cpu(&wake(site, path, (SMALL, 1), || change_check(leader, "small"))?));
-    let name = "one check of 10,000 changes";
-    let [cpu, _, ratio] =
-        compare(&format!("{name}, servers against 100"), "ms", 2.0, large, small)?;
-
-    let resting: Vec<f64> =
-        path.agents.iter().map(|agent| agent.memory()).collect::<Result<_>>()?;
-    path.agents.iter().try_for_each(|agent| agent.reset_peak())?;
-    wake(site, path, (LARGE, 1_000), || change_check(leader, "large"))?;
-    let mut more = 0.0_f64;
-    for (agent, resting) in path.agents.iter().zip(resting) {
-        more = more.max(agent.peak()? - resting);
-    }
-    Ok(vec![
-        Measure::at_most(format!("{name}: to the agent"), "kB", median(bytes), 2.0),
-        cpu,
-        ratio,
-        Measure::at_most(format!("{name}, 1,000 watchers: more memory"), "MB", more / 1e6, 64.0),
-    ])
 }

@@ -19,16 +19,6 @@ use super::{Benchmark, Setup};
 /// The benchmarks of clusters. In the names of measures, the value of Consul 0.7.1 stands in brackets.
 pub(super) const BENCHMARKS: &[Benchmark] = &[
     Benchmark {
-        name: "agent",
-        about: "through a client agent with TLS and ACLs: health, watchers, a lone write",
-        measure: super::agent_path::agent_path,
-    },
-    Benchmark {
-        name: "churn",
-        about: "five minutes of 100 changes a second in a service that ten agents watch",
-        measure: super::agent_path::churn,
-    },
-    Benchmark {
         name: "cluster-put",
         about: "three servers: durable writes through the leader",
         measure: put_at_leader,
@@ -87,7 +77,9 @@ pub(super) struct Cluster {
 fn settings(all: &[Ports], mut settings: Value) -> Value {
     settings["retry_join"] = all.iter().map(|ports| ports.serf()).collect();
     settings["retry_interval"] = json!("300ms");
-    settings["performance"] = json!({"raft_multiplier": 1});
+    if settings.get("performance").is_none() {
+        settings["performance"] = json!({"raft_multiplier": 1});
+    }
     settings
 }
 

@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -117,6 +118,7 @@ impl Agent {
                 _ => all[name] = value.clone(),
             }
         }
+        setup.release.adapt(&mut all);
         let configuration = folder.path().join("agent.json");
         std::fs::write(&configuration, all.to_string()).context("writing the configuration")?;
         Ok(Self {
@@ -181,6 +183,14 @@ impl Agent {
     /// Returns the id of the process.
     pub(super) fn id(&self) -> u32 {
         self.child.id()
+    }
+
+    pub(super) fn pid(&self) -> Result<Pid> {
+        Pid::from_raw(i32::try_from(self.id())?).context("a process id")
+    }
+
+    pub(super) fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill_process(self.pid()?, signal)?)
     }
 
     fn log(&self) -> String {

@@ -1,8 +1,8 @@
 //! Anti-entropy: keeps the catalog consistent with the local state.
 //!
 //! [`compare`] is a pure function that returns the differences between the local state and the
-//! catalog. They join the queue of local changes, which [`State::next_push`] converts to commands
-//! one by one. [`Schedule`] decides when to compare and when to push.
+//! catalog. They join the queue of local changes, which [`State::next_pushes`] converts to
+//! commands. [`Schedule`] decides when to compare and when to push.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -33,6 +33,9 @@ const SCALE_THRESHOLD: usize = 128;
 
 /// The total size of the checks that are sent with their service. Further ones are sent one by one.
 const CHECKS_BYTES_MAX: usize = 1 << 20;
+
+/// The most commands that are sent at the same time.
+const PUSHES_MAX: usize = 8;
 
 /// The catalog's entries of this node.
 #[derive(Debug, Clone, Default)]
@@ -287,6 +290,28 @@ impl State {
     pub(super) fn lacks_catalog_tags(&self) -> bool {
         !self.was_compared
             && self.services.values().any(|it| it.service.enable_tag_override && !it.has_new_tags)
+    }
+
+    /// Returns the next commands, which may be applied in any order: one, or the registrations of several services. Sent
+    /// together, these share the servers' syncs.
+    pub(super) fn next_pushes(&mut self) -> Vec<Push> {
+        // The entry of the node may have to precede the others.
+        let has_node = self.queue.contains(&Item::Node);
+        let (mut pushes, mut count) = (Vec::new(), if has_node { 1 } else { PUSHES_MAX });
+        while pushes.len() < count {
+            let registers = self.queue.first().is_some_and(|item| {
+                matches!(item, Item::Service(key) if self.services.contains_key(key))
+                    && !self.removals.contains_key(item)
+            });
+            if !registers {
+                count = 1;
+            }
+            match (pushes.len() < count).then(|| self.next_push()).flatten() {
+                Some(push) => pushes.push(push),
+                None => break,
+            }
+        }
+        pushes
     }
 
     /// Returns the next command, if an item is queued.

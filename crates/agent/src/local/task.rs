@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLockWriteGuard};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt as _, join_all};
 use model::{CatalogNode, Command, CommandResponse, DeregisterTarget, Error, HealthNode, Text};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -178,7 +178,7 @@ struct ServerCall {
 /// The result of a request to the servers.
 enum CallResult {
     Compared(Result<Catalog, Error>),
-    Pushed(Box<Push>, Result<CommandResponse, Error>),
+    Pushed(Vec<(Push, Result<CommandResponse, Error>)>),
 }
 
 /// A request that completes when its change is on disk and in the catalog.
@@ -286,7 +286,7 @@ impl RunningTask {
 
     /// Waits for the next event. Results that requests wait for take precedence over new requests.
     async fn next_event(&mut self) -> Event {
-        // Only one request to the servers is in progress at a time.
+        // Only one comparison or group of pushes is in progress at a time.
         let sync_at = self.call.is_none().then(|| self.schedule.next_at());
         let state_deadline = self.shared.state().next_deadline();
         let write_at = self.batch_due.filter(|_| self.writing.is_none());
@@ -318,8 +318,10 @@ impl RunningTask {
             Event::CallFinished(CallResult::Compared(catalog)) => {
                 self.finish_comparison(catalog, now, members)
             }
-            Event::CallFinished(CallResult::Pushed(push, answer)) => {
-                self.finish_push(*push, answer, now, members)
+            Event::CallFinished(CallResult::Pushed(answers)) => {
+                for (push, answer) in answers {
+                    self.finish_push(push, answer, now, members);
+                }
             }
             Event::Written(outcome) => self.finish_write(outcome),
             Event::CheckReport(report) => {
@@ -507,18 +509,21 @@ impl RunningTask {
         }
     }
 
-    /// Sends the next queued item to the servers.
+    /// Sends the next queued items to the servers.
     fn start_push(&mut self) -> Option<ServerCall> {
-        let push = self.state_mut().next_push()?;
-        let cluster = self.cluster.clone();
-        let (oldest, behavior) = (push.oldest(), self.config.behavior);
-        let result = async move {
-            let options =
-                WriteOptions { token: push.token.clone(), behavior, ..WriteOptions::default() };
-            let answer = with_timeout(write(&cluster, &push.command, options)).await;
-            CallResult::Pushed(Box::new(push), answer)
+        let pushes = Some(self.state_mut().next_pushes()).filter(|it| !it.is_empty())?;
+        let first_position = pushes.iter().filter_map(Push::oldest).min();
+        let send = |push: Push| {
+            let (cluster, behavior) = (self.cluster.clone(), self.config.behavior);
+            async move {
+                let options =
+                    WriteOptions { token: push.token.clone(), behavior, ..WriteOptions::default() };
+                let answer = with_timeout(write(&cluster, &push.command, options)).await;
+                (push, answer)
+            }
         };
-        Some(ServerCall { first_position: oldest, result: Box::pin(result) })
+        let answers = join_all(pushes.into_iter().map(send));
+        Some(ServerCall { first_position, result: Box::pin(answers.map(CallResult::Pushed)) })
     }
 
     fn finish_push(

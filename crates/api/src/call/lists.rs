@@ -3,15 +3,19 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use http_server::{HeaderValue, Response, ResponseBody, StatusCode};
 use model::{Error, Text, TypedRead};
-use rpc::{CacheControl, Cluster, List, Listed, ReadOptions, Subscribed, WithMeta};
+use rpc::{
+    CacheControl, Cluster, List, ListBody, ListStream, Listed, ReadOptions, Subscribed, WithMeta,
+};
 use scheduler::Priority;
 use tokio::sync::OnceCell;
 
-use crate::call::{Call, with_meta};
+use crate::call::{Call, json_body, json_rows, with_meta};
 use crate::error::internal_error;
+use crate::json::{self, Envelope};
 
 /// The parameters that have no effect on how a list is shown.
 const NEUTRAL_PARAMETERS: [&[u8]; 9] = [
@@ -64,7 +68,7 @@ impl<C: FnOnce(Response) -> Response> ListRead<C> {
         self,
         (request, mut options): (Q, ReadOptions),
         fail: fn(&Error) -> Response,
-        show: impl FnOnce(Q::Response) -> F,
+        show: impl FnOnce(ListBody<Q::Response>) -> F,
     ) -> Result<Response, Response> {
         if self.is_local {
             options.datacenter = Text::default();
@@ -121,6 +125,27 @@ impl Call<'_> {
     }
 }
 
+/// Returns a response with an array, whose rows `encode` appends to a buffer.
+pub(crate) fn json_array<T: Send + 'static>(
+    list: ListBody<Vec<T>>,
+    encode: impl Fn(T, &mut Vec<u8>) + Send + Sync + 'static,
+    pretty: bool,
+) -> Response {
+    match list {
+        ListBody::Whole(rows) => json_rows(Envelope::array(), rows, encode, pretty),
+        ListBody::Streamed(list) => json_body(json::parts_body(parts(*list), encode, pretty)),
+    }
+}
+
+/// Returns the parts of a streamed list. Its client can't be told why it breaks off, so the log is.
+pub(super) fn parts<R: 'static>(list: ListStream<R>) -> BoxStream<'static, Result<R, String>> {
+    let report = |error: Error| {
+        tracing::warn!("aborting the response with a long list: {error}");
+        error.to_string()
+    };
+    list.parts().map_err(report).boxed()
+}
+
 /// Returns the response with a subscribed list, and renders it unless another request has.
 async fn share<
     Q: TypedRead<Response: 'static> + 'static,
@@ -129,14 +154,14 @@ async fn share<
     found: Subscribed,
     variant: Option<Vec<u8>>,
     fail: fn(&Error) -> Response,
-    show: impl FnOnce(Q::Response) -> F,
+    show: impl FnOnce(ListBody<Q::Response>) -> F,
 ) -> Result<Response, Response> {
     let place = variant.and_then(|variant| place_of(&found.list, variant));
     let render = async {
         let is_long = found.list.rows.count() > INLINE_ROWS_MAX;
-        let copy = move || Listed::Subscribed(found).into_own::<Q>();
+        let copy = move || found.copy::<Q>();
         let copy = if is_long { scheduler::offload(Priority::Low, copy).await } else { copy() };
-        show(copy.map_err(|error| fail(&error))?.response).await
+        show(ListBody::Whole(copy.map_err(|error| fail(&error))?.response)).await
     };
     let Some(place) = place else { return render.await };
     Ok(place.get_or_try_init(|| async { Rendered::of(render.await?).await }).await?.response())

@@ -3,37 +3,38 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use http_server::Response;
 use model::{
     Coordinate, CoordinateLookup, CoordinateNodes, Error, NodeCoordinate, Text, TypedRead,
     to_lowercase,
 };
-use rpc::{Cluster, Consistency, ReadOptions};
+use rpc::{Cluster, Consistency, ListBody, ReadOptions};
 use scheduler::Priority;
 
+use crate::call::lists::{self, json_array};
 use crate::call::selection::Selection;
-use crate::call::{Call, ResponseFuture, read_error};
+use crate::call::{Call, ResponseFuture, json_body, read_error};
+use crate::json;
 
 impl Call<'_> {
     /// Like [`read`](Self::read) for a list, which is filtered, and sorted by distance if the request has `?near=`.
     ///
-    /// `node` returns the node of an element.
+    /// `node` returns the node of an element, and `encode` appends its JSON to a buffer.
     pub(crate) fn read_list<Q, T>(
         &self,
         request: Q,
         options: ReadOptions,
         selection: Selection<T>,
         node: fn(&Arc<T>) -> &Text,
-        show: impl FnOnce(Vec<Arc<T>>) -> Response + Send + 'static,
+        encode: impl Fn(Arc<T>, &mut Vec<u8>) + Send + Sync + 'static,
     ) -> ResponseFuture
     where
         Q: TypedRead<Response = Vec<Arc<T>>> + 'static,
         T: Send + Sync + 'static,
     {
-        let (read, source) = (self.list_read(&options), self.near_node());
+        let (read, source, pretty) = (self.list_read(&options), self.near_node(), self.pretty());
         // Most blocking queries take this path, which has a smaller future.
         if source.is_none() && selection.is_empty() {
-            let show = |list| std::future::ready(Ok(show(list)));
+            let show = move |list| std::future::ready(Ok(json_array(list, encode, pretty)));
             return ResponseFuture::new(read.respond((request, options), read_error, show));
         }
         let cluster = self.read_cluster();
@@ -47,11 +48,18 @@ impl Call<'_> {
                 ..ReadOptions::default()
             };
             let show = |list| async move {
+                let list = match list {
+                    ListBody::Streamed(list) if source.is_none() => {
+                        let parts = filter.apply_to_parts(lists::parts(*list));
+                        return Ok(json_body(json::parts_body(parts, encode, pretty)));
+                    }
+                    list => list.whole().await.map_err(|error| read_error(&error))?,
+                };
                 let mut list = filter.apply(list).await?;
                 if let Some(source) = source {
                     list = sort_by_distance(&cluster, distances, source, list, node).await;
                 }
-                Ok(show(list))
+                Ok(json_array(ListBody::Whole(list), encode, pretty))
             };
             read.respond((request, options), read_error, show).await
         })

@@ -18,6 +18,7 @@ impl Call<'_> {
         let consistency = self.with_cached(self.consistency()?)?;
         let (index, wait) = self.wait()?;
         Ok(ReadOptions {
+            accepts_pages: false,
             token: self.token(),
             datacenter: self.datacenter(),
             consistency,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use filter::catalog::{has_node_meta, has_tag};
 use filter::{Budget, Predicate, Schema};
 use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use http_server::Response;
 use model::{Error, Instance, Node, Text, TextMap, TypedRead};
 use rpc::{ReadOptions, WithMeta};
@@ -155,6 +156,30 @@ impl<T: Send + Sync + 'static> RowFilter<T> {
         self.apply_by(entries, |entry| &entry.1).await.map(BTreeMap::from_iter)
     }
 
+    /// Selects among the rows of a list that arrives in parts. All parts share one budget.
+    pub(crate) fn apply_to_parts(
+        self,
+        parts: BoxStream<'static, Result<Vec<Arc<T>>, String>>,
+    ) -> BoxStream<'static, Result<Vec<Arc<T>>, String>> {
+        let Self { api, predicate: Some(predicate) } = self else { return parts };
+        let start = (parts, api, predicate, Budget::background());
+        let selected =
+            stream::try_unfold(start, |(mut parts, api, predicate, budget)| async move {
+                let Some(mut rows) = parts.try_next().await? else { return Ok(None) };
+                let work = move || {
+                    let done = retain(&mut rows, |row| budget.evaluate(&predicate, row));
+                    done.map(|()| (rows, predicate, budget))
+                };
+                let (rows, predicate, budget) =
+                    in_background(&api, work).await.map_err(|error| {
+                        tracing::warn!("aborting the response with a long list: {error}");
+                        error.to_string()
+                    })?;
+                Ok(Some((rows, (parts, api, predicate, budget))))
+            });
+        selected.boxed()
+    }
+
     async fn apply_by<R: Send + 'static>(
         self,
         mut rows: Vec<R>,
@@ -163,12 +188,8 @@ impl<T: Send + Sync + 'static> RowFilter<T> {
         let Some(predicate) = self.predicate else {
             return Ok(rows);
         };
-        // After an error the rows are unchanged, so the evaluation can start over.
-        let retain = move |rows: &mut Vec<R>, budget: Budget| -> Result<(), filter::Error> {
-            let results = rows.iter().map(|row| budget.evaluate(&predicate, value(row)));
-            let mut results = results.collect::<Result<Vec<_>, _>>()?.into_iter();
-            rows.retain(|_| results.next() == Some(true));
-            Ok(())
+        let retain = move |rows: &mut Vec<R>, budget: Budget| {
+            retain(rows, |row| budget.evaluate(&predicate, value(row)))
         };
         if rows.len() <= INLINE_ROWS_MAX && retain(&mut rows, Budget::inline()).is_ok() {
             return Ok(rows);
@@ -176,6 +197,16 @@ impl<T: Send + Sync + 'static> RowFilter<T> {
         let work = move || retain(&mut rows, Budget::background()).map(|()| rows);
         Box::pin(in_background(&self.api, work)).await.map_err(invalid)
     }
+}
+
+/// Keeps the rows that pass a test. After an error they are unchanged, so the evaluation can start over.
+fn retain<R>(
+    rows: &mut Vec<R>,
+    test: impl Fn(&R) -> Result<bool, filter::Error>,
+) -> Result<(), filter::Error> {
+    let mut results = rows.iter().map(test).collect::<Result<Vec<_>, _>>()?.into_iter();
+    rows.retain(|_| results.next() == Some(true));
+    Ok(())
 }
 
 /// Runs one job at a time, so that other long work doesn't queue behind expensive filters.

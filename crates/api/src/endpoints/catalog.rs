@@ -8,17 +8,16 @@ use model::{
     BehaviorChange, CatalogNodes, CatalogService, CatalogServices, Command, CommandResponse, Error,
     Instance, MatchingServices, Registration, ServiceTags, Text,
 };
-use rpc::{Cluster, ReadOptions, WithMeta, WriteOptions};
+use rpc::{Cluster, ListBody, ReadOptions, WithMeta, WriteOptions};
 use scheduler::Priority;
 
 use crate::call::selection::Selection;
 use crate::call::translate;
 use crate::call::{
-    Call, ResponseFuture, collect_json, decode_body, json, json_body, json_rows, read_error,
-    with_meta,
+    Call, ResponseFuture, collect_json, decode_body, json, json_body, read_error, with_meta,
 };
 use crate::error::{bad_request, cluster_error, internal_error};
-use crate::json::{Encode, Envelope, decode, object, render};
+use crate::json::{Encode, decode, object, render};
 use crate::state::Api;
 
 mod body;
@@ -49,7 +48,7 @@ pub(crate) fn datacenters(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Returns all nodes.
 pub(crate) fn nodes(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
-    let (pretty, format) = (call.pretty(), call.row_format());
+    let format = call.row_format();
     let translates = call.uses_wan_addresses();
     let encode = move |mut node, out: &mut Vec<u8>| {
         if translates {
@@ -57,9 +56,8 @@ pub(crate) fn nodes(call: Call<'_>) -> Result<ResponseFuture, Response> {
         }
         format.show(&node).encode(out);
     };
-    let show = move |nodes| json_rows(Envelope::array(), nodes, encode, pretty);
     let selection = call.selection_by_node(filter::catalog::node, |node| node);
-    Ok(call.read_list(CatalogNodes, options, selection, |node| &node.name, show))
+    Ok(call.read_list(CatalogNodes, options, selection, |node| &node.name, encode))
 }
 
 /// Returns the names of all services with their tags. Clients that get the same list share its JSON.
@@ -72,7 +70,8 @@ pub(crate) fn services(call: Call<'_>) -> Result<ResponseFuture, Response> {
         datacenter: call.row_format().datacenter,
     };
     let selection = call.selection(filter::catalog::service_node);
-    let show = move |list: ServiceTags| async move {
+    let show = move |list: ListBody<ServiceTags>| async move {
+        let list = list.whole().await.map_err(|error| read_error(&error))?;
         let is_long = list.len() > INLINE_SERVICES_MAX && list.rendered(pretty).get().is_none();
         let encode =
             move || Arc::clone(list.rendered(pretty).get_or_init(|| render(&list, pretty).into()));
@@ -88,7 +87,7 @@ pub(crate) fn services(call: Call<'_>) -> Result<ResponseFuture, Response> {
     Ok(ResponseFuture::new(async move {
         let WithMeta { response, meta } =
             matching_services(cluster, selection, request, options).await?;
-        Ok(with_meta(with_consistency(show(response).await?), &meta))
+        Ok(with_meta(with_consistency(show(ListBody::Whole(response)).await?), &meta))
     }))
 }
 
@@ -114,15 +113,14 @@ pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
         service: Text::from(call.required_path_param("Missing service name")?),
         tag: call.query.get("tag").map(Text::from),
     };
-    let (pretty, format) = (call.pretty(), call.row_format());
+    let format = call.row_format();
     let translates = call.uses_wan_addresses();
     let encode = move |instance: Arc<Instance>, out: &mut Vec<u8>| {
         let translated = translates.then(|| translate::instance(&instance)).flatten();
         format.show(&ServiceNode(&translated.unwrap_or_else(|| instance.shown()))).encode(out);
     };
-    let show = move |instances| json_rows(Envelope::array(), instances, encode, pretty);
     let selection = call.instance_selection(filter::catalog::service_node);
-    Ok(call.read_list(request, options, selection, node_name, show))
+    Ok(call.read_list(request, options, selection, node_name, encode))
 }
 
 fn node_name(instance: &Arc<Instance>) -> &Text {

@@ -11,10 +11,10 @@ use model::{
 use rpc::ReadOptions;
 
 use crate::call::translate;
-use crate::call::{Call, ResponseFuture, json_rows};
+use crate::call::{Call, ResponseFuture};
 use crate::endpoints::catalog::RowFormat;
 use crate::error::bad_request;
-use crate::json::{Encode, Envelope};
+use crate::json::Encode;
 
 /// Returns the checks of a node.
 pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
@@ -53,10 +53,10 @@ fn read_checks<Q>(call: &Call<'_>, request: Q, options: ReadOptions) -> Response
 where
     Q: TypedRead<Response = Vec<Arc<Check>>> + 'static,
 {
-    let (pretty, format) = (call.pretty(), call.row_format());
+    let format = call.row_format();
     let selection = call.selection(filter::catalog::check);
-    let show = move |checks| format.list(checks, pretty);
-    call.read_list(request, options, selection, |check| &check.node, show)
+    let encode = move |check: Arc<Check>, out: &mut Vec<u8>| format.show(&check).encode(out);
+    call.read_list(request, options, selection, |check| &check.node, encode)
 }
 
 /// Returns the instances of a service with their nodes and checks.
@@ -67,12 +67,10 @@ pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
         tag: call.query.get("tag").map(Text::from),
         passing_only: is_passing_only(&call)?,
     };
-    let (pretty, format) = (call.pretty(), call.row_format());
+    let format = call.row_format();
     let translates = call.uses_wan_addresses();
     let selection = call.instance_selection(filter::catalog::instance);
-    Ok(call.read_list(request, options, selection, node_name, move |instances| {
-        json_rows(Envelope::array(), instances, instance_encoder(format, translates), pretty)
-    }))
+    Ok(call.read_list(request, options, selection, node_name, instance_encoder(format, translates)))
 }
 
 fn is_passing_only(call: &Call<'_>) -> Result<bool, Response> {

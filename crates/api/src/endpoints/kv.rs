@@ -7,10 +7,11 @@ use model::{
     BehaviorChange, BehaviorVersion, Command, CommandResponse, KvEntry, KvGet, KvKeys, KvList,
     KvOp, KvVerb, Text,
 };
-use rpc::{Meta, WithMeta};
+use rpc::{ListBody, Meta, WithMeta};
 
+use crate::call::lists::json_array;
 use crate::call::options::parse_u64;
-use crate::call::{Call, ResponseFuture, json, json_list, with_meta};
+use crate::call::{Call, ResponseFuture, json, with_meta};
 use crate::error::{bad_request, body_error, cluster_error, internal_error};
 use crate::json::{Base64, Encode, Lossy, object};
 
@@ -55,12 +56,12 @@ pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
 }
 
 fn list_or_not_found<T: Encode + Send + 'static>(
-    rows: Vec<T>,
+    list: ListBody<Vec<T>>,
     may_be_empty: bool,
     pretty: bool,
 ) -> Response {
-    if may_be_empty || !rows.is_empty() {
-        json_list(rows, pretty)
+    if may_be_empty || !matches!(&list, ListBody::Whole(rows) if rows.is_empty()) {
+        json_array(list, |row, out| row.encode(out), pretty)
     } else {
         Response::new(StatusCode::NOT_FOUND)
     }

@@ -4,12 +4,14 @@
 //! them, so a large document neither delays the event loop nor exists whole in memory.
 
 use std::cell::Cell;
+use std::sync::Arc;
 use std::{mem, vec};
 
 use bytes::Bytes;
+use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use http_server::ResponseBody;
-use scheduler::{DropInBackground, Priority};
+use scheduler::{DropInBackground, Priority, backlog};
 
 use super::Encode;
 use super::indent::indent_part;
@@ -67,6 +69,62 @@ pub(crate) fn list_body<T: Send + 'static>(
     Chunks { envelope, rows, depth: pretty.then_some(0) }.into_body()
 }
 
+/// Returns the body of an array whose rows arrive in parts. An error aborts it, and so the client's connection.
+pub(crate) fn parts_body<T: Send + 'static>(
+    parts: BoxStream<'static, Result<Vec<T>, String>>,
+    encode: impl Fn(T, &mut Vec<u8>) + Send + Sync + 'static,
+    pretty: bool,
+) -> ResponseBody {
+    let encode = Arc::new(encode);
+    let rows = move |rows: Vec<T>| -> Box<dyn Rows> {
+        let encode = Arc::clone(&encode);
+        let encode = move |row, out: &mut Vec<u8>| encode(row, out);
+        Box::new(TypedRows { rows: rows.into_iter(), encode })
+    };
+    array_of(parts.map(move |part| part.map(&rows)).boxed(), pretty)
+}
+
+fn array_of(
+    parts: BoxStream<'static, Result<Box<dyn Rows>, String>>,
+    pretty: bool,
+) -> ResponseBody {
+    // The parts, the byte before the next row, and the nesting depth.
+    let start = Some((parts, b'[', pretty.then_some(0)));
+    let chunks = stream::try_unfold(start, |state| async move {
+        let Some((mut parts, mut separator, mut depth)) = state else { return Ok(None) };
+        let mut rows = loop {
+            match parts.next().await {
+                Some(Ok(rows)) if rows.remaining() == 0 => {}
+                Some(Ok(rows)) => break rows,
+                Some(Err(error)) => return Err(error.into()),
+                None => {
+                    let end = if separator == b'[' { "[]" } else { "]" };
+                    return Ok(Some((indented(end.into(), &mut depth), None)));
+                }
+            }
+        };
+        let work = move || {
+            let mut out = Vec::with_capacity(CHUNK_BYTES * 2);
+            while rows.remaining() > 0 {
+                out.push(mem::replace(&mut separator, b','));
+                rows.encode_next(&mut out);
+            }
+            (indented(out, &mut depth), depth)
+        };
+        let (chunk, depth) = scheduler::offload(Priority::Low, work).await;
+        Ok(Some((chunk, Some((parts, b',', depth)))))
+    });
+    ResponseBody::Stream(chunks.boxed())
+}
+
+/// Indents a chunk, unless the JSON is compact and has no depth.
+fn indented(chunk: Vec<u8>, depth: &mut Option<usize>) -> Bytes {
+    match depth {
+        Some(depth) => indent_part(&chunk, depth).into(),
+        None => chunk.into(),
+    }
+}
+
 /// The rows that are not encoded yet. The trait keeps the streaming code from being compiled for every type of row.
 trait Rows: Send {
     fn remaining(&self) -> usize;
@@ -104,11 +162,12 @@ impl Chunks {
         if self.is_done() {
             return ResponseBody::Full(first);
         }
-        let rest = stream::unfold(DropInBackground::new(self), |mut chunks| async move {
-            if chunks.is_done() {
+        let held = backlog::hold(self.rows.remaining());
+        let rest = stream::unfold(DropInBackground::new((self, held)), |mut chunks| async move {
+            if chunks.0.is_done() {
                 return None;
             }
-            Some(scheduler::offload(Priority::Low, || (chunks.next_chunk(), chunks)).await)
+            Some(scheduler::offload(Priority::Low, || (chunks.0.next_chunk(), chunks)).await)
         });
         ResponseBody::Stream(stream::iter([first]).chain(rest).map(Ok).boxed())
     }
@@ -132,17 +191,12 @@ impl Chunks {
         } else {
             self.envelope.before.push(b',');
         }
-        match &mut self.depth {
-            Some(depth) => indent_part(&out, depth).into(),
-            None => out.into(),
-        }
+        indented(out, &mut self.depth)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::super::{indent, object};
     use super::*;
 
@@ -169,6 +223,28 @@ mod tests {
                 assert!(chunks.concat() == expected, "{count} rows, pretty: {pretty}");
             }
         }
+    }
+
+    #[tokio::test]
+    async fn parts_add_up_to_an_array_and_an_error_leaves_it_open() {
+        let body = async |parts: Vec<Result<Vec<u64>, String>>, pretty| {
+            let body = parts_body(stream::iter(parts).boxed(), |row, out| row.encode(out), pretty);
+            let ResponseBody::Stream(chunks) = body else { panic!("the list is not streamed") };
+            chunks.map(Result::ok).collect::<Vec<_>>().await
+        };
+        for (parts, whole) in
+            [(vec![vec![]], "[]"), (vec![vec![], vec![1, 2], vec![], vec![3]], "[1,2,3]")]
+        {
+            for (pretty, expected) in [(true, indent(whole.as_bytes())), (false, whole.into())] {
+                let chunks = body(parts.iter().cloned().map(Ok).collect(), pretty).await;
+                assert_eq!(
+                    chunks.into_iter().map(Option::unwrap).collect::<Vec<_>>().concat(),
+                    expected
+                );
+            }
+        }
+        let broken = body(vec![Ok(vec![1]), Err("gone".to_owned()), Ok(vec![2])], false).await;
+        assert_eq!(broken, [Some("[1".into()), None]);
     }
 
     #[tokio::test]

@@ -20,6 +20,8 @@ pub struct ProcessConfig {
     pub syslog: Option<Facility>,
     /// Where to write the process id once running.
     pub pid_file: Option<PathBuf>,
+    /// The threads for DNS and the requests between members. Default: by the number of cores.
+    pub worker_threads: Option<usize>,
     /// Whether SIGTERM leaves the cluster instead of just stopping. Default: only clients do.
     pub leave_on_terminate: bool,
     /// Whether SIGINT just stops instead of leaving the cluster. Default: only servers do.
@@ -39,9 +41,19 @@ pub(super) fn read(values: &Values<'_>, dev: bool, server: bool) -> Result<Proce
         log_file: log_file(values),
         syslog: values.enable_syslog.get().then_some(facility),
         pid_file: values.pid_file.to_path(),
+        worker_threads: worker_threads(values)?,
         leave_on_terminate: values.leave_on_terminate.given().unwrap_or(!server),
         skip_leave_on_interrupt: values.skip_leave_on_interrupt.given().unwrap_or(server),
     })
+}
+
+fn worker_threads(values: &Values<'_>) -> Result<Option<usize>, Problem> {
+    let count = values.performance_worker_threads;
+    match count.given().map(usize::try_from) {
+        None => Ok(None),
+        Some(Ok(count @ ..=64)) => Ok(Some(count)),
+        Some(_) => Err(count.problem("performance.worker_threads must be 0 to 64")),
+    }
 }
 
 fn log_file(values: &Values<'_>) -> Option<LogFileConfig> {

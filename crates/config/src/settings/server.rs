@@ -20,6 +20,8 @@ pub struct ServerConfig {
     pub bootstrap_expect: Option<u32>,
     /// The factor for Raft's timeouts, from 1 to 10. Default: 5; 1 in development mode.
     pub raft_multiplier: u32,
+    /// Whether a leader is replaced before Raft's timeouts, because no multiplier is set.
+    pub fast_failover: bool,
     /// The minimum session TTL. Default: 10 s.
     pub session_ttl_min: Duration,
     /// The settings of history.
@@ -45,6 +47,7 @@ pub(super) fn read(
         bootstrap,
         bootstrap_expect,
         raft_multiplier: raft_multiplier(values, dev)?,
+        fast_failover: !dev && !values.performance_raft_multiplier.is_set(),
         session_ttl_min: values.session_ttl_min.get(),
         history: history(values)?,
         kv_replication: kv_replication::read(values.kv_replication.get(), datacenter, enabled)?,

@@ -3,6 +3,7 @@
 //! Nothing is allocated by a received length before that many bytes are there.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::raft::{
@@ -53,6 +54,8 @@ pub(crate) enum Request {
         node: NodeId,
         at_least: u64,
     },
+    /// To the leader with this vote, from a follower that asks whether it still leads. Releases before 0.4.0 refuse it.
+    Probe(Vote),
 }
 
 /// A chunk of a checkpoint file.
@@ -98,6 +101,10 @@ pub(crate) enum Response {
     Introduced,
     /// The cluster was recovered without the sender. Releases before 0.4.0 take it for a broken response.
     Fenced,
+    /// The receiver of a [`Request::Probe`] leads, and relies on no longer lease than this one, if it states one.
+    Leads(Option<Duration>),
+    /// The receiver of a [`Request::Probe`] no longer leads with that vote.
+    Deposed,
     /// The request was refused, for this reason.
     Refused(String),
 }
@@ -175,6 +182,10 @@ impl Envelope {
                 out.u64(*node);
                 out.u64(*at_least);
             }
+            Request::Probe(vote) => {
+                out.u8(9);
+                out.vote(vote);
+            }
         }
         out.0.into()
     }
@@ -234,6 +245,7 @@ impl Envelope {
                 name: input.text()?,
             }),
             8 => Request::Rebuild { node: input.u64()?, at_least: input.u64()? },
+            9 => Request::Probe(input.vote()?),
             _ => return Err(Malformed("unknown message type")),
         };
         input.end()?;
@@ -283,6 +295,12 @@ impl Response {
             Self::Stranger => out.u8(11),
             Self::Introduced => out.u8(12),
             Self::Fenced => out.u8(13),
+            Self::Leads(None) => out.u8(14),
+            Self::Leads(Some(lease)) => {
+                out.u8(15);
+                out.u32(u32::try_from(lease.as_micros()).unwrap_or(u32::MAX));
+            }
+            Self::Deposed => out.u8(16),
             Self::Refused(reason) => {
                 out.u8(10);
                 out.bytes(reason.as_bytes());
@@ -315,6 +333,9 @@ impl Response {
             11 => Self::Stranger,
             12 => Self::Introduced,
             13 => Self::Fenced,
+            14 => Self::Leads(None),
+            15 => Self::Leads(Some(Duration::from_micros(input.u32()?.into()))),
+            16 => Self::Deposed,
             _ => return Err(Malformed("unknown response type")),
         };
         input.end()?;
@@ -625,6 +646,7 @@ mod tests {
                 name: String::from("three"),
             }),
             Request::Rebuild { node: 3, at_least: 9 },
+            Request::Probe(vote),
         ]
     }
 
@@ -645,6 +667,9 @@ mod tests {
             Response::Stranger,
             Response::Introduced,
             Response::Fenced,
+            Response::Leads(Some(Duration::from_millis(600))),
+            Response::Leads(None),
+            Response::Deposed,
             Response::Refused(String::from("no")),
         ]
     }
@@ -691,11 +716,11 @@ mod tests {
     #[test]
     fn messages_match_the_first_release() {
         let requests = each_variant!(Request {
-            Append, Vote, PreVote, Snapshot, Transfer, Readmit, Introduce, Rebuild, Space,
+            Append, Vote, PreVote, Snapshot, Transfer, Readmit, Introduce, Rebuild, Space, Probe,
         } of requests());
         let responses = each_variant!(Response {
             Append, Vote, SnapshotNext, SnapshotDone, Transfer, Readmit, Stranger, Introduced,
-            Fenced, Refused, Space,
+            Fenced, Refused, Space, Leads, Deposed,
         } of responses());
         let mut messages: Vec<(String, Vec<u8>)> = (requests.into_iter())
             .map(|(name, request)| (name, Envelope { to: 42, request }.encode().to_vec()))

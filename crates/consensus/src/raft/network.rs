@@ -7,11 +7,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::Stream;
+use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::RPCOption;
+use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::storage::Snapshot;
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
@@ -21,7 +23,7 @@ use tokio::time::Instant;
 use super::codec::{Chunk, Envelope, Malformed, Request, Response};
 use super::failures::Failures;
 use super::machine::CheckpointFile;
-use super::{Membership, Node, Types, Vote, from_log_id};
+use super::{Membership, Node, Types, Vote, from_log_id, notices};
 use crate::checkpoint;
 use crate::disk::Disk;
 use crate::fence::{Cause, Fence};
@@ -190,6 +192,8 @@ fn unexpected() -> RPCError<Types> {
     UNEXPECTED.into()
 }
 
+type AppendResults<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
+
 impl RaftNetworkV2<Types> for Connection {
     type SnapshotData = CheckpointFile;
 
@@ -234,6 +238,17 @@ impl RaftNetworkV2<Types> for Connection {
             }
             _ => Err(unexpected()),
         }
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<AppendResults<'s>, RPCError<Types>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
+    {
+        stream_append_sequential(self, Box::pin(notices::coalesce(input)), option)
     }
 
     async fn vote(

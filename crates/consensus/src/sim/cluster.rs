@@ -354,6 +354,11 @@ impl Cluster {
             heartbeat_interval: Duration::from_millis(50).mul_f64(clock_rate),
             election_timeout_min: Duration::from_millis(200).mul_f64(clock_rate),
             election_timeout_max: ELECTION_TIMEOUT_MAX.mul_f64(clock_rate),
+            // Servers with and without it take part in one cluster.
+            fast_failover: self.rng.random_bool(0.8).then(|| crate::FastFailover {
+                lease: Duration::from_millis(60).mul_f64(clock_rate),
+                silence: Duration::from_millis(100).mul_f64(clock_rate),
+            }),
             checkpoint_entries: 32,
             trailing_entries: 8,
             first_segment_bytes: 8 << 10,

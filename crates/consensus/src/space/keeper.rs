@@ -90,7 +90,8 @@ impl Keeper {
                 }
             }
             // Either event is a reason for the next check.
-            let _ = timeout(INTERVAL, state.used.notified()).await;
+            let next = scheduler::grid::after(Instant::now(), INTERVAL);
+            let _ = tokio::time::timeout_at(next, state.used.notified()).await;
         }
     }
 

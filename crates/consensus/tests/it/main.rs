@@ -6,6 +6,7 @@ mod single;
 
 mod damage;
 mod disk;
+mod failover;
 mod formats;
 mod members;
 mod missing;

@@ -52,7 +52,7 @@ impl Components {
             &reported,
             tls,
             &mut tokens,
-            rpc_config(process.open_files),
+            (rpc_config(process.open_files), process.workers.handle()),
             process.tracer.clone(),
         );
         // An interrupted start leaves the same state as a crash, which the node must survive anyway.

@@ -1,18 +1,22 @@
 //! The agent's event loop, with the metrics of its responsiveness; `docs/reference/telemetry.md` defines them.
 //!
 //! Stable tokio has no hook around the poll of a task. But it polls the future of `block_on` ahead of all queued tasks,
-//! each time that it has checked timers and sockets. A short timer in that future therefore divides the thread's CPU
-//! time into steps, at a cost per tick instead of per request.
+//! each time that it has checked timers and sockets. That future therefore divides the thread's CPU time into steps: after
+//! a wake-up by asking to be polled in the next turns, and in a loop that stays busy by a short timer. A timer after each
+//! wake-up would double the CPU time of an agent at rest.
 
 use std::convert::Infallible;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
-use futures::FutureExt as _;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// The most sockets that one poll of the kernel wakes. tokio polls after every 61 tasks, so with fewer events than that a
 /// burst of thousands of requests queues in the kernel, and not in front of timers and the Raft log's tasks.
@@ -24,11 +28,17 @@ const PERIOD: Duration = Duration::from_millis(10);
 /// The time between readings of the CPU clock. tokio rounds each deadline up to a full millisecond.
 const TICK: Duration = Duration::from_micros(500);
 
-/// The CPU time per tick below which the loop counts as idle. It must exceed the cost of the tick itself.
-const IDLE_STEP: Duration = Duration::from_micros(250);
+/// The duration of a turn below which it counts as empty.
+const EMPTY_TURN: Duration = Duration::from_micros(25);
 
-/// The shortest step that is recorded for an incomplete period, so that an agent at rest sends no stream of samples.
-const NOTABLE_STEP: Duration = Duration::from_millis(1);
+/// The turns after which the timer takes over. So a machine on which empty turns take longer doesn't spin.
+const TURNS_MAX: usize = 8;
+
+/// The busy time from which a period is recorded, so that an agent at rest sends no stream of samples.
+const NOTABLE: Duration = Duration::from_millis(1);
+
+/// The longest time for which a loop can be busy unnoticed, if its work has arrived during an empty turn.
+const UNWATCHED_MAX: Duration = Duration::from_secs(2);
 
 /// The upper bounds of the buckets in milliseconds. They include the targets: 5 for a step, 20 for the delay.
 const BOUNDS_MS: [u64; 13] = [1, 2, 3, 5, 10, 15, 20, 30, 50, 100, 200, 500, 1000];
@@ -37,17 +47,19 @@ const BOUNDS_MS: [u64; 13] = [1, 2, 3, 5, 10, 15, 20, 30, 50, 100, 200, 500, 100
 pub(super) fn run<T>(main: impl Future<Output = T>) -> io::Result<T> {
     let unparked = Arc::new(Notify::new());
     let notifier = Arc::clone(&unparked);
+    scheduler::grid::start();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .max_io_events_per_tick(IO_EVENTS_MAX)
         .on_thread_unpark(move || notifier.notify_one())
         .build()?;
-    let main = std::pin::pin!(main);
+    // The set polls `main` only when that is woken itself.
+    let mut main = FuturesUnordered::from_iter([main]);
     let output = runtime.block_on(async {
         tokio::select! {
             biased;
             never = measure(&unparked) => match never {},
-            output = main => output,
+            output = main.select_next_some() => output,
         }
     });
     // Threads that still stream a snapshot notice that their channel is closed and exit.
@@ -55,55 +67,116 @@ pub(super) fn run<T>(main: impl Future<Output = T>) -> io::Result<T> {
     Ok(output)
 }
 
-/// Ticks while the loop is busy, and otherwise waits without a timer until something else wakes the loop.
+/// Follows the loop while it is busy, and otherwise waits until something else wakes it.
 async fn measure(unparked: &Notify) -> Infallible {
-    let mut steps = Steps { last_reading: thread_cpu_time(), longest: Duration::ZERO };
-    let mut deadline = Instant::now() + PERIOD;
+    let mut meter = Meter::new();
+    let (mut unwatched, mut period) = (pin!(sleep(UNWATCHED_MAX)), pin!(sleep(PERIOD)));
+    let has_parked = || unparked.notified().now_or_never().is_some();
     loop {
-        tokio::time::sleep_until(deadline.min(Instant::now() + TICK)).await;
-        let step = steps.end(thread_cpu_time());
-        if deadline <= Instant::now() {
-            // A new task waits behind all queued ones, like a task that a timer has woken.
-            tokio::spawn(async move { record_delay(deadline.elapsed()) });
-            record_step(steps.take_longest());
-            deadline = Instant::now() + PERIOD;
+        let mut is_busy = true;
+        for _ in 0..TURNS_MAX {
+            is_busy = meter.follow(next_turn()).await >= EMPTY_TURN;
+            if !is_busy {
+                break;
+            }
         }
-        let has_parked = unparked.notified().now_or_never().is_some();
-        if !has_parked || step >= IDLE_STEP {
-            continue;
+        if is_busy {
+            while !has_parked() {
+                meter.follow(sleep_until(Instant::now() + TICK)).await;
+            }
+            // The loop has just woken up.
+            meter.follow(next_turn()).await;
         }
-        // Work that arrived together with the tick has not run yet.
-        tokio::task::yield_now().await;
-        if step + steps.end(thread_cpu_time()) >= IDLE_STEP {
-            continue;
+        let is_timed = meter.is_notable();
+        if is_timed && period.deadline() != meter.deadline {
+            period.as_mut().reset(meter.deadline);
         }
-        if steps.longest >= NOTABLE_STEP {
-            record_step(steps.take_longest());
+        tokio::select! {
+            biased;
+            () = unparked.notified() => {}
+            () = &mut period, if is_timed => {}
+            () = &mut unwatched => unwatched.as_mut().reset(scheduler::grid::after(Instant::now(), UNWATCHED_MAX)),
         }
-        unparked.notified().await;
-        if deadline <= Instant::now() {
-            deadline = Instant::now() + PERIOD;
-        }
+        meter.end_period_if_due(Instant::now());
     }
 }
 
-/// Divides a thread's CPU time into steps without gaps, so that no long poll is missed.
+/// Returns when the loop has run its queued tasks and checked the sockets. It doesn't park meanwhile.
+fn next_turn() -> impl Future<Output = ()> {
+    let mut is_polled = false;
+    std::future::poll_fn(move |cx| {
+        if std::mem::replace(&mut is_polled, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+}
+
+/// The measurements of the current period.
+struct Meter {
+    steps: Steps,
+    deadline: Instant,
+    /// Whether the last period was busy enough to be recorded.
+    was_notable: bool,
+}
+
+impl Meter {
+    fn new() -> Self {
+        let steps = Steps { last_reading: thread_cpu_time(), ..Steps::default() };
+        Self { steps, deadline: Instant::now() + PERIOD, was_notable: false }
+    }
+
+    /// Counts the time until `end` as work of the loop, and returns it.
+    async fn follow(&mut self, end: impl Future<Output = ()>) -> Duration {
+        let began = Instant::now();
+        end.await;
+        let now = Instant::now();
+        self.steps.add(now - began, thread_cpu_time);
+        self.end_period_if_due(now);
+        now - began
+    }
+
+    fn is_notable(&self) -> bool {
+        self.was_notable || self.steps.busy >= NOTABLE
+    }
+
+    fn end_period_if_due(&mut self, now: Instant) {
+        if now < self.deadline {
+            return;
+        }
+        let deadline = std::mem::replace(&mut self.deadline, now + PERIOD);
+        if self.is_notable() {
+            // A new task waits behind all queued ones, like a task that a timer has woken.
+            tokio::spawn(async move { record_delay(deadline.elapsed()) });
+            record_step(self.steps.longest);
+        }
+        self.was_notable = self.steps.busy >= NOTABLE;
+        (self.steps.busy, self.steps.longest) = Default::default();
+    }
+}
+
+/// Divides the time in which the loop is busy into steps.
+#[derive(Default)]
 struct Steps {
     last_reading: Duration,
+    /// The busy time since the last reading of the CPU clock.
+    unread: Duration,
+    busy: Duration,
     longest: Duration,
 }
 
 impl Steps {
-    /// Ends the current step at a reading of the CPU clock, and returns its length.
-    fn end(&mut self, reading: Duration) -> Duration {
-        let step = reading.saturating_sub(self.last_reading);
-        self.last_reading = reading;
-        self.longest = self.longest.max(step);
-        step
-    }
-
-    fn take_longest(&mut self) -> Duration {
-        std::mem::take(&mut self.longest)
+    /// Adds busy time. From a tick of it on, the step ends at a reading of the CPU clock.
+    fn add(&mut self, time: Duration, read_clock: impl FnOnce() -> Duration) {
+        (self.unread, self.busy) = (self.unread + time, self.busy + time);
+        if self.unread >= TICK {
+            let reading = read_clock();
+            // The clock also has the cost of parking, and the wall time that of waiting for a core.
+            let step = reading.saturating_sub(self.last_reading).min(self.unread);
+            (self.last_reading, self.unread) = (reading, Duration::ZERO);
+            self.longest = self.longest.max(step);
+        }
     }
 }
 
@@ -141,13 +214,15 @@ mod tests {
     }
 
     #[test]
-    fn each_period_has_its_own_longest_step() {
+    fn a_step_is_the_lesser_of_cpu_time_and_wall_time() {
         let ms = Duration::from_millis;
-        let mut steps = Steps { last_reading: ms(100), longest: Duration::ZERO };
-        assert_eq!([101, 108, 110].map(|reading| steps.end(ms(reading))), [1, 7, 2].map(ms));
-        assert_eq!(steps.take_longest(), ms(7));
-        steps.end(ms(113));
-        assert_eq!(steps.take_longest(), ms(3));
+        let mut steps = Steps { last_reading: ms(100), ..Steps::default() };
+        steps.add(TICK / 2, || unreachable!("a short turn reads no clock"));
+        let longest = [(9, 103), (4, 150), (2, 152)].map(|(wall, reading)| {
+            steps.add(ms(wall), || ms(reading));
+            steps.longest
+        });
+        assert_eq!(longest, [3, 4, 4].map(ms));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, select_all};
 use http_server::{Listener, UnixSocketOptions};
 use tls::Tls;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -23,6 +24,7 @@ use super::tasks::until;
 pub(super) struct Listeners {
     http: Vec<Listener>,
     dns: Vec<dns::Listener>,
+    dns_runtime: Handle,
 }
 
 /// The running HTTP and DNS servers.
@@ -34,11 +36,16 @@ pub(super) struct Servers {
 }
 
 impl Listeners {
-    pub(super) fn bind(network: &NetworkConfig, tls: &Tls) -> anyhow::Result<Self> {
-        Ok(Self {
-            http: bind_http(network, tls)?,
-            dns: network.dns.iter().copied().map(bind_dns).collect::<Result<_, _>>()?,
-        })
+    pub(super) fn bind(
+        network: &NetworkConfig,
+        tls: &Tls,
+        dns_runtime: Handle,
+    ) -> anyhow::Result<Self> {
+        let http = bind_http(network, tls)?;
+        let entered = dns_runtime.enter();
+        let dns = network.dns.iter().copied().map(bind_dns).collect::<Result<_, _>>()?;
+        drop(entered);
+        Ok(Self { http, dns, dns_runtime })
     }
 
     /// Starts the servers. They run until `components.stop` is set.
@@ -62,7 +69,7 @@ impl Listeners {
         };
         let dns: Vec<_> = self.dns.into_iter().map(serve_dns).collect();
         // The task ends with its first listener, so that the main loop notices a failure.
-        let dns = (!dns.is_empty()).then(|| tokio::spawn(select_all(dns).map(drop)));
+        let dns = (!dns.is_empty()).then(|| self.dns_runtime.spawn(select_all(dns).map(drop)));
         let http = Box::pin(async move {
             scheduler::profile::label("http;accept", server.serve(self.http, until(&stopped))).await
         });

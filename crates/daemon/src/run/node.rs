@@ -10,12 +10,13 @@ use agent::{Identity, TokenKind};
 use anyhow::Context as _;
 use config::Settings;
 use config::settings::GossipConfig;
-use consensus::{Disk, MemoryDisk, RealDisk};
+use consensus::{Disk, FastFailover, MemoryDisk, RealDisk};
 use gossip::Gossip;
 use rpc::{Cluster, ListenerConfig, Pool, PoolConfig, RemoteBackend, ServerList};
 use server::{Dependencies, GossipContext, PoolTransport, Server, SystemClock};
 use spans::Tracer;
 use tls::Tls;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -73,6 +74,10 @@ const HEARTBEAT: Duration = Duration::from_millis(100);
 const ELECTION_MIN: Duration = Duration::from_millis(400);
 const ELECTION_MAX: Duration = Duration::from_millis(600);
 
+/// The failover without an explicit multiplier. The lease covers the interval of the heartbeats, and the silence a pause of 1.5 s.
+const FAST_FAILOVER: FastFailover =
+    FastFailover { lease: Duration::from_millis(600), silence: Duration::from_millis(1600) };
+
 impl Role {
     /// Returns a server's journal of history.
     pub(super) fn journal(&self) -> Option<server::Journal> {
@@ -84,14 +89,14 @@ impl Role {
 }
 
 impl Node {
-    /// Starts gossip and RPC and, on a server, Raft. `rpc_config` limits inbound RPC.
+    /// Starts gossip and RPC and, on a server, Raft. `rpc_config` limits inbound RPC, and `workers` run requests.
     pub(super) async fn start(
         settings: &Settings,
         identity: &Identity,
         reported: &agent::Settings,
         tls: &Tls,
         tokens: &mut TokenStore,
-        rpc_config: ListenerConfig,
+        (rpc_config, workers): (ListenerConfig, Handle),
         tracer: Option<Tracer>,
     ) -> anyhow::Result<Self> {
         if let Some(data_dir) = &settings.node.data_dir {
@@ -100,7 +105,7 @@ impl Node {
             }
         }
         // Bind first: a port in use is the most likely failure.
-        let listener = bind_rpc(settings, rpc_config).await?;
+        let listener = bind_rpc(settings, rpc_config, &workers).await?;
         let lan = BoundPool::lan(settings, identity.member(reported).tags).await?;
         let wan = BoundPool::wan(settings, &lan).await?;
         let gossip = lan.start().await?;
@@ -109,7 +114,12 @@ impl Node {
             None => None,
         };
 
-        let pool = Pool::new(PoolConfig::default(), Some(tls.clone()), &settings.node.datacenter);
+        let pool = Pool::with_requests_on(
+            workers.clone(),
+            PoolConfig::default(),
+            Some(tls.clone()),
+            &settings.node.datacenter,
+        );
         let (stop, stopped) = watch::channel(false);
         let log_events =
             |pool: &Gossip| spawn_until(&stopped, agent::member_events::log(pool.clone()));
@@ -130,7 +140,7 @@ impl Node {
             let reporter = reporter(Some(&server));
             let counted = Arc::new(CountingHandler(server.serve(), Arc::clone(&reporter), tracer));
             let serving = listener.serve(counted, Some(tls.clone()), until(&stopped));
-            tasks.push(tokio::spawn(serving));
+            tasks.push(workers.spawn(serving));
             let server = Arc::new(server);
             tasks.push(spawn_until(
                 &stopped,
@@ -223,13 +233,15 @@ impl Node {
 async fn bind_rpc(
     settings: &Settings,
     rpc_config: ListenerConfig,
+    workers: &Handle,
 ) -> anyhow::Result<Option<rpc::Listener>> {
     if !settings.server.enabled {
         return Ok(None);
     }
     let address = (settings.network.bind_addr, settings.network.ports.server).into();
-    let listener = rpc::Listener::bind(address, rpc_config).await;
-    listener.map(Some).with_context(|| format!("listening for RPC on {address}"))
+    let listener = workers.spawn(rpc::Listener::bind(address, rpc_config)).await?;
+    let listener = listener.map(|listener| Some(listener.with_raft_on(Handle::current())));
+    listener.with_context(|| format!("listening for RPC on {address}"))
 }
 
 /// Keeps a client's server list in sync with gossip, and rebalances it periodically.
@@ -282,6 +294,7 @@ fn raft_config(settings: &Settings, config: &server::Config) -> consensus::Confi
         heartbeat_interval: HEARTBEAT * multiplier,
         election_timeout_min: ELECTION_MIN * multiplier,
         election_timeout_max: ELECTION_MAX * multiplier,
+        fast_failover: settings.server.fast_failover.then_some(FAST_FAILOVER),
         seed: rand::random(),
         ..consensus::Config::default()
     }

@@ -6,7 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::node::Role;
 use super::runtime_metrics::{self, to_f64};
@@ -81,7 +81,7 @@ pub(super) async fn watch(role: Role, published: watch::Sender<Option<Outage>>) 
         if contact.outage().is_none() {
             last_served = now;
         }
-        sleep(POLL_INTERVAL).await;
+        scheduler::grid::sleep(POLL_INTERVAL).await;
     }
 }
 

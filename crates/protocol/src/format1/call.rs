@@ -26,7 +26,7 @@ impl Hop {
         let own = FeatureLevel::NEWEST;
         let (plain, announced, since) = match hop {
             crate::Hop::First => (Self::First, Self::FirstFrom(own), FeatureLevel::Three),
-            crate::Hop::Forwarded => {
+            crate::Hop::Forwarded | crate::Hop::Direct => {
                 (Self::Forwarded, Self::ForwardedFrom(own), FeatureLevel::Three)
             }
             crate::Hop::Wan => (Self::Wan, Self::WanFrom(own), FeatureLevel::Four),

@@ -11,7 +11,7 @@ pub(super) fn reduce(request: &Request) -> Cow<'_, Request> {
     let is_decoded = match request {
         Request::Read(ReadRequest::QueryExecute(_) | ReadRequest::QueryExecuteRemote(_), _)
         | Request::Write(Command::SessionCreate(_), _) => false,
-        Request::Read(_, options) => model::is_default(&options.behavior),
+        Request::Read(_, options) => model::is_default(&options.behavior) && !options.accepts_pages,
         Request::Write(_, options) => model::is_default(&options.behavior),
         Request::Operate(..) | Request::Ping => true,
     };
@@ -21,7 +21,7 @@ pub(super) fn reduce(request: &Request) -> Cow<'_, Request> {
     let mut request = request.clone();
     match &mut request {
         Request::Read(read, options) => {
-            options.behavior = BehaviorVersion::default();
+            (options.behavior, options.accepts_pages) = Default::default();
             if let ReadRequest::QueryExecute(QueryExecute { options, .. })
             | ReadRequest::QueryExecuteRemote(QueryExecuteRemote { options, .. }) = read
             {

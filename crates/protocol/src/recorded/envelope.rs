@@ -42,7 +42,7 @@ fn hops() -> Messages {
         each_variant!(Hop { First, Forwarded, Wan, FirstFrom, ForwardedFrom, WanFrom } of hops);
     let second = {
         use crate::Hop;
-        each_variant!(Hop { First, Forwarded, Wan } of [Hop::First, Hop::Forwarded, Hop::Wan])
+        each_variant!(Hop { First, Forwarded, Wan, Direct } of [Hop::First, Hop::Forwarded, Hop::Wan, Hop::Direct])
     };
     [only(Format::One, encoded(first)), only(Format::Two, encoded(second))].concat()
 }

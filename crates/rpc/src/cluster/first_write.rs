@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use model::{Error, Index, ReadRequest, ReadResponse};
 use tokio::time::Instant;
 
-use crate::{Backend, ReadOptions, WithMeta};
+use crate::{Backend, ReadOptions, WithMeta, pages};
 
 /// The index of such data. No command has it, since a log begins with the entries of an election.
 pub(super) const NEVER_WRITTEN: Index = 1;
@@ -23,6 +23,10 @@ pub(super) fn read(
     request: ReadRequest,
     options: ReadOptions,
 ) -> BoxFuture<'static, Result<WithMeta<ReadResponse>, Error>> {
+    if is_paged(&**backend, &request, &options) {
+        let backend = Arc::clone(backend);
+        return Box::pin(async move { pages::read_whole(&backend, request, options).await });
+    }
     if options.index != NEVER_WRITTEN {
         return backend.read(request, options);
     }
@@ -40,4 +44,15 @@ pub(super) fn read(
             wait = time_left();
         }
     })
+}
+
+/// Returns whether a list would come in pages. Servers of other datacenters may be older, and so may not wait.
+pub(super) fn is_paged(
+    backend: &dyn Backend,
+    request: &ReadRequest,
+    options: &ReadOptions,
+) -> bool {
+    !matches!(request, ReadRequest::KvGet(_))
+        && (options.index != NEVER_WRITTEN || options.datacenter.is_empty())
+        && backend.subscribes(options)
 }

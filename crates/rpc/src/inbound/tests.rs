@@ -73,6 +73,7 @@ impl Peer {
             handler,
             Arc::clone(&shared),
             budgets,
+            false,
         ));
         Self { stream, shared, server }
     }

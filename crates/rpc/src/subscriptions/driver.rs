@@ -150,7 +150,7 @@ impl Driver {
             let request = ListChanges { query: subscription.query.clone(), known };
             let (index, wait) = if waits { (1, POLL_WAIT) } else { (0, Duration::ZERO) };
             let options = ReadOptions { index, wait, ..subscription.options.clone() };
-            let result = match backend.read(request.into(), options).await {
+            let result = match crate::pages::read_whole(&backend, request.into(), options).await {
                 Ok(WithMeta { response: ReadResponse::ListChanges(outcome), meta }) => {
                     match outcome {
                         ListOutcome::Declined => Ok(None),

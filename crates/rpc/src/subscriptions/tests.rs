@@ -141,7 +141,7 @@ async fn read(
     let request = KvKeys { prefix: Text::default(), separator: Text::default() };
     let listed = agent.read_list(request, options, cache).await?;
     let age = if let Listed::Subscribed(found) = &listed { found.age } else { None };
-    let WithMeta { response, meta } = listed.into_own::<KvKeys>()?;
+    let WithMeta { response, meta } = listed.into_own::<KvKeys>().await?;
     assert_eq!(response, keys(meta.index));
     Ok((meta.index, age.map(|age| age.as_secs())))
 }

@@ -90,3 +90,22 @@ async fn a_dropped_call_is_cancelled_on_the_server() {
     drop(call);
     until(|| echo.waiting.load(Ordering::SeqCst) == 0).await;
 }
+
+#[tokio::test]
+async fn the_last_quarter_of_the_connections_is_not_for_shortcuts_to_the_leader() {
+    let preface_timeout = std::time::Duration::from_secs(600);
+    let config = rpc::ListenerConfig { connections_max: 8, preface_timeout, ..Default::default() };
+    let listening = Listening::start_with(config, None).await;
+    let (early, late, mut others) = (pool(), pool(), Vec::new());
+    let ping = |pool: &rpc::Pool, hop| pool.call(&listening.server, hop, Request::Ping);
+    ping(&early, Hop::Direct).await.unwrap();
+    for host in 2..7 {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, host], 0).into()).unwrap();
+        others.push(socket.connect(listening.server.address).await.unwrap());
+    }
+    let refused = ping(&late, Hop::Direct).await.unwrap_err();
+    assert!(matches!(refused.into_cause(), model::Error::Busy(_)));
+    ping(&late, Hop::First).await.unwrap();
+    ping(&early, Hop::Direct).await.unwrap();
+}

@@ -116,7 +116,7 @@ pub(crate) async fn refresh_tokens(resolver: &Resolver) {
     }
     let remote = &resolver.remote;
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        scheduler::grid::sleep(INTERVAL).await;
         if !remote.is_reachable() {
             // The lookup records its own outcome.
             let _ = look_up(resolver, &Text::default()).await;

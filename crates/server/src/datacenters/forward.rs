@@ -30,8 +30,19 @@ const FIRST_PROBE_WAIT: Duration = Duration::from_secs(2);
 const PROOF_POLL: Duration = Duration::from_millis(10);
 
 impl Datacenters {
-    /// Reads in the datacenter of the options.
+    /// Reads in the datacenter of the options, for this server. A list comes whole.
     pub(crate) async fn read(
+        &self,
+        hop: Hop,
+        request: &ReadRequest,
+        options: &ReadOptions,
+    ) -> Result<WithMeta<ReadResponse>, ServerError> {
+        self.relay_read(hop, request, &ReadOptions { accepts_pages: false, ..options.clone() })
+            .await
+    }
+
+    /// Passes a caller's read to the datacenter of its options. A list may come in pages.
+    pub(crate) async fn relay_read(
         &self,
         hop: Hop,
         request: &ReadRequest,

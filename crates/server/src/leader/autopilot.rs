@@ -81,7 +81,7 @@ impl Autopilot {
     /// Evaluates the servers periodically while this server is the leader.
     pub(super) async fn run(&self) {
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            scheduler::grid::sleep(INTERVAL).await;
             let (health, rules) = (self.evaluate(), self.config());
             if rules.cleanup_dead_servers
                 && let Some(gossip) = &self.local.gossip

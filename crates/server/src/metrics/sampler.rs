@@ -42,7 +42,7 @@ pub(crate) async fn run(core: &Core) {
             gauge!("consul.autopilot.healthy").set(f64::from(is_healthy));
             gauge!("consul.autopilot.failure_tolerance").set(to_f64(tolerance));
             gauge!("consul.rpc.queries_blocking").set(WAITING_QUERIES.load(Ordering::Relaxed));
-            tokio::time::sleep(INTERVAL).await;
+            scheduler::grid::sleep(INTERVAL).await;
         }
     }
 }

@@ -21,7 +21,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(8);
 /// Advertises this server's WAN address while it knows another member there.
 pub(super) async fn advertise(local: &LocalServer, lan: &Gossip, wan: &Gossip) {
     loop {
-        sleep(CHECK_INTERVAL).await;
+        scheduler::grid::sleep(CHECK_INTERVAL).await;
         let (member, stats) = (wan.local(), wan.stats());
         let has_others = stats.members > stats.left + 1;
         let is_wanted = member.status == Status::Alive && has_others;

@@ -727,6 +727,7 @@ impl Naive {
             | ReadRequest::HistoryStatus(_)
             | ReadRequest::HistoryExport(_)
             | ReadRequest::ListChanges(_)
+            | ReadRequest::ListPage(_)
             | ReadRequest::KeySummaries(_) => return Ok(()),
             ReadRequest::CatalogNodes(_)
             | ReadRequest::NodeLookup(_)

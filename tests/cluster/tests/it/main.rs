@@ -13,6 +13,7 @@ mod directories;
 mod dns;
 mod failover;
 mod leaving;
+mod long_lists;
 mod namespaces;
 mod partition;
 mod patterns;

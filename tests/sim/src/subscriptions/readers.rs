@@ -156,9 +156,8 @@ impl Reader {
         };
         self.oracle.count(case);
         let is_followed = matches!(&listed, Ok(Listed::Subscribed(_)));
-        let result = listed
-            .and_then(|listed| listed.into_own::<Q>().map_err(|it| it.to_string()))
-            .map(|it| {
+        let result =
+            async { listed?.into_own::<Q>().await.map_err(|it| it.to_string()) }.await.map(|it| {
                 let rows = oracle::shown(&Q::into_response(it.response));
                 Answer { rows, index: it.meta.index, is_filtered: it.meta.is_filtered }
             });

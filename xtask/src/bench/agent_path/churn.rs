@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
 use super::site::Site;
 use super::{LARGE, fill};
@@ -35,8 +35,7 @@ pub(in crate::bench) fn churn(setup: &Setup) -> Result<Vec<Measure>> {
         agent.settle_briefly()?;
         pools.push(pool);
     }
-    let stalled = Pid::from_raw(i32::try_from(site.clients[0].id())?).context("a process id")?;
-    kill_process(stalled, Signal::STOP)?;
+    site.clients[0].signal(Signal::STOP)?;
     let (agents, start) = (site.agents(), Instant::now());
     let (peaks, changes, answers) = std::thread::scope(|scope| {
         let writer = scope.spawn(move || write(leader, start));

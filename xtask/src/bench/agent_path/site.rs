@@ -27,10 +27,17 @@ pub(super) struct Traffic(BTreeMap<String, (f64, bool)>);
 impl Site {
     /// Starts the agents. A request without a token has the rights of an application at a client, and all at a server.
     pub(super) fn start(setup: &Setup, clients: usize) -> Result<Self> {
-        let folder = setup.scratch.path();
+        Self::start_with(setup, clients, &json!({}))
+    }
+
+    /// Like [`Self::start`], with these settings of the servers' `performance`.
+    pub(super) fn start_with(setup: &Setup, clients: usize, performance: &Value) -> Result<Self> {
+        let certificates = tempfile::tempdir_in(&setup.scratch)?.keep();
+        let folder = certificates.as_path();
         make_certificates(folder)?;
         let mut servers = settings(folder, "server", "master");
         servers["acl_master_token"] = json!("master");
+        servers["performance"] = performance.clone();
         let cluster = Cluster::start_with(setup, servers)?;
         let token = json!({"ID": "application", "Rules": RULES});
         cluster.leading()?.put("/v1/acl/create", token.to_string().as_bytes())?;

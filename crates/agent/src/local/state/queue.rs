@@ -65,6 +65,11 @@ impl Queue {
         Some((position, item))
     }
 
+    /// Returns the item with the lowest position.
+    pub(in crate::local) fn first(&self) -> Option<&Item> {
+        self.by_position.values().next()
+    }
+
     /// Removes an item and returns its position.
     pub(in crate::local) fn remove(&mut self, item: &Item) -> Option<u64> {
         let position = self.positions.remove(item)?;

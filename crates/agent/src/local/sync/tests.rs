@@ -265,9 +265,12 @@ proptest! {
             };
             perform(&mut state, &mut model, operation, now);
         }
-        while let Some(push) = state.next_push() {
-            model.apply(&push.command).expect("no push is rejected");
-            state.finish_push(push, Outcome::Done);
+        while !state.queue.is_empty() {
+            // Commands that are sent together may overtake each other.
+            for push in state.next_pushes().into_iter().rev() {
+                model.apply(&push.command).expect("no push is rejected");
+                state.finish_push(push, Outcome::Done);
+            }
         }
         assert_in_sync(&state, &model, true);
     }

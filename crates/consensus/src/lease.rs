@@ -1,0 +1,111 @@
+//! Short leases: the length that a leader has stated, and whether a follower is still bound by it.
+//!
+//! The Raft library refuses votes for a maximum election timeout after each message of the leader. A leader that states a
+//! shorter lease relies on no more than that. Once it has ended, a follower that also suspects the leader may vote.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::config::Config;
+use crate::peer::NodeId;
+use crate::raft::Vote;
+
+/// The lease on which this server relies while it leads.
+#[derive(Debug)]
+pub(crate) struct HeldLease {
+    long: Duration,
+    short: Option<Duration>,
+    may_state: AtomicBool,
+    is_stated: AtomicBool,
+}
+
+impl HeldLease {
+    pub(crate) fn new(config: &Config) -> Self {
+        Self {
+            long: config.election_timeout_min,
+            short: config.fast_failover.map(|timing| timing.lease),
+            may_state: AtomicBool::new(true),
+            is_stated: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn allow_stating(&self, is_allowed: bool) {
+        self.may_state.store(is_allowed, Ordering::Relaxed);
+    }
+
+    /// Returns the length to tell a follower, if there is one. This server then never relies on a longer lease.
+    pub(crate) fn state(&self) -> Option<Duration> {
+        let short = self.short.filter(|_| self.may_state.load(Ordering::Relaxed))?;
+        self.is_stated.store(true, Ordering::SeqCst);
+        Some(short)
+    }
+
+    /// Returns the time after a message for which the followers that have acknowledged it elect no other leader.
+    pub(crate) fn length(&self) -> Duration {
+        self.short.filter(|_| self.is_stated.load(Ordering::SeqCst)).unwrap_or(self.long)
+    }
+}
+
+/// The lease that this server has granted as a follower.
+#[derive(Debug)]
+pub(crate) struct GrantedLease(Mutex<Granted>);
+
+#[derive(Debug)]
+struct Granted {
+    /// The last message of any leader, or the start of this server.
+    renewed: Instant,
+    /// The leader whose lease has ended since, and that seems to be gone.
+    released: Option<Vote>,
+    rival: Option<Rival>,
+}
+
+/// Another server whose candidacy this one has supported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Rival {
+    pub(crate) id: NodeId,
+    pub(crate) at: Instant,
+    /// Whether it got a vote, and not only a pre-vote.
+    pub(crate) has_vote: bool,
+}
+
+impl GrantedLease {
+    pub(crate) fn new() -> Self {
+        Self(Mutex::new(Granted { renewed: Instant::now(), released: None, rival: None }))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Granted> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts the lease again. Must precede the response to a leader.
+    pub(crate) fn renew(&self) {
+        *self.lock() = Granted { renewed: Instant::now(), released: None, rival: None };
+    }
+
+    pub(crate) fn renewed(&self) -> Instant {
+        self.lock().renewed
+    }
+
+    /// Frees this server to replace `leader`, unless the lease that it has stated still runs. Returns whether it is free.
+    pub(crate) fn release(&self, leader: Vote, lease: Duration) -> bool {
+        let mut granted = self.lock();
+        granted.released = (granted.renewed.elapsed() >= lease).then_some(leader);
+        granted.released.is_some()
+    }
+
+    /// Returns the leader that this server is free to replace.
+    pub(crate) fn released(&self) -> Option<Vote> {
+        self.lock().released
+    }
+
+    pub(crate) fn note_rival(&self, id: NodeId, has_vote: bool) {
+        self.lock().rival = Some(Rival { id, at: Instant::now(), has_vote });
+    }
+
+    pub(crate) fn rival(&self) -> Option<Rival> {
+        self.lock().rival
+    }
+}
