@@ -209,10 +209,9 @@ impl ReadRequest {
             }
             Self::KvChanges(read) => read.source.authorize(permissions).map(|()| None),
             Self::ListChanges(read) => Self::from(read.query.clone()).authorize(permissions),
-            // Its list was authorized when it was read.
-            Self::ListPage(_) => Ok(None),
-            // The responses to these are filtered row by row.
-            Self::KvGet(_)
+            // The responses to these are filtered row by row; a list, before it is divided into pages.
+            Self::ListPage(_)
+            | Self::KvGet(_)
             | Self::KvList(_)
             | Self::KvKeys(_)
             | Self::CatalogNodes(_)

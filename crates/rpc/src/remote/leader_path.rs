@@ -129,8 +129,10 @@ impl Direct<'_> {
             () = deposed, if is_idempotent => return None,
         };
         let is_refused = match &result {
-            Err(CallError::NotSent(_) | CallError::Server(ServerError::NotLeader)) => true,
-            Err(CallError::Server(ServerError::Failed(Error::Busy(_)))) => true,
+            Err(
+                CallError::NotSent(_)
+                | CallError::Server(ServerError::NotLeader | ServerError::Failed(Error::Busy(_))),
+            ) => true,
             Err(CallError::OutcomeUnknown(_)) => false,
             Ok(_) | Err(CallError::Server(ServerError::Failed(_))) => {
                 self.path.lock().answered += 1;

@@ -105,7 +105,11 @@ fn count_elections(
     let (start, ends) = (Instant::now(), AtomicBool::new(false));
     scope(|scope| {
         for _ in 0..spinners * std::thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(|| while !ends.load(Relaxed) {});
+            scope.spawn(|| {
+                while !ends.load(Relaxed) {
+                    std::hint::spin_loop();
+                }
+            });
         }
         let write = |cluster: &Cluster| {
             let mut written = 0;
