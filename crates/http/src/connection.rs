@@ -87,11 +87,13 @@ const STREAM_YIELD_AFTER: usize = 256 << 10;
 /// Serves a connection until it is closed.
 ///
 /// This isn't an `async fn`, whose future would store the arguments twice.
+/// `reset` prepares the stream so that the client sees its end as an error.
 pub(crate) fn run<S: Service, T: AsyncRead + AsyncWrite + Unpin>(
     server: ConnectionGuard<S>,
     shutdown: Arc<Shutdown>,
     stream: T,
     peer: Option<SocketAddr>,
+    reset: fn(&T),
 ) -> impl Future<Output = ()> {
     let notified = Arc::clone(&shutdown.notify).notified_owned();
     let mut connection = Connection {
@@ -100,6 +102,7 @@ pub(crate) fn run<S: Service, T: AsyncRead + AsyncWrite + Unpin>(
         shutdown,
         stream,
         peer,
+        reset,
         input: BytesMut::new(),
         scanned: 0,
         half_closed: false,
@@ -133,9 +136,15 @@ pub(crate) fn run_tls<S: Service>(
     let handshaking = Box::pin(handshake(Arc::clone(&shutdown), stream, peer, incoming));
     async move {
         if let Some(stream) = handshaking.await {
-            run(server, shutdown, stream, Some(peer)).await;
+            run(server, shutdown, stream, Some(peer), |it| reset_tcp(it.get_ref().0)).await;
         }
     }
+}
+
+/// Makes closing this socket reset the connection.
+pub(crate) fn reset_tcp(socket: &TcpStream) {
+    // It fails only for a connection that is gone.
+    let _ = socket.set_zero_linger();
 }
 
 /// Performs the TLS handshake; `None` if it fails or the server shuts down.
@@ -166,6 +175,7 @@ struct Connection<S: Service, T> {
     shutdown: Arc<Shutdown>,
     stream: T,
     peer: Option<SocketAddr>,
+    reset: fn(&T),
     /// Received bytes that aren't parsed yet: a partial request or pipelined ones. It has no
     /// allocation while it is empty.
     input: BytesMut,
@@ -599,7 +609,14 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             Box::pin(self.write(&[&head, &bytes[body_from..]])).await?;
         }
         match chunks {
-            Some(chunks) => Box::pin(self.send_stream(chunks, options)).await,
+            Some(chunks) => {
+                let sent = Box::pin(self.send_stream(chunks, options)).await;
+                // In HTTP/1.0 an orderly end of the connection means that the body is complete.
+                if sent.is_err() && !options.is_http11 {
+                    (self.reset)(&self.stream);
+                }
+                sent
+            }
             None => Ok(()),
         }
     }
@@ -870,7 +887,8 @@ mod tests {
     async fn the_task_of_a_connection_is_small() {
         let service = |_: Request| ServiceResponse::Ready(Response::new(StatusCode::OK));
         let server = Server::new(service, Config::default());
-        let future = run(server.connection_guard(), Arc::default(), tokio::io::empty(), None);
+        let future =
+            run(server.connection_guard(), Arc::default(), tokio::io::empty(), None, |_| {});
         let size = size_of_val(&future);
         assert!(size <= 768, "{size} bytes");
     }
@@ -941,7 +959,7 @@ mod tests {
             let service = |_: Request| ServiceResponse::Ready(Response::new(StatusCode::OK));
             let server = Server::new(service, Config::default());
             let begun = tokio::time::Instant::now();
-            run(server.connection_guard(), Arc::default(), HungStream(request), None).await;
+            run(server.connection_guard(), Arc::default(), HungStream(request), None, |_| {}).await;
             assert!(begun.elapsed() <= 2 * LINGER, "{:?}", begun.elapsed());
         }
     }

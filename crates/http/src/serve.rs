@@ -110,7 +110,7 @@ impl<S: Service> Server<S> {
     where
         T: AsyncRead + AsyncWrite + Unpin,
     {
-        connection::run(self.connection_guard(), Arc::default(), stream, peer).await;
+        connection::run(self.connection_guard(), Arc::default(), stream, peer, |_| {}).await;
     }
 
     pub(crate) fn connection_guard(self: &Arc<Self>) -> ConnectionGuard<S> {
@@ -158,13 +158,17 @@ impl<S: Service> Server<S> {
         let signal = Arc::clone(signal);
         match accepted {
             Accepted::Tcp(stream, peer) => {
-                spawn(into, permit, connection::run(guard, signal, stream, Some(peer)));
+                spawn(
+                    into,
+                    permit,
+                    connection::run(guard, signal, stream, Some(peer), connection::reset_tcp),
+                );
             }
             Accepted::Tls(stream, peer, incoming) => {
                 spawn(into, permit, connection::run_tls(guard, signal, stream, peer, incoming));
             }
             Accepted::Unix(stream) => {
-                spawn(into, permit, connection::run(guard, signal, stream, None));
+                spawn(into, permit, connection::run(guard, signal, stream, None, |_| {}));
             }
         }
     }

@@ -121,12 +121,20 @@ impl Direct<'_> {
         request: Request,
     ) -> Option<Result<Response, CallError>> {
         let is_idempotent = request.is_idempotent();
-        let deposed = self.leader.deposed.notified();
+        let deposed = async {
+            self.leader.deposed.notified().await;
+            // A deposed leader may still know the outcome of a write. A follower waits as long.
+            if !is_idempotent {
+                sleep(backend.hold_timeout).await;
+            }
+        };
         let result = tokio::select! {
             biased;
             result = forward(&*backend.client, self.server(), Hop::Direct, request) => result,
-            // A deposed leader may still know the outcome of a write.
-            () = deposed, if is_idempotent => return None,
+            () = deposed => {
+                let unknown = || Err(CallError::outcome_unknown("the leader was replaced"));
+                return (!is_idempotent).then(unknown);
+            }
         };
         let is_refused = match &result {
             Err(

@@ -37,18 +37,24 @@ fn a_streamed_list_equals_the_leaders_or_is_aborted() {
         assert!(path.contains("near") || found.body == expected.body, "{path}");
     }
 
-    let mut slow = TcpStream::connect(client.spec.http()).unwrap();
-    slow.set_read_timeout(Some(TIMEOUT)).unwrap();
-    slow.write_all(b"GET /v1/kv/app?recurse HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
-    let mut received = vec![0; 1000];
-    slow.read_exact(&mut received).unwrap();
-    assert!(received.starts_with(b"HTTP/1.1 200"));
-    // The client that takes nothing holds up no other call.
+    let slow = [("app", "1.1"), ("ap", "1.0")].map(|(prefix, version)| {
+        let mut slow = TcpStream::connect(client.spec.http()).unwrap();
+        slow.set_read_timeout(Some(TIMEOUT)).unwrap();
+        write!(slow, "GET /v1/kv/{prefix}?recurse HTTP/{version}\r\nHost: x\r\n\r\n").unwrap();
+        let mut received = vec![0; 1000];
+        slow.read_exact(&mut received).unwrap();
+        assert_eq!(&received[8..12], b" 200");
+        (slow, received)
+    });
+    // A client that takes nothing holds up no other call.
     client.request_ok("PUT", "/v1/kv/other", b"");
     cluster.agents[at].kill();
-    // The connection may end with a reset.
-    let _ = slow.read_to_end(&mut received);
+    let [(mut chunked, mut received), (mut plain, _)] = slow;
+    // The connection may end with a reset. Without chunks it must.
+    let _ = chunked.read_to_end(&mut received);
     assert!(received.len() < 30_000_000 && !received.ends_with(b"\r\n0\r\n\r\n"));
+    let error = plain.read_to_end(&mut received).unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
     assert!(cluster.agents[3].log().contains("aborting the response with a long list"));
     cluster.wait_until_writable();
     cluster.agents[3].request_ok("PUT", "/v1/kv/other", b"");
