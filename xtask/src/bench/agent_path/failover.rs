@@ -64,7 +64,7 @@ fn first_write_after(setup: &Setup, signal: Signal) -> Result<f64> {
 /// Disturbs a cluster with the fast failover and one without it at the same time, and counts their elections.
 pub(in crate::bench) fn starvation(setup: &Setup) -> Result<Vec<Measure>> {
     let start = |performance| Cluster::start_with(setup, json!({"performance": performance}));
-    let clusters = [start(json!({}))?, start(json!({"raft_multiplier": 5}))?];
+    let mut clusters = [start(json!({}))?, start(json!({"raft_multiplier": 5}))?];
     let mut rng = Rng::new(30);
     let pauses = || {
         let pause = Duration::from_millis(200 + rng.below(1_290));
@@ -91,6 +91,8 @@ pub(in crate::bench) fn starvation(setup: &Setup) -> Result<Vec<Measure>> {
         16,
         rest,
     )?);
+    // The delays of starved event loops are no result.
+    clusters.iter_mut().flat_map(|it| &mut it.servers).for_each(|it| it.kill_at_once());
     Ok(rows)
 }
 
