@@ -173,3 +173,21 @@ impl Attempt {
         Some(Outcome::Ready { found, is_filtered })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn long_reads_fail_while_slow_clients_hold_too_many_rows() {
+        let executor = ReadExecutor::new(store::Store::new().reader(), 1);
+        let (held, started) = (backlog::hold(backlog::ROWS_MAX), Instant::now());
+        // Only the first one waits.
+        for _ in 0..2 {
+            assert!(matches!(executor.await_backlog().await, Err(Error::Busy(_))));
+            assert_eq!(started.elapsed(), BACKLOG_TIMEOUT);
+        }
+        drop(held);
+        assert_eq!(executor.await_backlog().await, Ok(()));
+    }
+}
