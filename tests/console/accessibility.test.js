@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { join } from "node:path";
+import { generateKeyPairSync } from "node:crypto";
 import { test } from "node:test";
 import axe from "axe-core";
 import { ACL_SETTINGS, Agent, MASTER_TOKEN, TARGET, until } from "./support/agent.js";
@@ -12,6 +13,10 @@ import { visit } from "./support/user.js";
 const agent = await Agent.start(ACL_SETTINGS);
 await seedShop(agent);
 await agent.put("acl/create", { Name: "Deploy", Rules: 'key "deploy/" {\n  policy = "write"\n}' });
+const { publicKey } = generateKeyPairSync("ed25519");
+const Config = { JWTValidationPubKeys: [publicKey.export({ type: "spki", format: "pem" })] };
+await agent.put("acl/auth-method", { Name: "builds", Type: "jwt", Config });
+await agent.put("acl/binding-rule", { AuthMethod: "builds", BindType: "role", BindName: "auditors" });
 await agent.put("acl/role", { Name: "auditors", Policies: [{ Name: "builtin/global-read-only" }] });
 await agent.put("event/fire/deploy", "v214");
 agent.spawn("snapshot", "agent", "-continuous", "-local-path=backups");
@@ -77,6 +82,8 @@ const VIEWS = [
   ["role-history", "+ Name: auditors", (user) => user.click("auditors", user.tab("History"))],
   ["policies", "global-management", (user) => user.click("Policies")],
   ["roles", "auditors", (user) => user.click("Roles")],
+  ["auth-methods", "builds", (user) => user.click("Auth methods")],
+  ["auth-method", "all logins", (user) => user.click("builds")],
   [
     "history-conflict",
     "~ app/web/theme",

@@ -15,11 +15,12 @@ pub mod legacy;
 mod matching;
 pub mod policy;
 mod sources;
+pub mod templates;
 mod verdict;
 
 pub use action::Action;
 pub use compile::{InvalidPolicy, compile, with_accessor};
 pub use denial_log::DenialLog;
 pub use matching::{MatchingRules, Question};
-pub use sources::{RuleSources, SUPPORTED_TEMPLATES};
+pub use sources::RuleSources;
 pub use verdict::{Defaults, SourcedRule, TokenRules, Verdict};

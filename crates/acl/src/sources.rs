@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{Access, AclPolicy, AclRole, Privileges, Resource, Rule, TemplatedPolicy, Text, Uuid};
+use model::{AclPolicy, AclRole, Privileges, Rule, Text, Uuid};
 
-/// The templated policies that grant something.
-pub const SUPPORTED_TEMPLATES: [&str; 3] = ["builtin/service", "builtin/node", "builtin/dns"];
+use crate::templates::Template;
 
 /// The size of an identity's rule in bytes of rule text.
 const RULE_SIZE: usize = 64;
@@ -62,42 +61,16 @@ impl RuleSources {
             }
         }
         for service in privileges.service_identities.iter().filter(|it| applies(&it.datacenters)) {
-            self.add_service(&service.name);
+            self.identities.extend(Template::SERVICE.rules(&service.name));
         }
         for node in privileges.node_identities.iter().filter(|it| it.datacenter == *datacenter) {
-            self.add_node(&node.name);
+            self.identities.extend(Template::NODE.rules(&node.name));
         }
         for template in privileges.templates.iter().filter(|it| applies(&it.datacenters)) {
-            self.add_template(template);
+            let found = Template::find(&template.template);
+            self.identities.extend(found.into_iter().flat_map(|it| it.rules(&template.name)));
         }
         self.depends_on_datacenter |= is_scoped;
-    }
-
-    fn add_service(&mut self, name: &Text) {
-        for name in [name.clone(), Text::from([name, &b"-sidecar-proxy"[..]].concat())] {
-            self.identities.insert(Rule::exact(Resource::Service, name, Access::Write));
-        }
-        self.add_readable(&[Resource::Service, Resource::Node]);
-    }
-
-    fn add_node(&mut self, name: &Text) {
-        self.identities.insert(Rule::exact(Resource::Node, name.clone(), Access::Write));
-        self.add_readable(&[Resource::Service]);
-    }
-
-    fn add_template(&mut self, policy: &TemplatedPolicy) {
-        match policy.template.as_bytes() {
-            b"builtin/service" => self.add_service(&policy.name),
-            b"builtin/node" => self.add_node(&policy.name),
-            b"builtin/dns" => {
-                self.add_readable(&[Resource::Service, Resource::Node, Resource::Query]);
-            }
-            _ => {}
-        }
-    }
-
-    fn add_readable(&mut self, resources: &[Resource]) {
-        self.identities.extend(resources.iter().map(|it| Rule::prefix(*it, "", Access::Read)));
     }
 
     /// Returns the approximate size in bytes of rule text.

@@ -15,6 +15,7 @@
 mod dial;
 mod docker;
 mod exchange;
+mod fetch;
 mod grpc;
 mod http;
 mod http2;
@@ -43,6 +44,7 @@ use crate::definition::{CheckKind, Status, Timing};
 
 pub use docker::DockerHost;
 pub(crate) use docker::fuzz as fuzz_docker;
+pub use fetch::Fetcher;
 pub use tail::Tail;
 use target::Target;
 

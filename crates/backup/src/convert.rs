@@ -76,9 +76,20 @@ fn rewrite(
         }
         let record = validator.validate(raw.kind, raw.bytes);
         match (record.map_err(|error| rejection(&raw, error))?, release) {
-            (Record::Acl(_) | Record::AclPolicy(_) | Record::AclRole(_), _) => {
+            (Record::AuthMethod(_) | Record::BindingRule(_), Release::Original) => {
+                losses.count("auth methods and binding rules")
+            }
+            (
+                Record::Acl(_)
+                | Record::AclPolicy(_)
+                | Record::AclRole(_)
+                | Record::AuthMethod(_)
+                | Record::BindingRule(_),
+                _,
+            ) => {
                 acls.add(raw.kind, raw.bytes).map_err(SnapshotError::state)?;
             }
+            (Record::Trust(_), _) => losses.count("records of the certificate authority"),
             (Record::ReplicatedKey(_), _) => losses.count("replication state of keys"),
             (Record::Register(row), Release::Current) => {
                 Record::Register(catalog.convert(row, &mut losses))

@@ -81,7 +81,13 @@ mod tests {
                     let subjects: &[ItemKind] = match section {
                         Section::Catalog => &[ItemKind::Node, ItemKind::Service, ItemKind::Check],
                         Section::Sessions => &[ItemKind::Session],
-                        Section::Acl => &[ItemKind::Token, ItemKind::Policy, ItemKind::Role],
+                        Section::Acl => &[
+                            ItemKind::Token,
+                            ItemKind::Policy,
+                            ItemKind::Role,
+                            ItemKind::AuthMethod,
+                            ItemKind::BindingRule,
+                        ],
                         Section::Kv => &[ItemKind::Key],
                         Section::Queries => &[ItemKind::Query],
                     };

@@ -127,7 +127,11 @@ impl Redactor {
                     self.redact_values(&mut details.service_meta, is_template);
                 }
             }
-            Record::Session(_)
+            Record::AuthMethod(row) => row.hide_secret(),
+            // Without its keys, an authority could not be restored.
+            Record::Trust(_) => return,
+            Record::BindingRule(_)
+            | Record::Session(_)
             | Record::AclPolicy(_)
             | Record::AclRole(_)
             | Record::Tombstone(..)

@@ -20,4 +20,27 @@ impl Client {
         let request = ApiRequest::new(Method::GET, path).parameters(parameters.collect());
         self.bytes(self.send_ok(request).await?).await
     }
+
+    /// Sends JSON to an endpoint that has no method here, and returns the JSON of the response.
+    ///
+    /// `name` is escaped and appended to `path`.
+    ///
+    /// # Errors
+    /// If the request fails, or the status is not 200.
+    pub async fn send_json(
+        &self,
+        method: Method,
+        (path, name): (&str, &str),
+        body: Option<&serde_json::Value>,
+        options: &crate::WriteOptions,
+    ) -> Result<serde_json::Value, Error> {
+        let mut path = path.to_owned();
+        crate::path::push(&mut path, name, b"-_/");
+        let mut request =
+            ApiRequest::new(method, path).parameters(options.parameters()).token(&options.token);
+        if let Some(body) = body {
+            request = request.body(body.to_string());
+        }
+        self.json(self.send_ok(request).await?).await
+    }
 }

@@ -86,6 +86,7 @@ pub use operator::{KeyChange, Keyring, RaftConfiguration, RaftServer};
 pub use options::{Answer, Consistency, Meta, QueryOptions, Wait, WriteOptions};
 pub use registration::{CheckStatus, NewService, NewTtlCheck};
 pub use request::{Client, Config, Credentials};
+pub use reqwest::Method;
 pub use semaphore::{HeldSlot, SEMAPHORE_FLAGS, Semaphore, SemaphoreOptions};
 pub use session::{NewSession, Session, SessionBehavior, SessionEnd, SessionEntry};
 pub use session_lock::{LockError, Loss};

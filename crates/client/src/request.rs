@@ -82,6 +82,8 @@ pub struct Client {
     retry_timeout: Duration,
     /// The version in the agent's last response.
     behavior: Arc<Mutex<BehaviorVersion>>,
+    /// Whether ACLs have denied or filtered a request without a token.
+    has_lacked_token: Arc<std::sync::atomic::AtomicBool>,
 }
 
 /// A request before it is sent. It has no `Debug`, because of its token.
@@ -159,8 +161,13 @@ impl Client {
         config: Config,
     ) -> Result<Self, Error> {
         let transport = Arc::new(transport);
-        let client =
-            Self { transport, config, retry_timeout: RETRY_TIMEOUT, behavior: Arc::default() };
+        let client = Self {
+            transport,
+            config,
+            retry_timeout: RETRY_TIMEOUT,
+            behavior: Arc::default(),
+            has_lacked_token: Arc::default(),
+        };
         client.headers("")?;
         Ok(client)
     }
@@ -177,6 +184,11 @@ impl Client {
     /// Returns the token of requests that name no other.
     pub fn token(&self) -> &str {
         &self.config.token
+    }
+
+    /// Returns whether ACLs have denied a request without a token, or have removed results from its response.
+    pub fn has_lacked_token(&self) -> bool {
+        self.has_lacked_token.load(Ordering::Relaxed)
     }
 
     /// Returns the `behavior_version` that the agent named in its last response, and the default before the first.
@@ -230,6 +242,11 @@ impl Client {
             Some(response) => response.map_err(|why| failed(why.to_string()))?,
             None => return Err(failed("i/o timeout".to_owned())),
         };
+        let is_limited = response.status() == 403
+            || response.headers().contains_key("X-Consul-Results-Filtered-By-ACLs");
+        if is_limited && request.token.is_empty() && self.config.token.is_empty() {
+            self.has_lacked_token.store(true, Ordering::Relaxed);
+        }
         let named = response.headers().get(BehaviorVersion::HEADER);
         let named = named.and_then(|value| BehaviorVersion::parse(value.to_str().ok()?));
         *self.behavior.lock().unwrap_or_else(PoisonError::into_inner) = named.unwrap_or_default();

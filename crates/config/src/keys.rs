@@ -53,6 +53,24 @@ declare! {
         protocol: Int = "2" => restart!(node.protocol);
         /// file for the process id
         pid_file: Text => restart!(process.pid_file);
+        /// reload when a configuration file, or a file with certificates or their key, changes
+        auto_reload_config: Bool = "false" => restart!(process.auto_reload), replaces, was_ignored;
+        /// make a [secure cluster](../guides/production.md) of this server if its data directory is empty
+        init: Bool = "false" => restart!(identity.init), replaces;
+        /// [join token](../guides/join-tokens.md) with which the agent enters such a cluster; needed only once
+        join_token: Text => restart!(identity.join_token), secret;
+        /// file with the join token; the agent waits until it has one
+        join_token_file: Text => restart!(identity.join_token_file);
+        /// lifetime of the certificates that this server signs, from `10s` to a year
+        certificate_ttl: Duration = "72h" => restart!(identity.certificate_ttl);
+        /// this server signs certificates for client agents ([auto_encrypt](../guides/tls.md#certificates-from-the-servers))
+        auto_encrypt_allow_tls "auto_encrypt.allow_tls": Bool = "false" => restart!(identity.allows_auto_encrypt), replaces;
+        /// this client agent asks the servers of `retry_join` for its certificate
+        auto_encrypt_tls "auto_encrypt.tls": Bool = "false" => restart!(identity.auto_encrypt), replaces;
+        /// further DNS names in the certificate from the cluster, also with a join token
+        auto_encrypt_dns_san "auto_encrypt.dns_san": List => restart!(identity.dns_names);
+        /// further IP addresses in that certificate
+        auto_encrypt_ip_san "auto_encrypt.ip_san": List => restart!(identity.addresses);
         /// factor for Raft's timeouts, 1 to 10; with `-dev` the default is 1. Any value turns off the
         /// [fast failover](../guides/cluster.md#failover)
         performance_raft_multiplier "performance.raft_multiplier": Int = "5" => restart!(server.raft_multiplier, server.fast_failover);
@@ -610,8 +628,7 @@ declare! {
         alias("ui_config.dir", Text, "ui_dir"),
         alias("ui_config.enabled", Bool, "ui"),
         refused("audit", is_enabled, "requests are not audited"),
-        refused("auto_config", is_enabled, "use local configuration files"),
-        refused("auto_encrypt", is_set, "give each agent its certificate with ca_file, cert_file and key_file"),
+        refused("auto_config", is_enabled, "give the agent a join token, from 'consul join-token create'"),
         refused("non_voting_server", is_true, "every server votes"),
         refused("partition", is_not_default, "there is only the default partition"),
         refused("read_replica", is_true, "every server votes"),
@@ -622,7 +639,6 @@ declare! {
         ignored("addresses.grpc", "there is no gRPC"),
         ignored("addresses.grpc_tls", "there is no gRPC"),
         ignored("advertise_reconnect_timeout", "see `reconnect_timeout`"),
-        ignored("auto_reload_config", "SIGHUP or `consul reload` reloads the files"),
         ignored("autopilot.disable_upgrade_migration", "there are no upgrade migrations"),
         ignored("autopilot.redundancy_zone_tag", "every server votes"),
         ignored("autopilot.upgrade_version_tag", "upgrade the servers one by one"),

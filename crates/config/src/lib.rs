@@ -9,6 +9,7 @@
 
 mod definitions;
 pub mod document;
+mod enrolled;
 pub mod field;
 mod foreign;
 mod hcl;
@@ -106,10 +107,11 @@ pub struct Arguments {
 /// # Errors
 /// The first problem, with a text for the user.
 pub fn load(arguments: Arguments, host: &Host) -> Result<Settings, ConfigError> {
-    let Loaded { mut document, files, warnings, .. } = sources::read(&arguments)?;
+    let Loaded { mut document, files, warnings, enrolled, .. } = sources::read(&arguments)?;
     settings::look_up_recursors(&mut document);
     let mut settings = settings::validate(&document, arguments.dev, host)
         .map_err(|problem| ConfigError::Invalid(files.explain(&problem, &arguments.flags)))?;
+    enrolled::enforce(enrolled.as_ref(), &mut settings)?;
     settings.diagnostics.undefined_services = undefined_services(&document, &settings, &files);
     settings.diagnostics.redacted = redact::to_json(&document);
     let earlier = arguments.warnings.into_iter().chain(warnings);

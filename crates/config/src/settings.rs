@@ -10,6 +10,7 @@ mod dns;
 mod gossip;
 mod gossip_timing;
 mod http_limits;
+mod identity;
 mod kv_replication;
 mod local;
 mod network;
@@ -32,6 +33,7 @@ pub use self::api::ApiConfig;
 pub use self::client_addresses::{ClientAddr, Listener};
 pub use self::gossip::{EncryptKey, GossipConfig, Pool};
 pub use self::http_limits::HttpLimits;
+pub use self::identity::IdentityConfig;
 pub use self::local::LocalConfig;
 pub use self::network::{NetworkConfig, Ports, UnixSockets};
 pub use self::node::NodeConfig;
@@ -64,6 +66,8 @@ pub struct Settings {
     pub acl: AclConfig,
     /// TLS for server RPC and HTTPS. Its consistency is checked when the files are loaded.
     pub tls: ::tls::Config,
+    /// How the agent gets a certificate from its cluster.
+    pub identity: IdentityConfig,
     /// The DNS interface. The seed is set when the DNS server starts.
     pub dns: ::dns::Config,
     /// The HTTP API.
@@ -111,6 +115,7 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
 
     let node = node::read(values, dev, host)?;
     let server = server::read(values, dev, &node.datacenter, &mut warnings)?;
+    let identity = identity::read(values, dev, server.enabled, &mut warnings)?;
     let network = network::read(values, dev, host, behavior, &mut warnings)?;
     let process = process::read(values, dev, server.enabled)?;
     let acl = acl::read(values, &node.datacenter, server.enabled, &mut warnings)?;
@@ -145,6 +150,7 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
         gossip,
         acl,
         tls,
+        identity,
         dns,
         api,
         local,

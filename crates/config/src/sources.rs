@@ -12,7 +12,8 @@ use super::keys::Values;
 use super::location::Files;
 use super::syntax::{Format, Parsed};
 use super::{
-    Arguments, ConfigError, DecodeError, Document, Problem, definitions, document, foreign, merge,
+    Arguments, ConfigError, DecodeError, Document, Problem, definitions, document, enrolled,
+    foreign, merge,
 };
 
 /// The largest configuration file that is read; enough for a hundred thousand service definitions.
@@ -29,6 +30,8 @@ pub(super) struct Loaded {
     pub(super) files: Files,
     /// Warnings about skipped files and keys.
     pub(super) warnings: Vec<String>,
+    /// The identity in the data directory.
+    pub(super) enrolled: Option<enrolled::Enrolled>,
     /// The files and flags that are not merged yet, each with whether it is HCL.
     layers: Vec<(Document, bool)>,
     /// Unknown keys and incomplete checks of definitions in HCL.
@@ -47,6 +50,22 @@ impl Loaded {
         }
         self.layers.push((document, parsed.is_hcl()));
         self.files.add(path, parsed);
+    }
+
+    /// Puts the settings of the agent's identity below all files. They decide the rules of merging, too.
+    fn add_identity(&mut self) -> Result<(), ConfigError> {
+        const DECIDING: [&str; 5] =
+            ["data_dir", "init", "join_token", "join_token_file", "auto_encrypt.tls"];
+        let mut deciding = Document::new();
+        for (path, value) in self.layers.iter().flat_map(|(layer, _)| layer.entries()) {
+            if DECIDING.contains(&path) && value != "" {
+                deciding.insert(path, value.clone());
+            }
+        }
+        self.enrolled = enrolled::find(&deciding)?;
+        let defaults = enrolled::defaults(self.enrolled.as_ref(), &deciding)?;
+        self.layers.splice(0..0, defaults.map(|it| (it, false)));
+        Ok(())
     }
 
     /// Merges what was added. The last file may select the behaviour version, and with it the rules for all of them.
@@ -111,6 +130,7 @@ pub(super) fn read(arguments: &Arguments) -> Result<Loaded, ConfigError> {
             Parsed::new(text.as_bytes(), Format::Hcl).map_err(in_file(flag))?,
         )?;
     }
+    loaded.add_identity()?;
     loaded.merge();
     if loaded.is_legacy() {
         return Ok(loaded);

@@ -51,7 +51,7 @@ mod tests {
             (r#"{"limits": {"rpc_rate": 10}}"#, ""),
             (r#"{"limits": {"request_limits": {"mode": "enforcing"}}}"#, ""),
             (r#"{"limits": {"rpc_rate": -1, "request_limits": {"mode": "disabled"}}}"#, ""),
-            (r#"{"auto_encrypt": {"tls": true}}"#, "auto_encrypt"),
+            (r#"{"auto_config": {"enabled": true}}"#, "auto_config"),
             (r#"{"read_replica": true}"#, "read_replica"),
         ] {
             let refused = decode(text.as_bytes()).map(drop).map_err(|error| error.to_string());

@@ -19,16 +19,19 @@ mod entrypoint;
 mod event;
 mod exec;
 mod force_leave;
+mod hints;
 mod history;
 mod http;
 mod info;
 mod join;
+mod join_token;
 mod keygen;
 mod keyring;
 mod kv;
 mod lanes;
 mod leave;
 mod lock;
+mod login;
 mod maint;
 mod members;
 mod migrate;
@@ -46,6 +49,7 @@ mod services;
 mod snapshot;
 mod supervisor;
 mod table;
+mod tls;
 mod token_file;
 mod troubleshoot;
 mod typos;
@@ -59,6 +63,7 @@ use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
 use self::acl::AclCommand;
+use self::acl::logins::{LoginCommand, Subject};
 use crate::console::{CheckedOutput, Console};
 use crate::flags::{self, ParseError, Parsed, Syntax};
 use client::AclKind;
@@ -89,6 +94,36 @@ struct Group {
 impl Command {
     /// All commands, sorted by name.
     pub const ALL: &'static [Self] = &[
+        Self::new(LoginCommand::Create(Subject::AuthMethod).syntax(), |parsed, console| {
+            LoginCommand::Create(Subject::AuthMethod).run(parsed, console)
+        }),
+        Self::new(LoginCommand::Delete(Subject::AuthMethod).syntax(), |parsed, console| {
+            LoginCommand::Delete(Subject::AuthMethod).run(parsed, console)
+        }),
+        Self::new(LoginCommand::List(Subject::AuthMethod).syntax(), |parsed, console| {
+            LoginCommand::List(Subject::AuthMethod).run(parsed, console)
+        }),
+        Self::new(LoginCommand::Read(Subject::AuthMethod).syntax(), |parsed, console| {
+            LoginCommand::Read(Subject::AuthMethod).run(parsed, console)
+        }),
+        Self::new(LoginCommand::Update(Subject::AuthMethod).syntax(), |parsed, console| {
+            LoginCommand::Update(Subject::AuthMethod).run(parsed, console)
+        }),
+        Self::new(LoginCommand::Create(Subject::BindingRule).syntax(), |parsed, console| {
+            LoginCommand::Create(Subject::BindingRule).run(parsed, console)
+        }),
+        Self::new(LoginCommand::Delete(Subject::BindingRule).syntax(), |parsed, console| {
+            LoginCommand::Delete(Subject::BindingRule).run(parsed, console)
+        }),
+        Self::new(LoginCommand::List(Subject::BindingRule).syntax(), |parsed, console| {
+            LoginCommand::List(Subject::BindingRule).run(parsed, console)
+        }),
+        Self::new(LoginCommand::Read(Subject::BindingRule).syntax(), |parsed, console| {
+            LoginCommand::Read(Subject::BindingRule).run(parsed, console)
+        }),
+        Self::new(LoginCommand::Update(Subject::BindingRule).syntax(), |parsed, console| {
+            LoginCommand::Update(Subject::BindingRule).run(parsed, console)
+        }),
         Self::acl(AclCommand::Bootstrap),
         Self::acl(AclCommand::Create(AclKind::Policy)),
         Self::acl(AclCommand::Delete(AclKind::Policy)),
@@ -102,6 +137,15 @@ impl Command {
         Self::acl(AclCommand::Read(AclKind::Role)),
         Self::acl(AclCommand::Update(AclKind::Role)),
         Self::acl(AclCommand::SetAgentToken),
+        Self::new(LoginCommand::ListTemplates.syntax(), |parsed, console| {
+            LoginCommand::ListTemplates.run(parsed, console)
+        }),
+        Self::new(LoginCommand::PreviewTemplate.syntax(), |parsed, console| {
+            LoginCommand::PreviewTemplate.run(parsed, console)
+        }),
+        Self::new(LoginCommand::ReadTemplate.syntax(), |parsed, console| {
+            LoginCommand::ReadTemplate.run(parsed, console)
+        }),
         Self::acl(AclCommand::CloneToken),
         Self::acl(AclCommand::Create(AclKind::Token)),
         Self::acl(AclCommand::Delete(AclKind::Token)),
@@ -136,6 +180,13 @@ impl Command {
         Self::new(&history::undo::UNDO, history::undo::undo),
         Self::new(&info::SYNTAX, info::run),
         Self::new(&join::SYNTAX, join::run),
+        Self::new(&join_token::CREATE, |parsed, console| {
+            autopilot::run(parsed, console, join_token::create)
+        }),
+        Self::new(&join_token::LIST, |parsed, console| {
+            autopilot::run(parsed, console, join_token::list)
+        }),
+        Self::new(&join_token::REVOKE, join_token::revoke),
         Self::new(&keygen::SYNTAX, keygen::run),
         Self::new(&keyring::SYNTAX, keyring::run),
         Self::new(&kv::DELETE, kv::delete),
@@ -146,6 +197,8 @@ impl Command {
         Self::new(&history::undo::REVERT, history::undo::revert),
         Self::new(&leave::SYNTAX, leave::run),
         Self::new(&lock::SYNTAX, lock::run),
+        Self::new(&login::LOGIN, |parsed, console| autopilot::run(parsed, console, login::login)),
+        Self::new(&login::LOGOUT, |parsed, console| autopilot::run(parsed, console, login::logout)),
         Self::new(&maint::SYNTAX, maint::run),
         Self::new(&members::SYNTAX, members::run),
         Self::new(&migrate::CHECK, migrate::check),
@@ -182,6 +235,11 @@ impl Command {
         Self::new(&snapshot::SAVE, snapshot::save),
         Self::new(&snapshot::SHOW, snapshot::show),
         Self::new(&snapshot::VERIFY, snapshot::verify),
+        Self::new(&tls::create::AUTHORITY, tls::create::authority),
+        Self::new(&tls::create::CERTIFICATE, tls::create::certificate),
+        Self::new(&tls::REVOKE, tls::revoke),
+        Self::new(&tls::ROTATE, |parsed, console| autopilot::run(parsed, console, tls::rotate)),
+        Self::new(&tls::STATUS, |parsed, console| autopilot::run(parsed, console, tls::status)),
         Self::new(&troubleshoot::PORTS, troubleshoot::ports),
         Self::new(&configtest::VALIDATE, configtest::validate),
         Self::new(&version::SYNTAX, version::run),
@@ -220,6 +278,16 @@ const GROUPS: &[Group] = &[
         about: "Bootstrap access control, manage tokens, policies and roles, and inspect their replication.",
     },
     Group {
+        name: "acl auth-method",
+        summary: "Manage auth methods",
+        about: "Manage auth methods: the ways in which workloads prove who they are.",
+    },
+    Group {
+        name: "acl binding-rule",
+        summary: "Manage binding rules",
+        about: "Manage binding rules: what the token of a login gets.",
+    },
+    Group {
         name: "acl policy",
         summary: "Manage ACL policies",
         about: "Manage policies: named rules that tokens and roles link.",
@@ -228,6 +296,11 @@ const GROUPS: &[Group] = &[
         name: "acl role",
         summary: "Manage ACL roles",
         about: "Manage roles: named sets of policies and identities that tokens link.",
+    },
+    Group {
+        name: "acl templated-policy",
+        summary: "Show the templates of policies",
+        about: "Show the built-in templates, which grant common sets of rules.",
     },
     Group {
         name: "acl token",
@@ -244,6 +317,11 @@ const GROUPS: &[Group] = &[
         summary: "List, follow and undo changes",
         about: "List who changed what, and undo it. To read or revert keys as of a point, use consul kv get -at and \
                 consul kv revert.",
+    },
+    Group {
+        name: "join-token",
+        summary: "Manage the tokens with which agents join",
+        about: "Create, list and revoke the tokens with which agents join a cluster that -init has made.",
     },
     Group {
         name: "kv",
@@ -284,6 +362,21 @@ const GROUPS: &[Group] = &[
                 snapshots. A snapshot contains secrets: every ACL token and every value.",
     },
     Group {
+        name: "tls",
+        summary: "Manage certificates",
+        about: "Inspect and rotate the cluster's own certificate authority, or create certificates in files.",
+    },
+    Group {
+        name: "tls ca",
+        summary: "Create a certificate authority in files",
+        about: "Create a certificate authority that you keep yourself.",
+    },
+    Group {
+        name: "tls cert",
+        summary: "Create certificates in files",
+        about: "Create certificates with an authority that you keep yourself.",
+    },
+    Group {
         name: "troubleshoot",
         summary: "Test the ports of a host",
         about: "Test the ports of a host. To examine an agent and its cluster, use consul doctor.",
@@ -310,6 +403,7 @@ pub fn main() -> ExitCode {
         (io::stdout().is_terminal(), stderr.is_terminal());
     let (mut shown, mut shown_errors) = (Terminal::new(io::stdout()), Terminal::new(io::stderr()));
     let mut console = Console {
+        client: None,
         stdin: &mut stdin,
         stdout: if output_is_terminal { &mut shown } else { &mut stdout },
         stderr: if errors_is_terminal { &mut shown_errors } else { &mut stderr },
@@ -420,6 +514,7 @@ fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> u8 
                 return status;
             }
             let status = command.run(&parsed, console);
+            hints::about_token(command.syntax(), console);
             if status == FAILED
                 && let Some(hint) = typos::flag_among_arguments(syntax, &parsed)
             {

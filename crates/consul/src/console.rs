@@ -21,6 +21,8 @@ pub struct Console<'a> {
     pub stderr_is_terminal: bool,
     /// The environment variables whose names begin with `CONSUL_`, `AWS_`, `AZURE_` or `GOOGLE_`, and `SHELL`.
     pub env: BTreeMap<String, String>,
+    /// The command's client, once it has one. What that has seen may explain the outcome.
+    pub client: Option<client::Client>,
 }
 
 impl Console<'_> {
@@ -156,6 +158,7 @@ pub(crate) mod tests {
             arguments.iter().map(|&argument| argument.to_owned()).collect();
         let (mut output, mut errors, mut input) = (Vec::new(), Vec::new(), input);
         let mut console = Console {
+            client: None,
             stdin: &mut input,
             stdout: &mut output,
             stderr: &mut errors,

@@ -10,12 +10,14 @@ mod logged;
 mod message;
 mod pools;
 mod probes;
+mod security;
 mod servers;
 mod startup;
 mod timeout;
 mod traffic;
 
 pub(crate) use self::pools::NO_WAN_PORT;
+pub(crate) use self::security::Protection;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -59,6 +61,7 @@ pub(crate) struct Examiner {
     pub(crate) cluster: Cluster,
     pub(crate) agent: Agent,
     pub(crate) limits: Limits,
+    pub(crate) protection: Protection,
 }
 
 impl Examiner {
@@ -78,14 +81,15 @@ impl Examiner {
     }
 
     async fn collect(&self, token: Text) -> facts::Agent {
-        let (traffic, (client, servers), catalog, lanes, states, load) = tokio::join!(
+        let (traffic, (client, servers), catalog, lanes, states, load, security) = tokio::join!(
             traffic::collect(&self.cluster, &token).boxed(),
             self.reporter.survey().boxed(),
             timeout::bounded(catalog::collect(&self.cluster, &self.agent, token.clone()).boxed()),
             lanes::collect(&self.cluster, token.clone()).boxed(),
             comparison::collect(&self.cluster, token.clone()).boxed(),
             load::collect(self.agent.clone(), self.limits.clone()),
+            self.protection.collect(&self.agent).boxed(),
         );
-        facts::Agent { client, servers, catalog, load, traffic, lanes, states }
+        facts::Agent { client, servers, catalog, load, traffic, lanes, states, security }
     }
 }

@@ -18,8 +18,10 @@ mod data_dir;
 pub(crate) mod datacenter_file;
 mod describe;
 mod event_loop;
+mod file_changes;
 mod host_metrics;
 mod http_threads;
+mod identity;
 mod join;
 mod join_wan;
 mod listeners;
@@ -45,6 +47,7 @@ mod watches;
 mod workers;
 
 use components::Components;
+pub use identity::{SnapshotSource, prepare};
 use listeners::Listeners;
 use main_loop::Running;
 use notify::Notifier;
@@ -128,8 +131,13 @@ pub fn agent(settings: Settings, arguments: &Arguments) -> anyhow::Result<u8> {
 /// # Errors
 /// The reason why the agent would not start.
 pub fn check(settings: &Settings) -> anyhow::Result<()> {
-    Tls::load(settings.tls.clone())?;
-    watches::Prepared::new(&settings.watches, settings, &settings.tls).map(drop)
+    let mut tls = settings.tls.clone();
+    if settings.identity.auto_encrypt && tls.cert_file.is_none() {
+        // It gets that certificate at its start.
+        (tls.https, tls.https_override) = (false, None);
+    }
+    Tls::load(tls.clone())?;
+    watches::Prepared::new(&settings.watches, settings, &tls).map(drop)
 }
 
 async fn run(
@@ -145,8 +153,9 @@ async fn run(
             syslog = Syslog::open(facility, &paths, say) => process.log.set_syslog(syslog?),
         }
     }
-    let tls = Tls::load(settings.tls.clone())?;
     let _data_dir_lock = data_dir::open(&settings)?;
+    let identity = identity::open(&settings)?;
+    let tls = Tls::load(settings.tls.clone())?;
     let configured_id = settings.node.id.take();
     settings.node.id = node_id::resolve(
         settings.node.data_dir.as_deref(),
@@ -156,7 +165,8 @@ async fn run(
     let watches = watches::Prepared::new(&settings.watches, &settings, &settings.tls)?;
     // Bind before gossip starts, so that other members never see an agent whose port is in use.
     let listeners = Listeners::bind(&settings.network, &tls, process.workers.handle())?;
-    let Some(components) = Box::pin(Components::start(&settings, &tls, process)).await? else {
+    let Some(components) = Box::pin(Components::start(&settings, &tls, identity, process)).await?
+    else {
         return Ok(EXIT_STOPPED);
     };
 

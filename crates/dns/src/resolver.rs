@@ -87,6 +87,8 @@ pub(crate) struct Resolver {
     seed: AtomicU64,
     timings: Timings,
     stale_queries: Counter,
+    /// When the log last said that the token hides a service.
+    token_warned: std::sync::Mutex<Option<tokio::time::Instant>>,
 }
 
 /// The limits that all lookups of a request share.
@@ -126,6 +128,7 @@ impl Resolver {
             },
             seed: AtomicU64::new(config.seed),
             timings: Timings::new(&node),
+            token_warned: std::sync::Mutex::default(),
             stale_queries: metrics::counter!("consul.dns.stale_queries"),
             recursors: Recursors::new(
                 config.recursors,

@@ -27,6 +27,36 @@ pub struct Agent {
     pub lanes: Observed<Vec<Lane>>,
     /// The leader's comparison of the servers' states.
     pub states: Observed<Vec<ComparedState>>,
+    /// What protects this agent.
+    pub security: Security,
+}
+
+/// What an agent leaves unprotected. The default is nothing.
+#[derive(Debug, Clone, Default)]
+pub struct Security {
+    /// The gaps in its settings.
+    pub gaps: Vec<SecurityGap>,
+    /// The addresses other than loopback on which it serves HTTP without TLS.
+    pub plain_http: Vec<String>,
+}
+
+/// A protection that is off, or a token that is missing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SecurityGap {
+    /// Gossip is not encrypted.
+    PlainGossip,
+    /// Calls to servers are not encrypted.
+    PlainCalls,
+    /// This server accepts members without a certificate.
+    UnverifiedMembers,
+    /// Any certificate of the authority passes for a server's.
+    UnverifiedServers,
+    /// Requests without a token may write everything.
+    OpenAccess,
+    /// The token for DNS may not read all nodes and services.
+    BlindDns,
+    /// The agent's token may not write its node.
+    NoAgentToken,
 }
 
 /// A server's result in the comparison of states.

@@ -8,6 +8,7 @@ mod lanes;
 mod leader;
 mod network;
 mod pools;
+mod security;
 mod servers;
 mod startup;
 #[cfg(test)]
@@ -38,6 +39,7 @@ pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
     for report in facts.reports() {
         findings.extend(host::check(&report.node, &report.host, report.raft.is_some()));
     }
+    findings.extend(security::check(&facts.security));
     findings.extend(workload::catalog(&facts.catalog));
     findings.extend(lanes::check(&facts.lanes));
     findings.extend(workload::load(&facts.load));

@@ -127,6 +127,14 @@ where
     map(condition, owned_text)
 }
 
+/// A map from names to lists of strings.
+///
+/// # Errors
+/// If the operator doesn't apply.
+pub fn list_map(condition: Condition<'_>) -> Compiled<BTreeMap<Text, Vec<Text>>> {
+    map(condition, |condition| condition.field(texts, Vec::as_slice))
+}
+
 /// A map. The value of a missing key is empty, and equals, contains and matches nothing.
 pub(crate) fn map<K, V: 'static>(
     condition: Condition<'_>,

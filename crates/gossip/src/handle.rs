@@ -39,6 +39,7 @@ pub struct Gossip {
 
 #[derive(Debug)]
 struct Shared {
+    keyring: Option<crate::Keyring>,
     local: Id,
     kind: PoolKind,
     state: Arc<SharedState>,
@@ -117,7 +118,7 @@ pub struct Stats {
 impl Gossip {
     /// Starts a member. It is alone in its pool until it joins another member or finds one in its member file.
     pub async fn start(config: Config, network: Arc<dyn Network>) -> Result<Self, StartError> {
-        let (local, kind) = (Id::of(&config.name), config.kind);
+        let (local, kind, keyring) = (Id::of(&config.name), config.kind, config.keyring.clone());
         let view = Arc::new(SharedState::default());
         let (requests, wished) = mpsc::channel(REQUESTS_QUEUED_MAX);
         let task = driver::start(config, network, Arc::clone(&view), wished)?;
@@ -126,8 +127,14 @@ impl Gossip {
             reason = "this is the one task of a member; `shutdown` joins it"
         )]
         let task = tokio::spawn(scheduler::profile::label("gossip", task));
-        let shared = Shared { local, kind, state: view, requests, task: Mutex::new(Some(task)) };
+        let shared =
+            Shared { local, kind, keyring, state: view, requests, task: Mutex::new(Some(task)) };
         Ok(Self { shared: Arc::new(shared) })
+    }
+
+    /// Returns this member's keyring; `None` if gossip is not encrypted.
+    pub fn keyring(&self) -> Option<&crate::Keyring> {
+        self.shared.keyring.as_ref()
     }
 
     /// Returns which pool this is.

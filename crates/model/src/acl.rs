@@ -2,6 +2,7 @@
 
 pub(crate) mod authorize;
 pub(crate) mod filtered;
+pub(crate) mod login;
 pub(crate) mod node_access;
 pub(crate) mod partly_enforced;
 pub(crate) mod permissions;

@@ -74,6 +74,8 @@ pub enum Command {
     KeepUnchanged(Box<Self>),
     /// Configures or purges history, or writes earlier versions of objects.
     History(Box<HistoryOp>),
+    /// Changes the table of the authority. Only the leader proposes it. Returns [`CommandResponse::Applied`].
+    Trust(Box<crate::trust::TrustChange>),
 }
 
 impl Command {
@@ -112,6 +114,7 @@ impl Command {
             | Self::AclDelete(_)
             | Self::AclReplicate(_)
             | Self::History(_)
+            | Self::Trust(_)
             | Self::RestoreBegin(_)
             | Self::RestoreChunk(_)
             | Self::RestoreCommit(_) => TokenCheck::Management,

@@ -31,8 +31,13 @@ mod session;
 mod shuffle;
 pub mod subscription;
 mod text;
+pub mod trust;
 
 pub use acl::authorize::{StateLookup, authorize_session};
+pub use acl::login::{
+    AuthMethod, AuthMethodGet, AuthMethodList, BindingRule, BindingRuleGet, BindingRuleList,
+    ConfigValue, Login,
+};
 pub use acl::node_access::{NodeAccess, NodeRows, Presence};
 pub use acl::partly_enforced::{AclAction, PartlyEnforced, Restriction};
 pub use acl::permissions::{Access, DenialObserver, Filter, Permissions, Resource, Row};
@@ -46,8 +51,8 @@ pub use acl::replication::{
 };
 pub use acl::rules::{Policy, Rule};
 pub use acl::token::{
-    ANONYMOUS_ACCESSOR, AclOp, AclWritten, NOT_BOOTSTRAPPED, OwnToken, RULES_ELSEWHERE, TimeDetail,
-    Token, TokenDetails, TokenGet, TokenList, TokenSelf,
+    ANONYMOUS_ACCESSOR, AclOp, AclWritten, BOOTSTRAP_TOKEN_NAME, NOT_BOOTSTRAPPED, OwnToken,
+    RULES_ELSEWHERE, TimeDetail, Token, TokenDetails, TokenGet, TokenList, TokenSelf,
 };
 pub use acl::{
     ANONYMOUS, AclInfo, AclList, AclToken, DefaultPolicy, DownPolicy, Grant, ResolvedToken,
@@ -129,6 +134,7 @@ pub use session::{
 };
 pub use shuffle::Shuffle;
 pub use text::{Text, to_lowercase};
+pub use trust::Secret;
 pub use uuid::Uuid;
 
 /// The index of a change as the API shows it: the log index plus the offset that restores have added.

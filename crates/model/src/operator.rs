@@ -12,10 +12,11 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::history::{ArchivePosition, Refusal, RevertRequest, Reverted};
+use crate::trust::{TrustRequest, TrustResponse};
 use crate::{
     AclReplicationStatus, AclVersion, AutopilotConfig, ClusterHealth, DatacenterCoordinates,
-    DigestReport, DigestRequest, Index, KvReplicationStatus, LaneUsage, NewEvent, NodeCoordinate,
-    ResolvedToken, Session, StateComparison, Text, TokenCheck, Verdict,
+    DigestReport, DigestRequest, Index, KvReplicationStatus, LaneUsage, Login, NewEvent,
+    NodeCoordinate, ResolvedToken, Session, StateComparison, Text, Token, TokenCheck, Verdict,
 };
 
 /// A request to a server that is neither a read of the state nor a [`Command`](crate::Command) of the caller's own.
@@ -92,6 +93,12 @@ pub enum Operation {
     Revert(Box<RevertRequest>),
     /// Tells the leader what the snapshot agent has stored. Returns [`OperationResponse::Nothing`].
     ReportArchives(Vec<ArchivePosition>),
+    /// Asks the cluster's certificate authority. Returns [`OperationResponse::Trust`].
+    Trust(Box<TrustRequest>),
+    /// Exchanges a bearer token. Returns [`OperationResponse::Token`].
+    Login(Box<Login>),
+    /// Deletes the caller's token, which a login has made. Returns [`OperationResponse::Nothing`].
+    Logout,
 }
 
 /// The response to an [`Operation`].
@@ -135,6 +142,10 @@ pub enum OperationResponse {
     Verdict(Box<Verdict>),
     /// The outcome of an undo or a revert.
     Reverted(Box<Result<Reverted, Refusal>>),
+    /// The response of the certificate authority.
+    Trust(Box<TrustResponse>),
+    /// The token of a login.
+    Token(Arc<Token>),
 }
 
 impl Operation {
@@ -151,8 +162,13 @@ impl Operation {
             | Self::AclVersion(_)
             | Self::RequestDigests(_)
             | Self::ReportDigests(_)
+            | Self::Login(_)
+            | Self::Logout
             | Self::AclReplication => TokenCheck::Skip,
-            Self::AclReplicationAcceptLoss | Self::ReportArchives(_) => TokenCheck::Management,
+            Self::Trust(request) if request.is_open() => TokenCheck::Skip,
+            Self::Trust(_) | Self::AclReplicationAcceptLoss | Self::ReportArchives(_) => {
+                TokenCheck::Management
+            }
             Self::SessionRenew(_) | Self::UpdateCoordinate(_) => TokenCheck::ExistsIfVersion8,
             Self::RaftConfiguration
             | Self::RaftRemovePeer(_)
@@ -185,7 +201,10 @@ impl Operation {
             | Self::AclReplication
             | Self::Revert(_)
             | Self::ReportArchives(_)
+            | Self::Login(_)
+            | Self::Logout
             | Self::AclReplicationAcceptLoss => true,
+            Self::Trust(request) => **request != TrustRequest::Roots,
             Self::Peers
             | Self::Datacenters
             | Self::DatacenterCoordinates

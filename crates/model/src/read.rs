@@ -23,7 +23,10 @@ use crate::{
     SessionStatus, Summary, Text, Token, TokenCheck, TokenGet, TokenList, TokenSelf, TxnOutcome,
     TxnRead, TxnResult, Usage,
 };
-use crate::{AddressOwner, ReverseLookup};
+use crate::{
+    AddressOwner, AuthMethod, AuthMethodGet, AuthMethodList, BindingRule, BindingRuleGet,
+    BindingRuleList, ReverseLookup,
+};
 
 /// A read request whose response type is known at compile time.
 pub trait TypedRead: Into<ReadRequest> + Send {
@@ -120,6 +123,10 @@ read_requests! {
     PolicyList => Vec<Arc<AclPolicy>>, token Exists;
     RoleGet => Option<Arc<AclRole>>, token Exists;
     RoleList => Vec<Arc<AclRole>>, token Exists;
+    AuthMethodGet => Option<Arc<AuthMethod>>, token Exists;
+    AuthMethodList => Vec<Arc<AuthMethod>>, token Exists;
+    BindingRuleGet => Option<Arc<BindingRule>>, token Exists;
+    BindingRuleList => Vec<Arc<BindingRule>>, token Exists;
     QueryGet => Result<Arc<PreparedQuery>, Error>, token Exists;
     QueryList => Vec<Arc<PreparedQuery>>, token Exists;
     QueryExecute => Result<QueryResult, Error>, token Exists;

@@ -145,7 +145,24 @@ impl Leveled for AclPolicy {
 
 impl Leveled for AclOp {
     fn feature(&self) -> Option<Feature> {
+        let templates = FeatureLevel::Five.has("templated policies");
         match self {
+            Self::TokenCreate { token, .. } | Self::TokenUpdate(token)
+                if !token.details.privileges.templates.is_empty() =>
+            {
+                templates
+            }
+            Self::RoleCreate(role) | Self::RoleUpdate(role)
+                if !role.privileges.templates.is_empty() =>
+            {
+                templates
+            }
+            Self::AuthMethodSet { .. }
+            | Self::AuthMethodDelete(_)
+            | Self::BindingRuleCreate(_)
+            | Self::BindingRuleUpdate(_)
+            | Self::BindingRuleDelete(_)
+            | Self::Login { .. } => FeatureLevel::Five.has("auth methods"),
             Self::Bootstrap { .. }
             | Self::TokenCreate { .. }
             | Self::TokenUpdate(_)
@@ -175,6 +192,7 @@ impl Leveled for Command {
             }
             Self::Acl(op) => op.feature(),
             Self::History(_) => FeatureLevel::Five.has("records of history"),
+            Self::Trust(_) => FeatureLevel::Five.has("certificates from the cluster's authority"),
             Self::AutopilotSet(_) => FeatureLevel::Three.has("changes of autopilot"),
             _ => None,
         }
@@ -190,6 +208,7 @@ impl Leveled for Command {
             | Self::CatalogTxn(_)
             | Self::Acl(_)
             | Self::History(_)
+            | Self::Trust(_)
             | Self::AutopilotSet(_) => self.feature().map_or(FeatureLevel::One, |it| it.level),
             Self::Deregister(_)
             | Self::Kv(_)
@@ -226,6 +245,7 @@ fn row_feature(op: &TxnOp) -> Option<Feature> {
 fn change_level(change: &AclChange) -> FeatureLevel {
     match change {
         AclChange::Put(AclObject::Policy(policy)) => policy.level(),
+        AclChange::Put(AclObject::AuthMethod(_) | AclObject::BindingRule(_)) => FeatureLevel::Five,
         _ => FeatureLevel::Three,
     }
 }
@@ -243,6 +263,10 @@ impl Leveled for ReadRequest {
             | Self::HistoryKv(_)
             | Self::HistoryStatus(_)
             | Self::HistoryExport(_)
+            | Self::AuthMethodGet(_)
+            | Self::AuthMethodList(_)
+            | Self::BindingRuleGet(_)
+            | Self::BindingRuleList(_)
             | Self::ListChanges(_)
             | Self::ListPage(_) => FeatureLevel::Five,
             Self::QueryExecuteRemote(read) if read.service.details.is_some() => FeatureLevel::Four,
@@ -323,6 +347,9 @@ impl Leveled for Operation {
             | Self::RequestDigests(_)
             | Self::ReportDigests(_)
             | Self::Revert(_)
+            | Self::Trust(_)
+            | Self::Login(_)
+            | Self::Logout
             | Self::ReportArchives(_) => FeatureLevel::Five,
         }
     }

@@ -99,6 +99,7 @@ impl Request {
         match self {
             Self::Read(..) | Self::Ping => true,
             Self::Operate(operation, _) => match operation {
+                Operation::Trust(request) => request.is_idempotent(),
                 Operation::Peers
                 | Operation::Datacenters
                 | Operation::DatacenterCoordinates
@@ -125,6 +126,8 @@ impl Request {
                 | Operation::TransferLeader(_)
                 | Operation::ReportDigests(_)
                 | Operation::Revert(_)
+                | Operation::Login(_)
+                | Operation::Logout
                 | Operation::FireEvent(_) => false,
             },
             Self::Write(..) => false,

@@ -20,6 +20,7 @@ mod catalog;
 mod comparison;
 mod envelope;
 mod history;
+mod identity;
 mod pages;
 pub(crate) mod subscription;
 
@@ -899,8 +900,8 @@ fn messages_match_their_recordings() {
             Register, Deregister, Kv, Txn, SessionCreate, SessionDestroy, AclSet, AclDelete,
             QuerySet, QueryDelete, Coordinates, SessionExpire, LockDelaysBegin, TombstoneReap,
             RestoreBegin, RestoreChunk, RestoreCommit, KvReplication, CatalogTxn,
-            AclReplicate, Acl, AutopilotSet, LimitsSet, KeepUnchanged, History,
-        } of commands())),
+            AclReplicate, Acl, AutopilotSet, LimitsSet, KeepUnchanged, History, Trust,
+        } of commands().into_iter().chain([identity::command()]))),
         encoded(each_variant!(ReadRequest {
             KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,
@@ -911,7 +912,8 @@ fn messages_match_their_recordings() {
             ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
             MatchingServices, MatchingChecks, ReverseLookup,
             HistoryChanges, HistoryKv, HistoryStatus, HistoryExport, ListChanges, ListPage,
-        } of acl::requests(read_requests()).into_iter().chain(history::requests()).chain([subscription::request(), pages::request()]))),
+            AuthMethodGet, AuthMethodList, BindingRuleGet, BindingRuleList,
+        } of acl::requests(read_requests()).into_iter().chain(history::requests()).chain([subscription::request(), pages::request()]).chain(identity::requests()))),
         encoded(each_variant!(ReadResponse {
             KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,
@@ -922,7 +924,8 @@ fn messages_match_their_recordings() {
             ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
             MatchingServices, MatchingChecks, ReverseLookup,
             HistoryChanges, HistoryKv, HistoryStatus, HistoryExport, ListChanges, ListPage,
-        } of acl::responses(answers()).into_iter().chain(history::responses()).chain([subscription::response(), pages::response()]))),
+            AuthMethodGet, AuthMethodList, BindingRuleGet, BindingRuleList,
+        } of acl::responses(answers()).into_iter().chain(history::responses()).chain([subscription::response(), pages::response()]).chain(identity::responses()))),
         encoded(each_variant!(Operation {
             Peers, RaftConfiguration, RaftRemovePeer, Keyring, PoolKeyring, ResolveToken, SessionRenew,
             FireEvent, UpdateCoordinate, BootstrapPromise, TransferLeader,
@@ -930,19 +933,21 @@ fn messages_match_their_recordings() {
             AutopilotConfig, AutopilotHealth, Limits,
             AclVersion, AclReplication, AclReplicationAcceptLoss, ResolveRules,
             CompareStates, RequestDigests, ReportDigests, Revert, ReportArchives,
-        } of [operations(), history::operations()].concat())),
+            Trust, Login, Logout,
+        } of [operations(), history::operations(), identity::operations()].concat())),
         encoded(each_variant!(OperationResponse {
             Nothing, Peers, RaftConfiguration, Keyring, Policy, Fired, Session,
             Datacenters, DatacenterCoordinates, Role, KvReplication,
             AutopilotConfig, AutopilotHealth, Limits,
-            AclVersion, AclReplication, StateComparison, Verdict, Reverted,
-        } of operated())),
+            AclVersion, AclReplication, StateComparison, Verdict, Reverted, Trust, Token,
+        } of operated().into_iter().chain(identity::operated()))),
         parts().concat(),
         behavior::fields(),
         catalog::fields(),
         kv_replication(),
         acl::parts(),
         history::parts(),
+        identity::parts(),
     ];
     for (format, recorded) in [
         (Format::One, include_str!("recorded/format1.txt")),

@@ -47,6 +47,7 @@ mod message;
 
 mod turn;
 
+pub mod enrollment;
 pub mod event;
 
 pub mod frame;

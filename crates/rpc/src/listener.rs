@@ -2,10 +2,10 @@
 
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd as _, AsRawFd};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tls::{PeerIdentity, Tls};
@@ -13,14 +13,14 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinSet};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::dialer::MaybeTlsStream;
 use crate::frame::ByteBudget;
 use crate::inbound::{self, Shared};
 use crate::limits::{Budgets, ConnectionPermit, LimitReached, SourceLimits};
-use crate::preface::{Protocol, TLS};
-use crate::{RpcHandler, snapshots};
+use crate::preface::{ENROLLMENT, Protocol, TLS};
+use crate::{RpcHandler, enrollment, snapshots};
 
 /// The limits of a [`Listener`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,6 +118,7 @@ impl Listener {
             raft_runtime: raft_runtime.filter(|it| it.id() != Handle::current().id()),
             rpc_handler,
             tls,
+            last_rejection: Mutex::default(),
         });
         let budgets = Budgets {
             partial: ByteBudget::new(config.partial_bytes_max),
@@ -211,9 +212,14 @@ struct ConnectionHandler {
     shared: Arc<Shared>,
     preface_timeout: Duration,
     raft_runtime: Option<Handle>,
+    /// The last warning about a connection, with its time.
+    last_rejection: Mutex<Option<(IpAddr, String, Instant)>>,
 }
 
-/// Why a connection was rejected. Logged once for each.
+/// The time in which the same rejection is logged once. A barred agent tries many times a second.
+const REJECTION_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Why a connection was rejected.
 struct Rejected(String);
 
 impl<E: fmt::Display> From<E> for Rejected {
@@ -235,7 +241,14 @@ impl ConnectionHandler {
             Ok(reason) => tracing::debug!("connection from {peer} closed: {reason}"),
             Err(Rejected(reason)) => {
                 metrics::counter!("consul.rpc.request_error").increment(1);
-                tracing::warn!("rejected a connection from {peer}: {reason}");
+                let mut last = self.last_rejection.lock().unwrap_or_else(PoisonError::into_inner);
+                let is_repeated = last.as_ref().is_some_and(|(ip, text, at)| {
+                    (*ip, text) == (peer.ip(), &reason) && at.elapsed() < REJECTION_INTERVAL
+                });
+                if !is_repeated {
+                    tracing::warn!("rejected a connection from {peer}: {reason}");
+                    *last = Some((peer.ip(), reason, Instant::now()));
+                }
             }
         }
     }
@@ -250,23 +263,32 @@ impl ConnectionHandler {
         let Some(first) = self.read_byte(&mut stream).await? else {
             return Ok("no data received".to_owned());
         };
+        if first == ENROLLMENT {
+            let acceptor = self.tls.as_ref().and_then(Tls::applicant_acceptor);
+            let acceptor =
+                acceptor.ok_or("it asks for a certificate, and this server issues none")?;
+            let (stream, _) = acceptor.accept(stream).await?;
+            return match Box::pin(enrollment::serve(stream, &*self.rpc_handler)).await {
+                Ok(outcome) => outcome
+                    .map(|()| "certificate issued".to_owned())
+                    .map_err(|it| format!("no certificate: {it}").into()),
+                Err(error) => Ok(error.to_string()),
+            };
+        }
         if first == TLS {
-            let incoming = self.tls.as_ref().and_then(Tls::acceptor);
-            let incoming =
-                incoming.ok_or("TLS is not available: this server has no certificate")?;
+            let tls = self.tls.as_ref().and_then(|tls| Some((tls, tls.acceptor()?)));
+            let (tls, incoming) =
+                tls.ok_or("TLS is not available: this server has no certificate")?;
             let (mut stream, identity) = incoming.accept(stream).await?;
             let Some(first) = self.read_byte(&mut stream).await? else {
                 return Ok("no data received".to_owned());
             };
-            return self
-                .run(
-                    MaybeTlsStream::Tls(Box::new(stream)),
-                    first,
-                    Some(&identity),
-                    permit,
-                    is_crowded,
-                )
-                .await;
+            let stream = MaybeTlsStream::Tls(Box::new(stream));
+            return tokio::select! {
+                biased;
+                () = tls.revoked(&identity) => Err("its certificate belongs to a revoked node".into()),
+                ended = self.run(stream, first, Some(&identity), permit, is_crowded) => ended,
+            };
         }
         if self.tls.as_ref().is_some_and(|tls| !tls.accepts_plaintext()) {
             return Err("TLS is required by verify_incoming".into());

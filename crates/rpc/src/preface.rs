@@ -9,6 +9,9 @@ use crate::frame::Kind;
 /// The first byte of a TLS connection; inside, the connection begins again with its protocol byte.
 pub(crate) const TLS: u8 = 3;
 
+/// The first byte of a connection for [enrollment](crate::enrollment); TLS follows.
+pub(crate) const ENROLLMENT: u8 = b'E';
+
 /// What a connection carries. The numbers are the original's, the formats are our own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Protocol {

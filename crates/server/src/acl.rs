@@ -2,12 +2,11 @@
 
 mod bootstrap;
 pub(crate) mod denial;
+pub(crate) mod login;
 pub(crate) mod older_senders;
 mod prepare;
 mod route;
 
 pub(crate) use self::prepare::prepare;
 pub(crate) use self::route::{forward_read, forward_write, is_global_read, is_global_write};
-
-/// The description of the token that a bootstrap creates.
-pub(crate) const BOOTSTRAP_TOKEN_NAME: &str = "Bootstrap Token (Global Management)";
+pub(crate) use model::BOOTSTRAP_TOKEN_NAME;

@@ -23,6 +23,8 @@ pub struct Config {
     pub acl: Acl,
     /// Settings of history.
     pub history: HistoryConfig,
+    /// The settings of the cluster's certificate authority.
+    pub trust: crate::TrustConfig,
     /// The keys that the leader copies from other datacenters.
     pub kv_replication: Vec<crate::KvReplication>,
     /// The release of Consul to follow in this server's own duties. A request brings that of its agent.

@@ -38,6 +38,8 @@ pub(crate) struct Core {
     pub(crate) repair: Repair,
     pub(crate) bootstrapper: Bootstrapper,
     pub(crate) duties: Duties,
+    /// Orders the joins with tokens whose uses are counted.
+    pub(crate) counted_joins: tokio::sync::Mutex<()>,
 }
 
 impl Core {
@@ -62,6 +64,7 @@ impl Core {
             snapshots: Snapshots::new(),
             coordinates: CoordinateBuffer::default(),
             repair,
+            counted_joins: tokio::sync::Mutex::default(),
             bootstrapper: Bootstrapper::new(local.clone()),
             duties: Duties::new(local.clone(), leadership.clone(), timers),
             local,

@@ -211,6 +211,7 @@ async fn run_restartable_duties(
             () = restore::abort_abandoned(snapshots, proposer) => {}
             () = label("reconcile peers", reconcile_peers(&catalog, foreign_servers)) => {}
             () = label("reconcile catalog", reconcile_catalog(&catalog, resolver)) => {}
+            () = label("authority", crate::trust::duty::run(core)) => {}
             () = label("token expiry", token_expiry::run(local, proposer)) => {}
             () = label("acl replication", acl_replicator.run()) => {}
             () = label("kv replication", kv_replication::run(core)) => {}

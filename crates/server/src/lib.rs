@@ -57,6 +57,7 @@ mod state_age;
 mod subscriptions;
 mod tombstones;
 mod transport;
+mod trust;
 mod wan;
 mod write;
 
@@ -71,5 +72,6 @@ pub use recovery::{
     GossipContext, PeersError, RecoveryError, read_peers_file, recover, recover_with_gossip,
 };
 pub use server::{BootstrapMode, Dependencies, Server, ServerStatus, StartError};
-pub use store::Digest as StateDigest;
+pub use store::{Digest as StateDigest, TrustTable};
 pub use transport::PoolTransport;
+pub use trust::TrustConfig;

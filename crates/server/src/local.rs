@@ -36,6 +36,8 @@ pub(crate) struct LocalServer {
     /// The current addresses of the other servers.
     pub(crate) addresses: Addresses,
     pub(crate) levels: Levels,
+    /// Verifies bearer tokens.
+    pub(crate) logins: login::Verifier,
     pub(crate) clock: Arc<dyn WallClock>,
     pub(crate) started: Instant,
     pub(crate) ids: IdGenerator,

@@ -176,6 +176,7 @@ pub(crate) fn write_timer(command: &Command) -> Option<&'static Histogram> {
         | Command::SessionExpire { .. }
         | Command::LockDelaysBegin(_)
         | Command::AclReplicate(_)
+        | Command::Trust(_)
         | Command::TombstoneReap(_)
         | Command::KvReplication(_)
         | Command::AutopilotSet(_)
@@ -217,7 +218,7 @@ pub(crate) fn apply_timer(command: &Command) -> &'static Histogram {
         Command::SessionCreate(_) => &FSM_CREATE,
         Command::SessionDestroy(_) | Command::SessionExpire { .. } => &FSM_DESTROY,
         Command::LockDelaysBegin(_) => &FSM_DELAYS,
-        Command::Acl(_) | Command::AclSet(_) => &FSM_ACL_SET,
+        Command::Acl(_) | Command::AclSet(_) | Command::Trust(_) => &FSM_ACL_SET,
         Command::AclDelete(_) => &FSM_ACL_DELETE,
         Command::AclReplicate(_) => &FSM_ACL_REPLICATE,
         Command::QuerySet(set) if set.create => &FSM_QUERY_CREATE,

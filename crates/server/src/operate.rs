@@ -116,6 +116,15 @@ async fn operate_local(
             core.history.archives.report(positions, None);
             Ok(OperationResponse::Nothing)
         }
+        Operation::Trust(request) => Box::pin(crate::trust::execute(core, request, &options.token))
+            .await
+            .map(|it| OperationResponse::Trust(Box::new(it))),
+        Operation::Login(login) => {
+            Box::pin(crate::acl::login::login(core, login)).await.map(OperationResponse::Token)
+        }
+        Operation::Logout => Box::pin(crate::acl::login::logout(core, &options.token))
+            .await
+            .map(|()| OperationResponse::Nothing),
         Operation::Limits => {
             Ok(OperationResponse::Limits(core.proposer.lanes.usage(&core.local.state.view())))
         }

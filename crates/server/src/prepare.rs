@@ -105,6 +105,9 @@ pub(crate) async fn prepare(local: &LocalServer, command: &mut Command) -> Resul
         Command::KeepUnchanged(_) => {
             Err(Error::invalid("only the leader decides to keep unchanged rows"))
         }
+        Command::Trust(_) => {
+            Err(Error::invalid("changes of the authority are internal to the leader"))
+        }
         Command::AclReplicate(_) => {
             Err(Error::invalid("ACL replication commands are internal to the leader"))
         }

@@ -176,6 +176,7 @@ impl Server {
             gossip.set_tags(tags).map_err(StartError::Tags)?;
         }
         let local = LocalServer {
+            logins: login::Verifier::default(),
             replication_token: ReplicationToken::new(&config.acl.replication_token),
             ids: IdGenerator::new(config.seed),
             config,
@@ -255,6 +256,27 @@ impl Server {
         tokio::time::timeout(timeout, self.core.leadership.wait_until_leader())
             .await
             .map_err(|_| Error::NoLeader)
+    }
+
+    /// Gives auth methods their way to other programs. Without it, only those with fixed keys work.
+    pub fn set_fetcher(&self, fetcher: Arc<dyn login::Fetch>) {
+        self.core.local.logins.set_fetcher(fetcher);
+    }
+
+    /// Returns this server's copy of the table of the certificate authority.
+    pub fn trust(&self) -> store::TrustTable {
+        self.core.local.state.view().trust().clone()
+    }
+
+    /// Announces in both pools under which roots this server has its certificate.
+    pub fn announce_roots(&self, version: model::trust::RootsVersion) {
+        let local = &self.core.local;
+        for pool in local.gossip.iter().chain(&local.wan) {
+            let tag = [(model::trust::RootsVersion::TAG, Some(version.to_tag()))];
+            if let Err(error) = crate::directory::update_tags(local, pool, tag) {
+                tracing::debug!("cannot announce the roots: {error}");
+            }
+        }
     }
 
     /// Returns this server's Raft node, for peer messages and for tests.

@@ -32,7 +32,7 @@ pub(crate) fn needed_by(command: &Command) -> Space {
             AclOp::TokenDelete(_)
                 | AclOp::TokensExpire { .. }
                 | AclOp::PolicyDelete(_)
-                | AclOp::RoleDelete(_)
+                | AclOp::RoleDelete(_) | AclOp::AuthMethodDelete(_) | AclOp::BindingRuleDelete(_)
         ),
         // Disabling and purging free space, and a backup needs its new timeline.
         Command::History(op) => match &**op {
@@ -46,6 +46,8 @@ pub(crate) fn needed_by(command: &Command) -> Space {
         | Command::AclDelete(_)
         | Command::QueryDelete(_)
         | Command::TombstoneReap(_)
+        // A revocation must work, and a new server may replace a full one.
+        | Command::Trust(_)
         // It also aborts a restore, which prevents checkpoints while it is open.
         | Command::RestoreCommit(_) => true,
         Command::Register(_)

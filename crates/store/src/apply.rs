@@ -119,6 +119,7 @@ impl Applier<'_> {
                 self.state.lock_delays.start(upto, now_ms);
                 Ok(CommandResponse::Nothing)
             }
+            Command::Trust(change) => Ok(CommandResponse::Applied(self.change_trust(*change))),
             Command::Acl(op) => self.acl(*op),
             Command::AclSet(token) => self.set_token(*token),
             Command::AclDelete(id) => self.delete_token(&id.0),

@@ -20,6 +20,7 @@ use crate::view::View;
 
 mod acl;
 mod acl_fields;
+mod acl_login;
 mod acl_policy;
 mod acl_token;
 mod catalog;
@@ -41,6 +42,7 @@ mod part;
 mod query;
 mod selection;
 mod session;
+mod trust;
 mod validator;
 mod verify;
 
@@ -134,6 +136,15 @@ fn for_each_record<E>(
     }
     for row in state.acl_definitions.roles.stored() {
         emit(&|out| acl_policy::encode_role(begin(out, RecordKind::AclRole), row))?;
+    }
+    for row in state.acl_definitions.auth_methods.stored() {
+        emit(&|out| acl_login::encode_method(begin(out, RecordKind::AuthMethod), row))?;
+    }
+    for row in state.acl_definitions.binding_rules.stored() {
+        emit(&|out| acl_login::encode_rule(begin(out, RecordKind::BindingRule), row))?;
+    }
+    for row in state.trust.iter() {
+        emit(&|out| trust::encode(begin(out, RecordKind::Trust), row))?;
     }
     for row in state.kv.iter() {
         emit(&|out| kv::encode(begin(out, RecordKind::Kvs), &row.parts()))?;

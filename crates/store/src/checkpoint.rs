@@ -12,8 +12,8 @@ use std::io::{self, BufReader, Read, Write};
 use std::sync::Arc;
 
 use model::{
-    AclPolicy, AclRole, AclToken, AutopilotConfig, Check, Index, KvEntry, Node, NodeCoordinate,
-    PreparedQuery, Service, Session, Text,
+    AclPolicy, AclRole, AclToken, AuthMethod, AutopilotConfig, BindingRule, Check, Index, KvEntry,
+    Node, NodeCoordinate, PreparedQuery, Service, Session, Text,
 };
 use protocol::Format;
 use protocol::format1::{Echoed, HiddenType};
@@ -60,6 +60,9 @@ mod kind {
     pub(super) const AUTOPILOT: u8 = 22;
     pub(super) const LANE_LIMITS: u8 = 23;
     pub(super) const HISTORY: u8 = 24;
+    pub(super) const AUTH_METHOD: u8 = 25;
+    pub(super) const BINDING_RULE: u8 = 26;
+    pub(super) const TRUST: u8 = 27;
     pub(super) const END: u8 = 255;
 }
 
@@ -243,7 +246,10 @@ fn write_acls(state: &State, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
     }
     let definitions = &state.acl_definitions;
     definitions.policies.stored().try_for_each(|row| out.record(kind::ACL_POLICY, row))?;
-    definitions.roles.stored().try_for_each(|row| out.record(kind::ACL_ROLE, row))
+    definitions.roles.stored().try_for_each(|row| out.record(kind::ACL_ROLE, row))?;
+    definitions.auth_methods.stored().try_for_each(|row| out.record(kind::AUTH_METHOD, row))?;
+    definitions.binding_rules.stored().try_for_each(|row| out.record(kind::BINDING_RULE, row))?;
+    state.trust.iter().try_for_each(|row| out.record(kind::TRUST, row))
 }
 
 fn write_kv_replicas(state: &State, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
@@ -410,6 +416,9 @@ fn insert(
         kind::ACL => state.acls.insert(row::<AclToken>(record)?),
         kind::ACL_POLICY => state.acl_definitions.insert(row::<AclPolicy>(record)?),
         kind::ACL_ROLE => state.acl_definitions.insert(row::<AclRole>(record)?),
+        kind::AUTH_METHOD => state.acl_definitions.insert(row::<AuthMethod>(record)?),
+        kind::BINDING_RULE => state.acl_definitions.insert(row::<BindingRule>(record)?),
+        kind::TRUST => state.trust.insert(row(record)?),
         kind::ACL_REPLICA => state.acl_replica = row(record)?,
         kind::ACL_RETAINED => {
             let (key, retention) = row(record)?;

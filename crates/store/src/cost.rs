@@ -39,9 +39,21 @@ pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
         }
         Command::LockDelaysBegin(_) => estimate.each(state.lock_delays.iter(), KEY),
         Command::Coordinates(batch) => estimate.each(batch.iter(), KEY),
+        // The deletion visits all tokens.
+        Command::Acl(op) if matches!(**op, AclOp::AuthMethodDelete(_)) => {
+            estimate.each(state.acls.iter(), INDEXED_ROW)
+        }
+        Command::Trust(change) => estimate.each(change.rows.iter(), INDEXED_ROW),
         Command::Acl(op) => estimate.acl(op),
         Command::AclReplicate(batch) => {
             estimate.each(batch.changes.iter(), INDEXED_ROW);
+            if batch
+                .changes
+                .iter()
+                .any(|it| matches!(it, AclChange::Delete(model::AclKey::AuthMethod(_))))
+            {
+                estimate.each(state.acls.iter(), INDEXED_ROW);
+            }
             if batch.changes.contains(&AclChange::DeleteRetained) {
                 estimate.each(state.acl_replica.retained.iter(), INDEXED_ROW);
             }

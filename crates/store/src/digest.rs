@@ -109,7 +109,7 @@ fn sum_rows<'a, T: Serialize + 'a>(rows: impl Iterator<Item = &'a Arc<T>>) -> Ro
     rows.map(|row| hash_row(&**row)).collect()
 }
 
-const PARTS: [Part; 15] = [
+const PARTS: [Part; 18] = [
     Part {
         name: "nodes",
         running: |state| state.catalog.sums.nodes,
@@ -183,6 +183,21 @@ const PARTS: [Part; 15] = [
         name: "kv-replication",
         running: |state| kv_replicas(state, |replica| replica.sum),
         from_rows: |state| kv_replicas(state, Replica::sum_copies),
+    },
+    Part {
+        name: "auth-methods",
+        running: |state| state.acl_definitions.auth_methods.sum,
+        from_rows: |state| sum_rows(state.acl_definitions.auth_methods.stored()),
+    },
+    Part {
+        name: "binding-rules",
+        running: |state| state.acl_definitions.binding_rules.sum,
+        from_rows: |state| sum_rows(state.acl_definitions.binding_rules.stored()),
+    },
+    Part {
+        name: "authority",
+        running: |state| state.trust.sum,
+        from_rows: |state| sum_rows(state.trust.iter()),
     },
     Part { name: "settings", running: settings, from_rows: settings },
 ];

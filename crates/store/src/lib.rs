@@ -63,6 +63,7 @@ pub use digest::Digest;
 pub use store::{Applied, Store};
 pub use tables::acl_policy::AclDefinitions;
 pub use tables::acl_replica::AclReplica;
+pub use tables::trust::TrustTable;
 pub use template::check_template_size;
 pub use view::{IndexedResponse, Read, ReadContext, StoreReader, View};
 pub use watch::{Subscription, Wakeups, WatchSet};

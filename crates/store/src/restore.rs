@@ -113,6 +113,10 @@ impl OpenRestore {
             return Ok(RestoredState::Part(state, part));
         }
         state.autopilot.clone_from(&live.autopilot);
+        if live.trust.authority().is_some() {
+            state.trust = live.trust.clone();
+            state.acls = live.trust.keep_tokens(&live.acls, &state.acls);
+        }
         state.lane_limits = live.lane_limits;
         state.history.clone_from(&live.history);
         state.format = state.format.max(live.format);

@@ -18,6 +18,7 @@ use crate::tables::lock_delay::LockDelays;
 use crate::tables::query::Queries;
 use crate::tables::session::Sessions;
 use crate::tables::tombstone::Tombstones;
+use crate::tables::trust::TrustTable;
 
 /// The replicated state. A clone shares all tables, so it takes constant time.
 ///
@@ -51,6 +52,7 @@ pub(crate) struct State {
     pub(crate) acls: Acls,
     pub(crate) acl_definitions: Arc<AclDefinitions>,
     pub(crate) acl_replica: AclReplica,
+    pub(crate) trust: TrustTable,
     pub(crate) coordinates: Coordinates,
     pub(crate) queries: Queries,
     pub(crate) lock_delays: LockDelays,

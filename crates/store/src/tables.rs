@@ -7,6 +7,7 @@ use model::Index;
 
 pub(crate) mod acl;
 pub(crate) mod acl_accessor;
+pub(crate) mod acl_login;
 pub(crate) mod acl_policy;
 pub(crate) mod acl_replica;
 pub(crate) mod acl_token;
@@ -22,6 +23,7 @@ pub(crate) mod query;
 mod rows;
 pub(crate) mod session;
 pub(crate) mod tombstone;
+pub(crate) mod trust;
 
 /// The tables whose last change the API shows as an index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

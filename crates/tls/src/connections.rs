@@ -14,6 +14,7 @@ mod material;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -23,11 +24,14 @@ use rustls::crypto::CryptoProvider;
 use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion, version};
 use rustls_pki_types::{ServerName, UnixTime};
+use tokio::sync::watch;
 
 use crate::{Authorities, Certificate, ClientVerifier, ExpectedName, ServerVerifier, provider};
 
 pub use config::{Config, MinVersion, UnknownVersion};
-pub use handshake::{Acceptor, Connector, HANDSHAKE_TIMEOUT, HandshakeError, Stream};
+pub use handshake::{
+    Acceptor, Connector, HANDSHAKE_TIMEOUT, HandshakeError, Stream, connect_unverified,
+};
 pub use identity::PeerIdentity;
 pub use material::{FileProblem, TlsError, Warning, WarningKind};
 
@@ -46,10 +50,17 @@ struct Inner {
     /// Handshakes with HTTPS clients. They are counted separately, so that neither kind evicts the
     /// other.
     https_handshakes: Arc<Handshakes>,
+    /// Handshakes with agents that ask for a certificate.
+    applicant_handshakes: Arc<Handshakes>,
+    /// The hashes of the public keys that are barred.
+    revoked: watch::Sender<BTreeSet<Vec<u8>>>,
 }
 
 /// The configurations of new connections, built from the files.
 struct TlsConfigs {
+    /// The settings with the paths of those files.
+    source: Config,
+    applicant_server: Option<Arc<ServerConfig>>,
     rpc_server: Option<Arc<ServerConfig>>,
     https_server: Option<Arc<ServerConfig>>,
     client: Option<Arc<ClientConfig>>,
@@ -78,6 +89,8 @@ impl Tls {
             current: ArcSwap::from_pointee(loaded),
             rpc_handshakes: Arc::default(),
             https_handshakes: Arc::default(),
+            applicant_handshakes: Arc::default(),
+            revoked: watch::Sender::default(),
         })))
     }
 
@@ -97,7 +110,7 @@ impl Tls {
     /// # Errors
     /// If a file is invalid. Nothing has changed in that case.
     pub fn reload(&self) -> Result<(), TlsError> {
-        self.reload_from(&self.0.config)
+        self.reload_from(&self.0.current.load().source)
     }
 
     /// Reads the files named by `settings`. New connections use their contents. The other settings
@@ -132,6 +145,27 @@ impl Tls {
     pub fn acceptor(&self) -> Option<Acceptor> {
         self.0.current.load().rpc_server.as_ref()?;
         Some(Acceptor::rpc(self.clone()))
+    }
+
+    /// Returns the acceptor for agents that ask for a certificate, and so show none; `None` without
+    /// [`Config::admits_applicants`].
+    pub fn applicant_acceptor(&self) -> Option<Acceptor> {
+        self.0.current.load().applicant_server.as_ref()?;
+        Some(Acceptor::applicants(self.clone()))
+    }
+
+    /// Replaces the barred keys, as SHA-256 hashes of their SubjectPublicKeyInfo.
+    pub fn set_revoked(&self, hashes: BTreeSet<Vec<u8>>) {
+        if *self.0.revoked.borrow() != hashes {
+            self.0.revoked.send_replace(hashes);
+        }
+    }
+
+    /// Completes when the peer's key is barred.
+    pub async fn revoked(&self, peer: &PeerIdentity) {
+        let Some(hash) = peer.key_hash() else { return std::future::pending().await };
+        // The sender lives as long as `self`.
+        let _ = self.0.revoked.subscribe().wait_for(|revoked| revoked.contains(&hash)).await;
     }
 
     /// Returns the acceptor for HTTPS connections; `None` if [`Config::https`] is not set.
@@ -215,6 +249,11 @@ impl TlsConfigs {
         let https_versions = versions(https.min_version);
         let versions = versions(config.min_version);
         Ok(Self {
+            source: config.clone(),
+            applicant_server: (config.admits_applicants)
+                .then(|| server_config(&material, ClientAuth::None, &provider, versions))
+                .transpose()?
+                .flatten(),
             authorities: material.roots.clone(),
             certificate: material.identity.as_ref().map(|own| Arc::clone(&own.client_resolver)),
             certificate_fields: material.certificate().or_else(|| https_material.certificate()),

@@ -23,6 +23,7 @@ pub use certificate::{Certificate, Purpose};
 pub use connections::{
     Acceptor, Config, Connector, FileProblem, HANDSHAKE_TIMEOUT, HandshakeError, MinVersion,
     PeerIdentity, Prepared, Stream, Tls, TlsError, UnknownVersion, Warning, WarningKind,
+    connect_unverified,
 };
 pub use rejection::{explain, io_reason, reason};
 pub use verifier::{ClientVerifier, ExpectedName, InsecureServerVerifier, ServerVerifier};

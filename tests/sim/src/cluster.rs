@@ -278,6 +278,7 @@ impl Cluster {
     fn server_config(&mut self, slot: usize) -> server::Config {
         let ip = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1 + u8::try_from(slot).unwrap_or(0)));
         server::Config {
+            trust: server::TrustConfig::default(),
             datacenter: "dc1".to_owned(),
             node_name: self.slots[slot].name.clone(),
             advertise_address: ip,

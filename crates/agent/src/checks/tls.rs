@@ -152,6 +152,24 @@ pub(super) fn docker_config(directory: &Path) -> Result<Arc<ClientConfig>, TlsEr
     Ok(Arc::new(without_resumption(config)))
 }
 
+/// Returns a configuration that trusts the authorities in `pem`; those of the system if it is empty.
+pub(super) fn trusting(
+    pem: &[u8],
+    shared: &TlsConfigs,
+) -> Result<Arc<ClientConfig>, Box<dyn Error + Send + Sync>> {
+    if pem.is_empty() {
+        return Ok(shared.config(Verification::SystemRoots)?);
+    }
+    let mut authorities = tls::Authorities::new("the auth method's authorities");
+    for certificate in wire::pem::certificates(pem)? {
+        authorities.add(certificate)?;
+    }
+    let verifier = Arc::new(tls::ServerVerifier::new(authorities, tls::ExpectedName::Dialled));
+    let config =
+        builder()?.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
+    Ok(Arc::new(without_resumption(config)))
+}
+
 /// Performs the TLS handshake with `host`.
 pub(super) async fn encrypt(
     connection: TcpStream,

@@ -1,15 +1,19 @@
 //! `/v1/acl/`. This file has the legacy endpoints of Consul 0.7.1, whose requests go to the authoritative datacenter.
 
 pub(crate) mod agent_token;
+pub(crate) mod auth_method;
 pub(crate) mod authorize;
+pub(crate) mod binding_rule;
 mod body;
 mod expanded;
+pub(crate) mod login;
 pub(crate) mod policy;
 pub(crate) mod replication;
 mod requests;
 pub(crate) mod role;
 mod rows;
 mod selectors;
+pub(crate) mod templated_policy;
 pub(crate) mod time;
 pub(crate) mod token;
 pub(crate) mod why;

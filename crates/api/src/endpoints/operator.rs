@@ -13,6 +13,7 @@ use crate::call::{Call, ResponseFuture, collect_json, decode_body, json};
 use crate::error::{bad_request, cluster_error, internal_error};
 use crate::json::{DecodeError, Encode, Reader, decode, object};
 
+pub(crate) mod authority;
 pub(crate) mod autopilot;
 pub(crate) mod comparison;
 pub(crate) mod kv_replication;

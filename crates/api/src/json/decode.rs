@@ -434,7 +434,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Skips white space and returns the next byte without consuming it.
-    fn peek(&mut self) -> Result<u8, DecodeError> {
+    pub(crate) fn peek(&mut self) -> Result<u8, DecodeError> {
         while let Some(byte) = self.input.get(self.at) {
             if !matches!(byte, b' ' | b'\t' | b'\r' | b'\n') {
                 return Ok(*byte);

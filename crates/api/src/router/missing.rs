@@ -37,20 +37,8 @@ const UNSUPPORTED: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "there are no auth methods; create a token with /v1/acl/token",
-        &[
-            "/v1/acl/auth-method",
-            "/v1/acl/auth-methods",
-            "/v1/acl/binding-rule",
-            "/v1/acl/binding-rules",
-            "/v1/acl/login",
-            "/v1/acl/logout",
-            "/v1/acl/oidc",
-        ],
-    ),
-    (
-        "the templates of policies can't be listed or previewed",
-        &["/v1/acl/templated-policies", "/v1/acl/templated-policy"],
+        "logins with a browser belong to Consul Enterprise; use an auth method of type jwt",
+        &["/v1/acl/oidc"],
     ),
     (
         "it belongs to HashiCorp's web interface; /v1/internal/ui/services has the counts",
@@ -84,6 +72,9 @@ pub(super) fn response(config: &Config, path: &[u8]) -> Response {
         UNSUPPORTED.iter().find_map(|(reason, paths)| Some((paths.iter().find(covers)?, reason)));
     not_found(match known {
         Some((path, reason)) => format!("Unsupported endpoint {path}: {reason}"),
+        None if path == b"/ui" || path.starts_with(b"/ui/") => {
+            "The console is off: start the agent with -ui, or set ui_config.enabled".to_owned()
+        }
         None => "Invalid URL path: no such endpoint; /v1/openapi.json lists them".to_owned(),
     })
 }

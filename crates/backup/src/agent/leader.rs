@@ -391,13 +391,21 @@ impl<'a> StatusEntry<'a> {
             Some(Failure { at: saver.now().to_string(), text: truncate(reason) });
     }
 
+    /// Returns the node of the local agent. A token that may not read the agent still sees the session of the lock.
+    async fn own_node(&self) -> Option<String> {
+        if let Ok((node, _)) = self.client.agent_node_and_datacenter().await {
+            return Some(node);
+        }
+        let options = client::QueryOptions::default();
+        let lock = self.client.kv_get(&self.settings.lock_key, &options).await.ok()?.value?;
+        Some(self.client.session_info(&lock.session, &options).await.ok()?.value?.node)
+    }
+
     /// Writes the entry, with the time of the next snapshot if it is known.
     pub(super) async fn write(&mut self, failures: u32, next: Option<Instant>, saver: &Saver<'_>) {
         if self.status.node.is_empty() {
-            let place = timeout(STATUS_TIMEOUT, self.client.agent_node_and_datacenter()).await;
-            if let Ok(Ok((node, _))) = place {
-                self.status.node = node;
-            }
+            self.status.node =
+                timeout(STATUS_TIMEOUT, self.own_node()).await.ok().flatten().unwrap_or_default();
         }
         let now = saver.now();
         self.status.failures = failures;

@@ -74,6 +74,8 @@ pub(super) fn write_acls(view: &View, out: &mut Vec<u8>, losses: &mut Losses) {
         Record::AclPolicy(AclPolicy { enforce: None, ..policy }).encode(out);
     }
     definitions.all_roles().for_each(|role| Record::AclRole(role.clone()).encode(out));
+    definitions.all_auth_methods().for_each(|it| Record::AuthMethod(it.clone()).encode(out));
+    definitions.all_binding_rules().for_each(|it| Record::BindingRule(it.clone()).encode(out));
     let issued = view.tokens().filter(|token| token.id != ANONYMOUS);
     if let Some(index) = issued.map(|token| token.create_index).min() {
         write_bootstrap_marker(index.max(1), out);

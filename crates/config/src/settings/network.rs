@@ -89,7 +89,10 @@ pub(super) fn read(
         ));
     }
     // Without a certificate the original listens but fails every handshake. With `verify_incoming` it exits, as we do.
-    if !https.is_empty() && !tls::is_set_for_https(values, behavior)? {
+    if !https.is_empty()
+        && !values.auto_encrypt_tls.get()
+        && !tls::is_set_for_https(values, behavior)?
+    {
         warnings.push(
             "HTTPS is disabled: ports.https is set without a certificate; set cert_file and key_file"
                 .to_owned(),

@@ -20,6 +20,8 @@ pub struct ProcessConfig {
     pub syslog: Option<Facility>,
     /// Where to write the process id once running.
     pub pid_file: Option<PathBuf>,
+    /// Whether a change of the configuration files or the certificates causes a reload.
+    pub auto_reload: bool,
     /// The threads for DNS and the requests between members. Default: by the number of cores.
     pub worker_threads: Option<usize>,
     /// Whether SIGTERM leaves the cluster instead of just stopping. Default: only clients do.
@@ -36,6 +38,7 @@ pub(super) fn read(values: &Values<'_>, dev: bool, server: bool) -> Result<Proce
     let facility = Facility::parse(values.syslog_facility.get());
     let facility = facility.map_err(|why| values.syslog_facility.problem(why))?;
     Ok(ProcessConfig {
+        auto_reload: values.auto_reload_config.get(),
         log_level,
         log_json: values.log_json.get(),
         log_file: log_file(values),

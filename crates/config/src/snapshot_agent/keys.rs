@@ -41,7 +41,7 @@ declare! {
             note("A value causes a line in the log.");
         /// Not supported: use -token.
         login_auth_method "login.auth_method": Text => Rebuild, flag("login-auth-method", "name"),
-            note("A value is an error: these servers have no auth methods.");
+            note("A value is an error; `consul login` writes a file for `-token-file`.");
         /// Not supported: use -token.
         login_bearer_token "login.bearer_token": Text => Rebuild, flag("login-bearer-token", "token"), secret,
             note("A value is an error.");

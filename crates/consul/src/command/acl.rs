@@ -3,9 +3,11 @@
 mod expanded;
 mod explain;
 mod fields;
+pub(super) mod logins;
 mod lookup;
 mod print;
 mod syntax;
+mod template_file;
 
 use agent::TokenKind;
 use anyhow::{Context as _, Result, bail, ensure};

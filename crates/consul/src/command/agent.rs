@@ -17,8 +17,9 @@ pub(super) const SYNTAX: Syntax = Syntax {
             SIGHUP reloads the configuration. SIGINT and SIGTERM stop the agent; by default a client leaves the cluster \
             first and a server doesn't.",
     example: "consul agent -dev\n\
-              consul agent -server -bootstrap-expect=1 -data-dir=/var/lib/consul -bind=10.0.0.1",
-    flags: &[FILES, ModeFlags::TABLE, ROLE, DataDirFlag::TABLE, SETTINGS],
+              consul agent -server -init -data-dir=/var/lib/consul -bind=10.0.0.1\n\
+              consul agent -join-token-file=token -data-dir=/var/lib/consul",
+    flags: &[FILES, ModeFlags::TABLE, ROLE, RestoreFlags::TABLE, DataDirFlag::TABLE, SETTINGS],
 };
 
 flags! {
@@ -40,6 +41,14 @@ flags! {
         dev: bool,
         // Deprecated name of -datacenter.
         dc: String,
+    }
+
+    /// Flags that start a cluster from a snapshot.
+    struct RestoreFlags {
+        /// With -init, bring back a lost cluster from this snapshot, or from the newest state in this store.
+        restore: String as "snapshot",
+        /// Identity file to decrypt the snapshot of -restore with.
+        identity: String as "file",
     }
 
     /// Flag for the data directory, which is also checked before the configuration is read.
@@ -69,6 +78,12 @@ macro_rules! key_flags {
 pub(super) const ROLE: &[Flag] = key_flags! {
     /// Run as a server.
     "server": bool => "server",
+    /// Make a secure cluster of this server, unless its data directory has one.
+    "init": bool => "init",
+    /// Join a secure cluster with this token from 'consul join-token create'. [env: CONSUL_JOIN_TOKEN]
+    "join-token": String as "token" => "join_token",
+    /// File with the join token; the agent waits for it.
+    "join-token-file": String as "path" => "join_token_file",
     /// Bootstrap a cluster with this server alone.
     "bootstrap": bool => "bootstrap",
     /// Number of servers to wait for before bootstrapping the cluster.
@@ -173,6 +188,8 @@ pub(super) const SETTINGS: &[Flag] = key_flags! {
     "compatible-version": String as "version" => "compatible_version",
     /// Follow Consul 0.7 or 1.22 where they differ. [default: 0.7]
     "behavior-version": String as "version" => "behavior_version",
+    /// Reload when a configuration file or a certificate changes.
+    "auto-reload-config": bool => "auto_reload_config",
     /// File to write the agent's process ID to.
     "pid-file": String as "path" => "pid_file",
     /// Log to syslog as well.
@@ -191,7 +208,6 @@ pub(super) const SETTINGS: &[Flag] = key_flags! {
     "enable-script-checks": bool => "enable_script_checks",
     // Ignored: flags of later releases, and of the service Atlas, which was shut down.
     "atlas": String => "atlas_infrastructure",
-    "auto-reload-config": bool => "auto_reload_config",
     "disable-host-node-id": bool => "disable_host_node_id",
     "grpc-port": String => "ports.grpc",
     "grpc-tls-port": String => "ports.grpc_tls",
@@ -204,7 +220,7 @@ pub(super) const SETTINGS: &[Flag] = key_flags! {
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let (settings, arguments) = match load(parsed) {
+    let (settings, arguments) = match load(parsed, console.env_var("CONSUL_JOIN_TOKEN")) {
         Ok(loaded) => loaded,
         Err(problem) => {
             console.eprintln(format_args!("==> {problem}"));
@@ -221,7 +237,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             return FAILED;
         }
     };
-    match daemon::run::agent(settings, &arguments) {
+    match start(settings, &arguments, parsed, console) {
         Ok(status) => status,
         Err(problem) => {
             console.eprintln(format_args!("==> Error starting agent: {problem:#}"));
@@ -230,8 +246,32 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     }
 }
 
-fn load(parsed: &Parsed) -> Result<(Settings, Arguments), String> {
+/// Gives the agent its identity if it needs one, and runs it.
+fn start(
+    mut settings: Settings,
+    arguments: &Arguments,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> anyhow::Result<u8> {
+    let RestoreFlags { restore, identity } = RestoreFlags::read(parsed);
+    let mut fetch =
+        |file: &mut std::fs::File| super::snapshot::copy_newest(&restore, &identity, file, console);
+    let source: Option<daemon::run::SnapshotSource<'_>> =
+        if restore.is_empty() { None } else { Some(&mut fetch) };
+    if daemon::run::prepare(&settings, source)? {
+        settings = config::load(arguments.clone(), &Host::detect())?;
+    }
+    daemon::run::agent(settings, arguments)
+}
+
+fn load(parsed: &Parsed, join_token: Option<&str>) -> Result<(Settings, Arguments), String> {
+    const JOIN_TOKEN: &str = keys::known("join_token");
     let mut arguments = arguments(parsed)?;
+    if let Some(token) =
+        join_token.filter(|it| !it.is_empty() && arguments.flags.get(JOIN_TOKEN).is_none())
+    {
+        arguments.flags.set_text(JOIN_TOKEN, token).map_err(|it| it.to_string())?;
+    }
     if !parsed.arguments.is_empty() {
         // The words are not shown: they may be secrets, or flags with secrets.
         let count = parsed.arguments.len();
@@ -287,7 +327,7 @@ mod tests {
 
     fn settings(line: &str) -> Result<Settings, String> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        load(&SYNTAX.parse(&words).unwrap()).map(|(settings, _)| settings)
+        load(&SYNTAX.parse(&words).unwrap(), None).map(|(settings, _)| settings)
     }
 
     #[test]

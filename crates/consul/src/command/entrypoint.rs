@@ -207,6 +207,7 @@ mod tests {
 
     fn with_console<T>(variables: &[(&str, &str)], run: impl FnOnce(&Console<'_>) -> T) -> T {
         run(&Console {
+            client: None,
             stdin: &mut io::empty(),
             stdout: &mut io::sink(),
             stderr: &mut io::sink(),

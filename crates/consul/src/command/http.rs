@@ -82,7 +82,7 @@ fn client_from(flags: AgentFlags, console: &mut Console<'_>) -> Result<Client, c
         skip_verification: flags.tls_skip_verify,
     };
     let config = Config { address, token, tls, ..Config::default() };
-    Client::new(apply_env(config, console))
+    Client::new(apply_env(config, console)).inspect(|client| console.client = Some(client.clone()))
 }
 
 /// Applies the settings that exist only as environment variables: basic authentication and TLS switches.
@@ -266,7 +266,8 @@ pub(super) fn stop_signal(
 
 /// Prints an error to standard error, and returns the exit status.
 pub(super) fn fail(console: &mut Console<'_>, reason: impl std::fmt::Display) -> u8 {
-    console.eprintln(reason);
+    console.eprintln(&reason);
+    super::hints::about_connection(&reason.to_string(), console);
     FAILED
 }
 

@@ -25,7 +25,7 @@ pub(super) use inspect::{INSPECT, inspect};
 pub(super) use list::{LIST, SHOW, list, show};
 pub(super) use redact::{REDACT, redact};
 pub(super) use release::{RELEASE, release};
-pub(super) use restore::{RESTORE, restore};
+pub(super) use restore::{RESTORE, copy_newest, restore};
 pub(super) use save::{SAVE, save};
 pub(super) use source::IDENTITY;
 

@@ -25,10 +25,6 @@ pub struct Unsupported {
 
 const NO_MESH: &str = "there is no service mesh";
 const NO_PEERING: &str = "there is no cluster peering; join datacenters with 'consul join -wan'";
-const NO_LOGINS: &str =
-    "there are no auth methods yet; create a token with 'consul acl token create'";
-const NO_TEMPLATES: &str =
-    "templated policies can't be managed yet; use -service-identity, -node-identity or a policy";
 const NO_SEGMENTS: &str = "there are no network segments";
 
 /// The commands with the flags of an agent.
@@ -40,15 +36,12 @@ pub const ALL: &[Unsupported] = &[
     commands(&["config"], "configuration entries belong to the service mesh, and there is none"),
     commands(&["resource"], "the resource API belongs to the service mesh, and there is none"),
     commands(&["peering", "services export", "services exported-services"], NO_PEERING),
-    commands(&["login", "logout", "acl auth-method", "acl binding-rule"], NO_LOGINS),
-    commands(&["acl templated-policy"], NO_TEMPLATES),
-    commands(&["tls"], "certificates can't be created yet; use openssl or your own authority"),
     commands(
         &["-autocomplete-install", "-autocomplete-uninstall"],
         "'consul completion' prints a script for your shell instead",
     ),
     flags(
-        &["acl", "catalog", "exec", "kv", "lock", "maint", "services", "watch"],
+        &["acl", "catalog", "exec", "kv", "lock", "login", "logout", "maint", "services", "watch"],
         &[text("namespace")],
         "there are no namespaces",
     )
@@ -63,6 +56,8 @@ pub const ALL: &[Unsupported] = &[
             "join",
             "kv",
             "lock",
+            "login",
+            "logout",
             "maint",
             "members",
             "services",
@@ -74,21 +69,20 @@ pub const ALL: &[Unsupported] = &[
     .with_variable("CONSUL_PARTITION")
     .accepting("default"),
     flags(
-        &["acl role create", "acl token create"],
-        &[text("templated-policy"), text("templated-policy-file"), text("var")],
-        NO_TEMPLATES,
-    ),
-    flags(
-        &["acl role update", "acl token update"],
+        &["login"],
         &[
-            text("append-templated-policy"),
-            text("append-templated-policy-file"),
-            text("replace-templated-policy"),
-            text("replace-templated-policy-file"),
-            text("var"),
+            switch("aws-auto-bearer-token"),
+            switch("aws-include-entity"),
+            text("aws-access-key-id"),
+            text("aws-secret-access-key"),
+            text("aws-session-token"),
+            text("aws-region"),
+            text("aws-sts-endpoint"),
+            text("aws-server-id-header-value"),
         ],
-        NO_TEMPLATES,
+        "the types of auth methods are jwt and kubernetes",
     ),
+    flags(&["acl templated-policy preview"], &[text("file")], "use -name and -var"),
     flags(AGENT, &[switch("read-replica"), switch("non-voting-server")], "every server votes"),
     flags(AGENT, &[text("segment")], NO_SEGMENTS),
     flags(
@@ -290,7 +284,7 @@ mod tests {
                 none,
                 "'consul connect' is not supported: there is no service mesh\n",
             ),
-            ("--help acl auth-method list", none, "'consul acl auth-method' is not supported: "),
+            ("--help peering list", none, "'consul peering' is not supported: "),
             ("-autocomplete-install", none, "'consul -autocomplete-install' is not supported: "),
             (
                 "kv put -namespace team k",
@@ -298,11 +292,7 @@ mod tests {
                 "-namespace is not supported except as \"default\": there are no namespaces\n",
             ),
             ("kv put k", team, "CONSUL_NAMESPACE is not supported except as \"default\": "),
-            (
-                "acl token create -templated-policy builtin/dns",
-                none,
-                "-templated-policy is not supported: ",
-            ),
+            ("login -aws-region x", none, "-aws-region is not supported: "),
             (
                 "maint -enable -datacenter=dc2",
                 none,

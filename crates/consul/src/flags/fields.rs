@@ -38,7 +38,7 @@ macro_rules! flags {
 
         impl $name {
             $visibility const TABLE: &[$crate::flags::Flag] = &[$({
-                const FIELD: &str = stringify!($field);
+                const FIELD: &str = $crate::flags::fields::without_raw_prefix(stringify!($field));
                 const NAME: [u8; FIELD.len()] = $crate::flags::fields::with_dashes(FIELD);
                 let value = <$kind as $crate::flags::fields::Field>::VALUE;
                 $(let value = $crate::flags::fields::with_default(value, concat!($default));)?
@@ -77,6 +77,11 @@ pub(crate) const fn with_default(value: Value, text: &'static str) -> Value {
         (Value::Uint(_), Ok(number @ 0..)) => Value::Uint(number.unsigned_abs()),
         _ => panic!("the default doesn't fit the type of the flag"),
     }
+}
+
+/// Returns the name of a field without the `r#` that a keyword needs.
+pub(crate) const fn without_raw_prefix(field: &str) -> &str {
+    if let [b'r', b'#', ..] = field.as_bytes() { field.split_at(2).1 } else { field }
 }
 
 /// Returns the flag of a field.

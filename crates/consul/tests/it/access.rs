@@ -136,7 +136,17 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
         ("PUT", "/v1/acl/bootstrap" | "/v1/acl/token" | "/v1/acl/policy" | "/v1/acl/role") => {
             vec![put(path, r#"{"Name":"{fresh}"}"#)]
         }
-        ("GET", "/v1/acl/tokens" | "/v1/acl/policies" | "/v1/acl/roles") => vec![get(path)],
+        (
+            "GET",
+            "/v1/acl/tokens"
+            | "/v1/acl/policies"
+            | "/v1/acl/roles"
+            | "/v1/acl/auth-methods"
+            | "/v1/acl/binding-rules"
+            | "/v1/acl/templated-policies"
+            | "/v1/operator/authority"
+            | "/v1/operator/join-tokens",
+        ) => vec![get(path)],
         (_, "/v1/acl/token/" | "/v1/acl/policy/" | "/v1/acl/role/") => {
             let kind = path.split('/').nth(3)?;
             let one = format!("{path}{{{kind}}}");
@@ -146,6 +156,25 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
                 ("PUT", _) => vec![put(&one, r#"{"Name":"{fresh}"}"#)],
                 _ => vec![send("DELETE", &one, "")],
             }
+        }
+        (
+            _,
+            "/v1/acl/auth-method/"
+            | "/v1/acl/binding-rule/"
+            | "/v1/operator/authority/node/"
+            | "/v1/operator/join-token/",
+        ) => {
+            let one = format!("{path}11111111-1111-1111-1111-111111111111");
+            vec![match method {
+                "GET" => get(&one),
+                "PUT" => put(&one, "{}"),
+                _ => send("DELETE", &one, ""),
+            }]
+        }
+        ("POST", "/v1/acl/login" | "/v1/acl/logout") => vec![send("POST", path, "{}")],
+        ("GET", "/v1/acl/templated-policy/name/") => vec![get(&format!("{path}builtin/dns"))],
+        ("POST", "/v1/acl/templated-policy/preview/") => {
+            vec![(Read, ("POST", format!("{path}builtin/dns"), String::new()))]
         }
         ("POST", "/v1/internal/acl/authorize") => {
             let body = r#"[{"Resource":"service","Segment":"web","Access":"write"}]"#;
@@ -158,7 +187,13 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
         ("PUT", "/v1/agent/token/") => vec![put("/v1/agent/token/dns", r#"{"Token":""}"#)],
         (
             "PUT",
-            "/v1/acl/create" | "/v1/operator/autopilot/configuration" | "/v1/operator/limits",
+            "/v1/acl/create"
+            | "/v1/operator/autopilot/configuration"
+            | "/v1/operator/limits"
+            | "/v1/acl/auth-method"
+            | "/v1/acl/binding-rule"
+            | "/v1/operator/authority/rotate"
+            | "/v1/operator/join-token",
         ) => vec![put(path, "{}")],
         ("PUT", "/v1/acl/update") => vec![put(path, r#"{"ID":"extra"}"#)],
         ("PUT", "/v1/acl/destroy/") => vec![put("/v1/acl/destroy/extra", "")],

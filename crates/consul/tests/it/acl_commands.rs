@@ -38,6 +38,7 @@ pub(crate) fn acl(agent: &Agent, line: &str, input: &str) -> Result<String, Stri
     let (mut stdin, mut stdout, mut stderr) = (input.as_bytes(), Vec::new(), Vec::new());
     let env = [("CONSUL_HTTP_ADDR", agent.address.to_string()), ("CONSUL_HTTP_TOKEN", ROOT.into())];
     let mut console = Console {
+        client: None,
         stdin: &mut stdin,
         stdout: &mut stdout,
         stderr: &mut stderr,

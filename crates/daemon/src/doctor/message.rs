@@ -54,6 +54,7 @@ pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
     };
     doctor::diagnose_agent(&Agent {
         client: None,
+        security: Default::default(),
         servers: bytes.split(|it| *it == b'\n').take(5).map(server).collect(),
         catalog: Err(String::new()),
         load: Err(String::new()),

@@ -15,7 +15,7 @@ use super::open_files::{http_config, rpc_config};
 use super::tasks::spawn_until;
 use super::tokens::TokenStore;
 use super::{Process, describe, join, join_wan, stats};
-use crate::doctor::{Examiner, Limits};
+use crate::doctor::{Examiner, Limits, Protection};
 
 /// The capacity of the queue of leave and reload requests. Senders wait while it is full.
 const CONTROL_REQUESTS_MAX: usize = 16;
@@ -41,6 +41,7 @@ impl Components {
     pub(super) async fn start(
         settings: &Settings,
         tls: &Tls,
+        enrolled: Option<authority::directory::Identity>,
         process: &mut Process<'_>,
     ) -> anyhow::Result<Option<Self>> {
         let (identity, reported) =
@@ -50,7 +51,7 @@ impl Components {
             settings,
             &identity,
             &reported,
-            tls,
+            (tls, enrolled),
             &mut tokens,
             (rpc_config(process.open_files), process.workers.handle()),
             process.tracer.clone(),
@@ -88,6 +89,12 @@ impl Components {
             cluster: node.cluster.clone(),
             agent: agent.clone(),
             limits: Limits::new(settings, &limits),
+            protection: Protection::new(
+                settings,
+                node.gossip.keyring().is_some(),
+                tokens.shared(agent::TokenKind::Dns),
+                tokens.shared(agent::TokenKind::Agent),
+            ),
         };
         let mut config = describe::api_config(settings, &tokens);
         config.tracer = process.tracer.clone();

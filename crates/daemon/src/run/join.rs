@@ -55,6 +55,27 @@ pub(super) async fn retry_join(settings: &Settings, gossip: &Gossip) -> RetriesE
     std::future::pending().await
 }
 
+/// Returns the addresses that the configured join targets have now.
+pub(super) async fn targets(settings: &Settings) -> Vec<std::net::SocketAddr> {
+    let lan = &settings.gossip.lan;
+    let addresses = [&lan.start_join[..], &lan.retry_join[..]].concat();
+    let sources = Sources {
+        addresses: &addresses,
+        providers: &providers(settings),
+        port: settings.network.ports.serf_lan,
+        resolver: &SystemResolver,
+    };
+    let mut found = Vec::new();
+    let collect = |addresses| {
+        found = addresses;
+        std::future::ready(Ok::<_, Infallible>(1))
+    };
+    if let Err(error) = join::join_once(&sources, collect).await {
+        tracing::debug!("no join target was found: {error}");
+    }
+    found
+}
+
 /// Keeps trying all configured join targets, while startup waits for other members.
 pub(super) async fn until_dropped(settings: &Settings, gossip: &Gossip) -> Infallible {
     let lan = &settings.gossip.lan;

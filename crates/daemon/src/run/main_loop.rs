@@ -7,8 +7,10 @@ use agent::ControlRequest;
 use agent::join::RetriesExhausted;
 use anyhow::Context as _;
 use config::Settings;
+use futures::future::OptionFuture;
 
 use super::components::Components;
+use super::file_changes::FileChanges;
 use super::listeners::Servers;
 use super::outage::Outage;
 use super::reload::Reload;
@@ -74,37 +76,41 @@ impl Running<'_> {
         let mut retry_join = pin!(join::retry_join(settings, &node.gossip));
         let mut retry_join_wan = pin!(join_wan::retry_join(settings, node.wan.as_ref()));
         let (mut outage, mut reload_error) = (node.outage.clone(), None);
+        let watch_files =
+            |reload: &Reload<'_>| FileChanges::new(&reload.arguments.sources, &reload.current);
+        let mut files = settings.process.auto_reload.then(|| watch_files(&self.reload));
         notifier.ready(&status(settings, *outage.borrow(), None));
         loop {
             let reply = tokio::select! {
-                            biased;
-                            never = notifier.ping_watchdog() => match never {},
-                            signal = signals.next() => match signal {
-                                Signal::Stop(signal) => return Exit::Signal(signal),
-                                Signal::Reload => None,
-                            },
-                            Some(request) = requests.recv() => match request {
-                                ControlRequest::Leave(reply) => return Exit::Leave(reply),
-                                ControlRequest::Reload(reply) => Some(reply),
-                                ControlRequest::SetToken(kind, token, reply) => {
-                                    // The client may have disconnected.
-                                    let set = tokens.set(kind, token.0.to_string()).await;
-            let _ = reply.send(set.map_err(|error| error.to_string()));
-                                    agent.local().tokens_changed();
-                                    continue;
-                                }
-                            },
-                            Ok(()) = outage.changed() => {
-                                notifier.status(&status(settings, *outage.borrow(), reload_error.as_deref()));
-                                continue;
-                            }
-                            reason = node.failed() => return Exit::Failed(reason),
-                            () = local_tasks.ended() => return Exit::Failed("the local state task ended unexpectedly".to_owned()),
-                            () = tasks::ended(&mut self.servers.dns) => return Exit::Failed("the DNS server ended unexpectedly".to_owned()),
-                            RetriesExhausted = &mut retry_join => return Exit::JoinFailed,
-                            never = &mut retry_join_wan => match never {},
-                            result = &mut self.servers.http => return Exit::HttpEnded(result),
-                        };
+                biased;
+                never = notifier.ping_watchdog() => match never {},
+                signal = signals.next() => match signal {
+                    Signal::Stop(signal) => return Exit::Signal(signal),
+                    Signal::Reload => None,
+                },
+                Some(request) = requests.recv() => match request {
+                    ControlRequest::Leave(reply) => return Exit::Leave(reply),
+                    ControlRequest::Reload(reply) => Some(reply),
+                    ControlRequest::SetToken(kind, token, reply) => {
+                        // The client may have disconnected.
+                        let set = tokens.set(kind, token.0.to_string()).await;
+                        let _ = reply.send(set.map_err(|error| error.to_string()));
+                        agent.local().tokens_changed();
+                        continue;
+                    }
+                },
+                Some(()) = OptionFuture::from(files.as_mut().map(FileChanges::settled)) => None,
+                Ok(()) = outage.changed() => {
+                    notifier.status(&status(settings, *outage.borrow(), reload_error.as_deref()));
+                    continue;
+                }
+                reason = node.failed() => return Exit::Failed(reason),
+                () = local_tasks.ended() => return Exit::Failed("the local state task ended unexpectedly".to_owned()),
+                () = tasks::ended(&mut self.servers.dns) => return Exit::Failed("the DNS server ended unexpectedly".to_owned()),
+                RetriesExhausted = &mut retry_join => return Exit::JoinFailed,
+                never = &mut retry_join_wan => match never {},
+                result = &mut self.servers.http => return Exit::HttpEnded(result),
+            };
             notifier.reloading();
             // Keep serving HTTP, including the request that waits for this reload.
             let reloaded = tokio::select! {
@@ -115,6 +121,9 @@ impl Running<'_> {
                 reason = node.failed() => return Exit::Failed(reason),
                 result = &mut self.servers.http => return Exit::HttpEnded(result),
             };
+            if let Some(files) = &mut files {
+                files.follow(watch_files(&self.reload));
+            }
             let reloaded = reloaded.map_err(|error| error.to_string());
             reload_error = reloaded.clone().err();
             notifier.ready(&status(settings, *outage.borrow(), reload_error.as_deref()));

@@ -20,6 +20,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use super::identity::keeper::Keeper;
 use super::outage::{self, Outage};
 use super::pools::BoundPool;
 use super::runtime_metrics::{self, CountingHandler};
@@ -58,10 +59,10 @@ pub(super) enum Role {
 pub(super) const PEERS_FILE: &str = "raft/peers.json";
 
 /// The directory of the Raft log and checkpoints, within the data directory.
-const LOG_DIR: &str = "raft";
+pub(super) const LOG_DIR: &str = "raft";
 
 /// The directory of the journal of history, within the data directory.
-const HISTORY_DIR: &str = "history";
+pub(super) const HISTORY_DIR: &str = "history";
 
 /// How long a new server in bootstrap mode looks for an existing cluster at its join addresses before it creates one.
 const BOOTSTRAP_DELAY: Duration = Duration::from_secs(5);
@@ -94,7 +95,7 @@ impl Node {
         settings: &Settings,
         identity: &Identity,
         reported: &agent::Settings,
-        tls: &Tls,
+        (tls, enrolled): (&Tls, Option<authority::directory::Identity>),
         tokens: &mut TokenStore,
         (rpc_config, workers): (ListenerConfig, Handle),
         tracer: Option<Tracer>,
@@ -135,7 +136,13 @@ impl Node {
             Reporter::new(settings, tls, &gossip, wan.clone(), server, election_timeout)
         };
         let (cluster, role, reporter) = if let Some(listener) = listener {
-            let server = start_server(settings, &gossip, wan.clone(), &pool).await?;
+            let server =
+                start_server(settings, enrolled.as_ref(), &gossip, wan.clone(), &pool).await?;
+            let fetcher = agent::checks::Fetcher::new(
+                settings.local.enable_link_local_checks,
+                workers.clone(),
+            );
+            server.set_fetcher(Arc::new(fetcher));
             tokens.attach_server(server.replication_token());
             let reporter = reporter(Some(&server));
             let counted = Arc::new(CountingHandler(server.serve(), Arc::clone(&reporter), tracer));
@@ -170,7 +177,7 @@ impl Node {
         tasks.push(spawn_until(&stopped, runtime_metrics::sample(sources)));
         let (published, outage) = watch::channel(None);
         tasks.push(spawn_until(&stopped, outage::watch(role.clone(), published)));
-        Ok(Self {
+        let node = Self {
             gossip,
             wan,
             cluster,
@@ -183,7 +190,14 @@ impl Node {
             pool,
             stop,
             tasks: Mutex::new(tasks),
-        })
+        };
+        if let Some(keeper) =
+            Keeper::new(settings, enrolled, tls, &node, tokens.shared(TokenKind::Agent))?
+        {
+            let task = spawn_until(&stopped, Box::pin(keeper.run()));
+            node.tasks.lock().unwrap_or_else(PoisonError::into_inner).push(task);
+        }
+        Ok(node)
     }
 
     /// Leaves the cluster gracefully.
@@ -262,8 +276,20 @@ fn has_join_targets(settings: &Settings) -> bool {
     targets.any(|address| *address != me) || discovery.is_some()
 }
 
-fn server_config(settings: &Settings, scratch_dir: PathBuf) -> server::Config {
+pub(super) fn server_config(
+    settings: &Settings,
+    scratch_dir: PathBuf,
+    enrolled: Option<&authority::directory::Identity>,
+) -> server::Config {
     server::Config {
+        trust: server::TrustConfig {
+            is_enrolled: settings.identity.is_enrolled,
+            auto_encrypt: settings.identity.allows_auto_encrypt,
+            domain: settings.dns.domain.clone(),
+            certificate_ttl: settings.identity.certificate_ttl,
+            founding: enrolled.and_then(|it| it.founding.clone()),
+            saved_roots: enrolled.map(|it| it.roots.clone()).unwrap_or_default(),
+        },
         datacenter: settings.node.datacenter.clone(),
         node_name: settings.node.name.clone(),
         advertise_address: settings.gossip.lan.advertise.ip(),
@@ -285,7 +311,7 @@ fn server_config(settings: &Settings, scratch_dir: PathBuf) -> server::Config {
     }
 }
 
-fn raft_config(settings: &Settings, config: &server::Config) -> consensus::Config {
+pub(super) fn raft_config(settings: &Settings, config: &server::Config) -> consensus::Config {
     let multiplier = settings.server.raft_multiplier;
     consensus::Config {
         id: rand::random(),
@@ -302,7 +328,10 @@ fn raft_config(settings: &Settings, config: &server::Config) -> consensus::Confi
 
 fn bootstrap_mode(settings: &Settings) -> server::BootstrapMode {
     match settings.server.bootstrap_expect {
-        _ if settings.server.bootstrap && has_join_targets(settings) => {
+        _ if settings.server.bootstrap
+            && !settings.identity.is_enrolled
+            && has_join_targets(settings) =>
+        {
             server::BootstrapMode::BootstrapUnlessFound(BOOTSTRAP_DELAY)
         }
         _ if settings.server.bootstrap || settings.node.dev => server::BootstrapMode::Bootstrap,
@@ -314,7 +343,7 @@ fn bootstrap_mode(settings: &Settings) -> server::BootstrapMode {
 }
 
 /// Opens the directory of the journal. A server starts without it, since history must not prevent writes.
-fn open_history(data_dir: &Path) -> Option<Arc<dyn Disk>> {
+pub(super) fn open_history(data_dir: &Path) -> Option<Arc<dyn Disk>> {
     let path = data_dir.join(HISTORY_DIR);
     match RealDisk::open(&path) {
         Ok(disk) => Some(Arc::new(disk)),
@@ -330,6 +359,7 @@ fn open_history(data_dir: &Path) -> Option<Arc<dyn Disk>> {
 
 async fn start_server(
     settings: &Settings,
+    enrolled: Option<&authority::directory::Identity>,
     gossip: &Gossip,
     wan: Option<Gossip>,
     pool: &Pool,
@@ -343,7 +373,7 @@ async fn start_server(
         }
         None => (Arc::new(MemoryDisk::new()), std::env::temp_dir()),
     };
-    let mut config = server_config(settings, scratch_dir);
+    let mut config = server_config(settings, scratch_dir, enrolled);
     config.acl.bootstrap_reset_file =
         settings.node.data_dir.as_ref().map(|dir| dir.join("acl-bootstrap-reset"));
     if settings.network.rpc_advertise.ip() != config.advertise_address {

@@ -40,6 +40,9 @@ impl Scope<'_> {
     }
 }
 
+/// The shortest time between two warnings about the token.
+const TOKEN_WARNING_INTERVAL: std::time::Duration = std::time::Duration::from_secs(600);
+
 fn log_error(error: &Error) {
     // The caller repeats the read in a form that older servers understand.
     if !error.is_server_too_old() {
@@ -102,7 +105,23 @@ impl Resolver {
         {
             return Ok(request.among(instances));
         }
-        self.read(request, scope).await
+        let found = self.read_with_meta(request, scope).await?;
+        if found.meta.is_filtered && found.response.endpoints.is_empty() {
+            self.warn_of_token();
+        }
+        Ok(found.response)
+    }
+
+    /// Says now and then that ACLs make a service look absent.
+    fn warn_of_token(&self) {
+        let mut last = self.token_warned.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        if last.is_none_or(|at| at.elapsed() >= TOKEN_WARNING_INTERVAL) {
+            *last = Some(tokio::time::Instant::now());
+            tracing::warn!(
+                "ACLs hide the instances of a service from DNS; set acl.tokens.dns to a token from 'consul acl token create \
+                 -templated-policy=builtin/dns'"
+            );
+        }
     }
 
     /// Reads from the catalog, and again from the leader if the answer is older than `max_stale`.
@@ -111,10 +130,18 @@ impl Resolver {
         request: Q,
         scope: Scope<'_>,
     ) -> Result<Q::Response, Error> {
+        self.read_with_meta(request, scope).await.map(|found| found.response)
+    }
+
+    async fn read_with_meta<Q: TypedRead + Clone>(
+        &self,
+        request: Q,
+        scope: Scope<'_>,
+    ) -> Result<rpc::WithMeta<Q::Response>, Error> {
         let mut options = self.options(scope);
         if !self.allow_stale {
             let result = scope.wait(self.cluster.read(request, options)).await;
-            return Ok(result.inspect_err(log_error)?.response);
+            return result.inspect_err(log_error);
         }
         let mut result = scope
             .wait(self.cluster.read(request.clone(), options.clone()))
@@ -129,7 +156,7 @@ impl Resolver {
         if result.meta.last_contact > STALE_AFTER {
             self.stale_queries.increment(1);
         }
-        Ok(result.response)
+        Ok(result)
     }
 
     /// Returns the node or service with an address; `None` if there is none or the catalog can't be read.

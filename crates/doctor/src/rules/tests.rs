@@ -33,6 +33,7 @@ fn healthy() -> Agent {
         }
     };
     Agent {
+        security: Default::default(),
         client: None,
         servers: peers.iter().map(server).collect(),
         catalog: Ok(Catalog::default()),

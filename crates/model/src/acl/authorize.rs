@@ -42,6 +42,7 @@ impl Command {
             Self::AutopilotSet(_) => "AutopilotSet",
             Self::LimitsSet(_) => "LimitsSet",
             Self::History(_) => "History",
+            Self::Trust(_) => "Trust",
             Self::KvReplication(_) => "KvReplication",
             Self::SessionCreate(_) => "SessionCreate",
             Self::SessionDestroy(_) => "SessionDestroy",
@@ -128,6 +129,7 @@ impl Command {
             | Self::AclDelete(_)
             | Self::AclReplicate(_)
             | Self::History(_)
+            | Self::Trust(_)
             | Self::RestoreBegin(_)
             | Self::RestoreChunk(_)
             | Self::RestoreCommit(_) => permissions.require_management()?,
@@ -192,6 +194,10 @@ impl ReadRequest {
             | Self::TokenList(_)
             | Self::PolicyGet(_)
             | Self::PolicyList(_)
+            | Self::AuthMethodGet(_)
+            | Self::AuthMethodList(_)
+            | Self::BindingRuleGet(_)
+            | Self::BindingRuleList(_)
             | Self::RoleGet(_)
             | Self::RoleList(_) => {
                 permissions.require(Resource::Acl, b"", Access::Read).map(|()| None)
@@ -274,6 +280,9 @@ impl Operation {
             Self::AutopilotConfig => "AutopilotConfig",
             Self::AutopilotHealth => "AutopilotHealth",
             Self::Limits => "Limits",
+            Self::Trust(_) => "Trust",
+            Self::Login(_) => "Login",
+            Self::Logout => "Logout",
             Self::Revert(_) => "Revert",
             Self::ReportArchives(_) => "ReportArchives",
             Self::CompareStates => "CompareStates",
@@ -306,8 +315,11 @@ impl Operation {
             | Self::BootstrapPromise { .. }
             | Self::RequestDigests(_)
             | Self::ReportDigests(_)
+            | Self::Login(_)
+            | Self::Logout
             | Self::SessionRenew(_) => Ok(()),
-            Self::AclReplicationAcceptLoss | Self::ReportArchives(_) => {
+            Self::Trust(request) if request.is_open() => Ok(()),
+            Self::Trust(_) | Self::AclReplicationAcceptLoss | Self::ReportArchives(_) => {
                 permissions.require_management()
             }
             Self::Revert(request) => match &request.target {

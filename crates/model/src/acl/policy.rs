@@ -110,7 +110,7 @@ pub struct Privileges {
     pub service_identities: Vec<ServiceIdentity>,
     /// The nodes that the bearer may act as.
     pub node_identities: Vec<NodeIdentity>,
-    /// Templated policies, which only snapshots of later Consul releases bring.
+    /// The templated policies.
     pub templates: Vec<TemplatedPolicy>,
 }
 
@@ -203,7 +203,7 @@ pub struct NodeIdentity {
 pub struct TemplatedPolicy {
     /// The template's id.
     pub id: Text,
-    /// The template's name. Only `builtin/service`, `builtin/node` and `builtin/dns` grant anything.
+    /// The template's name. A snapshot may bring an unknown one, which grants nothing.
     pub template: Text,
     /// The value of the variable `Name`.
     pub name: Text,

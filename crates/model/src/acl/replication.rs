@@ -5,7 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AclPolicy, AclRole, AclToken, DefaultPolicy, Index, Permissions, Row, Text, TokenId, Uuid,
+    AclPolicy, AclRole, AclToken, AuthMethod, BindingRule, DefaultPolicy, Index, Permissions, Row,
+    Text, TokenId, Uuid,
 };
 
 /// A version of the source's ACLs.
@@ -59,9 +60,13 @@ pub enum AclObject {
     Policy(Arc<AclPolicy>),
     /// A role.
     Role(Arc<AclRole>),
+    /// An auth method.
+    AuthMethod(Arc<AuthMethod>),
+    /// A binding rule.
+    BindingRule(Arc<BindingRule>),
 }
 
-/// Lists the policies, roles and global tokens, in this order.
+/// Lists the policies, roles, and the global auth methods, binding rules and tokens, in this order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclObjects;
 
@@ -80,6 +85,10 @@ pub enum AclKey {
     Policy(Uuid),
     /// A role's id.
     Role(Uuid),
+    /// An auth method's name, in lower case.
+    AuthMethod(Text),
+    /// A binding rule's id.
+    BindingRule(Uuid),
 }
 
 impl AclKey {
@@ -96,6 +105,8 @@ impl AclObject {
             Self::Token(token) => AclKey::token(&token.id),
             Self::Policy(policy) => AclKey::Policy(policy.id),
             Self::Role(role) => AclKey::Role(role.id),
+            Self::AuthMethod(method) => AclKey::AuthMethod(method.name.to_lowercase()),
+            Self::BindingRule(rule) => AclKey::BindingRule(rule.id),
         }
     }
 
@@ -113,6 +124,16 @@ impl AclObject {
             Self::Policy(row) => {
                 Self::Policy(Arc::new(AclPolicy { create_index, modify_index, ..(**row).clone() }))
             }
+            Self::AuthMethod(row) => Self::AuthMethod(Arc::new(AuthMethod {
+                create_index,
+                modify_index,
+                ..(**row).clone()
+            })),
+            Self::BindingRule(row) => Self::BindingRule(Arc::new(BindingRule {
+                create_index,
+                modify_index,
+                ..(**row).clone()
+            })),
             Self::Role(row) => {
                 Self::Role(Arc::new(AclRole { create_index, modify_index, ..(**row).clone() }))
             }

@@ -10,12 +10,16 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    ANONYMOUS, Access, AclPolicy, AclRole, AclToken, GLOBAL_MANAGEMENT_ID, Index, Permissions,
-    Privileges, REDACTED_TOKEN, Resource, Row, Text, TokenId, TokenKind, parse_uuid,
+    ANONYMOUS, Access, AclPolicy, AclRole, AclToken, AuthMethod, BindingRule, GLOBAL_MANAGEMENT_ID,
+    Index, Permissions, Privileges, REDACTED_TOKEN, Resource, Row, Text, TokenId, TokenKind,
+    parse_uuid,
 };
 
 /// The accessor of the anonymous token.
 pub const ANONYMOUS_ACCESSOR: Uuid = Uuid::from_u128(2);
+
+/// The description of the first management token.
+pub const BOOTSTRAP_TOKEN_NAME: &str = "Bootstrap Token (Global Management)";
 
 /// The rules that the legacy API shows for a token with limits that it can't express. A token with these rules is
 /// rejected, so that a copy through that API can't drop the limits.
@@ -46,7 +50,7 @@ pub struct TokenDetails {
     pub created_ms: Option<u64>,
     /// When it expires, in milliseconds since 1970.
     pub expires_ms: Option<u64>,
-    /// The auth method that issued it in a later Consul release.
+    /// The auth method that issued it.
     pub auth_method: Text,
     /// The zone and the precision in which its expiration time was written.
     #[serde(default, skip_serializing_if = "crate::is_default")]
@@ -152,7 +156,7 @@ pub struct Token {
     pub modify_index: Index,
 }
 
-/// A change of a token, policy or role.
+/// A change of a token, policy, role, auth method or binding rule.
 ///
 /// Deletions return [`CommandResponse::Nothing`](crate::CommandResponse::Nothing), and the others the written object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -201,6 +205,28 @@ pub enum AclOp {
     RoleUpdate(AclRole),
     /// Deletes a role. Links to it are ignored from then on.
     RoleDelete(Uuid),
+    /// Creates or replaces an auth method.
+    AuthMethodSet {
+        /// The method. In an update, an empty kind keeps the stored one.
+        method: AuthMethod,
+        /// Whether it must exist.
+        is_update: bool,
+    },
+    /// Deletes an auth method with its rules and tokens, if it exists.
+    AuthMethodDelete(Text),
+    /// Creates a binding rule, whose id must be nil.
+    BindingRuleCreate(BindingRule),
+    /// Replaces a binding rule.
+    BindingRuleUpdate(BindingRule),
+    /// Deletes a binding rule, if it exists.
+    BindingRuleDelete(Uuid),
+    /// Creates the token of a login. Only the leader proposes it.
+    Login {
+        /// The token.
+        token: Token,
+        /// The modify index of its auth method when the leader verified the bearer token.
+        method_index: Index,
+    },
 }
 
 impl AclOp {
@@ -219,6 +245,10 @@ pub enum AclWritten {
     Policy(Arc<AclPolicy>),
     /// A role.
     Role(Arc<AclRole>),
+    /// An auth method.
+    AuthMethod(Arc<AuthMethod>),
+    /// A binding rule.
+    BindingRule(Arc<BindingRule>),
 }
 
 /// Reads the token with this accessor.

@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{Purge, Timeline};
+use crate::trust::TrustRow;
 use crate::{
-    AclPolicy, AclRole, AclToken, AutopilotConfig, Check, Index, KvEntry, Lane, Node,
-    PreparedQuery, Service, Session, Text, to_lowercase,
+    AclPolicy, AclRole, AclToken, AuthMethod, AutopilotConfig, BindingRule, Check, Index, KvEntry,
+    Lane, Node, PreparedQuery, Service, Session, Text, to_lowercase,
 };
 
 /// The author and the time of a log entry. The leader adds it while history is enabled.
@@ -56,11 +57,17 @@ pub enum Kind {
     Operator = 9,
     /// An event of history itself; its name is `timeline` or `purge`.
     History = 10,
+    /// An auth method; its name is the method's.
+    AuthMethod = 11,
+    /// A binding rule; its name is the id.
+    BindingRule = 12,
+    /// A row of the certificate authority; its name is [`TrustRow::name`].
+    Trust = 13,
 }
 
 impl Kind {
     /// All kinds, by number.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 14] = [
         Self::Kv,
         Self::Node,
         Self::Service,
@@ -72,6 +79,9 @@ impl Kind {
         Self::Query,
         Self::Operator,
         Self::History,
+        Self::AuthMethod,
+        Self::BindingRule,
+        Self::Trust,
     ];
 
     /// Returns its name in the API.
@@ -88,6 +98,9 @@ impl Kind {
             Self::Query => "query",
             Self::Operator => "operator",
             Self::History => "history",
+            Self::AuthMethod => "auth-method",
+            Self::BindingRule => "binding-rule",
+            Self::Trust => "authority",
         }
     }
 
@@ -109,12 +122,19 @@ impl Kind {
     /// Returns whether an undo can write objects of this kind. Agents would overwrite the catalog.
     pub fn can_undo(self) -> bool {
         match self {
-            Self::Kv | Self::Policy | Self::Role | Self::Token | Self::Query => true,
+            Self::Kv
+            | Self::Policy
+            | Self::Role
+            | Self::Token
+            | Self::Query
+            | Self::AuthMethod
+            | Self::BindingRule => true,
             Self::Node
             | Self::Service
             | Self::Check
             | Self::Session
             | Self::Operator
+            | Self::Trust
             | Self::History => false,
         }
     }
@@ -149,6 +169,12 @@ pub enum Image {
     Timeline(Arc<Timeline>),
     /// A purge.
     Purge(Arc<Purge>),
+    /// An auth method, with its credential.
+    AuthMethod(Arc<AuthMethod>),
+    /// A binding rule.
+    BindingRule(Arc<BindingRule>),
+    /// A row of the certificate authority, with its secrets.
+    Trust(Arc<TrustRow>),
 }
 
 impl Image {
@@ -164,6 +190,9 @@ impl Image {
             Self::Role(_) => Kind::Role,
             Self::Token(_) => Kind::Token,
             Self::Query(_) => Kind::Query,
+            Self::AuthMethod(_) => Kind::AuthMethod,
+            Self::BindingRule(_) => Kind::BindingRule,
+            Self::Trust(_) => Kind::Trust,
             Self::Autopilot(_) | Self::Limits(_) => Kind::Operator,
             Self::Timeline(_) | Self::Purge(_) => Kind::History,
         }
@@ -181,7 +210,13 @@ impl Image {
             Self::Role(row) => row.modify_index,
             Self::Token(row) => row.modify_index,
             Self::Query(row) => row.modify_index,
-            Self::Autopilot(_) | Self::Limits(_) | Self::Timeline(_) | Self::Purge(_) => 0,
+            Self::AuthMethod(row) => row.modify_index,
+            Self::BindingRule(row) => row.modify_index,
+            Self::Trust(_)
+            | Self::Autopilot(_)
+            | Self::Limits(_)
+            | Self::Timeline(_)
+            | Self::Purge(_) => 0,
         }
     }
 

@@ -87,6 +87,7 @@ impl Command {
             | Self::History(_)
             | Self::AutopilotSet(_)
             | Self::AclReplicate(_)
+            | Self::Trust(_)
             | Self::SessionExpire { .. }
             | Self::LockDelaysBegin(_)
             | Self::TombstoneReap(_)

@@ -32,7 +32,10 @@ pub fn reduce(response: &mut Response, level: FeatureLevel) {
 }
 
 /// Reduces the objects of an ACL replica to what servers of this level can store.
-pub fn reduce_acl_objects(objects: &mut [AclObject], level: FeatureLevel) {
+pub fn reduce_acl_objects(objects: &mut Vec<AclObject>, level: FeatureLevel) {
+    if level < Five {
+        objects.retain(|it| !matches!(it, AclObject::AuthMethod(_) | AclObject::BindingRule(_)));
+    }
     for object in objects {
         match object {
             AclObject::Policy(row) => policy(row, level),
@@ -41,7 +44,7 @@ pub fn reduce_acl_objects(objects: &mut [AclObject], level: FeatureLevel) {
                     *row = Arc::new(plain);
                 }
             }
-            AclObject::Role(_) => {}
+            AclObject::Role(_) | AclObject::AuthMethod(_) | AclObject::BindingRule(_) => {}
         }
     }
 }

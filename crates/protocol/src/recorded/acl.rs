@@ -130,13 +130,27 @@ pub(super) fn parts() -> Messages {
         AclOp::RoleCreate(role()),
         AclOp::RoleUpdate(AclRole::default()),
         AclOp::RoleDelete(ID),
+        AclOp::AuthMethodSet { method: super::identity::method(), is_update: true },
+        AclOp::AuthMethodDelete("m".into()),
+        AclOp::BindingRuleCreate(Default::default()),
+        AclOp::BindingRuleUpdate(Default::default()),
+        AclOp::BindingRuleDelete(ID),
+        AclOp::Login { token: token(), method_index: 1 },
     ];
     let written = [
         AclWritten::Token(Arc::default()),
         AclWritten::Policy(Arc::default()),
         AclWritten::Role(Arc::default()),
+        AclWritten::AuthMethod(Arc::default()),
+        AclWritten::BindingRule(Arc::default()),
     ];
-    let keys = [AclKey::Token(token().secret), AclKey::Policy(ID), AclKey::Role(ID)];
+    let keys = [
+        AclKey::Token(token().secret),
+        AclKey::Policy(ID),
+        AclKey::Role(ID),
+        AclKey::AuthMethod("m".into()),
+        AclKey::BindingRule(ID),
+    ];
     let exact = Policy::merge([Rule::exact(Resource::Key, "a", Access::List)], Access::Deny);
     let (ttl, expires_in) = (Duration::from_secs(12), Some(Duration::from_secs(13)));
     let resolved = ResolvedToken { grant: Grant::Rules(exact), ttl, expires_in };
@@ -144,9 +158,10 @@ pub(super) fn parts() -> Messages {
         encoded(each_variant!(AclOp {
             Bootstrap, TokenCreate, TokenUpdate, TokenClone, TokenDelete, TokensExpire,
             PolicyCreate, PolicyUpdate, PolicyDelete, RoleCreate, RoleUpdate, RoleDelete,
+            AuthMethodSet, AuthMethodDelete, BindingRuleCreate, BindingRuleUpdate, BindingRuleDelete, Login,
         } of ops)),
-        encoded(each_variant!(AclWritten { Token, Policy, Role } of written)),
-        encoded(each_variant!(AclKey { Token, Policy, Role } of keys)),
+        encoded(each_variant!(AclWritten { Token, Policy, Role, AuthMethod, BindingRule } of written)),
+        encoded(each_variant!(AclKey { Token, Policy, Role, AuthMethod, BindingRule } of keys)),
         encoded(vec![("ResolvedRules".to_owned(), resolved)]),
         encoded(vec![(
             "UnenforcedPolicy".to_owned(),

@@ -189,6 +189,7 @@ fn enums() -> Messages {
         encoded(each_variant!(Origin { Bootstrap, Enable, Restore, Diverged } of Origin::ALL)),
         encoded(each_variant!(Kind {
             Kv, Node, Service, Check, Session, Policy, Role, Token, Query, Operator, History,
+            AuthMethod, BindingRule, Trust,
         } of Kind::ALL)),
         encoded(each_variant!(Action { Create, Update, Delete } of [Action::Create, Action::Update, Action::Delete])),
         encoded(each_variant!(Withheld { Acl, Purged } of [Withheld::Acl, Withheld::Purged])),
@@ -212,8 +213,12 @@ fn images() -> Messages {
         Image::Limits(vec![(Lane::Keys, 1)]),
         Image::Timeline(timeline()),
         Image::Purge(Arc::new(purge())),
+        Image::AuthMethod(Arc::default()),
+        Image::BindingRule(Arc::default()),
+        Image::Trust(Arc::new(super::identity::rows()[0].clone())),
     ];
     encoded(each_variant!(Image {
         Kv, Node, Service, Check, Session, Policy, Role, Token, Query, Autopilot, Limits, Timeline, Purge,
+        AuthMethod, BindingRule, Trust,
     } of images))
 }

@@ -35,8 +35,12 @@ fn newest_manager(view: &View, datacenter: &Text) -> Option<Index> {
     let mut known = BTreeMap::new();
     let mut manages = |token: &AclToken| match token.privileges() {
         None => token.kind == TokenKind::Management,
-        Some(privileges) => (view.rule_sources(privileges, datacenter).policies.values())
-            .any(|policy| *known.entry(policy.id).or_insert_with(|| may_manage(policy))),
+        Some(privileges) => {
+            let sources = view.rule_sources(privileges, datacenter);
+            sources.identities.contains(&Rule::prefix(Resource::Acl, "", Access::Write))
+                || (sources.policies.values())
+                    .any(|policy| *known.entry(policy.id).or_insert_with(|| may_manage(policy)))
+        }
     };
     view.tokens().filter(|token| manages(token)).map(|token| token.create_index).max()
 }

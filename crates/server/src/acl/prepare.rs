@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use acl::templates::Template;
 use model::{
     ANONYMOUS, AclOp, AclPolicy, AclRole, Command, Error, Privileges, Text, Token, TokenDetails,
     TokenId, Uuid, parse_uuid,
 };
 
-use super::{BOOTSTRAP_TOKEN_NAME, bootstrap};
+use super::{BOOTSTRAP_TOKEN_NAME, bootstrap, login};
 use crate::access;
 use crate::local::LocalServer;
 
@@ -47,9 +48,27 @@ pub(crate) async fn prepare(
         }
         AclOp::TokenClone { token, .. } => assign_identity(local, token)?,
         AclOp::TokenDelete(accessor) => return deletion(local, *accessor, caller),
-        AclOp::TokensExpire { .. } => {
-            return Err(Error::invalid("token expiry commands are internal to the leader"));
+        AclOp::TokensExpire { .. } | AclOp::Login { .. } => {
+            return Err(Error::invalid(
+                "token expiry and login commands are internal to the leader",
+            ));
         }
+        AclOp::AuthMethodSet { method, is_update } => {
+            login::prepare_method(local, method, *is_update).await?
+        }
+        AclOp::AuthMethodDelete(name) => login::check_own(
+            local,
+            local.state.view().acl_definitions().auth_method(name).map(|it| it.is_global),
+        )?,
+        AclOp::BindingRuleCreate(rule) => {
+            assign_id(local, &mut rule.id)?;
+            login::prepare_rule(local, rule, false).await?;
+        }
+        AclOp::BindingRuleUpdate(rule) => login::prepare_rule(local, rule, true).await?,
+        AclOp::BindingRuleDelete(id) => login::check_own(
+            local,
+            local.state.view().acl_definitions().binding_rule(*id).map(|it| it.is_global),
+        )?,
         AclOp::PolicyCreate(policy) => {
             assign_id(local, &mut policy.id)?;
             prepare_policy(local, policy).await?;
@@ -95,7 +114,7 @@ fn assign_id(local: &LocalServer, id: &mut Uuid) -> Result<(), Error> {
 }
 
 /// Generates or validates the accessor and the secret, and sets the time of creation.
-fn assign_identity(local: &LocalServer, token: &mut Token) -> Result<(), Error> {
+pub(super) fn assign_identity(local: &LocalServer, token: &mut Token) -> Result<(), Error> {
     if token.details.accessor.is_nil() {
         token.details.accessor = local.ids.generate();
     }
@@ -123,7 +142,7 @@ fn prepare_new_token(
         "Rules and Type cannot be specified for this token; put the rules into a policy",
     )?;
     let details = &mut token.details;
-    ensure(details.auth_method.is_empty(), "AuthMethod is not supported")?;
+    ensure(details.auth_method.is_empty(), "AuthMethod field is disallowed outside of Login")?;
     ensure(
         local.config.is_acl_datacenter() || access::has_replica(local, &local.state.view()),
         "Local tokens are disabled: they need ACL replication; check `consul acl replication`",
@@ -146,6 +165,11 @@ fn check_token(token: &Token) -> Result<(), Error> {
     let is_scoped = privileges.service_identities.iter().any(|it| !it.datacenters.is_empty());
     let error = "Service identities cannot specify a list of datacenters on a local token";
     ensure(!(*is_local && is_scoped), error)?;
+    let is_scoped = privileges.templates.iter().any(|it| !it.datacenters.is_empty());
+    ensure(
+        !(*is_local && is_scoped),
+        "Templated policies cannot specify a list of datacenters on a local token",
+    )?;
     check_privileges(privileges)
 }
 
@@ -159,9 +183,12 @@ fn check_auth_method(local: &LocalServer, given: &TokenDetails) -> Result<(), Er
     ensure(is_kept || given.auth_method.is_empty(), &error)
 }
 
-fn check_privileges(privileges: &Privileges) -> Result<(), Error> {
+pub(super) fn check_privileges(privileges: &Privileges) -> Result<(), Error> {
     ensure(privileges.len() <= ITEMS_MAX, "more than 1024 policies, roles and identities")?;
-    ensure(privileges.templates.is_empty(), "TemplatedPolicies are not supported; use a policy")?;
+    for policy in &privileges.templates {
+        Template::check(&policy.template, &policy.name).map_err(Error::Invalid)?;
+        check_datacenters(&policy.datacenters)?;
+    }
     for service in &privileges.service_identities {
         if !is_name(&service.name) || service.name.iter().any(u8::is_ascii_uppercase) {
             return Err(Error::Invalid(format!(

@@ -25,6 +25,13 @@ pub(crate) fn is_global_write(core: &Core, command: &Command) -> bool {
         AclOp::TokenCreate { token, .. } => token.details.is_local,
         AclOp::TokenUpdate(token) => is_local_token(&view, token.details.accessor),
         AclOp::TokenClone { source: id, .. } | AclOp::TokenDelete(id) => is_local_token(&view, *id),
+        // Each datacenter may have its own.
+        AclOp::AuthMethodSet { .. }
+        | AclOp::AuthMethodDelete(_)
+        | AclOp::BindingRuleCreate(_)
+        | AclOp::BindingRuleUpdate(_)
+        | AclOp::BindingRuleDelete(_)
+        | AclOp::Login { .. } => true,
         AclOp::Bootstrap { .. }
         | AclOp::TokensExpire { .. }
         | AclOp::PolicyCreate(_)

@@ -122,6 +122,9 @@ impl<'a> Viewer<'a> {
             }
             Image::Policy(_)
             | Image::Role(_)
+            | Image::AuthMethod(_)
+            | Image::BindingRule(_)
+            | Image::Trust(_)
             | Image::Token(_)
             | Image::Autopilot(_)
             | Image::Limits(_)
@@ -140,8 +143,10 @@ impl<'a> Viewer<'a> {
                 reads_all(Resource::Node) && reads_all(Resource::Service)
             }
             Kind::Session => reads_all(Resource::Session),
-            Kind::Policy | Kind::Role | Kind::Token => reads(Resource::Acl),
-            Kind::Query => self.is_management(),
+            Kind::Policy | Kind::Role | Kind::Token | Kind::AuthMethod | Kind::BindingRule => {
+                reads(Resource::Acl)
+            }
+            Kind::Query | Kind::Trust => self.is_management(),
             Kind::Operator | Kind::History => reads(Resource::Operator),
         }
     }
@@ -156,9 +161,13 @@ impl<'a> Viewer<'a> {
             Image::Check(row) => writes(Resource::Service, &row.service_name),
             Image::Session(row) => writes(Resource::Session, &row.node),
             Image::Query(row) if row.is_acl_protected() => writes(Resource::Query, &row.name),
-            Image::Query(_) | Image::Policy(_) | Image::Role(_) | Image::Token(_) => {
-                self.is_management()
-            }
+            Image::Query(_)
+            | Image::Policy(_)
+            | Image::Role(_)
+            | Image::Token(_)
+            | Image::AuthMethod(_)
+            | Image::BindingRule(_)
+            | Image::Trust(_) => self.is_management(),
             Image::Autopilot(_) | Image::Limits(_) => writes(Resource::Operator, b""),
             // Events have no versions.
             Image::Timeline(_) | Image::Purge(_) => true,
@@ -206,6 +215,12 @@ impl<'a> Viewer<'a> {
                 Arc::make_mut(&mut row).token = REDACTED_TOKEN.into();
                 ShownImage::Row(Image::Query(row))
             }
+            Image::AuthMethod(row) => {
+                let mut row = Arc::clone(row);
+                Arc::make_mut(&mut row).hide_secret();
+                ShownImage::Row(Image::AuthMethod(row))
+            }
+            Image::Trust(row) => ShownImage::Row(Image::Trust(Arc::new(row.without_secrets()))),
             image => ShownImage::Row(image.clone()),
         }
     }

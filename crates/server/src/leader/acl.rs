@@ -13,6 +13,7 @@ pub(super) const MASTER_TOKEN_NAME: &str = "Master Token";
 
 /// Writes the tokens that are missing.
 pub(crate) async fn ensure_tokens(local: &LocalServer, proposer: &Proposer) -> Result<(), Error> {
+    crate::trust::duty::found(local, proposer).await?;
     for token in plan(&local.config, &local.state.view()) {
         proposer.propose(Command::AclSet(Box::new(token))).await?;
     }

@@ -545,6 +545,7 @@ mod tests {
             replace_dead_servers: true,
             compress_threads: 1,
             snapshot_execution: crate::SnapshotExecution::InPlace,
+            trust: crate::TrustConfig::default(),
             step_rows_max: Config::STEP_ROWS_MAX,
             seed: 1,
         }

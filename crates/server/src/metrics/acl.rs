@@ -12,7 +12,13 @@ pub(crate) fn acl_write_timer(command: &Command) -> Option<Histogram> {
         _ => return None,
     };
     Some(match op {
-        AclOp::Bootstrap { .. } | AclOp::TokensExpire { .. } => return None,
+        AclOp::Bootstrap { .. } | AclOp::TokensExpire { .. } | AclOp::Login { .. } => return None,
+        AclOp::AuthMethodSet { .. } => histogram!("consul.acl.authmethod.upsert"),
+        AclOp::AuthMethodDelete(_) => histogram!("consul.acl.authmethod.delete"),
+        AclOp::BindingRuleCreate(_) | AclOp::BindingRuleUpdate(_) => {
+            histogram!("consul.acl.bindingrule.upsert")
+        }
+        AclOp::BindingRuleDelete(_) => histogram!("consul.acl.bindingrule.delete"),
         AclOp::TokenCreate { .. } | AclOp::TokenUpdate(_) => histogram!("consul.acl.token.upsert"),
         AclOp::TokenClone { .. } => histogram!("consul.acl.token.clone"),
         AclOp::TokenDelete(_) => histogram!("consul.acl.token.delete"),
@@ -27,6 +33,8 @@ pub(crate) fn acl_write_timer(command: &Command) -> Option<Histogram> {
 pub(crate) fn acl_apply_timer(command: &Command) -> Option<Histogram> {
     let token = |op: &'static str| histogram!("consul.fsm.acl.token", "op" => op);
     let policy = |op: &'static str| histogram!("consul.fsm.acl.policy", "op" => op);
+    let method = |op: &'static str| histogram!("consul.fsm.acl.authmethod", "op" => op);
+    let rule = |op: &'static str| histogram!("consul.fsm.acl.bindingrule", "op" => op);
     let role = |op: &'static str| histogram!("consul.fsm.acl.role", "op" => op);
     let op = match command {
         Command::Acl(op) => &**op,
@@ -36,14 +44,19 @@ pub(crate) fn acl_apply_timer(command: &Command) -> Option<Histogram> {
     };
     Some(match op {
         AclOp::Bootstrap { .. } => token("bootstrap"),
-        AclOp::TokenCreate { .. } | AclOp::TokenUpdate(_) | AclOp::TokenClone { .. } => {
-            token("upsert")
-        }
+        AclOp::TokenCreate { .. }
+        | AclOp::TokenUpdate(_)
+        | AclOp::TokenClone { .. }
+        | AclOp::Login { .. } => token("upsert"),
         AclOp::TokenDelete(_) | AclOp::TokensExpire { .. } => token("delete"),
         AclOp::PolicyCreate(_) | AclOp::PolicyUpdate(_) => policy("upsert"),
         AclOp::PolicyDelete(_) => policy("delete"),
         AclOp::RoleCreate(_) | AclOp::RoleUpdate(_) => role("upsert"),
         AclOp::RoleDelete(_) => role("delete"),
+        AclOp::AuthMethodSet { .. } => method("upsert"),
+        AclOp::AuthMethodDelete(_) => method("delete"),
+        AclOp::BindingRuleCreate(_) | AclOp::BindingRuleUpdate(_) => rule("upsert"),
+        AclOp::BindingRuleDelete(_) => rule("delete"),
     })
 }
 

@@ -37,6 +37,7 @@ pub(crate) fn config(node: &str) -> Config {
         replace_dead_servers: true,
         compress_threads: 1,
         snapshot_execution: server::SnapshotExecution::OnAThread,
+        trust: server::TrustConfig::default(),
         step_rows_max: Config::STEP_ROWS_MAX,
         seed: 7,
     }

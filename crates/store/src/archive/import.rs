@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use acl::SUPPORTED_TEMPLATES;
+use acl::templates::Template;
 use model::{Privileges, Text};
 use wire::msgpack::{Decoder, Record as RawRecord};
 
@@ -51,8 +51,6 @@ pub struct RecordFilter {
     /// The lower-case node and id of each proxy and gateway.
     mesh_services: BTreeSet<(Text, Text)>,
     warnings: Warnings,
-    /// Separate, because there may be one for every workload, which would displace the other warnings.
-    login_tokens: Warnings,
 }
 
 impl RecordFilter {
@@ -140,13 +138,13 @@ impl RecordFilter {
         match record {
             Record::Acl(token) => {
                 let Some(details) = &token.details else { return };
-                let (owner, method) = (format!("token {}", details.accessor), &details.auth_method);
-                if !method.is_empty() {
-                    self.login_tokens.add(&format!(
-                        "{owner} is from auth method {method:?}: it stays valid, but there is no login or logout"
-                    ));
-                }
-                self.review_templates(&owner, &details.privileges);
+                self.review_templates(&format!("token {}", details.accessor), &details.privileges);
+            }
+            Record::AuthMethod(method) if method.kind != "jwt" && method.kind != "kubernetes" => {
+                let (name, kind) = (&method.name, &method.kind);
+                self.warnings.add(&format!(
+                    "auth method {name:?} of type {kind:?} allows no logins; its tokens stay valid"
+                ));
             }
             Record::AclRole(role) => {
                 self.review_templates(&format!("role {:?}", role.name), &role.privileges);
@@ -166,7 +164,7 @@ impl RecordFilter {
 
     fn review_templates(&mut self, owner: &str, privileges: &Privileges) {
         for name in privileges.templates.iter().map(|policy| &policy.template) {
-            if !SUPPORTED_TEMPLATES.iter().any(|supported| *name == *supported) {
+            if Template::find(name).is_none() {
                 self.warnings.add(&format!("{owner} gets nothing from templated policy {name:?}"));
             }
         }
@@ -174,7 +172,7 @@ impl RecordFilter {
 
     /// Returns what was left out or will behave differently, without secrets.
     pub fn into_warnings(self) -> Vec<String> {
-        self.warnings.into_lines().chain(self.login_tokens.into_lines()).collect()
+        self.warnings.into_lines().collect()
     }
 }
 

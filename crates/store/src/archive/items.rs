@@ -1,14 +1,14 @@
 //! The items of a snapshot, one by one, for comparing and verifying snapshots.
 
 use model::{
-    AclPolicy, AclRole, AclToken, Check, KvParts, Node, NodeCoordinate, PreparedQuery,
-    Registration, Service, Session, Text,
+    AclPolicy, AclRole, AclToken, AuthMethod, BindingRule, Check, KvParts, Node, NodeCoordinate,
+    PreparedQuery, Registration, Service, Session, Text,
 };
 
 use super::invalid_record::InvalidRecord;
 use super::kind::RecordKind;
 use super::validator::{Record, RecordValidator};
-use super::{acl, acl_policy, acl_token, catalog, coordinate, query, session};
+use super::{acl, acl_login, acl_policy, acl_token, catalog, coordinate, query, session};
 use crate::tables::acl_policy::Definition;
 use crate::view::View;
 
@@ -31,6 +31,10 @@ pub enum ItemKind {
     Policy,
     /// An ACL role.
     Role,
+    /// An auth method.
+    AuthMethod,
+    /// A binding rule.
+    BindingRule,
     /// A prepared query.
     Query,
     /// The network coordinate of a node.
@@ -39,7 +43,7 @@ pub enum ItemKind {
 
 impl ItemKind {
     /// All kinds, in the order in which they are shown.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 12] = [
         Self::Node,
         Self::Service,
         Self::Check,
@@ -48,6 +52,8 @@ impl ItemKind {
         Self::Token,
         Self::Policy,
         Self::Role,
+        Self::AuthMethod,
+        Self::BindingRule,
         Self::Query,
         Self::Coordinate,
     ];
@@ -63,6 +69,8 @@ impl ItemKind {
             Self::Token => "tokens",
             Self::Policy => "policies",
             Self::Role => "roles",
+            Self::AuthMethod => "methods",
+            Self::BindingRule => "bindings",
             Self::Query => "queries",
             Self::Coordinate => "coordinates",
         }
@@ -144,13 +152,15 @@ impl ItemVisitor {
             Record::Acl(row) => self.token(row, each),
             Record::AclPolicy(row) => self.policy(row, each),
             Record::AclRole(row) => self.role(row, each),
+            Record::AuthMethod(row) => self.auth_method(row, each),
+            Record::BindingRule(row) => self.binding_rule(row, each),
             Record::Query(row) => self.query(row, each),
             Record::Coordinates(batch) => {
                 for row in batch {
                     self.coordinate(row, each);
                 }
             }
-            Record::Tombstone(..) | Record::ReplicatedKey(_) => {}
+            Record::Tombstone(..) | Record::ReplicatedKey(_) | Record::Trust(_) => {}
         }
     }
 
@@ -178,6 +188,8 @@ impl ItemVisitor {
         }
         state.acl_definitions.policies.stored().for_each(|row| self.policy(row, each));
         state.acl_definitions.roles.stored().for_each(|row| self.role(row, each));
+        state.acl_definitions.auth_methods.stored().for_each(|row| self.auth_method(row, each));
+        state.acl_definitions.binding_rules.stored().for_each(|row| self.binding_rule(row, each));
         for row in state.kv.iter() {
             self.key(&row.parts(), each);
         }
@@ -286,6 +298,23 @@ impl ItemVisitor {
     fn role(&mut self, row: &AclRole, each: &mut impl FnMut(Item<'_>)) {
         let content = self.content(|out| acl_policy::encode_role(out, &row.with_indexes(0, 0)));
         each(Item { kind: ItemKind::Role, identity: row.id.as_bytes(), name: &row.name, content });
+    }
+
+    fn auth_method(&mut self, row: &AuthMethod, each: &mut impl FnMut(Item<'_>)) {
+        let content = self.content(|out| acl_login::encode_method(out, &row.with_indexes(0, 0)));
+        let identity = &row.name.to_lowercase();
+        each(Item { kind: ItemKind::AuthMethod, identity, name: &row.name, content });
+    }
+
+    fn binding_rule(&mut self, row: &BindingRule, each: &mut impl FnMut(Item<'_>)) {
+        let content = self.content(|out| acl_login::encode_rule(out, &row.with_indexes(0, 0)));
+        let id = row.id.to_string();
+        each(Item {
+            kind: ItemKind::BindingRule,
+            identity: id.as_bytes(),
+            name: id.as_bytes(),
+            content,
+        });
     }
 
     fn query(&mut self, row: &PreparedQuery, each: &mut impl FnMut(Item<'_>)) {

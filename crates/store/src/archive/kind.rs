@@ -29,6 +29,12 @@ pub enum RecordKind {
     AclRole,
     /// The record of a key that was copied from another datacenter. The original doesn't have this type.
     ReplicatedKey,
+    /// An auth method.
+    AuthMethod,
+    /// A binding rule.
+    BindingRule,
+    /// A row of the cluster's certificate authority. The original doesn't have this type.
+    Trust,
 }
 
 impl RecordKind {
@@ -45,7 +51,10 @@ impl RecordKind {
             Self::AclToken => 17,
             Self::AclPolicy => 19,
             Self::AclRole => 23,
+            Self::BindingRule => 25,
+            Self::AuthMethod => 27,
             Self::ReplicatedKey => 100,
+            Self::Trust => 101,
         }
     }
 
@@ -62,7 +71,10 @@ impl RecordKind {
             17 => Some(Self::AclToken),
             19 => Some(Self::AclPolicy),
             23 => Some(Self::AclRole),
+            25 => Some(Self::BindingRule),
+            27 => Some(Self::AuthMethod),
             100 => Some(Self::ReplicatedKey),
+            101 => Some(Self::Trust),
             _ => None,
         }
     }
@@ -139,6 +151,7 @@ pub const fn type_name(byte: u8) -> Option<&'static str> {
         NAMESPACE => "Namespace",
         PARTITION => "Partition",
         100 => "ReplicatedKey",
+        101 => "Authority",
         _ => return None,
     })
 }

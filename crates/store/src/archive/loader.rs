@@ -127,6 +127,18 @@ impl Loader {
                 state.indexes.raise(Table::Acls, role.modify_index);
                 state.acl_definitions.insert(role);
             }
+            Record::AuthMethod(row) => {
+                state.indexes.raise(Table::Acls, row.modify_index);
+                state.acl_definitions.insert(row);
+            }
+            Record::BindingRule(row) => {
+                state.indexes.raise(Table::Acls, row.modify_index);
+                state.acl_definitions.insert(row);
+            }
+            Record::Trust(row) => {
+                state.indexes.raise(Table::Acls, *last_index);
+                state.trust.insert(row.into());
+            }
             Record::Tombstone(key, index) => {
                 state.indexes.raise(Table::Tombstones, index);
                 state.tombstones.insert(Text::from(key), index);

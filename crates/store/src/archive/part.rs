@@ -7,17 +7,20 @@ use super::kind::RecordKind;
 use super::{catalog, kv, query};
 
 /// Returns the section of a record type. Tombstones belong to none: a partial restore creates its own, and those of the
-/// snapshot don't apply to the current state. Nor do the records of replicated keys.
+/// snapshot don't apply to the current state. Nor do the records of replicated keys and of the authority.
 pub(super) fn section(kind: RecordKind) -> Option<Section> {
     match kind {
         RecordKind::Register | RecordKind::Coordinates => Some(Section::Catalog),
         RecordKind::Session => Some(Section::Sessions),
-        RecordKind::Acl | RecordKind::AclToken | RecordKind::AclPolicy | RecordKind::AclRole => {
-            Some(Section::Acl)
-        }
+        RecordKind::Acl
+        | RecordKind::AclToken
+        | RecordKind::AclPolicy
+        | RecordKind::AclRole
+        | RecordKind::AuthMethod
+        | RecordKind::BindingRule => Some(Section::Acl),
         RecordKind::Kvs => Some(Section::Kv),
         RecordKind::Query => Some(Section::Queries),
-        RecordKind::Tombstone | RecordKind::ReplicatedKey => None,
+        RecordKind::Tombstone | RecordKind::ReplicatedKey | RecordKind::Trust => None,
     }
 }
 

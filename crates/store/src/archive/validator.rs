@@ -2,17 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::trust::TrustRow;
 use model::{
-    AclPolicy, AclRole, AclToken, Index, KvParts, NodeCoordinate, PreparedQuery, Registration,
-    Session, Text, Uuid,
+    AclPolicy, AclRole, AclToken, AuthMethod, BindingRule, Index, KvParts, NodeCoordinate,
+    PreparedQuery, Registration, Session, Text, Uuid,
 };
 use protocol::{Feature, FeatureLevel, Leveled};
 
 use super::invalid_record::{InvalidRecord, RowError};
 use super::kind::RecordKind;
 use super::{
-    ReplicatedKey, acl, acl_policy, acl_token, begin, catalog, coordinate, kv, kv_replication,
-    query, session,
+    ReplicatedKey, acl, acl_login, acl_policy, acl_token, begin, catalog, coordinate, kv,
+    kv_replication, query, session, trust,
 };
 
 /// The maximum valid index. It is far beyond any real index, and leaves room for the log to continue from it.
@@ -41,6 +42,12 @@ pub enum Record<'a> {
     Query(PreparedQuery),
     /// The record of a key that was copied from another datacenter.
     ReplicatedKey(ReplicatedKey),
+    /// An auth method.
+    AuthMethod(AuthMethod),
+    /// A binding rule.
+    BindingRule(BindingRule),
+    /// A row of the certificate authority.
+    Trust(TrustRow),
 }
 
 impl Leveled for Record<'_> {
@@ -53,6 +60,8 @@ impl Leveled for Record<'_> {
             Self::AclRole(_) => third("roles"),
             Self::Query(query) => query.service.feature(),
             Self::ReplicatedKey(_) => third("records of replicated keys"),
+            Self::AuthMethod(_) | Self::BindingRule(_) => FeatureLevel::Five.has("auth methods"),
+            Self::Trust(_) => FeatureLevel::Five.has("certificates from the cluster's authority"),
             _ => None,
         }
     }
@@ -86,6 +95,13 @@ impl Record<'_> {
                 acl_policy::encode_policy(begin(out, RecordKind::AclPolicy), row)
             }
             Self::AclRole(row) => acl_policy::encode_role(begin(out, RecordKind::AclRole), row),
+            Self::AuthMethod(row) => {
+                acl_login::encode_method(begin(out, RecordKind::AuthMethod), row)
+            }
+            Self::BindingRule(row) => {
+                acl_login::encode_rule(begin(out, RecordKind::BindingRule), row)
+            }
+            Self::Trust(row) => trust::encode(begin(out, RecordKind::Trust), row),
             Self::Tombstone(key, index) => {
                 kv::encode_tombstone(begin(out, RecordKind::Tombstone), key, *index);
             }
@@ -141,6 +157,17 @@ impl RecordValidator {
             }
             RecordKind::AclPolicy => Record::AclPolicy(acl_policy::decode_policy(object)?),
             RecordKind::AclRole => Record::AclRole(acl_policy::decode_role(object)?),
+            RecordKind::AuthMethod => {
+                let method = acl_login::decode_method(object)?;
+                check_index("failed restoring auth method", method.modify_index)?;
+                Record::AuthMethod(method)
+            }
+            RecordKind::BindingRule => {
+                let rule = acl_login::decode_rule(object)?;
+                check_index("failed restoring binding rule", rule.modify_index)?;
+                Record::BindingRule(rule)
+            }
+            RecordKind::Trust => Record::Trust(trust::decode(object)?),
             RecordKind::Acl | RecordKind::AclToken => {
                 let decode = if kind == RecordKind::Acl { acl::decode } else { acl_token::decode };
                 let token = decode(object)?;

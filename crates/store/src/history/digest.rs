@@ -38,6 +38,9 @@ pub(super) fn hash_image(image: &Image) -> u64 {
         Image::Session(row) => archive::Record::Session(Arc::unwrap_or_clone(row)),
         Image::Policy(row) => archive::Record::AclPolicy(Arc::unwrap_or_clone(row)),
         Image::Role(row) => archive::Record::AclRole(Arc::unwrap_or_clone(row)),
+        Image::AuthMethod(row) => archive::Record::AuthMethod(Arc::unwrap_or_clone(row)),
+        Image::BindingRule(row) => archive::Record::BindingRule(Arc::unwrap_or_clone(row)),
+        Image::Trust(row) => archive::Record::Trust(Arc::unwrap_or_clone(row)),
         Image::Token(row) => archive::Record::Acl(Arc::unwrap_or_clone(row)),
         Image::Query(row) => archive::Record::Query(Arc::unwrap_or_clone(row)),
         Image::Autopilot(_) | Image::Limits(_) | Image::Timeline(_) | Image::Purge(_) => return 0,
@@ -99,6 +102,9 @@ impl RecordedDigest {
             archive::Record::Acl(row) => add(Image::Token(Arc::new(row))),
             archive::Record::AclPolicy(row) => add(Image::Policy(Arc::new(row))),
             archive::Record::AclRole(row) => add(Image::Role(Arc::new(row))),
+            archive::Record::AuthMethod(row) => add(Image::AuthMethod(Arc::new(row))),
+            archive::Record::BindingRule(row) => add(Image::BindingRule(Arc::new(row))),
+            archive::Record::Trust(row) => add(Image::Trust(Arc::new(row))),
             archive::Record::Query(row) => add(Image::Query(Arc::new(row))),
             archive::Record::Tombstone(..)
             | archive::Record::Coordinates(_)

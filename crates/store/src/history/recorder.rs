@@ -124,6 +124,7 @@ pub(crate) fn operation(command: &Command) -> &'static str {
         Command::AclSet(_) => "token.set",
         Command::AclDelete(_) => "token.delete",
         Command::AclReplicate(_) => "acl.replicate",
+        Command::Trust(_) => "authority",
         Command::Acl(op) => acl_operation(op),
         Command::QuerySet(set) if set.create => "query.create",
         Command::QuerySet(_) => "query.update",
@@ -160,5 +161,11 @@ fn acl_operation(op: &AclOp) -> &'static str {
         AclOp::RoleCreate(_) => "role.create",
         AclOp::RoleUpdate(_) => "role.update",
         AclOp::RoleDelete(_) => "role.delete",
+        AclOp::AuthMethodSet { .. } => "auth-method.set",
+        AclOp::AuthMethodDelete(_) => "auth-method.delete",
+        AclOp::BindingRuleCreate(_) => "binding-rule.create",
+        AclOp::BindingRuleUpdate(_) => "binding-rule.update",
+        AclOp::BindingRuleDelete(_) => "binding-rule.delete",
+        AclOp::Login { .. } => "acl.login",
     }
 }

@@ -62,6 +62,9 @@ impl Replay {
             .chain(sessions.iter().cloned().map(Image::Session))
             .chain(definitions.policies.stored().cloned().map(Image::Policy))
             .chain(definitions.roles.stored().cloned().map(Image::Role))
+            .chain(definitions.auth_methods.stored().cloned().map(Image::AuthMethod))
+            .chain(definitions.binding_rules.stored().cloned().map(Image::BindingRule))
+            .chain(base.trust.iter().cloned().map(Image::Trust))
             .chain(acls.iter().cloned().map(Image::Token))
             .chain(queries.iter().cloned().map(Image::Query));
         let state = State {
@@ -188,6 +191,9 @@ impl Replay {
                 Image::Session(row) => state.sessions.insert(Arc::unwrap_or_clone(row)),
                 Image::Policy(row) => state.acl_definitions.insert(Arc::unwrap_or_clone(row)),
                 Image::Role(row) => state.acl_definitions.insert(Arc::unwrap_or_clone(row)),
+                Image::AuthMethod(row) => state.acl_definitions.insert(Arc::unwrap_or_clone(row)),
+                Image::BindingRule(row) => state.acl_definitions.insert(Arc::unwrap_or_clone(row)),
+                Image::Trust(row) => state.trust.insert(row),
                 Image::Token(row) => state.acls.insert(Arc::unwrap_or_clone(row)),
                 Image::Query(row) => state.queries.insert(Arc::unwrap_or_clone(row)),
                 Image::Kv(_)
@@ -210,7 +216,12 @@ fn table_of(kind: Kind) -> Option<Table> {
         Kind::Service => Some(Table::Services),
         Kind::Check => Some(Table::Checks),
         Kind::Session => Some(Table::Sessions),
-        Kind::Policy | Kind::Role | Kind::Token => Some(Table::Acls),
+        Kind::Policy
+        | Kind::Role
+        | Kind::Token
+        | Kind::AuthMethod
+        | Kind::BindingRule
+        | Kind::Trust => Some(Table::Acls),
         Kind::Query => Some(Table::Queries),
         Kind::Operator | Kind::History => None,
     }

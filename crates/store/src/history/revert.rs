@@ -6,12 +6,14 @@ use model::history::{
     Gap, Image, Kind, Missing, MissingReason, Refusal, Revert, Reverted, RowWrite,
 };
 use model::{
-    ANONYMOUS, AclPolicy, AclRole, AclToken, Error, PreparedQuery, RESTORE_OPEN_MAX_MS, Uuid,
+    ANONYMOUS, AclPolicy, AclRole, AclToken, BindingRule, Error, PreparedQuery,
+    RESTORE_OPEN_MAX_MS, Uuid,
 };
 
 use crate::apply::Applier;
 use crate::state::State;
 use crate::tables::acl_accessor::accessor;
+use crate::tables::acl_login::method_id;
 
 /// A revert whose last part is not applied yet.
 #[derive(Debug)]
@@ -99,6 +101,8 @@ impl Applier<'_> {
                 Image::Kv(entry) => self.restore_key(entry, false),
                 Image::Policy(row) => drop(self.put_definition(&**row)),
                 Image::Role(row) => drop(self.put_definition(&**row)),
+                Image::AuthMethod(row) => drop(self.put_definition(&**row)),
+                Image::BindingRule(row) => drop(self.put_definition(&**row)),
                 Image::Token(row) => self.revert_token(row)?,
                 Image::Query(row) => {
                     let before = self.state.queries.get(row.id);
@@ -123,6 +127,10 @@ impl Applier<'_> {
             Image::Kv(entry) => self.delete_key(&entry.key().into()),
             Image::Policy(row) => self.remove_definition::<AclPolicy>(row.id),
             Image::Role(row) => self.remove_definition::<AclRole>(row.id),
+            Image::AuthMethod(row) => {
+                self.remove_definition::<model::AuthMethod>(method_id(&row.name))
+            }
+            Image::BindingRule(row) => self.remove_definition::<BindingRule>(row.id),
             Image::Token(row) => drop(self.delete_token(&row.id)?),
             Image::Query(row) => drop(self.remove_query(row.id)),
             other => return Err(cannot_undo(other.kind())),

@@ -28,6 +28,9 @@ pub(crate) enum RowKey {
     Limits,
     Timeline,
     Purge,
+    AuthMethod(Text),
+    BindingRule(Uuid),
+    Trust(Text),
 }
 
 impl RowKey {
@@ -47,6 +50,9 @@ impl RowKey {
             Image::Limits(_) => Self::Limits,
             Image::Timeline(_) => Self::Timeline,
             Image::Purge(_) => Self::Purge,
+            Image::AuthMethod(row) => Self::AuthMethod(row.name.to_lowercase()),
+            Image::BindingRule(row) => Self::BindingRule(row.id),
+            Image::Trust(row) => Self::Trust(row.name()),
         }
     }
 
@@ -66,6 +72,9 @@ impl RowKey {
             (Kind::Session, _) => by_id(Self::Session),
             (Kind::Policy, _) => by_id(Self::Policy),
             (Kind::Role, _) => by_id(Self::Role),
+            (Kind::AuthMethod, _) => vec![Self::AuthMethod(name.into())],
+            (Kind::BindingRule, _) => by_id(Self::BindingRule),
+            (Kind::Trust, _) => vec![Self::Trust(name.into())],
             (Kind::Query, _) => by_id(Self::Query),
             (Kind::Operator, b"autopilot") => vec![Self::Autopilot],
             (Kind::Operator, b"limits") => vec![Self::Limits],
@@ -76,13 +85,20 @@ impl RowKey {
     /// Returns the name of the row in a change; `image` is one of its versions.
     pub(super) fn into_name(self, image: &Image) -> Text {
         match (self, image) {
-            (Self::Kv(name) | Self::Node(name), _) => name,
+            (Self::Kv(name) | Self::Node(name) | Self::AuthMethod(name) | Self::Trust(name), _) => {
+                name
+            }
             (Self::Service(node, id) | Self::Check(node, id), _) => {
                 [&*node, b"/", &*id].concat().into()
             }
-            (Self::Session(id) | Self::Policy(id) | Self::Role(id) | Self::Query(id), _) => {
-                id.to_string().into()
-            }
+            (
+                Self::Session(id)
+                | Self::Policy(id)
+                | Self::Role(id)
+                | Self::Query(id)
+                | Self::BindingRule(id),
+                _,
+            ) => id.to_string().into(),
             (Self::Token(_), Image::Token(token)) => accessor(token).to_string().into(),
             (Self::Token(_), _) => Text::default(),
             (Self::Autopilot, _) => "autopilot".into(),
@@ -110,6 +126,13 @@ impl State {
             RowKey::Role(id) => definitions.roles.get_stored(*id).cloned().map(Image::Role),
             RowKey::Token(id) => self.acls.get(&id.0).cloned().map(Image::Token),
             RowKey::Query(id) => self.queries.get(*id).cloned().map(Image::Query),
+            RowKey::AuthMethod(name) => {
+                definitions.auth_method(name).cloned().map(Image::AuthMethod)
+            }
+            RowKey::BindingRule(id) => {
+                definitions.binding_rule(*id).cloned().map(Image::BindingRule)
+            }
+            RowKey::Trust(name) => self.trust.get(name).cloned().map(Image::Trust),
             RowKey::Autopilot => self.autopilot.clone().map(Image::Autopilot),
             RowKey::Limits => {
                 Some(Image::Limits(Lane::ALL.into_iter().zip(self.lane_limits).collect()))

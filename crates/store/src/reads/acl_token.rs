@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use acl::RuleSources;
 use model::{
-    ANONYMOUS, AclKey, AclObjects, AclRole, AclToken, OwnToken, PolicyGet, PolicyList, Privileges,
-    Retention, RoleGet, RoleList, Text, TokenGet, TokenList, TokenSelf, Uuid,
+    ANONYMOUS, AclKey, AclObjects, AclRole, AclToken, AuthMethodGet, AuthMethodList,
+    BindingRuleGet, BindingRuleList, OwnToken, PolicyGet, PolicyList, Privileges, Retention,
+    RoleGet, RoleList, Text, TokenGet, TokenList, TokenSelf, Uuid,
 };
 
 use crate::AclDefinitions;
@@ -119,6 +120,43 @@ impl Read for RoleList {
         let roles = &view.acl_definitions().roles;
         respond(view, cx, roles.iter(), || {
             roles.iter().map(|row| describe_role(view, row)).collect()
+        })
+    }
+}
+
+impl Read for AuthMethodGet {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        let method = view.acl_definitions().auth_method(&self.0);
+        respond(view, cx, method.iter(), || method.cloned())
+    }
+}
+
+impl Read for AuthMethodList {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        let methods = &view.acl_definitions().auth_methods;
+        respond(view, cx, methods.iter(), || {
+            let mut methods: Vec<_> = methods.iter().cloned().collect();
+            methods.sort_by_cached_key(|method| method.name.to_lowercase());
+            methods
+        })
+    }
+}
+
+impl Read for BindingRuleGet {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        let rule = view.acl_definitions().binding_rule(self.0);
+        respond(view, cx, rule.iter(), || rule.cloned())
+    }
+}
+
+impl Read for BindingRuleList {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        let all = view.acl_definitions();
+        respond(view, cx, all.binding_rules.iter(), || {
+            if self.0.is_empty() {
+                return all.binding_rules.iter().cloned().collect();
+            }
+            all.auth_method(&self.0).into_iter().flat_map(|it| all.rules_of(it)).cloned().collect()
         })
     }
 }

@@ -27,7 +27,10 @@ impl Applier<'_> {
                 Section::Acl => {
                     self.restore_definitions(&loaded.acl_definitions.policies, mode)?;
                     self.restore_definitions(&loaded.acl_definitions.roles, mode)?;
-                    self.restore_tokens(&loaded.acls, mode)?;
+                    self.restore_definitions(&loaded.acl_definitions.auth_methods, mode)?;
+                    self.restore_definitions(&loaded.acl_definitions.binding_rules, mode)?;
+                    let tokens = self.state.trust.keep_tokens(&self.state.acls, &loaded.acls);
+                    self.restore_tokens(&tokens, mode)?;
                 }
                 Section::Kv => self.restore_keys(&loaded.kv, part),
                 Section::Queries => self.restore_queries(&loaded.queries, mode)?,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use model::{
-    AclLink, AclPolicy, AclRole, AclWritten, Error, Index, Privileges, RestoreMode, Text, Uuid,
+    AclLink, AclPolicy, AclRole, AclWritten, AuthMethod, BindingRule, Error, Index, Privileges,
+    RestoreMode, Text, Uuid,
 };
 use serde::Serialize;
 
@@ -14,19 +15,23 @@ use crate::digest::{RowSum, hash_row};
 use crate::history::RowKey;
 use crate::restore::deletes_missing;
 
-/// The policies and roles. Each change allocates a new value, so its address identifies a version.
+/// The policies, roles, auth methods and binding rules. Each change allocates a new value, so its address identifies a version.
 #[derive(Debug, Clone, Default)]
 pub struct AclDefinitions {
     pub(crate) policies: Definitions<AclPolicy>,
     pub(crate) roles: Definitions<AclRole>,
+    pub(crate) auth_methods: Definitions<AuthMethod>,
+    pub(crate) binding_rules: Definitions<BindingRule>,
 }
 
-/// A policy or a role.
+/// A policy, role, auth method or binding rule.
 pub(crate) trait Definition: Clone + PartialEq + Serialize + 'static {
     /// The name of the kind in errors.
     const KIND: &str;
     fn id(&self) -> Uuid;
-    fn row_key(id: Uuid) -> RowKey;
+    fn row_key(&self) -> RowKey;
+    /// Returns whether other datacenters replicate it.
+    fn is_global(&self) -> bool;
     fn name(&self) -> &Text;
     fn create_index(&self) -> Index;
     fn with_indexes(&self, create_index: Index, modify_index: Index) -> Self;
@@ -37,17 +42,21 @@ pub(crate) trait Definition: Clone + PartialEq + Serialize + 'static {
 }
 
 macro_rules! definition {
-    ($row:ty, $kind:ident, $table:ident, $built_in:expr) => {
+    ($row:ty, $kind:literal, $table:ident, $built_in:expr,
+     |$it:ident| { id: $id:expr, name: $name:expr, key: $key:expr, is_global: $is_global:expr }) => {
         impl Definition for $row {
-            const KIND: &str = stringify!($kind);
-            fn row_key(id: Uuid) -> RowKey {
-                RowKey::$kind(id)
+            const KIND: &str = $kind;
+            fn row_key(&$it) -> RowKey {
+                $key
             }
-            fn id(&self) -> Uuid {
-                self.id
+            fn is_global(&$it) -> bool {
+                $is_global
             }
-            fn name(&self) -> &Text {
-                &self.name
+            fn id(&$it) -> Uuid {
+                $id
+            }
+            fn name(&$it) -> &Text {
+                $name
             }
             fn create_index(&self) -> Index {
                 self.create_index
@@ -68,8 +77,20 @@ macro_rules! definition {
     };
 }
 
-definition!(AclPolicy, Policy, policies, Self::built_in());
-definition!(AclRole, Role, roles, &[]);
+pub(super) use definition;
+
+definition!(AclPolicy, "Policy", policies, Self::built_in(), |self| {
+    id: self.id,
+    name: &self.name,
+    key: RowKey::Policy(self.id),
+    is_global: true
+});
+definition!(AclRole, "Role", roles, &[], |self| {
+    id: self.id,
+    name: &self.name,
+    key: RowKey::Role(self.id),
+    is_global: true
+});
 
 /// Policies or roles, by id and by name.
 #[derive(Debug, Clone, Default)]
@@ -119,7 +140,7 @@ impl<T: Definition> Definitions<T> {
         self.rows.get(&id).or_else(|| self.implicit().find(|row| row.id() == id))
     }
 
-    fn named(&self, name: &Text) -> Vec<Uuid> {
+    pub(crate) fn named(&self, name: &Text) -> Vec<Uuid> {
         let name = name.to_lowercase();
         let stored = self.names.range((name.clone(), Uuid::nil())..=(name.clone(), Uuid::max()));
         let implicit = self.implicit().filter(|row| *row.name() == name).map(|row| row.id());
@@ -179,6 +200,25 @@ impl AclDefinitions {
         self.policies.iter().map(Arc::as_ref)
     }
 
+    /// Returns the auth methods.
+    pub fn all_auth_methods(&self) -> impl Iterator<Item = &AuthMethod> {
+        self.auth_methods.iter().map(Arc::as_ref)
+    }
+
+    /// Returns the binding rules.
+    pub fn all_binding_rules(&self) -> impl Iterator<Item = &BindingRule> {
+        self.binding_rules.iter().map(Arc::as_ref)
+    }
+
+    /// Returns privileges whose links have ids and current names, without links that refer to nothing.
+    pub fn with_current_links(&self, privileges: &Privileges) -> Privileges {
+        Privileges {
+            policies: self.policies.current_links(&privileges.policies),
+            roles: self.roles.current_links(&privileges.roles),
+            ..privileges.clone()
+        }
+    }
+
     /// Returns the roles.
     pub fn all_roles(&self) -> impl Iterator<Item = &AclRole> {
         self.roles.iter().map(Arc::as_ref)
@@ -197,15 +237,6 @@ impl AclDefinitions {
     /// Inserts or replaces a policy or role.
     pub(crate) fn insert<T: Definition>(self: &mut Arc<Self>, row: T) {
         T::table_mut(Arc::make_mut(self)).insert(row);
-    }
-
-    /// Returns privileges whose links have ids and current names, without links that refer to nothing.
-    pub(crate) fn with_current_links(&self, privileges: &Privileges) -> Privileges {
-        Privileges {
-            policies: self.policies.current_links(&privileges.policies),
-            roles: self.roles.current_links(&privileges.roles),
-            ..privileges.clone()
-        }
     }
 
     /// Like [`Self::with_current_links`], but fails for a link that refers to nothing.
@@ -257,16 +288,19 @@ impl Applier<'_> {
     pub(crate) fn put_definition<T: Definition>(&mut self, row: &T) -> T {
         let before = T::table(&self.state.acl_definitions).get(row.id());
         let row = row.with_indexes(before.map_or(self.index, |row| row.create_index()), self.index);
-        self.will_write(T::row_key(row.id()));
+        self.will_write(row.row_key());
         self.state.acl_definitions.insert(row.clone());
-        self.touch_acls(false);
+        self.touch_acls(!row.is_global());
         row
     }
 
     pub(crate) fn remove_definition<T: Definition>(&mut self, id: Uuid) {
-        self.will_write(T::row_key(id));
+        let row = T::table(&self.state.acl_definitions).get_stored(id).cloned();
+        if let Some(row) = &row {
+            self.will_write(row.row_key());
+        }
         T::table_mut(Arc::make_mut(&mut self.state.acl_definitions)).remove(id);
-        self.touch_acls(false);
+        self.touch_acls(row.is_some_and(|row| !row.is_global()));
     }
 
     /// Writes the policies or roles of a snapshot. With [`RestoreMode::Replace`], deletes the others.
@@ -285,7 +319,7 @@ impl Applier<'_> {
         for row in before.stored().filter(|row| !loaded.rows.contains_key(&row.id())) {
             if deletes_missing(mode) {
                 self.remove_definition::<T>(row.id());
-            } else {
+            } else if !matches!(row.row_key(), RowKey::BindingRule(_)) {
                 T::table(&self.state.acl_definitions).check_name(row)?;
             }
         }

@@ -6,7 +6,7 @@
 use imbl::OrdMap;
 use model::{
     AclChange, AclKey, AclObject, AclPolicy, AclReplicate, AclRole, AclToken, AclVersion,
-    ApplyResult, CommandResponse, Error, Index, Retention,
+    ApplyResult, BindingRule, CommandResponse, Error, Index, Retention,
 };
 use serde::{Deserialize, Serialize};
 
@@ -73,7 +73,13 @@ impl View {
     /// Returns the objects that are subject to replication.
     pub fn acl_objects(&self) -> impl Iterator<Item = AclObject> {
         let global = self.tokens().filter(|token| !token.is_local());
-        self.stored_acl_definitions().chain(global.cloned().map(AclObject::Token))
+        let all = self.acl_definitions();
+        let methods = all.auth_methods.stored().filter(|it| it.is_global).cloned();
+        let rules = all.binding_rules.stored().filter(|it| it.is_global).cloned();
+        self.stored_acl_definitions()
+            .chain(methods.map(AclObject::AuthMethod))
+            .chain(rules.map(AclObject::BindingRule))
+            .chain(global.cloned().map(AclObject::Token))
     }
 
     /// Returns the stored policies and roles.
@@ -143,6 +149,8 @@ impl Applier<'_> {
             AclKey::Token(id) => self.state.acls.get(&id.0).is_some(),
             AclKey::Policy(id) => self.state.acl_definitions.policy(*id).is_some(),
             AclKey::Role(id) => self.state.acl_definitions.role(*id).is_some(),
+            AclKey::AuthMethod(name) => self.state.acl_definitions.auth_method(name).is_some(),
+            AclKey::BindingRule(id) => self.state.acl_definitions.binding_rule(*id).is_some(),
         }
     }
 
@@ -150,6 +158,9 @@ impl Applier<'_> {
         match object {
             AclObject::Policy(policy) => drop(self.put_definition(&**policy)),
             AclObject::Role(role) => drop(self.put_definition(&**role)),
+            AclObject::AuthMethod(method) if self.has_own_method(&method.name) => {}
+            AclObject::AuthMethod(method) => drop(self.put_definition(&**method)),
+            AclObject::BindingRule(rule) => drop(self.put_definition(&**rule)),
             AclObject::Token(token) => {
                 let before = self.state.acls.get(&token.id);
                 let create_index = before.map_or(self.index, |before| before.create_index);
@@ -163,6 +174,14 @@ impl Applier<'_> {
             AclKey::Token(id) => self.remove_token(&id.0),
             AclKey::Policy(id) => self.remove_definition::<AclPolicy>(*id),
             AclKey::Role(id) => self.remove_definition::<AclRole>(*id),
+            AclKey::AuthMethod(name) if self.has_own_method(name) => {}
+            AclKey::AuthMethod(name) => self.remove_auth_method(name),
+            AclKey::BindingRule(id) => self.remove_definition::<BindingRule>(*id),
         }
+    }
+
+    /// Returns whether this datacenter has a method of its own in place of the replicated one.
+    fn has_own_method(&self, name: &[u8]) -> bool {
+        self.state.acl_definitions.auth_method(name).is_some_and(|method| !method.is_global)
     }
 }

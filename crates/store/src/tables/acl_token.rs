@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::{
-    ANONYMOUS_ACCESSOR, AclOp, AclPolicy, AclRole, AclToken, AclWritten, ApplyResult,
+    ANONYMOUS_ACCESSOR, AclOp, AclPolicy, AclRole, AclToken, AclWritten, ApplyResult, BindingRule,
     CommandResponse, Error, Privileges, Text, Token, TokenDetails, TokenId, TokenKind, Uuid,
     parse_uuid,
 };
@@ -66,6 +66,28 @@ impl Applier<'_> {
             AclOp::RoleUpdate(role) => {
                 self.state.acl_definitions.roles.require(role.id)?;
                 self.set_role(role)?
+            }
+            AclOp::AuthMethodSet { method, is_update } => {
+                self.set_auth_method(&method, is_update)?
+            }
+            AclOp::AuthMethodDelete(name) => {
+                self.remove_auth_method(&name);
+                return Ok(CommandResponse::Nothing);
+            }
+            AclOp::BindingRuleCreate(rule) => self.set_binding_rule(&rule)?,
+            AclOp::BindingRuleUpdate(rule) => {
+                self.state.acl_definitions.binding_rules.require(rule.id)?;
+                self.set_binding_rule(&rule)?
+            }
+            AclOp::BindingRuleDelete(id) => {
+                if self.state.acl_definitions.binding_rule(id).is_some() {
+                    self.remove_definition::<BindingRule>(id);
+                }
+                return Ok(CommandResponse::Nothing);
+            }
+            AclOp::Login { token, method_index } => {
+                self.check_login(&token.details.auth_method, method_index)?;
+                self.create_token(token)?
             }
             AclOp::RoleDelete(id) => return self.delete_definition::<AclRole>(id).map(nothing),
         };

@@ -404,6 +404,7 @@ fn may_concern(command: &Command, request: &ReadRequest, before: &Naive, after: 
         | Command::TombstoneReap(_)
         | Command::KvReplication(_)
         | Command::AutopilotSet(_)
+        | Command::Trust(_)
         | Command::LimitsSet(_)
         | Command::History(_)
         | Command::KeepUnchanged(_)

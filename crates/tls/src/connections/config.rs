@@ -12,6 +12,10 @@ pub struct Config {
     pub ca_file: Option<PathBuf>,
     /// A directory of such files, which is used if `ca_file` is not set.
     pub ca_path: Option<PathBuf>,
+    /// The PEM file with the roots of the cluster's own authority, which are trusted too once it exists.
+    pub issuer_file: Option<PathBuf>,
+    /// Whether this server accepts connections of agents that ask for a certificate.
+    pub admits_applicants: bool,
     /// The PEM file with this agent's certificate, followed by the intermediate ones.
     pub cert_file: Option<PathBuf>,
     /// The PEM file with the certificate's private key.

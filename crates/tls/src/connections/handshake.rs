@@ -5,8 +5,8 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use rustls::ServerConfig;
-use rustls_pki_types::{IpAddr, Ipv4Addr, ServerName};
+use rustls::{ClientConfig, ServerConfig};
+use rustls_pki_types::{CertificateDer, IpAddr, Ipv4Addr, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -56,11 +56,16 @@ pub struct Acceptor {
 enum Endpoint {
     Rpc,
     Https,
+    Applicants,
 }
 
 impl Acceptor {
     pub(super) fn rpc(tls: Tls) -> Self {
         Self { tls, endpoint: Endpoint::Rpc }
+    }
+
+    pub(super) fn applicants(tls: Tls) -> Self {
+        Self { tls, endpoint: Endpoint::Applicants }
     }
 
     pub(super) fn https(tls: Tls) -> Self {
@@ -97,6 +102,9 @@ impl Acceptor {
         let current = self.tls.0.current.load();
         match self.endpoint {
             Endpoint::Rpc => (current.rpc_server.clone(), &self.tls.0.rpc_handshakes),
+            Endpoint::Applicants => {
+                (current.applicant_server.clone(), &self.tls.0.applicant_handshakes)
+            }
             Endpoint::Https => (current.https_server.clone(), &self.tls.0.https_handshakes),
         }
     }
@@ -145,6 +153,34 @@ impl Connector {
         let identity = PeerIdentity::from_chain(stream.get_ref().1.peer_certificates());
         Ok((Stream::Client(stream), identity))
     }
+}
+
+/// Performs a handshake that only proves that the server has the key of its certificate, and returns its chain.
+///
+/// The caller must verify the chain before it sends anything.
+///
+/// # Errors
+/// If the handshake fails.
+pub async fn connect_unverified<T>(
+    stream: T,
+) -> Result<(Stream<T>, Vec<CertificateDer<'static>>), HandshakeError>
+where
+    T: AsyncRead + AsyncWrite + Unpin,
+{
+    let config = ClientConfig::builder_with_provider(crate::provider())
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .map_err(|error| HandshakeError::Failed(io::Error::other(error)))?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(crate::InsecureServerVerifier::new()))
+        .with_no_client_auth();
+    let no_name = ServerName::IpAddress(IpAddr::V4(Ipv4Addr::from([0, 0, 0, 0])));
+    let stream =
+        timeout(HANDSHAKE_TIMEOUT, TlsConnector::from(Arc::new(config)).connect(no_name, stream))
+            .await
+            .map_err(|_| HandshakeError::TimedOut)?
+            .map_err(HandshakeError::Failed)?;
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+    Ok((Stream::Client(stream), chain))
 }
 
 /// The incoming handshakes of one kind, oldest first.

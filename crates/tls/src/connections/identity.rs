@@ -18,6 +18,13 @@ impl PeerIdentity {
         }
     }
 
+    /// Returns the SHA-256 hash of the peer's SubjectPublicKeyInfo.
+    pub(super) fn key_hash(&self) -> Option<Vec<u8>> {
+        let key =
+            ParsedCertificate::try_from(self.certificate.as_ref()?).ok()?.subject_public_key_info();
+        Some(ring::digest::digest(&ring::digest::SHA256, &key).as_ref().to_vec())
+    }
+
     /// Whether the peer has a certificate.
     pub fn is_authenticated(&self) -> bool {
         self.certificate.is_some()

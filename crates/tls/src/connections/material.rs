@@ -121,7 +121,9 @@ impl Material {
         let mut authorities = Vec::new();
         let mut roots = None;
         if let Some((setting, path)) = config.authorities() {
-            let files = if config.ca_file.is_some() { vec![path.clone()] } else { files_in(path)? };
+            let mut files =
+                if config.ca_file.is_some() { vec![path.clone()] } else { files_in(path)? };
+            files.extend(config.issuer_file.clone().filter(|file| file.exists()));
             let mut store = Authorities::new(format!("the authorities of {}", path.display()));
             for file in &files {
                 for (place, authority) in certificates(setting, file)?.into_iter().enumerate() {

@@ -31,4 +31,5 @@ export const SECTIONS = [
   { id: "tokens", title: "Tokens", shortcut: "t", list: () => import("../pages/tokens.js") },
   { id: "policies", title: "Policies", shortcut: "i", list: () => import("../pages/policies.js") },
   { id: "roles", title: "Roles", shortcut: "a", list: () => import("../pages/roles.js") },
+  { id: "auth-methods", title: "Auth methods", shortcut: "m", list: () => import("../pages/auth-methods.js") },
 ];

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use model::{
-    AclLink, AclPolicy, AclRole, NodeIdentity, Privileges, ServiceIdentity, Text, Token,
-    TokenDetails, Uuid, parse_uuid,
+    AclLink, AclPolicy, AclRole, NodeIdentity, Privileges, ServiceIdentity, TemplatedPolicy, Text,
+    Token, TokenDetails, Uuid, parse_uuid,
 };
 
 use super::time::{self, ZERO_TIME};
@@ -74,9 +74,7 @@ fn read_privilege(
         b"roles" => to.roles = read_objects(reader, link_field)?,
         b"serviceidentities" => to.service_identities = read_objects(reader, service_field)?,
         b"nodeidentities" => to.node_identities = read_objects(reader, node_field)?,
-        b"templatedpolicies" => {
-            reader.list(|_| Err(invalid("not supported; use a policy or an identity")))?;
-        }
+        b"templatedpolicies" => to.templates = read_objects(reader, template_field)?,
         _ => skip_or_refuse(reader, name)?,
     }
     Ok(())
@@ -114,6 +112,30 @@ fn node_field(
     }
 }
 
+fn template_field(
+    reader: &mut Reader<'_>,
+    name: &[u8],
+    policy: &mut TemplatedPolicy,
+) -> Result<(), DecodeError> {
+    match name {
+        b"templatename" => read_text(reader, &mut policy.template).map(|()| {
+            policy.id =
+                acl::templates::Template::find(&policy.template).map_or("", |it| it.id).into();
+        }),
+        b"templatevariables" => read_variables(reader).map(|it| policy.name = it),
+        b"datacenters" => reader.texts().map(|it| policy.datacenters = it.unwrap_or_default()),
+        _ => reader.skip(),
+    }
+}
+
+/// Decodes the variables of a template, and returns the only one that there is.
+pub(super) fn read_variables(reader: &mut Reader<'_>) -> Result<Text, DecodeError> {
+    read_object(reader, |reader, name, value: &mut Text| match name {
+        b"name" => read_text(reader, value),
+        _ => Err(invalid("the only variable is name")),
+    })
+}
+
 /// Decodes the field with this name into an object.
 type FieldReader<T> = fn(&mut Reader<'_>, &[u8], &mut T) -> Result<(), DecodeError>;
 
@@ -144,7 +166,7 @@ pub(super) fn read_text(reader: &mut Reader<'_>, field: &mut Text) -> Result<(),
     reader.text().map(|text| *field = text.unwrap_or_default())
 }
 
-fn read_id(reader: &mut Reader<'_>, field: &mut Uuid) -> Result<(), DecodeError> {
+pub(super) fn read_id(reader: &mut Reader<'_>, field: &mut Uuid) -> Result<(), DecodeError> {
     if let Some(text) = reader.text()?.filter(|text| !text.is_empty()) {
         *field = parse_uuid(&text).ok_or_else(|| invalid("not a valid UUID"))?;
     }
@@ -161,7 +183,7 @@ fn read_expiry(reader: &mut Reader<'_>, to: &mut TokenDetails) -> Result<(), Dec
     Ok(())
 }
 
-fn read_ttl(reader: &mut Reader<'_>) -> Result<Option<Duration>, DecodeError> {
+pub(super) fn read_ttl(reader: &mut Reader<'_>) -> Result<Option<Duration>, DecodeError> {
     match reader.duration()? {
         Some(ttl) if ttl.0 < 0 => Err(invalid("must not be negative")),
         ttl => Ok(ttl.map(gocompat::GoDuration::to_std).filter(|ttl| !ttl.is_zero())),
@@ -177,4 +199,7 @@ pub(super) fn fuzz(bytes: &[u8]) {
     let _ = decode(bytes, read_token);
     let _ = decode(bytes, read_policy);
     let _ = decode(bytes, read_role);
+    let _ = decode(bytes, super::auth_method::read_method);
+    let _ = decode(bytes, super::binding_rule::read_rule);
+    let _ = decode(bytes, super::login::read_login);
 }

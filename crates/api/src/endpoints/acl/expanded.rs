@@ -1,7 +1,6 @@
 //! `/v1/acl/token/:accessor?expanded`: a token with all of its roles and policies.
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use acl::RuleSources;
@@ -98,18 +97,12 @@ fn synthetic_policies(privileges: &Privileges) -> Vec<AclPolicy> {
         .collect()
 }
 
-fn synthetic_policy(mut source: TemplatedPolicy) -> AclPolicy {
+pub(super) fn synthetic_policy(mut source: TemplatedPolicy) -> AclPolicy {
     let datacenters = std::mem::take(&mut source.datacenters);
     let description =
         format!("synthetic policy generated from templated policy: {}", source.template);
     let everywhere = Privileges { templates: vec![source], ..Privileges::default() };
-    let mut rules = String::new();
-    for rule in RuleSources::identities_of(&everywhere, &Text::default()) {
-        let (kind, access) = (rule.resource.as_str(), rule.access.as_str());
-        let (suffix, name) =
-            (if rule.is_prefix { "_prefix" } else { "" }, gocompat::go_quoted(&rule.name));
-        let _ = writeln!(rules, "{kind}{suffix} {name} {{\n\tpolicy = \"{access}\"\n}}");
-    }
+    let rules = acl::templates::to_hcl(RuleSources::identities_of(&everywhere, &Text::default()));
     let hash = Sha256::digest(format!("{rules}{datacenters:?}"));
     let id = Uuid::from_slice(&hash[..16]).unwrap_or_default();
     AclPolicy {

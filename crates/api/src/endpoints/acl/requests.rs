@@ -161,10 +161,15 @@ pub(super) fn delete(
     op: fn(Uuid) -> AclOp,
     kind: &'static str,
 ) -> Result<ResponseFuture, Response> {
-    let command = Command::Acl(Box::new(op(parse_id(call.path_param, kind)?)));
+    Ok(delete_object(call, op(parse_id(call.path_param, kind)?), kind))
+}
+
+/// Executes a deletion.
+pub(super) fn delete_object(call: &Call<'_>, op: AclOp, kind: &'static str) -> ResponseFuture {
+    let command = Command::Acl(Box::new(op));
     let (cluster, options, pretty) =
         (call.api.cluster.clone(), call.write_options(), call.pretty());
-    Ok(ResponseFuture::new(async move {
+    ResponseFuture::new(async move {
         match cluster.write(command, options).await {
             Ok(_) => Ok(json(&true, pretty)),
             // Nomad matches this text when it revokes a token again.
@@ -173,5 +178,5 @@ pub(super) fn delete(
             }
             Err(error) => Err(acl_error(&error)),
         }
-    }))
+    })
 }

@@ -25,6 +25,8 @@ impl Encode for AclWritten {
             Self::Token(token) => token.encode(out),
             Self::Policy(policy) => policy.encode(out),
             Self::Role(role) => role.encode(out),
+            Self::AuthMethod(method) => method.encode(out),
+            Self::BindingRule(rule) => rule.encode(out),
         }
     }
 }
@@ -170,7 +172,7 @@ impl Encode for TemplatedPolicy {
             o.field("TemplateID", &self.id).field("TemplateName", &self.template);
             if !self.name.is_empty() {
                 o.object("TemplateVariables", |o| {
-                    o.field("Name", &self.name);
+                    o.field("name", &self.name);
                 });
             }
             list_field(o, "Datacenters", &self.datacenters);

@@ -32,7 +32,7 @@ pub(crate) fn parse(text: &str) -> Option<(u64, TimeDetail)> {
 }
 
 /// Formats a time in its zone, without trailing zeros in the fraction.
-pub(super) fn format(ms: Option<u64>, detail: TimeDetail) -> String {
+pub(crate) fn format(ms: Option<u64>, detail: TimeDetail) -> String {
     let Some(ms) = ms else { return ZERO_TIME.to_owned() };
     let offset =
         Some(detail.offset_minutes).filter(|it| it.unsigned_abs() < OFFSET_END).unwrap_or(0);

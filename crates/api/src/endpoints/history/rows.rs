@@ -98,6 +98,13 @@ impl Encode for Shown<'_, Image> {
                 object(out, |o| write_session(session, rows.is_legacy, *behavior, o));
             }
             Image::Policy(policy) => policy.encode(out),
+            Image::AuthMethod(method) => {
+                let mut method = model::AuthMethod::clone(method);
+                method.hide_secret();
+                method.encode(out);
+            }
+            Image::BindingRule(rule) => rule.encode(out),
+            Image::Trust(row) => row.encode(out),
             Image::Role(role) => role.encode(out),
             // The stored form has the secret. A token is shown as a `ShownImage::Token`.
             Image::Token(_) => None::<bool>.encode(out),

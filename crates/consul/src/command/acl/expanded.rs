@@ -94,7 +94,7 @@ fn identity_rules(identity: &Value) -> String {
     } else {
         privileges.templates.push(TemplatedPolicy {
             template: field(&identity["TemplateName"]),
-            name: field(&identity["TemplateVariables"]["Name"]),
+            name: super::print::template_variable(identity).into(),
             ..TemplatedPolicy::default()
         });
     }

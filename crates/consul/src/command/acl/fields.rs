@@ -7,7 +7,10 @@ use client::{AclKind, AclObject};
 use serde_json::{Value, json};
 
 use super::lookup::Lookup;
-use super::syntax::{Append, Description, Grants, Name, NewToken, NoMerge, Roles, Rules};
+use super::syntax::{
+    Append, ChangeTemplates, Description, Grants, Name, NewToken, NoMerge, Roles, Rules, Templates,
+    Variables,
+};
 use crate::command::kv::read_data;
 use crate::console::Console;
 use crate::flags::{Ordered, Parsed};
@@ -17,6 +20,9 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The fields that list privileges.
 const LISTS: [&str; 4] = ["Policies", "Roles", "ServiceIdentities", "NodeIdentities"];
+
+/// The field that lists templated policies.
+const TEMPLATES: &str = "TemplatedPolicies";
 
 /// What the value of a flag names.
 #[derive(Clone, Copy)]
@@ -53,7 +59,57 @@ pub(super) async fn apply(
     ];
     object.extend(given.into_iter().filter_map(|(field, value)| Some((field.into(), value?))));
     apply_privileges(kind, &mut object, parsed, lookup).await?;
+    apply_templates(&mut object, parsed)?;
     Ok(object)
+}
+
+fn apply_templates(object: &mut AclObject, parsed: &Parsed) -> Result<()> {
+    let (new, change) = (Templates::read(parsed), ChangeTemplates::read(parsed));
+    if !change.replace_templated_policy.is_empty()
+        || !change.replace_templated_policy_file.is_empty()
+    {
+        object.remove(TEMPLATES);
+    }
+    let names =
+        [new.templated_policy, change.append_templated_policy, change.replace_templated_policy]
+            .concat();
+    let given = Variables::read(parsed).var;
+    ensure!(
+        given.is_empty() || names.len() == 1,
+        "-var needs exactly one templated policy; put several into a file"
+    );
+    for name in names {
+        let mut policy = json!({"TemplateName": name});
+        if !given.is_empty() {
+            policy["TemplateVariables"] = variables(&given, ':')?;
+        }
+        append(object, TEMPLATES, policy);
+    }
+    for path in [
+        new.templated_policy_file,
+        change.append_templated_policy_file,
+        change.replace_templated_policy_file,
+    ]
+    .concat()
+    {
+        for policy in super::template_file::read(Path::new(&path))
+            .with_context(|| format!("reading {path}"))?
+        {
+            append(object, TEMPLATES, policy);
+        }
+    }
+    Ok(())
+}
+
+/// Parses the variables of a template, each a name and a value around `separator`.
+pub(super) fn variables(pairs: &[String], separator: char) -> Result<Value> {
+    let parse = |pair: &String| {
+        let (name, value) = pair
+            .split_once(separator)
+            .with_context(|| format!("invalid variable {pair:?}: expected name{separator}VALUE"))?;
+        Ok((name.to_lowercase(), value.to_owned()))
+    };
+    pairs.iter().map(parse).collect()
 }
 
 /// Adds the policies, roles and identities of the flags. Those of a token replace their kind, unless they are appended.
@@ -98,7 +154,8 @@ async fn apply_privileges(
 /// Rejects a new object that lacks a required flag.
 pub(super) fn check_new(kind: AclKind, object: &AclObject) -> Result<()> {
     if kind == AclKind::Token {
-        let has_privileges = LISTS.iter().any(|field| object.contains_key(*field));
+        let has_privileges =
+            LISTS.iter().chain([&TEMPLATES]).any(|field| object.contains_key(*field));
         ensure!(has_privileges, "at least one policy, role or identity is required");
     } else {
         ensure!(object.contains_key("Name"), "-name is required");
@@ -110,6 +167,11 @@ pub(super) fn check_new(kind: AclKind, object: &AclObject) -> Result<()> {
 fn read_rules(value: &str, console: &mut Console<'_>) -> Result<String> {
     let is_bare_path = value != "-" && !value.starts_with('@') && Path::new(value).is_file();
     ensure!(!is_bare_path, "{value} is a file; write -rules=@{value} to read it");
+    read_text(value, console)
+}
+
+/// Reads the value of a flag: a text, `@FILE` or `-`.
+pub(super) fn read_text(value: &str, console: &mut Console<'_>) -> Result<String> {
     let bytes = read_data(value, FILE_BYTES_MAX, console)
         .map_err(|error| anyhow!("{}", error.trim_start_matches("Error! ")))?;
     let text = wire::text::decode(&bytes).with_context(|| format!("reading {value}"))?;

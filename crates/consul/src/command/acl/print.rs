@@ -157,11 +157,17 @@ pub(super) fn privilege(item: &Value) -> String {
     } else if item.get("NodeName").is_some() {
         format!("{} (Datacenter: {})", text("NodeName"), text("Datacenter"))
     } else if item.get("TemplateName").is_some() {
-        let name = plain(&item["TemplateVariables"]["Name"]);
+        let name = template_variable(item);
         format!("{} {name} (Datacenters: {scope})", text("TemplateName"))
     } else {
         format!("{} - {}", text("ID"), text("Name"))
     }
+}
+
+/// Returns the variable of a templated policy. Releases before 0.4.0 write its name with a capital.
+pub(super) fn template_variable(policy: &Value) -> String {
+    let variables = &policy["TemplateVariables"];
+    plain(variables.get("name").unwrap_or(&variables["Name"]))
 }
 
 pub(super) fn plain(value: &Value) -> String {

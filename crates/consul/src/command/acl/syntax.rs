@@ -65,6 +65,32 @@ flags! {
         node_identity: Ordered as "identity",
     }
 
+    /// Flag for the variables of a template.
+    pub(super) struct Variables {
+        /// Variable of the templated policy.
+        var: Vec<String> as "name:value",
+    }
+
+    /// Flags for the templated policies of a new token or role.
+    pub(super) struct Templates {
+        /// Grant this templated policy, such as builtin/dns.
+        templated_policy: Vec<String> as "name",
+        /// Grant the templated policies in this JSON or HCL file.
+        templated_policy_file: Vec<String> as "path",
+    }
+
+    /// Flags that change the templated policies of a token or role.
+    pub(super) struct ChangeTemplates {
+        /// Add this templated policy.
+        append_templated_policy: Vec<String> as "name",
+        /// Add the templated policies in this file.
+        append_templated_policy_file: Vec<String> as "path",
+        /// Replace the templated policies with this one.
+        replace_templated_policy: Vec<String> as "name",
+        /// Replace the templated policies with those in this file.
+        replace_templated_policy_file: Vec<String> as "path",
+    }
+
     /// Flags for the roles of a token.
     pub(super) struct Roles {
         /// Link the role with this ID.
@@ -99,6 +125,7 @@ flags! {
 macro_rules! printing {
     ($($own:expr),*) => { &[$($own,)* FORMAT, Meta::TABLE, DATACENTER, STALE, AGENT] };
 }
+pub(super) use printing;
 
 pub(super) const BOOTSTRAP: Syntax = Syntax {
     name: "acl bootstrap",
@@ -160,7 +187,13 @@ pub(super) const ROLE_CREATE: Syntax = Syntax {
     summary: "Create a role",
     about: "Create a role: a named set of policies and identities that tokens can link.",
     example: "consul acl role create -name=shop -policy-name=web -service-identity=cart",
-    flags: printing![Name::TABLE, Description::TABLE, Grants::TABLE],
+    flags: printing![
+        Name::TABLE,
+        Description::TABLE,
+        Grants::TABLE,
+        Templates::TABLE,
+        Variables::TABLE
+    ],
 };
 
 pub(super) const ROLE_DELETE: Syntax = Syntax {
@@ -196,7 +229,15 @@ pub(super) const ROLE_UPDATE: Syntax = Syntax {
     summary: "Change a role",
     about: "Change the given fields of a role, and add policies and identities. With -id, -name renames it.",
     example: "consul acl role update -name=shop -policy-name=db",
-    flags: printing![Id::TABLE, Name::TABLE, Description::TABLE, Grants::TABLE, NoMerge::TABLE],
+    flags: printing![
+        Id::TABLE,
+        Name::TABLE,
+        Description::TABLE,
+        Grants::TABLE,
+        ChangeTemplates::TABLE,
+        Variables::TABLE,
+        NoMerge::TABLE
+    ],
 };
 
 pub(super) const SET_AGENT_TOKEN: Syntax = Syntax {
@@ -239,7 +280,14 @@ pub(super) const TOKEN_CREATE: Syntax = Syntax {
     summary: "Create a token",
     about: "Create a token with at least one policy, role or identity, and show its secret.",
     example: "consul acl token create -policy-name=web -expires-ttl=24h",
-    flags: printing![Description::TABLE, Grants::TABLE, Roles::TABLE, NewToken::TABLE],
+    flags: printing![
+        Description::TABLE,
+        Grants::TABLE,
+        Roles::TABLE,
+        Templates::TABLE,
+        Variables::TABLE,
+        NewToken::TABLE
+    ],
 };
 
 pub(super) const TOKEN_DELETE: Syntax = Syntax {
@@ -291,7 +339,9 @@ pub(super) const TOKEN_UPDATE: Syntax = Syntax {
         Description::TABLE,
         Grants::TABLE,
         Roles::TABLE,
-        Append::TABLE
+        Append::TABLE,
+        ChangeTemplates::TABLE,
+        Variables::TABLE
     ],
 };
 

@@ -126,9 +126,11 @@ fn label(change: &Change) -> Option<String> {
     let fields: &[&str] = match Kind::from_name(&change.kind)? {
         Kind::Check if change.after.is_some() => &["Status"],
         Kind::Session | Kind::Policy | Kind::Role | Kind::Query => &["Name"],
+        Kind::BindingRule => &["BindType", "BindName"],
+        Kind::AuthMethod => &["Type"],
         Kind::Token => &["Description"],
         Kind::History => &["Origin", "Name", "Prefix"],
-        Kind::Kv | Kind::Node | Kind::Service | Kind::Check | Kind::Operator => &[],
+        Kind::Kv | Kind::Node | Kind::Service | Kind::Check | Kind::Operator | Kind::Trust => &[],
     };
     let image = change.after.as_ref().or(change.before.as_ref())?;
     let text = fields.iter().find_map(|name| image.get(name).and_then(Value::as_str))?;

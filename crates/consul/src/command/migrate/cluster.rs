@@ -40,7 +40,6 @@ fn section(report: Report) -> Section {
     section.works = report.types.iter().map(records).collect();
     for usage in &report.skipped {
         let (list, effect) = match usage.name.as_str() {
-            "ACLAuthMethod" | "ACLBindingRule" => (&mut section.missing, "there is no login"),
             "Intention" | "ConfigEntry" => (&mut section.missing, "there is no service mesh"),
             "Peering" => (&mut section.missing, "there is no cluster peering"),
             "Area" => (&mut section.missing, "there are no network areas"),

@@ -21,14 +21,14 @@ fn reports_file_by_file() {
     assert!(printed.status == 0 && printed.stdout.contains(expected), "{printed:?}");
     assert!(printed.stdout.contains("changes  set behavior_version = \"1.22\""), "{printed:?}");
 
-    let second = "acl_token = \"secret\"\nauto_encrypt { tls = true }\nsever = true";
+    let second = "acl_token = \"secret\"\nauto_config { enabled = true }\nsever = true";
     fs::write(dir.path().join("b.hcl"), second).unwrap();
     let printed = check(&["-format=json", folder]);
     assert!(printed.status == 2 && !printed.stdout.contains("secret"), "{printed:?}");
     let file = &serde_json::from_str::<Value>(&printed.stdout).unwrap()[1];
     assert_eq!(file["Works"], json!(["acl_token"]));
     let missing = |at: usize| file["Missing"][at].as_str().unwrap();
-    assert!(missing(0).starts_with("line 2: auto_encrypt"), "{file}");
+    assert!(missing(0).starts_with("line 2: auto_config"), "{file}");
     assert!(missing(1).starts_with("line 3: ") && missing(1).contains("server"), "{file}");
 }
 

@@ -118,6 +118,45 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
     ],
 };
 
+/// Writes a decrypted snapshot into a file: the one that `word` names, or the newest state of that store.
+pub(in crate::command) fn copy_newest(
+    word: &str,
+    identity: &str,
+    to: &mut std::fs::File,
+    console: &mut Console<'_>,
+) -> Result<(), String> {
+    let parse = |more: &[&str]| {
+        let words = [format!("-identity={identity}")]
+            .into_iter()
+            .chain(more.iter().map(|it| (*it).to_owned()));
+        RESTORE.parse(&Vec::from_iter(words)).map_err(|_| format!("invalid -restore {word:?}"))
+    };
+    let mut parsed = parse(&["--", word])?;
+    let is_file = word == "-" || std::path::Path::new(word).is_file();
+    let stores = if is_file {
+        Vec::new()
+    } else {
+        stores::list(Some(word), &parsed, console).unwrap_or_default()
+    };
+    if let Some(store) = stores.first().filter(|it| !it.snapshots.is_empty()) {
+        let is_continuous = !store.timelines(console)?.all.is_empty();
+        parsed = if is_continuous {
+            parse(&["-at=latest", "--", word])
+        } else {
+            parse(&["--", word, "latest"])
+        }?;
+    }
+    let identities = source::identities(&parsed)?;
+    let found = Wanted::parse(&parsed)?.find(true, &parsed, console)?;
+    if let Some(point) = found.point() {
+        console.println(format_args!("    Using {point}"));
+    }
+    let mut source = Source::of(found, identities.as_ref(), console)?;
+    std::io::copy(&mut source.reader, to)
+        .map(drop)
+        .map_err(|error| format!("Error reading {word}: {error}"))
+}
+
 pub(in crate::command) fn restore(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let (file, part) = match Wanted::parse(parsed).and_then(|file| Ok((file, part(parsed)?))) {
         Ok(selected) => selected,

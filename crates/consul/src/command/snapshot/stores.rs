@@ -68,7 +68,7 @@ pub(super) fn list_timelines(
 }
 
 impl Listing {
-    fn timelines(&self, console: &Console<'_>) -> Result<Timelines, String> {
+    pub(super) fn timelines(&self, console: &Console<'_>) -> Result<Timelines, String> {
         let store = open(&self.settings, console)?;
         let listed = async { store.list_changes().await.map_err(|why| format!("Error: {why}")) };
         Ok(Timelines::new(&self.snapshots, &http::block_on(listed)?))

@@ -108,6 +108,7 @@ fn saves_to_standard_output_and_devices() {
     let mut output = Vec::new();
     let mut errors = Vec::new();
     let mut console = Console {
+        client: None,
         stdin: &mut io::empty(),
         stdout: &mut output,
         stderr: &mut errors,

@@ -95,6 +95,12 @@ pub(super) fn is_alike(one: Option<&Image>, other: Option<&Image>) -> bool {
         (Image::Policy(one), Image::Policy(other)) => {
             without_indexes!(one) == without_indexes!(other)
         }
+        (Image::AuthMethod(one), Image::AuthMethod(other)) => {
+            without_indexes!(one) == without_indexes!(other)
+        }
+        (Image::BindingRule(one), Image::BindingRule(other)) => {
+            without_indexes!(one) == without_indexes!(other)
+        }
         (Image::Role(one), Image::Role(other)) => without_indexes!(one) == without_indexes!(other),
         (Image::Token(one), Image::Token(other)) => {
             without_indexes!(one) == without_indexes!(other)

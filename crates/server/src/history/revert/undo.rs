@@ -159,13 +159,21 @@ fn as_query(image: Option<&Image>) -> Option<&PreparedQuery> {
 
 /// Refuses what the routes of tokens, policies and roles refuse.
 fn check_acl_rules(Reversal { change, live }: &Reversal, caller: &Caller) -> Result<(), Error> {
-    if !matches!(change.kind, Kind::Policy | Kind::Role | Kind::Token) {
+    if !matches!(
+        change.kind,
+        Kind::Policy | Kind::Role | Kind::Token | Kind::AuthMethod | Kind::BindingRule
+    ) {
         return Ok(());
     }
     if !caller.acl.is_enabled() {
         return Err(Error::AclsDisabled);
     }
-    let is_local = |image: &Image| matches!(image, Image::Token(token) if token.is_local());
+    let is_local = |image: &Image| match image {
+        Image::Token(token) => token.is_local(),
+        Image::AuthMethod(method) => !method.is_global,
+        Image::BindingRule(rule) => !rule.is_global,
+        _ => false,
+    };
     if caller.is_secondary && !change.before.image().into_iter().chain(live).all(is_local) {
         return Err(Error::Invalid(format!(
             "policies, roles and global tokens are copies here; undo their change in datacenter {:?}",

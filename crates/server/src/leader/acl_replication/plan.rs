@@ -57,6 +57,11 @@ pub(super) fn changes(
     let (mut puts, mut at_source, mut in_both) = (Vec::new(), 0, 0);
     for object in objects {
         let key = object.key();
+        if let AclKey::AuthMethod(name) = &key
+            && view.acl_definitions().auth_method(name).is_some_and(|own| !own.is_global)
+        {
+            continue;
+        }
         let local = missing.remove(&key);
         if !is_built_in(&object, replication_token) {
             at_source += 1;
@@ -97,7 +102,7 @@ fn is_built_in(object: &AclObject, replication_token: &str) -> bool {
             is_first || token.id == ANONYMOUS || token.id == replication_token
         }
         AclObject::Policy(policy) => AclPolicy::find_built_in(policy.id).is_some(),
-        AclObject::Role(_) => false,
+        AclObject::Role(_) | AclObject::AuthMethod(_) | AclObject::BindingRule(_) => false,
     }
 }
 

@@ -1,11 +1,11 @@
 /**
- * What the pages of tokens, policies and roles share: the list, the page of one object, saving and deleting.
+ * What the pages of tokens, policies, roles and auth methods share: the list, the page of one object, saving and deleting.
  *
  * @import { AclObject } from "../../lib/acl.js"
  * @import { Attributes, Child, View } from "../../lib/dom.js"
  * @import { Page } from "../../lib/page.js"
  * @typedef {{ one: string, many: string, title: string, columns: import("../../components/table.js").Column<AclObject>[],
- *   edit: (page: Page, object: AclObject) => unknown }} Kind
+ *   edit: (page: Page, object: AclObject) => unknown, isNamed?: boolean, isNested?: boolean }} Kind
  */
 
 import {
@@ -34,11 +34,14 @@ import { openUndo } from "../history/revert.js";
 import { HistoryTab } from "../history/tab.js";
 import { privilegeNames } from "./privileges.js";
 
+/** Returns the name of a kind in a sentence. @param {string} name */
+const words = (name) => name.replace("-", " ");
+
 /** The parameters of a list without secrets. */
 const REDACTED = { redact: "" };
 
 /** @param {AclObject} object */
-export const idOf = (object) => object.AccessorID ?? object.ID ?? "";
+export const idOf = (object) => object.AccessorID ?? object.ID ?? object.Name ?? "";
 
 /** @param {AclObject} object */
 const nameOf = (object) => object.Name ?? tokenName(object);
@@ -69,15 +72,15 @@ export function openList(page, { one, many, title, columns: own, edit }) {
     return [
       heading(
         title,
-        plural(all.length, one, many),
-        aclButton(page, `New ${one}`, () => edit(page, {}), { class: "primary" }),
+        plural(all.length, words(one), words(many)),
+        aclButton(page, `New ${words(one)}`, () => edit(page, {}), { class: "primary" }),
       ),
       all.length
         ? [
-            h("div", "toolbar", searchBox(page, `Search ${many}`)),
-            rows.length ? table({ label: title, rows, columns, key: idOf }) : noMatches(page, many),
+            h("div", "toolbar", searchBox(page, `Search ${words(many)}`)),
+            rows.length ? table({ label: title, rows, columns, key: idOf }) : noMatches(page, words(many)),
           ]
-        : emptyState(`No ${many} yet`, `Choose New ${one} to create one.`),
+        : emptyState(`No ${words(many)} yet`, `Choose New ${words(one)} to create one.`),
     ];
   };
 }
@@ -98,12 +101,12 @@ export function openObject(page, kind, view) {
     object = found;
     history.feed.check();
   };
-  if (/^[\da-f-]{36}$/i.test(name)) page.watch(pathOf(kind, name), receive);
+  if (kind.isNamed || /^[\da-f-]{36}$/i.test(name)) page.watch(pathOf(kind, name), receive);
   else page.isLoaded = true;
   return () => {
     const list = page.href(kind.many);
     const title = [crumb(kind.title, list), object ? nameOf(object) : history.feed.names.get(name) || name];
-    const [top, ...details] = object ? view(object, title) : [heading(title), notFound(`All ${kind.many}`, list)];
+    const [top, ...details] = object ? view(object, title) : [heading(title), notFound(`All ${words(kind.many)}`, list)];
     return [top, history.links("Details"), history.view({ kind: kind.one, name }) ?? details];
   };
 }
@@ -116,11 +119,11 @@ export const editButton = (page, kind, object) =>
 export function deleteButton(page, kind, object, consequence) {
   const action = async () => {
     await page.write(pathOf(kind, idOf(object)), { method: "DELETE" });
-    navigate(page.href(kind.many));
-    toast(`Deleted ${nameOf(object)}`);
+    if (!kind.isNested) navigate(page.href(kind.many));
+    toast(`Deleted ${kind.isNested ? `the ${words(kind.one)}` : nameOf(object)}`);
   };
   const ask = () =>
-    confirmAction(`Delete ${kind.one}`, `${consequence} Only history, if it is enabled, can undo this.`, action);
+    confirmAction(`Delete ${words(kind.one)}`, `${consequence} Only history, if it is enabled, can undo this.`, action);
   return aclButton(page, "Delete…", ask, { class: "danger" });
 }
 
@@ -133,19 +136,19 @@ export function openEditor(page, kind, object, body, save) {
   const id = idOf(object);
   const path = pathOf(kind, id);
   openForm({
-    title: `${id ? "Edit" : "New"} ${kind.one}`,
-    submit: `Save ${kind.one}`,
+    title: `${id ? "Edit" : "New"} ${words(kind.one)}`,
+    submit: `Save ${words(kind.one)}`,
     body,
     async action() {
       // The API has no check-and-set. This catches all but simultaneous edits.
       if (id && (await page.get(path, { stale: undefined }))?.ModifyIndex !== object.ModifyIndex) {
         throw new Error(
-          `This ${kind.one} was changed while you were editing. Copy your text, and open the editor again.`,
+          `This ${words(kind.one)} was changed while you were editing. Copy your text, and open the editor again.`,
         );
       }
       const saved = await save((fields) => page.write(path, { body: JSON.stringify({ ...object, ...fields }) }));
-      if (!id) navigate(page.href(kind.many, idOf(saved)));
-      toast(`Saved the ${kind.one}`);
+      if (!id && !kind.isNested) navigate(page.href(kind.many, idOf(saved)));
+      toast(`Saved the ${words(kind.one)}`);
     },
   });
 }

@@ -18,20 +18,21 @@ const identities = ({ ServiceIdentities = [], NodeIdentities = [] }) => ({
   nodes: NodeIdentities.map((it) => `${it.NodeName}:${it.Datacenter}`),
 });
 
+/** Templated policies are written as `TEMPLATE=NAME:DC1,DC2`. @param {Privileges} privileges */
+const templates = ({ TemplatedPolicies = [] }) =>
+  TemplatedPolicies.map(
+    ({ TemplateName, TemplateVariables, Datacenters }) =>
+      TemplateName + (TemplateVariables ? `=${TemplateVariables.name}` : "") + (Datacenters ? `:${Datacenters}` : ""),
+  );
+
 /** Splits `name:scope` words. @param {string} text */
 const parseIdentities = (text) => (text.match(/\S+/g) ?? []).map((word) => word.split(/:(?=[^:]*$)/));
 
 /** @param {Privileges} privileges */
 export function privilegeNames(privileges) {
-  const { Policies = [], Roles = [], TemplatedPolicies = [] } = privileges;
+  const { Policies = [], Roles = [] } = privileges;
   const { services, nodes } = identities(privileges);
-  return [...Policies, ...Roles]
-    .map((it) => it.Name)
-    .concat(
-      services,
-      nodes,
-      TemplatedPolicies.map((it) => it.TemplateName),
-    );
+  return [...Policies, ...Roles].map((it) => it.Name).concat(services, nodes, templates(privileges));
 }
 
 /** Returns entries for `properties`. @param {Page} page @param {Privileges} privileges */
@@ -44,7 +45,7 @@ export function privilegeProperties(page, privileges) {
     Roles: links("roles", privileges.Roles),
     "Service identities": services.join(" "),
     "Node identities": nodes.join(" "),
-    Templates: privileges.TemplatedPolicies?.map((it) => it.TemplateName).join(" "),
+    Templates: templates(privileges).join(" "),
   };
 }
 
@@ -79,13 +80,14 @@ export async function privilegeEditor(page, privileges, hasRoles) {
   const policies = linkPicker("Policies", lists[0], privileges.Policies);
   const roles = linkPicker("Roles", lists[1], privileges.Roles);
   const { services, nodes } = identities(privileges);
-  const form = { services: services.join(" "), nodes: nodes.join(" ") };
+  const form = { services: services.join(" "), nodes: nodes.join(" "), templates: templates(privileges).join(" ") };
   return {
     view: () => [
       policies.view(),
       roles.view(),
       field("Service identities", form, "services", { placeholder: "web cart:dc1,dc2" }),
       field("Node identities", form, "nodes", { placeholder: `web-1:${page.dc}` }),
+      field("Templated policies", form, "templates", { placeholder: "builtin/dns builtin/service=web" }),
     ],
     /** @returns {Privileges} */
     value: () => ({
@@ -96,6 +98,10 @@ export async function privilegeEditor(page, privileges, hasRoles) {
         Datacenters: scope?.split(","),
       })),
       NodeIdentities: parseIdentities(form.nodes).map(([NodeName, Datacenter = page.dc]) => ({ NodeName, Datacenter })),
+      TemplatedPolicies: parseIdentities(form.templates).map(([template, scope]) => {
+        const [TemplateName, name] = template.split("=");
+        return { TemplateName, TemplateVariables: name ? { name } : undefined, Datacenters: scope?.split(",") };
+      }),
     }),
   };
 }

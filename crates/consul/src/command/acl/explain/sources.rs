@@ -107,7 +107,7 @@ fn identities(holder: &Value) -> Privileges {
     });
     let templates = list(&holder["TemplatedPolicies"]).iter().map(|it| TemplatedPolicy {
         template: text(&it["TemplateName"]).into(),
-        name: text(&it["TemplateVariables"]["Name"]).into(),
+        name: crate::command::acl::print::template_variable(it).into(),
         datacenters: datacenters(it),
         ..TemplatedPolicy::default()
     });

@@ -10,7 +10,7 @@ impl Layers<'_> {
     pub(super) fn reject_login(&self) -> Result<(), String> {
         match self.first_key(|path, _| path.starts_with("login.")) {
             Some(key) => Err(format!(
-                "{key}: auth methods are not supported by this release; use a token instead"
+                "{key}: the snapshot agent doesn't log in; run 'consul login', and use -token-file"
             )),
             None => Ok(()),
         }

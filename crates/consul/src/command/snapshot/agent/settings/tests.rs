@@ -19,6 +19,7 @@ pub(in super::super) fn resolve(
     let raw = RawSettings::read(&SYNTAX.parse(&line).unwrap())?;
     let (mut output, mut errors) = (Vec::new(), Vec::new());
     raw.resolve(&mut Console {
+        client: None,
         stdin: &mut &b""[..],
         stdout: &mut output,
         stderr: &mut errors,
@@ -264,7 +265,7 @@ fn reports_invalid_settings() {
         (
             &["-login-auth-method=k8s"],
             "{}",
-            "login.auth_method: auth methods are not supported by this release; use a token instead",
+            "login.auth_method: the snapshot agent doesn't log in; run 'consul login', and use -token-file",
         ),
         (
             &["-gcs-bucket=b"],

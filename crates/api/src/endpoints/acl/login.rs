@@ -1,0 +1,55 @@
+//! `/v1/acl/login` and `/v1/acl/logout`.
+
+use http_server::Response;
+use model::{Login, Operation, OperationResponse};
+
+use super::body::{read_object, read_text};
+use crate::call::{Call, ResponseFuture, collect_json, decode_body, json};
+use crate::endpoints::catalog::fields::skip_or_refuse;
+use crate::endpoints::operator::unexpected_response;
+use crate::error::acl_error;
+use crate::json::{DecodeError, Reader, render};
+
+/// The description of a token without `Meta`.
+const DESCRIPTION: &str = "token created via login";
+
+/// Exchanges a bearer token. The request needs no token of its own.
+pub(crate) fn login(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let (api, options, pretty) = (call.api.clone(), call.leader_options(), call.pretty());
+    Ok(ResponseFuture::new(async move {
+        let mut login = decode_body(&collect_json(&api, call.body).await?, read_login)?;
+        if login.description.is_empty() {
+            login.description = DESCRIPTION.into();
+        }
+        match api.cluster.operate(Operation::Login(Box::new(login)), options).await {
+            Ok(OperationResponse::Token(token)) => Ok(json(&token, pretty)),
+            Ok(other) => Err(unexpected_response(&other)),
+            Err(error) => Err(acl_error(&error)),
+        }
+    }))
+}
+
+/// Deletes the request's token.
+pub(crate) fn logout(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    // The agent's default token is not the caller's to delete.
+    let options = rpc::OperateOptions { token: call.request_token(), ..call.leader_options() };
+    let (cluster, pretty) = (call.api.cluster.clone(), call.pretty());
+    Ok(ResponseFuture::new(async move {
+        cluster.operate(Operation::Logout, options).await.map_err(|error| acl_error(&error))?;
+        Ok(json(&true, pretty))
+    }))
+}
+
+pub(super) fn read_login(reader: &mut Reader<'_>) -> Result<Login, DecodeError> {
+    read_object(reader, |reader, name, login: &mut Login| match name {
+        b"authmethod" => read_text(reader, &mut login.method),
+        b"bearertoken" => read_text(reader, &mut login.bearer.0),
+        b"meta" => reader.pairs().map(|meta| {
+            if let Some(meta) = meta.filter(|it| !it.is_empty()) {
+                login.description =
+                    [DESCRIPTION.as_bytes(), b": ", &render(&meta, false)].concat().into();
+            }
+        }),
+        _ => skip_or_refuse(reader, name),
+    })
+}

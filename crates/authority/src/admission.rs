@@ -1,0 +1,257 @@
+//! Decides which nodes are admitted, and computes the changes that record it.
+
+use std::sync::Arc;
+
+use acl::templates::Template;
+use model::trust::{
+    Application, Authority, ClusterSettings, Enrollment, JoinRole, TrustChange, TrustRow,
+};
+use model::{
+    AclToken, NodeIdentity, Privileges, Secret, ServiceIdentity, TemplatedPolicy, Text,
+    TokenDetails, TokenId, Uuid,
+};
+
+use crate::{hash, join_token};
+
+/// How long after its admission a node counts as alive, although gossip doesn't know it yet.
+const ARRIVAL_MS: u64 = 30_000;
+
+/// Why a node gets no certificate.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the texts say it")]
+pub enum Refusal {
+    #[error("the join token is unknown: it was revoked, or has expired")]
+    UnknownToken,
+    #[error("the join token has expired")]
+    Expired,
+    #[error("the join token is used up")]
+    UsedUp,
+    #[error("the join token is for a client agent; omit -server, or create one with -server")]
+    OnlyClients,
+    #[error("the join token is for a server; add -server, or create one without -server")]
+    OnlyServers,
+    #[error("the join token is only for the node {0:?}")]
+    OtherNode(String),
+    #[error("the name {0:?} belongs to a live node; choose another with -node, or stop that node")]
+    NameTaken(String),
+    #[error("the name {0:?} belongs to a server; choose another with -node")]
+    ServerName(String),
+    #[error("this node was revoked, or another has taken its name")]
+    Revoked,
+    #[error("the cluster doesn't know this node")]
+    UnknownNode,
+}
+
+/// Finds a row of the authority by its name.
+pub type Rows<'a> = &'a dyn Fn(&[u8]) -> Option<Arc<TrustRow>>;
+
+/// The circumstances of an admission.
+#[derive(Debug, Clone, Copy)]
+pub struct Context<'a> {
+    /// The settings of the admitting datacenter.
+    pub cluster: &'a ClusterSettings,
+    /// Whether a live member has the applicant's name.
+    pub is_name_alive: bool,
+    /// The time, in milliseconds since 1970.
+    pub now_ms: u64,
+}
+
+/// An admitted node.
+#[derive(Debug, Clone)]
+pub struct Admission {
+    /// Its row.
+    pub node: Enrollment,
+    /// The datacenter that it founds, if any.
+    pub new_datacenter: Option<String>,
+    /// What to write; `None` if the node repeats a request whose response it has missed.
+    pub change: Option<TrustChange>,
+}
+
+fn holder(rows: Rows<'_>, node: &str) -> Option<Enrollment> {
+    let TrustRow::Node(holder) = &*rows(&TrustRow::node_name(node))? else { return None };
+    Some(holder.clone())
+}
+
+/// Decides about an application with the secret of a join token.
+///
+/// # Errors
+/// The reason for refusing it.
+pub fn join(
+    rows: Rows<'_>,
+    applicant: &Application,
+    secret: &Secret,
+    context: Context<'_>,
+) -> Result<Admission, Refusal> {
+    let (id, key_hash) = (join_token::id(secret), hash(&applicant.public_key));
+    let row = rows(&TrustRow::join_token_name(id));
+    let Some(TrustRow::JoinToken(token)) = row.as_deref() else {
+        return Err(Refusal::UnknownToken);
+    };
+    if rows(&TrustRow::revoked_name(&key_hash)).is_some() {
+        return Err(Refusal::Revoked);
+    }
+    let (name, new_datacenter) = match (&token.role, applicant.is_server) {
+        (JoinRole::Client, true) => return Err(Refusal::OnlyClients),
+        (JoinRole::Server | JoinRole::Datacenter(_), false) => return Err(Refusal::OnlyServers),
+        (JoinRole::Datacenter(name), true) => (datacenter_node(name), Some(name.clone())),
+        (JoinRole::Client | JoinRole::Server, _) => (applicant.node.clone(), None),
+    };
+    let before = holder(rows, &name);
+    let same_key =
+        before.clone().filter(|it| it.key_hash == key_hash && it.is_server == applicant.is_server);
+    if let Some(node) = same_key.clone().filter(|it| it.join_token == id) {
+        return Ok(Admission { node, new_datacenter, change: None });
+    }
+    if token.expires_ms <= context.now_ms {
+        return Err(Refusal::Expired);
+    }
+    if token.uses_left == Some(0) {
+        return Err(Refusal::UsedUp);
+    }
+    if !token.node.is_empty() && token.node.to_lowercase() != applicant.node.to_lowercase() {
+        return Err(Refusal::OtherNode(token.node.clone()));
+    }
+    // It has missed a response, and tries again with another token.
+    if let Some(node) = same_key {
+        return Ok(Admission { node, new_datacenter, change: None });
+    }
+    if before
+        .as_ref()
+        .is_some_and(|it| it.key_hash == key_hash || (it.is_server && !applicant.is_server))
+    {
+        return Err(Refusal::ServerName(name));
+    }
+    let is_arriving =
+        before.as_ref().is_some_and(|it| context.now_ms < it.enrolled_ms + ARRIVAL_MS);
+    if (context.is_name_alive && new_datacenter.is_none()) || is_arriving {
+        return Err(Refusal::NameTaken(name));
+    }
+    let node = Enrollment {
+        node: name,
+        is_server: applicant.is_server,
+        key_hash,
+        token: new_secret(),
+        join_token: id,
+        enrolled_ms: context.now_ms,
+    };
+    let mut change = enroll(before.as_ref(), &node, context.cluster);
+    if let Some(datacenter) = &new_datacenter {
+        change.new_tokens = vec![management_token(
+            &node.token,
+            format!("Replication to datacenter {datacenter}"),
+            context.now_ms,
+        )];
+    }
+    let used = model::trust::JoinToken {
+        uses_left: token.uses_left.map(|left| left - 1),
+        ..token.clone()
+    };
+    change.put(row.as_deref().cloned(), TrustRow::JoinToken(used));
+    Ok(Admission { node, new_datacenter, change: Some(change) })
+}
+
+/// Returns the name under which another datacenter is enrolled, and can be revoked.
+fn datacenter_node(datacenter: &str) -> String {
+    format!("datacenter:{datacenter}")
+}
+
+/// Returns the row of a node that proves its key and its token.
+///
+/// # Errors
+/// The reason for refusing it.
+pub fn renew(
+    rows: Rows<'_>,
+    applicant: &Application,
+    token: &TokenId,
+) -> Result<Enrollment, Refusal> {
+    let key_hash = hash(&applicant.public_key);
+    if rows(&TrustRow::revoked_name(&key_hash)).is_some() {
+        return Err(Refusal::Revoked);
+    }
+    // Comparing hashes doesn't reveal by its time how much of a secret is right.
+    let is_same = |it: &Enrollment| it.key_hash == key_hash && hash(&it.token.0) == hash(&token.0);
+    holder(rows, &applicant.node).filter(is_same).ok_or(Refusal::UnknownNode)
+}
+
+/// Returns the change that gives a node its row and its token, in place of an earlier holder of its name.
+pub fn enroll(
+    before: Option<&Enrollment>,
+    node: &Enrollment,
+    cluster: &ClusterSettings,
+) -> TrustChange {
+    let mut change = TrustChange::default();
+    if let Some(before) = before {
+        change.put(None, TrustRow::Revoked(before.clone()));
+        change.deleted_tokens.push(before.token.clone());
+    }
+    change.put(before.cloned().map(TrustRow::Node), TrustRow::Node(node.clone()));
+    let (name, datacenter) = (node.node.as_str().into(), cluster.datacenter.as_str().into());
+    let dns = TemplatedPolicy {
+        id: Template::DNS.id.into(),
+        template: Template::DNS.name.into(),
+        ..TemplatedPolicy::default()
+    };
+    // A server also registers the service that lists the servers.
+    let own_service = node
+        .is_server
+        .then(|| ServiceIdentity { name: model::CONSUL.into(), datacenters: Vec::new() });
+    let privileges = Privileges {
+        service_identities: Vec::from_iter(own_service),
+        node_identities: vec![NodeIdentity { name, datacenter }],
+        templates: vec![dns],
+        ..Privileges::default()
+    };
+    let description = format!("Agent and DNS token of node {}", node.node);
+    change.new_tokens.push(token(&node.token, description, privileges, true, node.enrolled_ms));
+    change
+}
+
+/// Returns the change with which the first server of a datacenter creates its rows and tokens.
+pub fn found(authority: &Authority, cluster: &ClusterSettings, server: &Enrollment) -> TrustChange {
+    let mut change = enroll(None, server, cluster);
+    change.put(None, TrustRow::Authority(authority.clone()));
+    change.put(None, TrustRow::Cluster(cluster.clone()));
+    if cluster.datacenter == cluster.primary_datacenter {
+        let description = model::BOOTSTRAP_TOKEN_NAME.to_owned();
+        change.new_tokens.push(management_token(
+            &cluster.management_token,
+            description,
+            server.enrolled_ms,
+        ));
+    }
+    change
+}
+
+/// Returns the secret of a new ACL token.
+pub fn new_secret() -> TokenId {
+    TokenId(new_uuid().to_string().into())
+}
+
+fn new_uuid() -> Uuid {
+    Uuid::from_bytes(crate::random())
+}
+
+fn management_token(secret: &TokenId, description: String, now_ms: u64) -> AclToken {
+    token(secret, description, Privileges::management(), false, now_ms)
+}
+
+fn token(
+    secret: &TokenId,
+    description: String,
+    privileges: Privileges,
+    is_local: bool,
+    now_ms: u64,
+) -> AclToken {
+    let details = TokenDetails {
+        privileges,
+        is_local,
+        created_ms: Some(now_ms),
+        ..TokenDetails::with_accessor(new_uuid())
+    };
+    AclToken {
+        id: secret.0.clone(),
+        name: Text::from(description),
+        details: Some(Box::new(details)),
+        ..AclToken::default()
+    }
+}

@@ -1,0 +1,144 @@
+//! The directory `identity` of an agent: its key and certificate, the roots, and its place in the cluster.
+
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use model::trust::{Authority, Membership, Roots, TrustChange};
+use platform::file::{Readers, create_parents, replace};
+use serde::{Deserialize, Serialize};
+
+use crate::{PrivateKey, roots};
+
+/// The most bytes that are read from a file.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// What an agent keeps beside its key and certificate.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Identity {
+    /// The roots under which it has its certificate.
+    pub roots: Roots,
+    /// The further names that it has asked for in that certificate.
+    pub names: Vec<String>,
+    /// `None` with `auto_encrypt`.
+    pub membership: Option<Membership>,
+    /// The servers of its join token, whose names may lead to new ones.
+    pub contacts: Vec<String>,
+    /// A server's copy of the authority, with which it renews its certificate without a quorum.
+    pub authority: Option<Authority>,
+    /// Whether it is the server that has made its datacenter.
+    pub is_founder: bool,
+    /// The founder's first change, until the log has it. Only so long may it bootstrap.
+    pub founding: Option<TrustChange>,
+}
+
+/// The directory. Each file is replaced atomically, and that of the [`Identity`] last.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Directory(PathBuf);
+
+impl Directory {
+    /// Returns the directory in a data directory. It need not exist.
+    pub fn of(data_dir: &Path) -> Self {
+        Self(data_dir.join("identity"))
+    }
+
+    /// Returns its path.
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+
+    /// Returns the PEM file with the trusted roots.
+    pub fn ca_file(&self) -> PathBuf {
+        self.0.join("ca.pem")
+    }
+
+    /// Returns the PEM file with the agent's chain.
+    pub fn cert_file(&self) -> PathBuf {
+        self.0.join("cert.pem")
+    }
+
+    /// Returns the PEM file with the agent's key.
+    pub fn key_file(&self) -> PathBuf {
+        self.0.join("key.pem")
+    }
+
+    fn identity_file(&self) -> PathBuf {
+        self.0.join("state")
+    }
+
+    /// Reads the identity; `None` before the agent has one.
+    ///
+    /// # Errors
+    /// If the file is unreadable or damaged. The text names it.
+    pub fn load(&self) -> io::Result<Option<Identity>> {
+        let path = self.identity_file();
+        let decode = |bytes: Vec<u8>| {
+            wire::compact::from_slice_skipping(&bytes).map_err(|it| failed(&path, it))
+        };
+        read(&path)?.map(decode).transpose()
+    }
+
+    /// Writes the identity.
+    ///
+    /// # Errors
+    /// If the file can't be written. The text names it.
+    pub fn save(&self, identity: &Identity) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        wire::compact::write_tagged(&mut bytes, identity).map_err(io::Error::other)?;
+        write(&self.identity_file(), &bytes)
+    }
+
+    /// Returns the agent's key, which the first call makes.
+    ///
+    /// # Errors
+    /// If the file can't be read or written. The text names it.
+    pub fn key(&self) -> io::Result<PrivateKey> {
+        let path = self.key_file();
+        if let Some(pem) = read(&path)? {
+            return PrivateKey::from_pem(&pem).map_err(|it| failed(&path, it));
+        }
+        let key = PrivateKey::generate();
+        write(&path, key.pem().as_bytes()).map(|()| key)
+    }
+
+    /// Writes the trusted roots.
+    ///
+    /// # Errors
+    /// If the file can't be written. The text names it.
+    pub fn save_roots(&self, roots: &Roots) -> io::Result<()> {
+        write(&self.ca_file(), roots::trusted_pem(roots).as_bytes())
+    }
+
+    /// Writes a new certificate with the identity that it belongs to.
+    ///
+    /// # Errors
+    /// If a file can't be written. The text names it.
+    pub fn save_certificate(&self, certificate: &[u8], identity: &Identity) -> io::Result<()> {
+        self.save_roots(&identity.roots)?;
+        write(&self.cert_file(), roots::chain_pem(certificate, &identity.roots).as_bytes())?;
+        self.save(identity)
+    }
+}
+
+fn failed(path: &Path, cause: impl std::fmt::Display) -> io::Error {
+    io::Error::other(format!("{}: {cause}", path.display()))
+}
+
+fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    let mut bytes = Vec::new();
+    match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)) {
+        Ok(_) => Ok(Some(bytes)),
+        Err(error)
+            if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>
+        {
+            Ok(None)
+        }
+        Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
+    }
+}
+
+fn write(path: &Path, content: &[u8]) -> io::Result<()> {
+    create_parents(path)
+        .and_then(|()| replace(path, content, Readers::Owner))
+        .map_err(|it| failed(path, it))
+}

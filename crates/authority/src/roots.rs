@@ -1,0 +1,130 @@
+//! Creates and rotates an authority, signs with it, and follows its roots.
+
+use std::time::Duration;
+
+use model::trust::{Authority, Root, Roots};
+use model::{Secret, Text};
+use rustls::client::verify_server_name;
+use rustls::server::ParsedCertificate;
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use x509_parser::parse_x509_certificate;
+
+use crate::certificates::{Profile, Usage, is_safe_name, role_name};
+use crate::{Error, PrivateKey, hash, pem};
+
+/// The lifetime of a root.
+const LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
+/// Returns an authority with a new root, which follows those of `previous`.
+///
+/// # Errors
+/// If `previous` is damaged.
+pub fn rotate(previous: Option<&Authority>, now_ms: u64) -> Result<Authority, Error> {
+    let (key, profile) = (PrivateKey::generate(), Profile::authority(now_ms, LIFETIME));
+    let cross = previous.map(|it| sign_with(it, &profile, &key.public_key())).transpose()?;
+    let mut roots = previous.map(|it| it.roots.clone()).unwrap_or_default();
+    roots.all.push(Root {
+        certificate: profile.self_sign(&key)?.into(),
+        cross_certificate: cross.unwrap_or_default(),
+    });
+    Ok(Authority { roots, key: Secret(key.der().into()), rotated_ms: now_ms })
+}
+
+fn sign_with(authority: &Authority, profile: &Profile, public_key: &[u8]) -> Result<Text, Error> {
+    let root =
+        authority.roots.all.last().ok_or_else(|| Error("the authority has no root".to_owned()))?;
+    profile
+        .sign(public_key, &root.certificate, &PrivateKey::from_der(&authority.key.0)?)
+        .map(Text::from)
+}
+
+/// The agent for which a certificate is made.
+#[derive(Debug, Clone, Copy)]
+pub struct Subject<'a> {
+    /// Whether it is a server.
+    pub is_server: bool,
+    /// Its datacenter.
+    pub datacenter: &'a str,
+    /// The cluster's domain.
+    pub domain: &'a str,
+    /// The names that it asks for. Those that aren't [safe](is_safe_name) are left out.
+    pub names: &'a [String],
+    /// Its public key.
+    pub public_key: &'a [u8],
+}
+
+/// Returns the certificate of an agent.
+///
+/// # Errors
+/// If the key is invalid, or the authority damaged.
+pub fn issue(
+    authority: &Authority,
+    subject: Subject<'_>,
+    now_ms: u64,
+    lifetime: Duration,
+) -> Result<Text, Error> {
+    let role = if subject.is_server { "server" } else { "client" };
+    let common_name = role_name(role, subject.datacenter, subject.domain);
+    let mut names = Vec::from([&common_name, "localhost", "127.0.0.1", "::1"].map(str::to_owned));
+    names.extend(subject.names.iter().filter(|name| is_safe_name(name)).cloned());
+    let profile = Profile { usage: Usage::Agent, common_name, names, now_ms, lifetime };
+    sign_with(authority, &profile, subject.public_key)
+}
+
+/// Returns the trusted roots in PEM.
+pub fn trusted_pem(roots: &Roots) -> String {
+    roots.trusted().iter().map(|root| pem("CERTIFICATE", &root.certificate)).collect()
+}
+
+/// Returns the chain of an agent in PEM. With the cross-certificate, peers that know only the previous root accept it.
+pub fn chain_pem(certificate: &[u8], roots: &Roots) -> String {
+    let cross = roots.all.last().map(|root| &*root.cross_certificate).filter(|it| !it.is_empty());
+    [certificate].into_iter().chain(cross).map(|der| pem("CERTIFICATE", der)).collect()
+}
+
+/// Checks that a server has a certificate for `name` from a root in `known`, or from a successor of one.
+///
+/// `known` has hashes of roots. `claimed` comes from that server, and is believed only as far as each root has signed the next.
+///
+/// # Errors
+/// The reason why the server is not trusted.
+pub fn verify_server(
+    chain: &[CertificateDer<'_>],
+    claimed: &Roots,
+    known: &[Text],
+    name: &str,
+    now_ms: u64,
+) -> Result<(), Error> {
+    let first = claimed.all.iter().position(|root| known.contains(&hash(&root.certificate)));
+    let first = first.ok_or_else(|| {
+        Error("it belongs to a cluster with another certificate authority".to_owned())
+    })?;
+    let successors =
+        claimed.all[first..].windows(2).take_while(|pair| is_successor(&pair[0], &pair[1]));
+    let mut authorities = tls::Authorities::new("the cluster's authority");
+    let failed = |error: rustls::Error| Error(tls::reason(&error));
+    for root in &claimed.all[first..=first + successors.count()] {
+        authorities.add(root.certificate.as_bytes().into()).map_err(failed)?;
+    }
+    let (end, between) =
+        chain.split_first().ok_or_else(|| Error("it has no certificate".to_owned()))?;
+    let now = UnixTime::since_unix_epoch(Duration::from_millis(now_ms));
+    authorities.verify_server(end, between, now).map_err(failed)?;
+    let expected =
+        ServerName::try_from(name).map_err(|_| Error(format!("{name:?} is no valid name")))?;
+    verify_server_name(&ParsedCertificate::try_from(end).map_err(failed)?, &expected)
+        .map_err(|_| Error(format!("its certificate is not valid for {name}")))
+}
+
+/// Returns whether one root has certified the key of the next as that of an authority.
+fn is_successor(previous: &Root, next: &Root) -> bool {
+    let parsed = [&previous.certificate, &next.cross_certificate, &next.certificate];
+    let [Ok((_, previous)), Ok((_, cross)), Ok((_, next))] =
+        parsed.map(|der| parse_x509_certificate(der))
+    else {
+        return false;
+    };
+    cross.is_ca()
+        && cross.public_key().raw == next.public_key().raw
+        && cross.verify_signature(Some(previous.public_key())).is_ok()
+}

@@ -1,0 +1,209 @@
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::trust::{
+    Application, Authority, ClusterSettings, Credential, JoinRole, JoinToken, Root, TrustChange,
+    TrustRow,
+};
+use model::{Secret, Text};
+
+use crate::admission::{self, Admission, Context, Refusal};
+use crate::directory::{Directory, Identity};
+use crate::join_token::{self, Invitation};
+use crate::roots::{self, Subject};
+use crate::{PrivateKey, application, hash};
+
+const NOW: u64 = 1_800_000_000_000;
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn certificate(authority: &Authority, key: &PrivateKey, is_server: bool, names: &[&str]) -> Text {
+    let names = &Vec::from_iter(names.iter().map(|it| (*it).to_owned()));
+    let subject = Subject {
+        is_server,
+        datacenter: "dc1",
+        domain: "consul.",
+        names,
+        public_key: &key.public_key(),
+    };
+    roots::issue(authority, subject, NOW, HOUR).unwrap()
+}
+
+fn verify(
+    certificate: &[u8],
+    claimed: &Authority,
+    known: &Authority,
+    now_ms: u64,
+) -> Result<(), String> {
+    let known = [hash(&known.roots.all.last().unwrap().certificate)];
+    roots::verify_server(&[certificate.into()], &claimed.roots, &known, "server.dc1.consul", now_ms)
+        .map_err(|it| it.to_string())
+}
+
+#[test]
+fn a_server_is_recognized_across_any_number_of_rotations() {
+    let first = roots::rotate(None, NOW).unwrap();
+    let last = (0..9).fold(first.clone(), |it, _| roots::rotate(Some(&it), NOW).unwrap());
+    let key = PrivateKey::generate();
+    let server = certificate(&last, &key, true, &[]);
+    assert_eq!(verify(&server, &last, &first, NOW), Ok(()));
+    assert!(verify(&server, &last, &first, NOW + 3_601_000).unwrap_err().contains("expired"));
+    // An agent that knows the new root doesn't go back to an old one.
+    assert!(verify(&certificate(&first, &key, true, &[]), &last, &last, NOW).is_err());
+    let other = roots::rotate(None, NOW).unwrap();
+    assert!(
+        verify(&server, &last, &other, NOW).unwrap_err().contains("another certificate authority")
+    );
+}
+
+#[test]
+fn a_client_cannot_pose_as_a_server_or_as_the_next_root() {
+    let real = roots::rotate(None, NOW).unwrap();
+    let names = ["server.dc1.consul", "SERVER.dc1.consul.", "*.dc1.consul", "web"];
+    let client = certificate(&real, &PrivateKey::generate(), false, &names);
+    assert!(
+        verify(&client, &real, &real, NOW).unwrap_err().contains("not valid for server.dc1.consul")
+    );
+    assert_eq!(tls::Certificate::read(&client).unwrap().names.last().unwrap(), "web");
+
+    let mut forged = roots::rotate(None, NOW).unwrap();
+    let key = PrivateKey::from_der(&forged.key.0).unwrap();
+    let own = forged.roots.all[0].certificate.clone();
+    for cross_certificate in [certificate(&real, &key, false, &[]), own.clone()] {
+        forged.roots.all =
+            vec![real.roots.all[0].clone(), Root { certificate: own.clone(), cross_certificate }];
+        assert!(verify(&certificate(&forged, &key, true, &[]), &forged, &real, NOW).is_err());
+    }
+}
+
+fn applicant(node: &str, is_server: bool, key: &PrivateKey) -> Application {
+    let credential = Credential::JoinToken(Secret::default());
+    Application {
+        node: node.to_owned(),
+        is_server,
+        public_key: key.public_key().into(),
+        names: Vec::new(),
+        credential,
+    }
+}
+
+#[test]
+fn an_application_needs_the_signature_of_its_own_key() {
+    let (key, other) = (PrivateKey::generate(), PrivateKey::generate());
+    let wanted = applicant("a", false, &key);
+    for (signer, is_valid) in [(&key, true), (&other, false)] {
+        let signed = application::sign(&wanted, signer).unwrap();
+        assert_eq!(application::decode(&signed), Ok(wanted.clone()));
+        assert_eq!(application::verify(&signed, &wanted).is_ok(), is_valid);
+    }
+}
+
+#[test]
+fn a_damaged_join_token_is_told_from_a_wrong_one() {
+    let token = Invitation {
+        secret: join_token::new_secret(),
+        root_hash: hash(b""),
+        server_name: "server.dc1.consul".to_owned(),
+        servers: vec!["10.0.0.1:8300".to_owned()],
+        role: JoinRole::Server,
+    };
+    let text = token.encode();
+    assert_eq!(format!(" {text}\r\n").parse(), Ok(token));
+    for end in join_token::PREFIX.len()..text.len() {
+        assert!(text[..end].parse::<Invitation>().unwrap_err().to_string().contains("incomplete"));
+    }
+    assert!("secret".parse::<Invitation>().unwrap_err().to_string().contains("no join token"));
+}
+
+#[derive(Default)]
+struct Table(BTreeMap<Text, Arc<TrustRow>>);
+
+impl Table {
+    fn apply(&mut self, change: TrustChange) {
+        for row in change.rows {
+            assert_eq!(self.0.remove(&row.name), row.before);
+            self.0.extend(row.after.map(|after| (row.name, after)));
+        }
+    }
+
+    fn token(&mut self, token: JoinToken) -> Secret {
+        let (secret, mut change) = (join_token::new_secret(), TrustChange::default());
+        change.put(
+            None,
+            TrustRow::JoinToken(JoinToken {
+                id: join_token::id(&secret),
+                expires_ms: NOW + 100_000,
+                ..token
+            }),
+        );
+        self.apply(change);
+        secret
+    }
+
+    fn join(
+        &mut self,
+        who: &Application,
+        secret: &Secret,
+        is_name_alive: bool,
+        after_s: u64,
+    ) -> Result<Admission, Refusal> {
+        let context = Context {
+            cluster: &ClusterSettings::default(),
+            is_name_alive,
+            now_ms: NOW + after_s * 1000,
+        };
+        let admission = admission::join(&|name| self.0.get(name).cloned(), who, secret, context)?;
+        self.apply(admission.change.clone().unwrap_or_default());
+        Ok(admission)
+    }
+}
+
+#[test]
+fn a_join_token_admits_only_what_it_is_for() {
+    let mut table = Table::default();
+    let new = |node, is_server| applicant(node, is_server, &PrivateKey::generate());
+    let once = table.token(JoinToken { uses_left: Some(1), ..JoinToken::default() });
+    let named = table.token(JoinToken { node: "b".to_owned(), ..JoinToken::default() });
+    let servers = table.token(JoinToken { role: JoinRole::Server, ..JoinToken::default() });
+    let any = table.token(JoinToken::default());
+    let first = new("a", false);
+    let admitted = table.join(&first, &once, false, 0).unwrap().node;
+    table.join(&new("s", true), &servers, false, 0).unwrap();
+    for (who, secret, is_alive, after_s, refusal) in [
+        (new("x", false), &join_token::new_secret(), false, 0, Refusal::UnknownToken),
+        (new("x", false), &any, false, 100, Refusal::Expired),
+        (new("x", false), &once, false, 0, Refusal::UsedUp),
+        (new("x", true), &any, false, 0, Refusal::OnlyClients),
+        (new("x", false), &servers, false, 0, Refusal::OnlyServers),
+        (new("x", false), &named, false, 0, Refusal::OtherNode("b".to_owned())),
+        (new("x", false), &any, true, 0, Refusal::NameTaken("x".to_owned())),
+        (new("A", false), &any, false, 5, Refusal::NameTaken("A".to_owned())),
+        (new("s", false), &any, false, 60, Refusal::ServerName("s".to_owned())),
+    ] {
+        assert_eq!(table.join(&who, secret, is_alive, after_s).unwrap_err(), refusal);
+    }
+    // A lost response is repeated, although the token is used up.
+    assert_eq!(table.join(&first, &once, false, 1).unwrap().node, admitted);
+
+    let renew =
+        |table: &Table, token| admission::renew(&|name| table.0.get(name).cloned(), &first, token);
+    let wrong = admission::new_secret();
+    assert_eq!(renew(&table, &admitted.token), Ok(admitted.clone()));
+    assert_eq!(renew(&table, &wrong), Err(Refusal::UnknownNode));
+    let replaced = table.join(&new("a", false), &any, false, 60).unwrap();
+    assert_eq!(replaced.change.unwrap().deleted_tokens, std::slice::from_ref(&admitted.token));
+    assert_eq!(renew(&table, &admitted.token), Err(Refusal::Revoked));
+    assert_eq!(table.join(&first, &any, false, 99).unwrap_err(), Refusal::Revoked);
+}
+
+#[test]
+fn a_directory_keeps_key_and_identity() {
+    let data_dir = tempfile::tempdir().unwrap();
+    let directory = Directory::of(data_dir.path());
+    assert_eq!(directory.load().unwrap(), None);
+    assert_eq!(directory.key().unwrap().der(), directory.key().unwrap().der());
+    let identity =
+        Identity { authority: Some(roots::rotate(None, NOW).unwrap()), ..Identity::default() };
+    directory.save(&identity).unwrap();
+    assert_eq!(directory.load().unwrap(), Some(identity));
+}

@@ -1,0 +1,299 @@
+//! `consul acl auth-method`, `binding-rule` and `templated-policy`.
+
+mod syntax;
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use client::{Client, Method};
+use serde_json::{Value, json};
+
+use self::syntax::{IdFlag, MethodFilter, MethodFlags, NameFlag, RuleFlags};
+use super::fields::{read_text, variables};
+use super::print::plain;
+use super::syntax::{Description, Meta, NoMerge, Variables};
+use crate::command::{http, output};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax};
+
+/// What a command is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::command) enum Subject {
+    AuthMethod,
+    BindingRule,
+}
+
+/// A subcommand.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::command) enum LoginCommand {
+    Create(Subject),
+    Read(Subject),
+    List(Subject),
+    Update(Subject),
+    Delete(Subject),
+    ListTemplates,
+    ReadTemplate,
+    PreviewTemplate,
+}
+
+/// The labels of lines. Without its blanks, each is the name of a field.
+const LINES: [&str; 14] = [
+    "ID",
+    "Name",
+    "Template Name",
+    "Type",
+    "DisplayName",
+    "Description",
+    "MaxTokenTTL",
+    "TokenLocality",
+    "AuthMethod",
+    "BindType",
+    "BindName",
+    "BindVars",
+    "Selector",
+    "Schema",
+];
+
+impl Subject {
+    fn path(self) -> &'static str {
+        match self {
+            Self::AuthMethod => "/v1/acl/auth-method",
+            Self::BindingRule => "/v1/acl/binding-rule",
+        }
+    }
+}
+
+impl LoginCommand {
+    pub(in crate::command) const fn syntax(self) -> &'static Syntax {
+        match self {
+            Self::Create(Subject::AuthMethod) => &syntax::METHOD_CREATE,
+            Self::Read(Subject::AuthMethod) => &syntax::METHOD_READ,
+            Self::List(Subject::AuthMethod) => &syntax::METHOD_LIST,
+            Self::Update(Subject::AuthMethod) => &syntax::METHOD_UPDATE,
+            Self::Delete(Subject::AuthMethod) => &syntax::METHOD_DELETE,
+            Self::Create(Subject::BindingRule) => &syntax::RULE_CREATE,
+            Self::Read(Subject::BindingRule) => &syntax::RULE_READ,
+            Self::List(Subject::BindingRule) => &syntax::RULE_LIST,
+            Self::Update(Subject::BindingRule) => &syntax::RULE_UPDATE,
+            Self::Delete(Subject::BindingRule) => &syntax::RULE_DELETE,
+            Self::ListTemplates => &syntax::TEMPLATE_LIST,
+            Self::ReadTemplate => &syntax::TEMPLATE_READ,
+            Self::PreviewTemplate => &syntax::TEMPLATE_PREVIEW,
+        }
+    }
+
+    pub(in crate::command) fn run(self, parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+        crate::command::autopilot::run(parsed, console, async |client, parsed, console| {
+            let wants_json = output::wants_json(parsed)?;
+            let result = self.execute(&Session { client, parsed }, console).await;
+            match result.map_err(|error| format!("Error in '{}': {error:#}", self.syntax().name))? {
+                Value::String(message) => console.println(message),
+                value if wants_json => output::print_json(console, &value),
+                Value::Array(list) => {
+                    list.iter().for_each(|it| describe(it, parsed, console, true))
+                }
+                Value::Object(map) if self == Self::ListTemplates => {
+                    map.keys().for_each(|name| console.println(name))
+                }
+                object => describe(&object, parsed, console, false),
+            }
+            Ok(())
+        })
+    }
+
+    async fn execute(self, session: &Session<'_>, console: &mut Console<'_>) -> Result<Value> {
+        let parsed = session.parsed;
+        match self {
+            Self::Create(subject) => {
+                let object = apply(subject, json!({}), parsed, console)?;
+                session.send(Method::PUT, subject.path(), "", Some(&object)).await
+            }
+            Self::Read(subject) => {
+                session.object(Method::GET, subject, &session.key(subject).await?, None).await
+            }
+            Self::List(subject) => {
+                session.list(subject, &MethodFilter::read(parsed).method).await.map(Value::Array)
+            }
+            Self::Update(subject) => {
+                let key = session.key(subject).await?;
+                let mut object = session.object(Method::GET, subject, &key, None).await?;
+                if let Some(fields) =
+                    object.as_object_mut().filter(|_| NoMerge::read(parsed).no_merge)
+                {
+                    fields.retain(|field, _| {
+                        ["Name", "Type", "ID", "AuthMethod"].contains(&field.as_str())
+                    });
+                }
+                session
+                    .object(
+                        Method::PUT,
+                        subject,
+                        &key,
+                        Some(&apply(subject, object, parsed, console)?),
+                    )
+                    .await
+            }
+            Self::Delete(subject) => {
+                let key = session.key(subject).await?;
+                session.object(Method::DELETE, subject, &key, None).await?;
+                let kind =
+                    if subject == Subject::AuthMethod { "Auth method" } else { "Binding rule" };
+                Ok(format!("{kind} {key:?} deleted successfully").into())
+            }
+            Self::ListTemplates => {
+                session.send(Method::GET, "/v1/acl/templated-policies", "", None).await
+            }
+            Self::ReadTemplate => {
+                session
+                    .send(Method::GET, "/v1/acl/templated-policy/name/", &name(parsed)?, None)
+                    .await
+            }
+            Self::PreviewTemplate => {
+                let variables = variables(&Variables::read(parsed).var, ':')?;
+                session
+                    .send(
+                        Method::POST,
+                        "/v1/acl/templated-policy/preview/",
+                        &name(parsed)?,
+                        Some(&variables),
+                    )
+                    .await
+            }
+        }
+    }
+}
+
+fn name(parsed: &Parsed) -> Result<String> {
+    Some(NameFlag::read(parsed).name).filter(|it| !it.is_empty()).context("-name is required")
+}
+
+struct Session<'a> {
+    client: &'a Client,
+    parsed: &'a Parsed,
+}
+
+impl Session<'_> {
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        name: &str,
+        body: Option<&Value>,
+    ) -> Result<Value> {
+        Ok(self
+            .client
+            .send_json(method, (path, name), body, &http::write_options(self.parsed))
+            .await?)
+    }
+
+    async fn object(
+        &self,
+        method: Method,
+        subject: Subject,
+        key: &str,
+        body: Option<&Value>,
+    ) -> Result<Value> {
+        self.send(method, &format!("{}/", subject.path()), key, body).await
+    }
+
+    /// Lists the objects; only those of an auth method unless `method` is empty.
+    async fn list(&self, subject: Subject, method: &str) -> Result<Vec<Value>> {
+        let mut list: Vec<Value> =
+            http::read_json(self.client, self.parsed, &format!("{}s", subject.path()), None)
+                .await?;
+        list.retain(|it| {
+            method.is_empty() || plain(&it["AuthMethod"]).eq_ignore_ascii_case(method)
+        });
+        Ok(list)
+    }
+
+    /// Returns the name of the method, or the id of the rule, that the flags select.
+    async fn key(&self, subject: Subject) -> Result<String> {
+        if subject == Subject::AuthMethod {
+            return name(self.parsed);
+        }
+        let prefix = IdFlag::read(self.parsed).id;
+        ensure!(!prefix.is_empty(), "-id is required");
+        let mut ids = self
+            .list(subject, "")
+            .await?
+            .into_iter()
+            .map(|it| plain(&it["ID"]))
+            .filter(|it| it.starts_with(&prefix));
+        match (ids.next(), ids.next()) {
+            (Some(id), None) => Ok(id),
+            (None, _) => bail!("no binding rule has an ID that begins with {prefix:?}"),
+            (Some(_), Some(_)) => {
+                bail!("several binding rules have an ID that begins with {prefix:?}")
+            }
+        }
+    }
+}
+
+/// Returns the object with the changes of the flags.
+fn apply(
+    subject: Subject,
+    mut object: Value,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Value> {
+    let (method, rule) = (MethodFlags::read(parsed), RuleFlags::read(parsed));
+    let given = |text: String| Some(text).filter(|it| !it.is_empty());
+    let is_new_rule = subject == Subject::BindingRule && object["BindType"].is_null();
+    for (field, value) in [
+        ("Name", given(NameFlag::read(parsed).name)),
+        ("Description", Description::read(parsed).description),
+        ("Type", method.r#type),
+        ("DisplayName", method.display_name),
+        ("MaxTokenTTL", method.max_token_ttl),
+        ("TokenLocality", method.token_locality),
+        ("AuthMethod", given(MethodFilter::read(parsed).method)),
+        ("Selector", rule.selector),
+        ("BindType", rule.bind_type.or(is_new_rule.then(|| "service".to_owned()))),
+        ("BindName", rule.bind_name),
+    ] {
+        if let Some(value) = value {
+            object[field] = value.into();
+        }
+    }
+    if !rule.bind_vars.is_empty() {
+        object["BindVars"] = variables(&rule.bind_vars, '=')?;
+    }
+    if let Some(config) = method.config {
+        let config: serde_json::Map<_, _> = serde_json::from_str(&read_text(&config, console)?)
+            .map_err(|it| anyhow!("-config is no JSON object: {it}"))?;
+        object["Config"] = config.into();
+    }
+    let certificate = method.kubernetes_ca_cert.map(|it| read_text(&it, console)).transpose()?;
+    let reviewer =
+        method.kubernetes_service_account_jwt.map(|it| read_text(&it, console)).transpose()?;
+    for (key, value) in
+        [("Host", method.kubernetes_host), ("CACert", certificate), ("ServiceAccountJWT", reviewer)]
+    {
+        if let Some(value) = value {
+            object["Config"][key] = value.into();
+        }
+    }
+    Ok(object)
+}
+
+fn describe(object: &Value, parsed: &Parsed, console: &mut Console<'_>, is_listed: bool) {
+    let meta = ["Create Index", "Modify Index"].into_iter().filter(|_| Meta::read(parsed).meta);
+    let lines = LINES
+        .into_iter()
+        .chain(meta)
+        .filter_map(|label| Some((label, plain(object.get(label.replace(' ', ""))?))));
+    for (number, (label, value)) in lines.enumerate() {
+        let line = match (is_listed, number) {
+            (true, 0) => format!("{value}:"),
+            (true, _) => format!("   {:15}{value}", format!("{label}:")),
+            (false, _) => format!("{:15}{value}", format!("{label}:")),
+        };
+        let line = console.escape(line.trim_end()).into_owned();
+        console.println(line);
+    }
+    if let Some(config) = object.get("Config") {
+        console.println(format_args!("Config:\n{}", output::to_json(config)));
+    }
+    if let Some(rules) = object.get("Rules").or(object.get("Template")) {
+        console.println(format_args!("Rules:\n{}", plain(rules).trim_end()));
+    }
+}

@@ -1,0 +1,132 @@
+//! `consul join-token`.
+
+use authority::join_token::{self, Invitation};
+use client::{Client, Method};
+use serde_json::json;
+
+use super::table::Table;
+use super::{http, output};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `join-token create`.
+    struct CreateFlags {
+        /// Admit servers instead of client agents.
+        server: bool,
+        /// Expire after this time. [default: 1h]
+        ttl: Option<String> as "time",
+        /// Admit at most this many agents. [default: any]
+        uses: Option<u64> as "number",
+        /// Admit only the node with this name.
+        node: String as "name",
+        /// Name or address of a server, which agents try before the current addresses, and remember.
+        address: Vec<String> as "host[:port]",
+        /// Admit the first server of a new datacenter with this name.
+        new_datacenter: String as "name",
+    }
+}
+
+pub(super) const CREATE: Syntax = Syntax {
+    name: "join-token create",
+    arguments: "",
+    summary: "Create a token with which agents join",
+    about: "Create a join token and print it. An agent that is started with it gets a certificate, the gossip key, the \
+            cluster's settings and its own ACL token. The cluster must come from 'consul agent -server -init'.",
+    example: "consul join-token create -server -uses=2\n\
+              consul join-token create -ttl=24h -address=consul.example.com",
+    flags: &[CreateFlags::TABLE, http::DATACENTER, http::AGENT],
+};
+
+pub(super) const LIST: Syntax = Syntax {
+    name: "join-token list",
+    arguments: "",
+    summary: "List the join tokens",
+    about: "List the join tokens that have not expired. The servers don't keep their secrets.",
+    example: "consul join-token list",
+    flags: &[output::FORMAT, http::DATACENTER, http::AGENT],
+};
+
+pub(super) const REVOKE: Syntax = Syntax {
+    name: "join-token revoke",
+    arguments: "ID | TOKEN",
+    summary: "Revoke a join token",
+    about: "Revoke a join token, so that it admits no further agent. Those that have joined stay; 'consul tls revoke' \
+            bars one.",
+    example: "consul join-token revoke 5f0c2a1e-7b39-4c1d-9a55-0d6e3b8f4c27",
+    flags: &[http::DATACENTER, http::AGENT],
+};
+
+pub(super) async fn create(
+    client: &Client,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<(), String> {
+    let CreateFlags { server, ttl, uses, node, address, new_datacenter } =
+        CreateFlags::read(parsed);
+    let body = json!({"Server": server, "TTL": ttl, "Uses": uses, "Node": node, "Addresses": address, "NewDatacenter": new_datacenter});
+    let created = client
+        .send_json(
+            Method::PUT,
+            ("/v1/operator/join-token", ""),
+            Some(&body),
+            &http::write_options(parsed),
+        )
+        .await;
+    let created = created.map_err(|error| format!("Error creating the join token: {error}"))?;
+    console.println(created["Token"].as_str().unwrap_or_default());
+    Ok(())
+}
+
+pub(super) async fn list(
+    client: &Client,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<(), String> {
+    let wants_json = output::wants_json(parsed)?;
+    let tokens =
+        http::read_json::<Vec<serde_json::Value>>(client, parsed, "/v1/operator/join-tokens", None)
+            .await;
+    let tokens = tokens.map_err(|error| format!("Error listing the join tokens: {error}"))?;
+    if wants_json {
+        output::print_json(console, &tokens);
+        return Ok(());
+    }
+    let mut table = Table::new(["ID", "Admits", "Node", "Uses left", "Expires"]);
+    for token in &tokens {
+        let text = |field: &str| token[field].as_str().unwrap_or_default();
+        let admits = format!("{} {}", text("Role"), text("NewDatacenter"));
+        let uses = token["UsesLeft"].as_u64().map_or("any".to_owned(), |it| it.to_string());
+        let node = Some(text("Node")).filter(|it| !it.is_empty()).unwrap_or("any");
+        table.row([text("ID"), admits.trim_end(), node, &uses, text("ExpirationTime")]);
+    }
+    table.print(console);
+    Ok(())
+}
+
+pub(super) fn revoke(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    http::with_client(parsed, console, async |client, console| {
+        let [word] = &parsed.arguments[..] else {
+            return Err(format!("Expected one ID or token\n{}", REVOKE.hint()));
+        };
+        // The secret stays out of the URL.
+        let id = match model::parse_uuid(word.as_bytes()) {
+            Some(id) => id,
+            None => join_token::id(
+                &word.parse::<Invitation>().map_err(|error| format!("Error: {error}"))?.secret,
+            ),
+        };
+        let options = http::write_options(parsed);
+        let revoked = client
+            .send_json(
+                Method::DELETE,
+                ("/v1/operator/join-token/", &id.to_string()),
+                None,
+                &options,
+            )
+            .await;
+        revoked.map_err(|error| format!("Error revoking the join token: {error}"))?;
+        console.println(format_args!("Revoked join token {id}"));
+        Ok(())
+    })
+}

@@ -1,0 +1,106 @@
+//! `consul login` and `consul logout`.
+
+use std::path::Path;
+
+use client::{Client, Method, WriteOptions};
+use platform::file::{Readers, replace};
+use serde_json::{Map, json};
+
+use super::{http, token_file};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `login`.
+    struct LoginFlags {
+        /// Name of the auth method.
+        method: String as "name",
+        /// File with the bearer token, such as a JWT.
+        bearer_token_file: String as "path",
+        /// File to write the secret of the new token to.
+        token_sink_file: String as "path",
+        /// Metadata for the token's description.
+        meta: Vec<String> as "key=value",
+    }
+
+    /// The flag for the type, which is a keyword.
+    struct TypeFlag {
+        /// Type of the auth method: jwt or kubernetes. It isn't needed.
+        r#type: String as "type",
+    }
+}
+
+pub(super) const LOGIN: Syntax = Syntax {
+    name: "login",
+    arguments: "",
+    summary: "Exchange a bearer token for an ACL token",
+    about: "Log in with an auth method, and write the secret of the new token into a file that only its owner can read.",
+    example: "consul login -method=ci -bearer-token-file=jwt -token-sink-file=consul.token",
+    flags: &[LoginFlags::TABLE, TypeFlag::TABLE, http::DATACENTER, http::STALE, http::AGENT],
+};
+
+pub(super) const LOGOUT: Syntax = Syntax {
+    name: "logout",
+    arguments: "",
+    summary: "Delete the token of a login",
+    about: "Delete the token with which this command is run. It must come from 'consul login'.",
+    example: "consul logout -token-file=consul.token",
+    flags: &[http::DATACENTER, http::STALE, http::AGENT],
+};
+
+pub(super) async fn login(
+    client: &Client,
+    parsed: &Parsed,
+    _: &mut Console<'_>,
+) -> Result<(), String> {
+    let flags = LoginFlags::read(parsed);
+    let required = [
+        ("method", &flags.method),
+        ("bearer-token-file", &flags.bearer_token_file),
+        ("token-sink-file", &flags.token_sink_file),
+    ];
+    if let Some((name, _)) = required.iter().find(|(_, value)| value.is_empty()) {
+        return Err(format!("Missing required '-{name}' flag"));
+    }
+    if !["", "jwt", "kubernetes"].contains(&TypeFlag::read(parsed).r#type.as_str()) {
+        return Err("-type must be jwt or kubernetes".to_owned());
+    }
+    let mut meta = Map::new();
+    for pair in &flags.meta {
+        let (key, value) = pair
+            .split_once('=')
+            .ok_or_else(|| format!("Invalid -meta {pair:?}: expected key=value"))?;
+        meta.insert(key.to_owned(), value.into());
+    }
+    let bearer = token_file::first([(&*flags.bearer_token_file, "")])
+        .map_err(|error| format!("Error reading the bearer token: {error}"))?;
+    let (body, options) = (
+        json!({"AuthMethod": flags.method, "BearerToken": bearer, "Meta": meta}),
+        http::write_options(parsed),
+    );
+    let token = client.send_json(Method::POST, ("/v1/acl/login", ""), Some(&body), &options).await;
+    let token = token.map_err(|error| format!("Error logging in: {error}"))?;
+    let secret = token["SecretID"].as_str().unwrap_or_default();
+    if let Err(error) =
+        replace(Path::new(&flags.token_sink_file), secret.as_bytes(), Readers::Owner)
+    {
+        // No one could use or delete the token.
+        let _ = log_out(client, &WriteOptions { token: secret.to_owned(), ..options }).await;
+        return Err(format!("Error writing {}: {error}", flags.token_sink_file));
+    }
+    Ok(())
+}
+
+pub(super) async fn logout(
+    client: &Client,
+    parsed: &Parsed,
+    _: &mut Console<'_>,
+) -> Result<(), String> {
+    log_out(client, &http::write_options(parsed))
+        .await
+        .map_err(|error| format!("Error destroying token: {error}"))
+}
+
+async fn log_out(client: &Client, options: &WriteOptions) -> Result<(), client::Error> {
+    client.send_json(Method::POST, ("/v1/acl/logout", ""), None, options).await.map(drop)
+}

@@ -1,0 +1,155 @@
+//! `consul tls status`, `rotate` and `revoke`: the cluster's own certificate authority.
+
+pub(super) mod create;
+
+use std::time::Duration;
+
+use client::{Client, Method};
+use serde_json::Value;
+
+use super::table::Table;
+use super::{http, output};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax, flags};
+
+/// How long `rotate` waits for the end of the rotation, in polls.
+const POLLS: usize = 120;
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+const PATH: &str = "/v1/operator/authority";
+
+flags! {
+    /// Flags of `tls rotate`.
+    struct RotateFlags {
+        /// Return without waiting for the agents.
+        detach: bool,
+    }
+}
+
+pub(super) const STATUS: Syntax = Syntax {
+    name: "tls status",
+    arguments: "",
+    summary: "Show the cluster's certificate authority",
+    about: "Show the trusted roots, what a rotation waits for, and the nodes that have joined with a token.",
+    example: "consul tls status",
+    flags: &[output::FORMAT, http::DATACENTER, http::AGENT],
+};
+
+pub(super) const ROTATE: Syntax = Syntax {
+    name: "tls rotate",
+    arguments: "",
+    summary: "Replace the cluster's certificate authority",
+    about: "Replace the key and the root of the cluster's authority while it runs. The previous root is trusted until \
+            all running agents have a new certificate; the others get one when they return. The command waits for that \
+            for a minute, and the rotation continues without it.",
+    example: "consul tls rotate",
+    flags: &[RotateFlags::TABLE, http::DATACENTER, http::AGENT],
+};
+
+pub(super) const REVOKE: Syntax = Syntax {
+    name: "tls revoke",
+    arguments: "NODE",
+    summary: "Bar a node that has joined with a token",
+    about: "Bar a node: the servers close its connections, delete its token, and never renew its certificate. It still \
+            knows the gossip key, and a server the authority's key; replace those too.",
+    example: "consul tls revoke web-7",
+    flags: &[http::DATACENTER, http::AGENT],
+};
+
+fn texts(list: &Value) -> Vec<&str> {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str).collect()
+}
+
+fn waiting(status: &Value) -> String {
+    match &texts(&status["WaitsFor"])[..] {
+        [] => "The rotation is about to end".to_owned(),
+        names if names.len() > 10 => format!(
+            "The rotation waits for {} agents, such as {}",
+            names.len(),
+            names[..10].join(", ")
+        ),
+        names => format!("The rotation waits for {}", names.join(", ")),
+    }
+}
+
+pub(super) async fn status(
+    client: &Client,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<(), String> {
+    let wants_json = output::wants_json(parsed)?;
+    let status: Value = http::read_json(client, parsed, PATH, None)
+        .await
+        .map_err(|error| format!("Error reading the authority: {error}"))?;
+    if wants_json {
+        output::print_json(console, &status);
+        return Ok(());
+    }
+    for (age, root) in status["Roots"].as_array().into_iter().flatten().rev().enumerate() {
+        let label = if age == 0 { "Root" } else { "Previous root" };
+        console.println(format_args!(
+            "{label}: sha256:{}",
+            root["SHA256"].as_str().unwrap_or_default()
+        ));
+    }
+    if status["Rotating"] == true {
+        console.println(waiting(&status));
+    }
+    let mut table = Table::new(["Node", "Type", "Joined"]);
+    for node in status["Nodes"].as_array().into_iter().flatten() {
+        let text = |field: &str| node[field].as_str().unwrap_or_default();
+        table.row([
+            text("Node"),
+            if node["Server"] == true { "server" } else { "client" },
+            text("JoinTime"),
+        ]);
+    }
+    console.println("");
+    table.print(console);
+    Ok(())
+}
+
+pub(super) async fn rotate(
+    client: &Client,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<(), String> {
+    let started =
+        client.send_json(Method::PUT, (PATH, "/rotate"), None, &http::write_options(parsed)).await;
+    let mut status = started.map_err(|error| format!("Error rotating the authority: {error}"))?;
+    console.println("Added a new root");
+    if RotateFlags::read(parsed).detach {
+        return Ok(());
+    }
+    for _ in 0..POLLS {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        // An election doesn't end the rotation.
+        status = http::read_json(client, parsed, PATH, None).await.unwrap_or(status);
+        if status["Rotating"] == false {
+            console.println(
+                "All running agents have new certificates, and the previous root is retired",
+            );
+            return Ok(());
+        }
+    }
+    Err(format!("{}. It continues; see 'consul tls status'", waiting(&status)))
+}
+
+pub(super) fn revoke(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    http::with_client(parsed, console, async |client, console| {
+        let [node] = &parsed.arguments[..] else {
+            return Err(format!("Expected the name of one node\n{}", REVOKE.hint()));
+        };
+        let revoked = client
+            .send_json(
+                Method::DELETE,
+                ("/v1/operator/authority/node/", node),
+                None,
+                &http::write_options(parsed),
+            )
+            .await;
+        revoked.map_err(|error| format!("Error revoking the node: {error}"))?;
+        console.println(format_args!("Revoked node {node:?}"));
+        Ok(())
+    })
+}

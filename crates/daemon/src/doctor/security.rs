@@ -1,0 +1,80 @@
+//! Finds what an agent's settings and tokens leave unprotected.
+
+use agent::{Agent, SharedToken};
+use config::{Listener, Settings};
+use doctor::facts::{Security, SecurityGap};
+use model::{Access, Resource, Text};
+
+use super::timeout::bounded;
+
+/// A name that only rules for all names match.
+const ANY_NAME: &[u8] = b"\x01";
+
+/// The settings, which a reload doesn't change, and the tokens, which it may.
+#[derive(Debug, Clone)]
+pub(crate) struct Protection {
+    configured: Security,
+    dns_token: Option<SharedToken>,
+    agent_token: SharedToken,
+}
+
+impl Protection {
+    pub(crate) fn new(
+        settings: &Settings,
+        has_gossip_key: bool,
+        dns_token: SharedToken,
+        agent_token: SharedToken,
+    ) -> Self {
+        let tls = &settings.tls;
+        let gaps = [
+            (!has_gossip_key, SecurityGap::PlainGossip),
+            (!tls.verify_outgoing && !tls.verify_server_hostname, SecurityGap::PlainCalls),
+            (settings.server.enabled && !tls.verify_incoming, SecurityGap::UnverifiedMembers),
+            (tls.verify_outgoing && !tls.verify_server_hostname, SecurityGap::UnverifiedServers),
+        ];
+        let exposed = |it: &Listener| match it {
+            Listener::Tcp(address) if !address.ip().is_loopback() => Some(address.to_string()),
+            Listener::Tcp(_) | Listener::Unix(_) => None,
+        };
+        let configured = Security {
+            gaps: gaps.into_iter().filter_map(|(is_open, gap)| is_open.then_some(gap)).collect(),
+            plain_http: settings.network.http.iter().filter_map(exposed).collect(),
+        };
+        Self {
+            configured,
+            dns_token: Some(dns_token).filter(|_| !settings.network.dns.is_empty()),
+            agent_token,
+        }
+    }
+
+    /// Adds what the tokens allow. One that can't be resolved now is left out; other rules report the cause.
+    pub(super) async fn collect(&self, agent: &Agent) -> Security {
+        let allows = async |token: Text, needs: &[(Resource, &[u8], Access)]| {
+            let resolve = async { Ok::<_, String>(agent.acl().resolve(&token).await) };
+            match bounded(resolve).await.ok()? {
+                Ok(it) => Some(
+                    needs
+                        .iter()
+                        .all(|(resource, name, access)| it.allows(*resource, name, *access)),
+                ),
+                Err(error) => (*error.kind() == model::Error::AclNotFound).then_some(false),
+            }
+        };
+        let dns =
+            [(Resource::Service, ANY_NAME, Access::Read), (Resource::Node, ANY_NAME, Access::Read)];
+        let (open, node) = (
+            [(Resource::Key, ANY_NAME, Access::Write)],
+            [(Resource::Node, agent.node().as_bytes(), Access::Write)],
+        );
+        let (is_open, sees, writes) = tokio::join!(
+            allows(Text::default(), &open),
+            async { allows(self.dns_token.as_ref()?.get(), &dns).await },
+            allows(self.agent_token.get(), &node),
+        );
+        let mut facts = self.configured.clone();
+        facts.gaps.extend((is_open == Some(true)).then_some(SecurityGap::OpenAccess));
+        facts.gaps.extend((sees == Some(false)).then_some(SecurityGap::BlindDns));
+        facts.gaps.extend((writes == Some(false)).then_some(SecurityGap::NoAgentToken));
+        facts
+    }
+}

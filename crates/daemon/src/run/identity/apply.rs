@@ -1,0 +1,138 @@
+//! Asks servers for a certificate.
+
+use authority::PrivateKey;
+use authority::certificates::role_name;
+use authority::directory::Identity;
+use config::Settings;
+use futures::StreamExt as _;
+use model::trust::{Application, Credential, Issued, Roots};
+use model::{Text, TokenId};
+use rpc::enrollment::{Connection, Expected, Failure};
+use tls::Tls;
+
+use super::{now_ms, wanted_names};
+use crate::run::join;
+
+/// How many servers are tried at a time, so that a silent one delays nothing.
+const CONNECTING_MAX: usize = 2;
+
+/// Sends an application to the first of the servers that answers.
+///
+/// The failure is [`Failure::Untrusted`] only if all of them are.
+pub(super) async fn apply(
+    addresses: &[String],
+    expected: Expected<'_>,
+    credential: Credential,
+    key: &PrivateKey,
+    settings: &Settings,
+) -> Result<Issued, Failure> {
+    let application = Application {
+        node: settings.node.name.clone(),
+        is_server: settings.server.enabled,
+        public_key: key.public_key().into(),
+        names: wanted_names(settings),
+        credential,
+    };
+    let signed = authority::application::sign(&application, key)
+        .map_err(|it| Failure::Refused(it.to_string()))?;
+    let opening = Vec::from_iter(
+        addresses
+            .iter()
+            .map(|address| async move { (address, Connection::open(address, expected).await) }),
+    );
+    let mut connections = futures::stream::iter(opening).buffer_unordered(CONNECTING_MAX);
+    let (mut causes, mut are_untrusted) = (Vec::new(), !addresses.is_empty());
+    while let Some((address, opened)) = connections.next().await {
+        let outcome = match opened {
+            Ok(connection) => connection.apply(&signed).await,
+            Err(failure) => Err(failure),
+        };
+        let cause = match outcome {
+            Ok(_) | Err(Failure::Refused(_)) => return outcome,
+            Err(Failure::Untrusted(cause)) => cause,
+            Err(Failure::Unavailable(cause)) => {
+                are_untrusted = false;
+                cause
+            }
+        };
+        causes.push(format!("{address}: {cause}"));
+    }
+    let causes =
+        if causes.is_empty() { "no server is known".to_owned() } else { causes.join("; ") };
+    Err(if are_untrusted { Failure::Untrusted(causes) } else { Failure::Unavailable(causes) })
+}
+
+/// Returns the hashes of the trusted roots.
+pub(super) fn hashes(roots: &Roots) -> Vec<Text> {
+    roots.trusted().iter().map(|root| authority::hash(&root.certificate)).collect()
+}
+
+/// Asks for a certificate with `auto_encrypt`, at `known` servers and those of the join addresses.
+pub(super) async fn auto_encrypt(
+    known: Vec<String>,
+    token: Text,
+    key: &PrivateKey,
+    settings: &Settings,
+) -> Result<Issued, Failure> {
+    // An expired certificate must not be loaded, and only the operator's authorities vouch for servers.
+    let config = tls::Config {
+        cert_file: None,
+        key_file: None,
+        issuer_file: None,
+        https: false,
+        https_override: None,
+        verify_incoming: false,
+        verify_outgoing: true,
+        ..settings.tls.clone()
+    };
+    if config.ca_file.is_none() && config.ca_path.is_none() {
+        return Err(Failure::Refused(
+            "auto_encrypt.tls needs ca_file, to verify the server that gets this agent's token"
+                .to_owned(),
+        ));
+    }
+    let tls = Tls::load(config).map_err(|it| Failure::Refused(it.to_string()))?;
+    let connector =
+        tls.connector().ok_or_else(|| Failure::Refused("TLS is not configured".to_owned()))?;
+    let expected = Expected::Configured(&connector, &settings.node.datacenter);
+    let addresses = with_join_targets(known, settings).await;
+    apply(&addresses, expected, Credential::AutoEncrypt(TokenId(token)), key, settings).await
+}
+
+/// Asks for a new certificate with the key and the token of a node that has joined.
+pub(super) async fn renew(
+    identity: &Identity,
+    key: &PrivateKey,
+    settings: &Settings,
+) -> Result<Issued, Failure> {
+    let member = identity
+        .membership
+        .as_ref()
+        .ok_or_else(|| Failure::Refused("this agent has not joined".to_owned()))?;
+    let (hashes, name) = (
+        &hashes(&identity.roots),
+        &role_name("server", &member.cluster.datacenter, &member.cluster.domain),
+    );
+    let mut known = member.cluster.servers.clone();
+    rand::seq::SliceRandom::shuffle(&mut known[..], &mut rand::rng());
+    known.extend(
+        identity.contacts.iter().filter(|it| !member.cluster.servers.contains(it)).cloned(),
+    );
+    let addresses = with_join_targets(known, settings).await;
+    let expected = Expected::Roots { hashes, name, now_ms: now_ms() };
+    apply(&addresses, expected, Credential::Renewal(member.token.clone()), key, settings).await
+}
+
+/// Adds the server ports of the machines in `retry_join` and `start_join`.
+pub(super) async fn with_join_targets(
+    mut addresses: Vec<String>,
+    settings: &Settings,
+) -> Vec<String> {
+    for mut target in join::targets(settings).await {
+        target.set_port(settings.network.ports.server);
+        if !addresses.contains(&target.to_string()) {
+            addresses.push(target.to_string());
+        }
+    }
+    addresses
+}

@@ -1,0 +1,276 @@
+//! Gives an agent its first certificate, before it starts.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _, Seek as _};
+use std::path::Path;
+use std::time::Duration;
+
+use agent::TokenKind;
+use anyhow::{Context as _, Result, bail, ensure};
+use authority::directory::{Directory, Identity};
+use authority::join_token::{self, Invitation};
+use authority::{PrivateKey, admission};
+use config::Settings;
+use model::Secret;
+use model::trust::{
+    Authority, ClusterSettings, Credential, Enrollment, Issued, JoinRole, Membership,
+};
+use rpc::enrollment::{Expected, Failure};
+
+use super::{apply, issue_own, now_ms, restore, wanted_names};
+use crate::run::notify::Notifier;
+use crate::run::pools::{LAN_KEYRING_FILE, WAN_KEYRING_FILE};
+use crate::run::tokens::TokenStore;
+use crate::run::{data_dir, say};
+
+/// The longest pause between attempts.
+const PAUSE_MAX: Duration = Duration::from_secs(8);
+
+/// Writes the decrypted snapshot of `-restore` into a file.
+pub type SnapshotSource<'a> = &'a mut dyn FnMut(&mut File) -> Result<(), String>;
+
+/// Makes or joins a cluster, if the settings ask for that and the data directory has no identity.
+///
+/// Returns whether it has one now, so that the configuration must be read again. It waits for servers without a limit.
+///
+/// # Errors
+/// If the cluster refuses, or the data directory belongs to another one.
+pub fn prepare(settings: &Settings, snapshot: Option<SnapshotSource<'_>>) -> Result<bool> {
+    let wanted = &settings.identity;
+    ensure!(
+        snapshot.is_none() || (wanted.init && !wanted.has_join_token()),
+        "-restore needs -server -init, and no join token"
+    );
+    let Some(dir) =
+        settings.node.data_dir.as_deref().filter(|_| wanted.enrolls() || wanted.auto_encrypt)
+    else {
+        return Ok(false);
+    };
+    let (_lock, directory) = (data_dir::open(settings)?, Directory::of(dir));
+    match directory.load()? {
+        Some(identity) if identity.membership.is_some() || wanted.auto_encrypt => {
+            ensure!(
+                !wanted.init || identity.is_founder,
+                "-init is refused: {} belongs to a cluster that this server has joined; omit -init",
+                dir.display()
+            );
+            restore::finish(dir)?;
+            if snapshot.is_some() {
+                say("==> WARNING: -restore is ignored, because the data directory has a cluster");
+            }
+            return Ok(false);
+        }
+        _ => {}
+    }
+    restore::discard_unfinished(dir)?;
+    let has_log = fs::read_dir(dir.join("raft")).is_ok_and(|mut files| files.next().is_some());
+    ensure!(
+        !has_log || wanted.auto_encrypt,
+        "{} has the data of another cluster; -init and a join token need an empty data directory. To keep that data, save \
+         a snapshot and restore it in the new cluster",
+        dir.display()
+    );
+    // Outside of the runtime, since stores have their own.
+    let snapshot = snapshot.map(|source| -> Result<File> {
+        say("==> Restoring the snapshot...");
+        let mut file = tempfile::tempfile_in(dir)?;
+        source(&mut file).map_err(anyhow::Error::msg)?;
+        Ok(file.rewind().map(|()| file)?)
+    });
+    let snapshot = snapshot.transpose()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let enrolling = Enrolling { settings, dir, directory: &directory, key: directory.key()? };
+    let done = runtime.block_on(async {
+        Notifier::from_environment().starting(Box::pin(enrolling.run(snapshot))).await
+    });
+    runtime.shutdown_background();
+    done.map(|()| true)
+}
+
+struct Enrolling<'a> {
+    settings: &'a Settings,
+    dir: &'a Path,
+    directory: &'a Directory,
+    key: PrivateKey,
+}
+
+impl Enrolling<'_> {
+    async fn run(&self, snapshot: Option<File>) -> Result<()> {
+        let Self { settings, dir, key, .. } = self;
+        if settings.identity.auto_encrypt {
+            let token = TokenStore::open(&settings.acl, Some(dir))?.shared(TokenKind::Agent).get();
+            let issued = persist(async || {
+                apply::auto_encrypt(Vec::new(), token.clone(), key, settings).await
+            })
+            .await?;
+            return self.save(issued, Vec::new());
+        }
+        // The keys of an earlier cluster would keep this agent out.
+        for file in [LAN_KEYRING_FILE, WAN_KEYRING_FILE] {
+            let _ = fs::remove_file(dir.join(file));
+        }
+        if settings.identity.has_join_token() {
+            return self.join().await;
+        }
+        let Some(snapshot) = snapshot else {
+            return self.found(authority::roots::rotate(None, now_ms())?, self.new_cluster());
+        };
+        let table = restore::restore(settings, dir, snapshot).await?;
+        match table.authority().zip(table.cluster()) {
+            Some((authority, cluster)) => {
+                let node = self.enrollment();
+                let founding = admission::enroll(table.node(&node.node), &node, cluster);
+                let cluster =
+                    ClusterSettings { servers: Vec::new(), lan: Vec::new(), ..cluster.clone() };
+                self.save_founder(authority.clone(), cluster, &node, founding)?;
+            }
+            None => {
+                restore::discard_unfinished(dir)?;
+                bail!(
+                    "the snapshot is not from a cluster that -init has made; start without -restore, and use 'consul snapshot restore'"
+                );
+            }
+        }
+        restore::finish(dir)
+    }
+
+    fn new_cluster(&self) -> ClusterSettings {
+        let key = match &self.settings.gossip.encrypt {
+            Some(key) => key.as_base64().to_owned(),
+            None => gossip::keyring::encode_key(&rand::random::<[u8; 32]>()),
+        };
+        let datacenter = self.settings.node.datacenter.clone();
+        ClusterSettings {
+            primary_datacenter: datacenter.clone(),
+            datacenter,
+            domain: self.settings.dns.domain.clone(),
+            gossip_keys: vec![Secret(key.into())],
+            management_token: admission::new_secret(),
+            ..ClusterSettings::default()
+        }
+    }
+
+    fn enrollment(&self) -> Enrollment {
+        Enrollment {
+            node: self.settings.node.name.clone(),
+            is_server: true,
+            key_hash: authority::hash(&self.key.public_key()),
+            token: admission::new_secret(),
+            enrolled_ms: now_ms(),
+            ..Enrollment::default()
+        }
+    }
+
+    fn found(&self, authority: Authority, cluster: ClusterSettings) -> Result<()> {
+        let node = self.enrollment();
+        let founding = admission::found(&authority, &cluster, &node);
+        self.save_founder(authority, cluster, &node, founding)
+    }
+
+    fn save_founder(
+        &self,
+        authority: Authority,
+        cluster: ClusterSettings,
+        node: &Enrollment,
+        founding: model::trust::TrustChange,
+    ) -> Result<()> {
+        let membership = Membership {
+            node: node.node.clone(),
+            is_server: true,
+            token: node.token.clone(),
+            cluster,
+        };
+        let mut identity = Identity {
+            membership: Some(membership),
+            authority: Some(authority),
+            is_founder: true,
+            founding: Some(founding),
+            ..Identity::default()
+        };
+        issue_own(self.directory, &mut identity, &self.key, self.settings)
+    }
+
+    fn save(
+        &self,
+        Issued { roots, certificate, membership, authority }: Issued,
+        contacts: Vec<String>,
+    ) -> Result<()> {
+        let names = wanted_names(self.settings);
+        let identity =
+            Identity { roots, names, membership, contacts, authority, ..Identity::default() };
+        Ok(self.directory.save_certificate(&certificate, &identity)?)
+    }
+
+    async fn join(&self) -> Result<()> {
+        let Self { settings, key, .. } = self;
+        let token: Invitation = read_token(settings).await?.parse()?;
+        let founds = matches!(token.role, JoinRole::Datacenter(_));
+        ensure!(
+            founds || !settings.identity.init,
+            "-init makes a new cluster, and the join token is for an existing one; omit one of them"
+        );
+        let attempt = async || {
+            let addresses = apply::with_join_targets(token.servers.clone(), settings).await;
+            let expected = Expected::Roots {
+                hashes: std::slice::from_ref(&token.root_hash),
+                name: &token.server_name,
+                now_ms: now_ms(),
+            };
+            apply::apply(
+                &addresses,
+                expected,
+                Credential::JoinToken(token.secret.clone()),
+                key,
+                settings,
+            )
+            .await
+        };
+        let issued = persist(attempt).await?;
+        match issued {
+            Issued { authority: Some(authority), membership: Some(member), .. } if founds => {
+                self.found(authority, member.cluster)
+            }
+            Issued { membership: Some(_), .. } => self.save(issued, token.servers),
+            _ => bail!("the server's response has no settings"),
+        }
+    }
+}
+
+/// Repeats a request until it succeeds or is refused.
+async fn persist(attempt: impl AsyncFn() -> Result<Issued, Failure>) -> Result<Issued> {
+    let (mut pause, mut last) = (Duration::from_millis(250), String::new());
+    loop {
+        match attempt().await {
+            Ok(issued) => return Ok(issued),
+            Err(Failure::Unavailable(cause)) if cause == last => {}
+            Err(Failure::Unavailable(cause)) => {
+                say(&format!("==> Waiting for a certificate: {cause}"));
+                last = cause;
+            }
+            Err(failure) => bail!("cannot join the cluster: {failure}"),
+        }
+        tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
+        pause = PAUSE_MAX.min(pause * 2);
+    }
+}
+
+/// Returns the text of the join token. Its file may be written after the agent has started.
+async fn read_token(settings: &Settings) -> Result<String> {
+    let Some(path) = &settings.identity.join_token_file else {
+        return Ok(settings.identity.join_token.0.to_string());
+    };
+    let mut has_said = false;
+    loop {
+        let limit = 4 * join_token::LENGTH_MAX as u64;
+        match File::open(path).and_then(|file| wire::text::read(file.take(limit))) {
+            Ok(text) if !text.trim().is_empty() => return Ok(text),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(error)
+                    .with_context(|| format!("reading the join token in {}", path.display()));
+            }
+            _ if std::mem::replace(&mut has_said, true) => {}
+            _ => say(&format!("==> Waiting for a join token in {}", path.display())),
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+}

@@ -1,0 +1,61 @@
+//! Rules about what is unencrypted or open. That may be intended, so they only inform.
+
+use crate::Finding;
+use crate::Severity::Info;
+use crate::facts::{Security, SecurityGap};
+
+pub(super) fn check(facts: &Security) -> Vec<Finding> {
+    let mut findings = Vec::from_iter(facts.gaps.iter().map(|gap| {
+        let (message, remedy) = describe(*gap);
+        Info.finding("security", message).remedy(remedy)
+    }));
+    if !facts.plain_http.is_empty() {
+        let message = format!(
+            "tokens and data cross the network unencrypted, in HTTP on {}",
+            super::list(&facts.plain_http)
+        );
+        findings.push(
+            Info.finding("security", message)
+                .remedy("Set ports.https, and addresses.http to 127.0.0.1"),
+        );
+    }
+    if findings.is_empty() {
+        findings.push(
+            Info.finding(
+                "security",
+                "this agent's traffic is encrypted, and requests need a token",
+            ),
+        );
+    }
+    findings
+}
+
+fn describe(gap: SecurityGap) -> (&'static str, &'static str) {
+    match gap {
+        SecurityGap::PlainGossip => (
+            "gossip is unencrypted, so anyone on the network can join",
+            "Set encrypt on all agents",
+        ),
+        SecurityGap::PlainCalls => {
+            ("calls to servers are unencrypted", "Set ca_file and verify_outgoing")
+        }
+        SecurityGap::UnverifiedMembers => {
+            ("this server accepts members without a certificate", "Set verify_incoming")
+        }
+        SecurityGap::UnverifiedServers => {
+            ("a client's certificate passes for that of a server", "Set verify_server_hostname")
+        }
+        SecurityGap::OpenAccess => (
+            "requests without a token may write all keys and services",
+            "Set acl.enabled, and acl.default_policy to deny",
+        ),
+        SecurityGap::BlindDns => (
+            "DNS finds only the nodes and services that its ACL token may read, and that has no rule for all",
+            "Set acl.tokens.dns to a token from `consul acl token create -templated-policy=builtin/dns`",
+        ),
+        SecurityGap::NoAgentToken => (
+            "this agent's ACL token may not write its node",
+            "Set acl.tokens.agent to a token from `consul acl token create -node-identity=NODE:DC`",
+        ),
+    }
+}

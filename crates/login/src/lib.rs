@@ -1,0 +1,64 @@
+//! Auth methods and binding rules: verifies a bearer token, and says what its ACL token gets.
+//!
+//! [`Verifier`] turns a bearer token into an [`Identity`], and [`bind`] that into privileges. Requests to other programs
+//! go through [`Fetch`].
+
+mod binding;
+mod claims;
+mod config;
+mod jwt;
+mod keys;
+mod kubernetes;
+#[cfg(test)]
+mod tests;
+mod verifier;
+
+use std::collections::BTreeMap;
+
+use futures::future::BoxFuture;
+use model::Text;
+
+pub use binding::{RULES_MAX, bind, validate_rule};
+pub use verifier::{BEARER_MAX, Verifier};
+
+/// What a verified bearer token says, as binding rules see it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Identity {
+    /// `value.NAME`
+    values: BTreeMap<Text, Text>,
+    /// `list.NAME`
+    lists: BTreeMap<Text, Vec<Text>>,
+    /// `serviceaccount.NAME`
+    account: BTreeMap<Text, Text>,
+}
+
+/// An HTTP request to an issuer of tokens.
+#[derive(Debug, Clone, Default)]
+pub struct Request {
+    /// The URL.
+    pub url: String,
+    /// The authorities to trust, in PEM; empty for those of the system.
+    pub authorities: Text,
+    /// The bearer token to send, if any.
+    pub bearer: model::Secret,
+    /// The JSON to post; `None` for GET.
+    pub body: Option<model::Secret>,
+}
+
+/// Sends HTTP requests.
+pub trait Fetch: Send + Sync + std::fmt::Debug {
+    /// Returns the body of a successful response, or why there is none. It limits time and size.
+    fn fetch(&self, request: Request) -> BoxFuture<'static, Result<Vec<u8>, String>>;
+}
+
+/// Runs the decoders of untrusted input, for fuzzing.
+#[doc(hidden)]
+pub fn fuzz(bytes: &[u8]) {
+    let _ = keys::from_jwks(bytes);
+    let _ = keys::from_pem(bytes);
+    let key = keys::Key { id: None, key: jsonwebtoken::DecodingKey::from_ec_der(&[4; 65]) };
+    let _ = jwt::verify(bytes, &["ES256".into()], &[key]);
+    if let Ok(claims) = serde_json::from_slice(bytes) {
+        let _ = claims::identity(&config::Jwt::default(), &claims, 0);
+    }
+}

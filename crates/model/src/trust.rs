@@ -1,0 +1,282 @@
+//! A cluster's own certificate authority, its join tokens, and the nodes that have joined with them.
+
+mod request;
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+pub use self::request::{
+    Application, Credential, Issued, Membership, NewJoinToken, SignedApplication, TrustRequest,
+    TrustResponse, TrustStatus,
+};
+use crate::{AclToken, Text, TokenId};
+
+/// A key or another secret. It is serialized as plain bytes, but hidden from debug output.
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Secret(pub Text);
+
+impl std::fmt::Debug for Secret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("<hidden>")
+    }
+}
+
+/// One root of an authority. Certificates are in DER.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Root {
+    /// The self-signed certificate.
+    pub certificate: Text,
+    /// The same key and name, signed by the previous root; empty for the first.
+    pub cross_certificate: Text,
+}
+
+/// The public part of an authority: all roots that it has had, oldest first.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Roots {
+    /// The roots. The last one signs.
+    pub all: Vec<Root>,
+    /// How many of the first roots are no longer trusted.
+    pub retired: usize,
+}
+
+impl Roots {
+    /// Returns the roots that agents trust.
+    pub fn trusted(&self) -> &[Root] {
+        self.all.get(self.retired..).unwrap_or_default()
+    }
+
+    /// Returns whether a previous root is still trusted.
+    pub fn is_rotating(&self) -> bool {
+        self.trusted().len() > 1
+    }
+
+    /// Returns the version, which grows at the start and at the end of a rotation.
+    pub fn version(&self) -> RootsVersion {
+        RootsVersion { generation: self.all.len(), retired: self.retired }
+    }
+}
+
+/// The version of the [`Roots`] under which an agent has its certificate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct RootsVersion {
+    /// The number of roots.
+    pub generation: usize,
+    /// The number of retired ones.
+    pub retired: usize,
+}
+
+impl RootsVersion {
+    /// The gossip tag in which an agent announces it.
+    pub const TAG: &str = "_roots";
+
+    /// Returns the value of the tag.
+    pub fn to_tag(self) -> String {
+        format!("{}.{}", self.generation, self.retired)
+    }
+
+    /// Parses the value of the tag.
+    pub fn from_tag(tag: &str) -> Option<Self> {
+        let (generation, retired) = tag.split_once('.')?;
+        Some(Self { generation: generation.parse().ok()?, retired: retired.parse().ok()? })
+    }
+}
+
+/// A certificate authority.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Authority {
+    /// Its roots.
+    pub roots: Roots,
+    /// The key of the last root, in DER.
+    pub key: Secret,
+    /// When the last root was added, in milliseconds since 1970.
+    pub rotated_ms: u64,
+}
+
+/// What all agents of a datacenter get when they join.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ClusterSettings {
+    /// The datacenter.
+    pub datacenter: String,
+    /// The DNS domain.
+    pub domain: String,
+    /// The datacenter that manages the ACLs and the authority.
+    pub primary_datacenter: String,
+    /// The gossip keys in base64, the primary one first.
+    pub gossip_keys: Vec<Secret>,
+    /// The RPC addresses of the servers.
+    pub servers: Vec<String>,
+    /// Their gossip addresses.
+    pub lan: Vec<String>,
+    /// The WAN gossip addresses of the primary datacenter's servers.
+    pub primary_wan: Vec<String>,
+    /// The first management token; in a secondary datacenter, the replication token. Only servers get it.
+    pub management_token: TokenId,
+}
+
+/// What a join token admits.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum JoinRole {
+    /// Client agents.
+    #[default]
+    Client,
+    /// Servers.
+    Server,
+    /// The first server of the new datacenter with this name.
+    Datacenter(String),
+}
+
+impl JoinRole {
+    /// Returns its name in the API.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Client => "client",
+            Self::Server => "server",
+            Self::Datacenter(_) => "datacenter",
+        }
+    }
+}
+
+/// The servers' record of a join token. They don't keep its secret.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct JoinToken {
+    /// The public id, which is a hash of the secret.
+    pub id: Uuid,
+    /// What it admits.
+    pub role: JoinRole,
+    /// The only node name that it admits; empty for any.
+    pub node: String,
+    /// When it expires, in milliseconds since 1970.
+    pub expires_ms: u64,
+    /// How many more agents it admits; `None` for any number.
+    pub uses_left: Option<u32>,
+}
+
+/// A node that has joined with a token.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Enrollment {
+    /// The node's name.
+    pub node: String,
+    /// Whether it gets the certificates of a server.
+    pub is_server: bool,
+    /// The SHA-256 hash of its public key.
+    pub key_hash: Text,
+    /// Its ACL token.
+    pub token: TokenId,
+    /// The join token that admitted it; nil for the first server.
+    pub join_token: Uuid,
+    /// When it joined, in milliseconds since 1970.
+    pub enrolled_ms: u64,
+}
+
+/// A row of the table of the authority.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TrustRow {
+    /// The authority.
+    Authority(Authority),
+    /// The settings; only in a cluster that `-init` has made.
+    Cluster(ClusterSettings),
+    /// A join token.
+    JoinToken(JoinToken),
+    /// The current holder of a node name.
+    Node(Enrollment),
+    /// A former holder, whose key and token are barred.
+    Revoked(Enrollment),
+}
+
+impl TrustRow {
+    /// The name of the row of the authority.
+    pub const AUTHORITY: &str = "authority";
+    /// The name of the row of the settings.
+    pub const CLUSTER: &str = "cluster";
+    /// The prefix of the names of join tokens.
+    pub const JOIN_TOKENS: &str = "join-token/";
+    /// The prefix of the names of nodes.
+    pub const NODES: &str = "node/";
+    /// The prefix of the names of revoked keys.
+    pub const REVOKED: &str = "revoked/";
+
+    /// Returns its key in the table, which is in lower case and no secret.
+    pub fn name(&self) -> Text {
+        match self {
+            Self::Authority(_) => Self::AUTHORITY.into(),
+            Self::Cluster(_) => Self::CLUSTER.into(),
+            Self::JoinToken(token) => Self::join_token_name(token.id),
+            Self::Node(node) => Self::node_name(&node.node),
+            Self::Revoked(node) => Self::revoked_name(&node.key_hash),
+        }
+    }
+
+    /// Returns a copy without keys and tokens.
+    #[must_use]
+    pub fn without_secrets(&self) -> Self {
+        let mut row = self.clone();
+        match &mut row {
+            Self::Authority(it) => it.key = Secret::default(),
+            Self::Cluster(it) => (it.gossip_keys, it.management_token) = Default::default(),
+            Self::JoinToken(_) => {}
+            Self::Node(it) | Self::Revoked(it) => it.token = TokenId::default(),
+        }
+        row
+    }
+
+    /// Returns the name of a join token's row.
+    pub fn join_token_name(id: Uuid) -> Text {
+        format!("{}{id}", Self::JOIN_TOKENS).into()
+    }
+
+    /// Returns the name of a node's row.
+    pub fn node_name(node: &str) -> Text {
+        crate::to_lowercase(format!("{}{node}", Self::NODES).as_bytes())
+    }
+
+    /// Returns the name of a revoked key's row.
+    pub fn revoked_name(key_hash: &[u8]) -> Text {
+        let digits: String = key_hash.iter().map(|byte| format!("{byte:02x}")).collect();
+        format!("{}{digits}", Self::REVOKED).into()
+    }
+}
+
+/// The replacement of one row.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrustUpdate {
+    /// The row's name.
+    pub name: Text,
+    /// The version that it must have.
+    pub before: Option<Arc<TrustRow>>,
+    /// The new version.
+    pub after: Option<Arc<TrustRow>>,
+}
+
+/// A change that the leader has computed. It has no effect unless all rows are as the leader has read them.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TrustChange {
+    /// The rows.
+    pub rows: Vec<TrustUpdate>,
+    /// The ACL tokens to create.
+    pub new_tokens: Vec<AclToken>,
+    /// The ACL tokens to delete.
+    pub deleted_tokens: Vec<TokenId>,
+}
+
+impl TrustChange {
+    /// Adds the replacement of a row.
+    pub fn put(&mut self, before: Option<TrustRow>, after: TrustRow) {
+        let (name, before) = (after.name(), before.map(Arc::new));
+        self.rows.push(TrustUpdate { name, before, after: Some(Arc::new(after)) });
+    }
+
+    /// Adds the deletion of a row.
+    pub fn delete(&mut self, row: TrustRow) {
+        self.rows.push(TrustUpdate { name: row.name(), before: Some(Arc::new(row)), after: None });
+    }
+
+    /// Adds the deletion of a node, whose key and token are barred from then on.
+    pub fn revoke(&mut self, node: &Enrollment) {
+        self.delete(TrustRow::Node(node.clone()));
+        self.put(None, TrustRow::Revoked(node.clone()));
+        self.deleted_tokens.push(node.token.clone());
+    }
+}

@@ -1,0 +1,146 @@
+//! Requests to the authority, and its responses.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{Authority, ClusterSettings, Enrollment, JoinRole, JoinToken, Roots, Secret};
+use crate::{Text, TokenId};
+
+/// A request about the authority.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TrustRequest {
+    /// Returns the roots that the receiving server knows, as [`TrustResponse::Roots`].
+    Roots,
+    /// Asks for a certificate. Returns [`TrustResponse::Issued`].
+    Apply(SignedApplication),
+    /// Creates a join token. Returns [`TrustResponse::JoinToken`].
+    CreateJoinToken(NewJoinToken),
+    /// Deletes a join token. Returns [`TrustResponse::Status`].
+    RevokeJoinToken(Uuid),
+    /// Bars the node with this name. Returns [`TrustResponse::Status`].
+    RevokeNode(String),
+    /// Adds a root. Returns [`TrustResponse::Status`].
+    Rotate,
+    /// Returns [`TrustResponse::Status`].
+    Status,
+    /// Returns the authority with its key to another datacenter, as [`TrustResponse::Authority`].
+    Export,
+}
+
+impl TrustRequest {
+    /// Returns whether it needs no ACL token, because it is public or has a credential of its own.
+    pub fn is_open(&self) -> bool {
+        matches!(self, Self::Roots | Self::Apply(_))
+    }
+
+    /// Returns whether a repetition changes nothing more.
+    pub fn is_idempotent(&self) -> bool {
+        matches!(self, Self::Roots | Self::Apply(_) | Self::Status | Self::Export)
+    }
+}
+
+/// The response to a [`TrustRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TrustResponse {
+    /// The roots; none without an authority.
+    Roots(Roots),
+    /// A certificate.
+    Issued(Box<Issued>),
+    /// A new join token, and the text that an agent is given.
+    JoinToken(JoinToken, Secret),
+    /// The state of the authority.
+    Status(TrustStatus),
+    /// The authority.
+    Authority(Authority),
+}
+
+/// What entitles an agent to a certificate.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Credential {
+    /// The secret of a join token.
+    JoinToken(Secret),
+    /// The token that the node got when it joined with the same key.
+    Renewal(TokenId),
+    /// An ACL token that may write the node, with `auto_encrypt`.
+    AutoEncrypt(TokenId),
+}
+
+/// An agent's request for a certificate.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Application {
+    /// The node's name.
+    pub node: String,
+    /// Whether the agent is a server.
+    pub is_server: bool,
+    /// Its public key, a SubjectPublicKeyInfo on the curve P-256.
+    pub public_key: Text,
+    /// Further DNS names and IP addresses for the certificate.
+    pub names: Vec<String>,
+    /// The credential.
+    pub credential: Credential,
+}
+
+/// An encoded [`Application`], signed with the key that it names.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct SignedApplication {
+    /// The encoded application.
+    pub body: Secret,
+    /// The signature of the body.
+    pub signature: Text,
+}
+
+/// A node's place in a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Membership {
+    /// The node's name.
+    pub node: String,
+    /// Whether it is a server.
+    pub is_server: bool,
+    /// The ACL token for its own node and for DNS.
+    pub token: TokenId,
+    /// The settings of its datacenter.
+    pub cluster: ClusterSettings,
+}
+
+/// The response to an [`Application`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Issued {
+    /// The roots, the last of which has signed.
+    pub roots: Roots,
+    /// The certificate, in DER.
+    pub certificate: Text,
+    /// `None` with `auto_encrypt`.
+    pub membership: Option<Membership>,
+    /// For a server, which signs its later certificates itself.
+    pub authority: Option<Authority>,
+}
+
+/// The request for a join token.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct NewJoinToken {
+    /// What it admits.
+    pub role: JoinRole,
+    /// The only node name that it admits; empty for any.
+    pub node: String,
+    /// Its lifetime.
+    pub ttl: Duration,
+    /// How many agents it admits; `None` for any number.
+    pub uses: Option<u32>,
+    /// Names or addresses of servers that agents try first.
+    pub addresses: Vec<String>,
+}
+
+/// The state of the authority, without secrets.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TrustStatus {
+    /// The roots.
+    pub roots: Roots,
+    /// The members whose certificate from the previous root keeps a rotation open.
+    pub waits_for: Vec<String>,
+    /// The join tokens.
+    pub join_tokens: Vec<JoinToken>,
+    /// The nodes that have joined, without their tokens.
+    pub nodes: Vec<Enrollment>,
+}

@@ -1,0 +1,127 @@
+//! Samples of the messages of logins and of the certificate authority.
+
+use std::sync::Arc;
+
+use model::trust::{
+    Application, Authority, ClusterSettings, Credential, Enrollment, Issued, JoinRole, JoinToken,
+    Membership, NewJoinToken, Root, Roots, SignedApplication, TrustChange, TrustRequest,
+    TrustResponse, TrustRow, TrustStatus,
+};
+use model::{
+    AuthMethod, AuthMethodGet, AuthMethodList, BindingRuleGet, BindingRuleList, Command,
+    ConfigValue, Operation, OperationResponse, ReadRequest, ReadResponse, Secret, TokenId, Uuid,
+};
+
+use testkit::each_variant;
+
+use super::{Messages, encoded};
+
+pub(super) fn method() -> AuthMethod {
+    let values = [
+        ConfigValue::Text("t".into()),
+        ConfigValue::Number(-1),
+        ConfigValue::Bool(true),
+        ConfigValue::List(vec!["l".into()]),
+        ConfigValue::Map([("k".into(), "v".into())].into()),
+    ];
+    let config = ["a", "b", "c", "d", "e"].map(Into::into).into_iter().zip(values).collect();
+    AuthMethod { name: "m".into(), config, ..AuthMethod::default() }
+}
+
+fn authority() -> Authority {
+    Authority { roots: Roots { all: vec![Root::default()], retired: 0 }, ..Authority::default() }
+}
+
+pub(super) fn rows() -> [TrustRow; 5] {
+    [
+        TrustRow::Authority(authority()),
+        TrustRow::Cluster(ClusterSettings::default()),
+        TrustRow::JoinToken(JoinToken::default()),
+        TrustRow::Node(Enrollment::default()),
+        TrustRow::Revoked(Enrollment::default()),
+    ]
+}
+
+pub(super) fn command() -> Command {
+    let mut change = TrustChange::default();
+    change.revoke(&Enrollment::default());
+    Command::Trust(Box::new(change))
+}
+
+pub(super) fn requests() -> [ReadRequest; 4] {
+    [
+        AuthMethodGet("m".into()).into(),
+        AuthMethodList.into(),
+        BindingRuleGet(Uuid::nil()).into(),
+        BindingRuleList("m".into()).into(),
+    ]
+}
+
+pub(super) fn responses() -> [ReadResponse; 4] {
+    [
+        ReadResponse::AuthMethodGet(Some(Arc::new(method()))),
+        ReadResponse::AuthMethodList(vec![Arc::default()]),
+        ReadResponse::BindingRuleGet(Some(Arc::default())),
+        ReadResponse::BindingRuleList(Vec::new()),
+    ]
+}
+
+pub(super) fn operations() -> Vec<Operation> {
+    vec![
+        Operation::Trust(Box::new(TrustRequest::Roots)),
+        Operation::Login(Box::default()),
+        Operation::Logout,
+    ]
+}
+
+pub(super) fn operated() -> [OperationResponse; 2] {
+    [
+        OperationResponse::Trust(Box::new(TrustResponse::Roots(Roots::default()))),
+        OperationResponse::Token(Arc::default()),
+    ]
+}
+
+pub(super) fn parts() -> Messages {
+    let requests = [
+        TrustRequest::Roots,
+        TrustRequest::Apply(SignedApplication::default()),
+        TrustRequest::CreateJoinToken(NewJoinToken::default()),
+        TrustRequest::RevokeJoinToken(Uuid::nil()),
+        TrustRequest::RevokeNode("n".to_owned()),
+        TrustRequest::Rotate,
+        TrustRequest::Status,
+        TrustRequest::Export,
+    ];
+    let responses = [
+        TrustResponse::Roots(Roots::default()),
+        TrustResponse::Issued(Box::new(Issued {
+            membership: Some(Membership::default()),
+            ..Issued::default()
+        })),
+        TrustResponse::JoinToken(JoinToken::default(), Secret::default()),
+        TrustResponse::Status(TrustStatus::default()),
+        TrustResponse::Authority(authority()),
+    ];
+    let credentials = [
+        Credential::JoinToken(Secret::default()),
+        Credential::Renewal(TokenId::default()),
+        Credential::AutoEncrypt(TokenId::default()),
+    ];
+    let application = Application {
+        node: "n".to_owned(),
+        is_server: true,
+        public_key: "k".into(),
+        names: Vec::new(),
+        credential: credentials[0].clone(),
+    };
+    let roles = [JoinRole::Client, JoinRole::Server, JoinRole::Datacenter("d".to_owned())];
+    [
+        encoded(each_variant!(TrustRequest { Roots, Apply, CreateJoinToken, RevokeJoinToken, RevokeNode, Rotate, Status, Export } of requests)),
+        encoded(each_variant!(TrustResponse { Roots, Issued, JoinToken, Status, Authority } of responses)),
+        encoded(each_variant!(TrustRow { Authority, Cluster, JoinToken, Node, Revoked } of rows())),
+        encoded(each_variant!(Credential { JoinToken, Renewal, AutoEncrypt } of credentials)),
+        encoded(each_variant!(JoinRole { Client, Server, Datacenter } of roles)),
+        encoded(vec![("Application".to_owned(), application)]),
+    ]
+    .concat()
+}

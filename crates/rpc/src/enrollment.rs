@@ -1,0 +1,174 @@
+//! The connection on which an agent without a valid certificate asks a server for one.
+//!
+//! The server sends its roots, the agent verifies it and sends an application, and the server responds. Each message is
+//! a length of four bytes and a value in format 2.
+
+use std::io;
+use std::time::Duration;
+
+use model::trust::{Issued, Roots, SignedApplication, TrustRequest, TrustResponse};
+use model::{Error, Operation, OperationResponse, Text};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tls::{Connector, Stream};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::preface::ENROLLMENT;
+use crate::{Hop, OperateOptions, Request, Response, RpcHandler, ServerError};
+
+/// The largest application.
+const APPLICATION_MAX: u32 = 32 << 10;
+
+/// The largest message of a server; enough for a thousand roots.
+const RESPONSE_MAX: u32 = 4 << 20;
+
+/// The timeout for connecting, and for each message that needs no leader.
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The timeout of the response to an application.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Why an agent got no certificate.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum Failure {
+    /// The cluster has refused; another attempt would fail too.
+    #[error("{0}")]
+    Refused(String),
+    /// The peer is not a server of the expected cluster. Nothing was sent to it.
+    #[error("not a trusted server: {0}")]
+    Untrusted(String),
+    /// Another attempt, or another server, may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+fn unavailable(cause: impl ToString) -> Failure {
+    Failure::Unavailable(cause.to_string())
+}
+
+/// How an agent recognizes a server.
+#[derive(Debug, Clone, Copy)]
+pub enum Expected<'a> {
+    /// By the configured authorities, as a server of this datacenter.
+    Configured(&'a Connector, &'a str),
+    /// By roots of the cluster's own authority.
+    Roots {
+        /// The hashes of the known roots.
+        hashes: &'a [Text],
+        /// The name in the servers' certificates.
+        name: &'a str,
+        /// The time, in milliseconds since 1970.
+        now_ms: u64,
+    },
+}
+
+/// A connection to a verified server.
+#[derive(Debug)]
+pub struct Connection(Stream<TcpStream>);
+
+impl Connection {
+    /// Connects to `host:port`, and verifies the server.
+    ///
+    /// # Errors
+    /// If that fails.
+    pub async fn open(address: &str, expected: Expected<'_>) -> Result<Self, Failure> {
+        let mut socket =
+            within(STEP_TIMEOUT, TcpStream::connect(address)).await.map_err(unavailable)?;
+        let _ = socket.set_nodelay(true);
+        socket.write_all(&[ENROLLMENT]).await.map_err(unavailable)?;
+        let handshake = match expected {
+            Expected::Configured(connector, datacenter) => {
+                connector.connect(socket, datacenter).await.map(|(stream, _)| (stream, Vec::new()))
+            }
+            Expected::Roots { .. } => tls::connect_unverified(socket).await,
+        };
+        let (mut stream, chain) = handshake.map_err(|error| {
+            unavailable(format!("{error}; only the server port of a cluster with -init or auto_encrypt.allow_tls issues certificates"))
+        })?;
+        let roots: Roots =
+            within(STEP_TIMEOUT, receive(&mut stream, RESPONSE_MAX)).await.map_err(unavailable)?;
+        if let Expected::Roots { hashes, name, now_ms } = expected {
+            if roots.all.is_empty() {
+                return Err(unavailable("the server has no certificate authority yet"));
+            }
+            authority::roots::verify_server(&chain, &roots, hashes, name, now_ms)
+                .map_err(|error| Failure::Untrusted(error.to_string()))?;
+        }
+        Ok(Self(stream))
+    }
+
+    /// Sends an application, and returns the response.
+    ///
+    /// # Errors
+    /// If it is refused, or the connection fails.
+    pub async fn apply(mut self, application: &SignedApplication) -> Result<Issued, Failure> {
+        let exchange = async {
+            send(&mut self.0, application).await?;
+            receive(&mut self.0, RESPONSE_MAX).await
+        };
+        within(RESPONSE_TIMEOUT, exchange).await.map_err(unavailable)?
+    }
+}
+
+/// Serves an agent. Returns whether it got a certificate.
+pub(crate) async fn serve(
+    mut stream: Stream<TcpStream>,
+    handler: &dyn RpcHandler,
+) -> io::Result<Result<(), Failure>> {
+    let roots = match ask(handler, TrustRequest::Roots).await {
+        Ok(TrustResponse::Roots(roots)) => roots,
+        _ => Roots::default(),
+    };
+    within(STEP_TIMEOUT, send(&mut stream, &roots)).await?;
+    let application = within(STEP_TIMEOUT, receive(&mut stream, APPLICATION_MAX)).await?;
+    let outcome = match ask(handler, TrustRequest::Apply(application)).await {
+        Ok(TrustResponse::Issued(issued)) => Ok(*issued),
+        Ok(_) => Err(unavailable("unexpected response type from the leader")),
+        Err(error) => Err(match error.kind() {
+            Error::Invalid(cause) => Failure::Refused(cause.clone()),
+            other => unavailable(other),
+        }),
+    };
+    within(STEP_TIMEOUT, send(&mut stream, &outcome)).await?;
+    Ok(outcome.map(drop))
+}
+
+async fn ask(handler: &dyn RpcHandler, request: TrustRequest) -> Result<TrustResponse, Error> {
+    let request = Request::Operate(Operation::Trust(Box::new(request)), OperateOptions::default());
+    match handler.handle(Hop::First, request).await {
+        Ok(Response::Operate(OperationResponse::Trust(response))) => Ok(*response),
+        Ok(_) => Err(Error::Internal("unexpected response type from the leader".to_owned())),
+        Err(ServerError::NotLeader) => Err(Error::NoLeader),
+        Err(ServerError::Failed(error)) => Err(error),
+    }
+}
+
+async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(limit, work).await.map_err(|_| io::ErrorKind::TimedOut)?
+}
+
+async fn send(stream: &mut (impl AsyncWrite + Unpin), value: &impl Serialize) -> io::Result<()> {
+    let mut bytes = vec![0; 4];
+    wire::compact::write_tagged(&mut bytes, value).map_err(io::Error::other)?;
+    let length = u32::try_from(bytes.len() - 4).map_err(io::Error::other)?;
+    bytes[..4].copy_from_slice(&length.to_le_bytes());
+    stream.write_all(&bytes).await?;
+    stream.flush().await
+}
+
+async fn receive<T: DeserializeOwned>(
+    stream: &mut (impl AsyncRead + Unpin),
+    limit: u32,
+) -> io::Result<T> {
+    let length = stream.read_u32_le().await?;
+    if length > limit {
+        return Err(io::Error::other(format!(
+            "a message of {length} bytes exceeds the limit of {limit}"
+        )));
+    }
+    let mut bytes = Vec::new();
+    stream.take(length.into()).read_to_end(&mut bytes).await?;
+    wire::compact::from_slice_skipping(&bytes).map_err(io::Error::other)
+}

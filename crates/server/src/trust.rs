@@ -1,0 +1,292 @@
+//! The requests to the cluster's certificate authority. `authority` decides, and this module reads and proposes.
+
+mod applications;
+pub(crate) mod duty;
+
+use std::time::Duration;
+
+use authority::certificates::role_name;
+use authority::join_token::{self, Invitation};
+use gossip::Status;
+use model::trust::{
+    Authority, ClusterSettings, JoinRole, JoinToken, NewJoinToken, Roots, RootsVersion,
+    TrustChange, TrustRequest, TrustResponse, TrustRow, TrustStatus,
+};
+use model::{Command, CommandResponse, Error, Secret, Text, TokenId};
+use rpc::Consistency;
+use store::TrustTable;
+
+use crate::core::Core;
+use crate::history::Author;
+use crate::local::LocalServer;
+use crate::read::ensure_consistency;
+
+/// The most join tokens that have not expired.
+const JOIN_TOKENS_MAX: usize = 10_000;
+
+/// The longest life of a join token.
+const JOIN_TOKEN_TTL_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
+/// The most addresses that the creator of a join token names.
+const ADDRESSES_MAX: usize = 16;
+
+/// The settings of the authority.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct TrustConfig {
+    /// Whether this server belongs to a cluster that `-init` has made.
+    pub is_enrolled: bool,
+    /// Whether client agents with `auto_encrypt` get certificates.
+    pub auto_encrypt: bool,
+    /// The DNS domain in the names of certificates.
+    pub domain: String,
+    /// The lifetime of agents' certificates.
+    pub certificate_ttl: Duration,
+    /// The rows with which this server founds its datacenter.
+    pub founding: Option<TrustChange>,
+    /// The roots on this server's disk, for applicants that come before it has the cluster's state.
+    pub saved_roots: Roots,
+}
+
+/// Executes an authorized request. All but [`TrustRequest::Roots`] need the leader.
+pub(crate) async fn execute(
+    core: &Core,
+    request: &TrustRequest,
+    token: &Text,
+) -> Result<TrustResponse, Error> {
+    let local = &*core.local;
+    if *request != TrustRequest::Roots {
+        // A deposed leader may have missed a revocation.
+        ensure_consistency(core, Consistency::Default).await?;
+    }
+    let view = local.state.view();
+    let (table, author) =
+        (view.trust().clone(), Author::current(core.resolver.accessor(&view, token)));
+    drop(view);
+    let mut change = TrustChange::default();
+    match request {
+        TrustRequest::Roots => {
+            let saved = &local.config.trust.saved_roots;
+            let stored = authority(local, &table).ok().map(|it| &it.roots);
+            let newest = stored.filter(|it| it.version() >= saved.version()).unwrap_or(saved);
+            return Ok(TrustResponse::Roots(newest.clone()));
+        }
+        TrustRequest::Apply(signed) => {
+            return applications::answer(core, signed)
+                .await
+                .map(|it| TrustResponse::Issued(Box::new(it)));
+        }
+        TrustRequest::Status => return status(local).map(TrustResponse::Status),
+        TrustRequest::Export => {
+            return authority(local, &table).cloned().map(TrustResponse::Authority);
+        }
+        TrustRequest::CreateJoinToken(wanted) => {
+            let (token, text) = new_join_token(local, &table, wanted)?;
+            change.put(None, TrustRow::JoinToken(token.clone()));
+            commit(core, &author, change).await?;
+            return Ok(TrustResponse::JoinToken(token, text));
+        }
+        TrustRequest::RevokeJoinToken(id) => {
+            let row = table.get(&TrustRow::join_token_name(*id));
+            change.delete(TrustRow::clone(
+                row.ok_or_else(|| Error::NotFound(format!("there is no join token {id}")))?,
+            ));
+        }
+        TrustRequest::RevokeNode(name) => {
+            let node = table.node(name).ok_or_else(|| {
+                Error::NotFound(format!("no node {name:?} has joined with a token"))
+            })?;
+            let is_peer = local.peers().iter().any(|peer| peer.name.eq_ignore_ascii_case(name));
+            if is_peer || local.config.node_name.eq_ignore_ascii_case(name) {
+                return Err(Error::Invalid(format!(
+                    "{name} is a member of the Raft configuration; stop it and remove it first, with 'consul force-leave'"
+                )));
+            }
+            change.revoke(node);
+        }
+        TrustRequest::Rotate => {
+            let before = rotatable(local, &table)?;
+            let after =
+                authority::roots::rotate(Some(before), local.clock.now_ms()).map_err(internal)?;
+            change.put(Some(TrustRow::Authority(before.clone())), TrustRow::Authority(after));
+        }
+    }
+    commit(core, &author, change).await?;
+    status(local).map(TrustResponse::Status)
+}
+
+fn internal(error: authority::Error) -> Error {
+    Error::Internal(error.to_string())
+}
+
+/// Proposes a change, and fails if another one came first.
+async fn commit(core: &Core, author: &Author, change: TrustChange) -> Result<(), Error> {
+    match core.proposer.propose_for(author, Command::Trust(Box::new(change))).await? {
+        CommandResponse::Applied(true) => Ok(()),
+        _ => Err(Error::Unavailable(
+            "another change of the authority came first; try again".to_owned(),
+        )),
+    }
+}
+
+/// Returns the authority in use. A snapshot may bring one to a cluster that uses none.
+fn authority<'a>(local: &LocalServer, table: &'a TrustTable) -> Result<&'a Authority, Error> {
+    let TrustConfig { is_enrolled, auto_encrypt, .. } = local.config.trust;
+    if !is_enrolled && !auto_encrypt {
+        return Err(Error::invalid(
+            "this cluster has no certificate authority: it needs -init, or auto_encrypt.allow_tls",
+        ));
+    }
+    table.authority().ok_or_else(|| {
+        Error::Unavailable("the certificate authority is not created yet".to_owned())
+    })
+}
+
+fn cluster<'a>(local: &LocalServer, table: &'a TrustTable) -> Result<&'a ClusterSettings, Error> {
+    let cluster = table.cluster().filter(|_| local.config.trust.is_enrolled);
+    cluster.ok_or_else(|| {
+        Error::invalid("join tokens need a cluster that 'consul agent -server -init' has made")
+    })
+}
+
+fn rotatable<'a>(local: &LocalServer, table: &'a TrustTable) -> Result<&'a Authority, Error> {
+    let authority = authority(local, table)?;
+    if let Some(primary) = duty::primary(local, table) {
+        return Err(Error::Invalid(format!(
+            "the authority belongs to datacenter {primary}; rotate it there"
+        )));
+    }
+    if authority.roots.is_rotating() {
+        return Err(Error::invalid(
+            "the last rotation has not ended; 'consul tls status' shows what it waits for",
+        ));
+    }
+    Ok(authority)
+}
+
+fn new_join_token(
+    local: &LocalServer,
+    table: &TrustTable,
+    wanted: &NewJoinToken,
+) -> Result<(JoinToken, Secret), Error> {
+    let (cluster, roots) =
+        (duty::current_settings(local, cluster(local, table)?), &authority(local, table)?.roots);
+    let NewJoinToken { role, node, ttl, uses, addresses } = wanted.clone();
+    let now_ms = local.clock.now_ms();
+    let is_name = |name: &str| {
+        (1..=255).contains(&name.len()) && name.bytes().all(|it| it.is_ascii_graphic())
+    };
+    let refusal = if ttl < Duration::from_secs(1) || ttl > JOIN_TOKEN_TTL_MAX {
+        Some("the TTL must be between 1 second and 10 years".to_owned())
+    } else if uses == Some(0) {
+        Some("the number of uses must be at least 1".to_owned())
+    } else if node.len() > 255
+        || addresses.len() > ADDRESSES_MAX
+        || !addresses.iter().all(|it| is_name(it))
+    {
+        Some(format!(
+            "expected a node name and at most {ADDRESSES_MAX} addresses, each of at most 255 characters"
+        ))
+    } else if table.join_tokens().filter(|it| it.expires_ms > now_ms).count() >= JOIN_TOKENS_MAX {
+        Some(format!("there are {JOIN_TOKENS_MAX} join tokens; revoke some"))
+    } else if let JoinRole::Datacenter(name) = &role {
+        refuse_datacenter(&cluster, name)
+    } else {
+        None
+    };
+    if let Some(refusal) = refusal {
+        return Err(Error::Invalid(refusal));
+    }
+    let with_port = |address: String| match address.parse::<std::net::IpAddr>() {
+        Ok(ip) => std::net::SocketAddr::new(ip, local.config.server_port).to_string(),
+        Err(_) if address.contains(':') => address,
+        Err(_) => format!("{address}:{}", local.config.server_port),
+    };
+    let invitation = Invitation {
+        secret: join_token::new_secret(),
+        root_hash: roots
+            .trusted()
+            .first()
+            .map(|root| authority::hash(&root.certificate))
+            .unwrap_or_default(),
+        server_name: role_name("server", &cluster.datacenter, &cluster.domain),
+        servers: addresses.into_iter().map(with_port).chain(cluster.servers).collect(),
+        role: role.clone(),
+    };
+    let uses_left = if matches!(role, JoinRole::Datacenter(_)) { Some(1) } else { uses };
+    let expires_ms = now_ms.saturating_add(u64::try_from(ttl.as_millis()).unwrap_or(0));
+    let token =
+        JoinToken { id: join_token::id(&invitation.secret), role, node, expires_ms, uses_left };
+    Ok((token, Secret(invitation.encode().into())))
+}
+
+fn refuse_datacenter(cluster: &ClusterSettings, name: &str) -> Option<String> {
+    let is_valid = |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit() || b"-_".contains(&it);
+    if cluster.datacenter != cluster.primary_datacenter {
+        Some(format!("only datacenter {} admits new datacenters", cluster.primary_datacenter))
+    } else if name == cluster.datacenter
+        || !(1..=63).contains(&name.len())
+        || !name.bytes().all(is_valid)
+    {
+        Some(format!(
+            "invalid new datacenter {name:?}: use another name of lowercase letters, digits, '-' and '_'"
+        ))
+    } else {
+        None
+    }
+}
+
+fn status(local: &LocalServer) -> Result<TrustStatus, Error> {
+    let view = local.state.view();
+    let (table, now_ms) = (view.trust(), local.clock.now_ms());
+    let authority = authority(local, table)?;
+    Ok(TrustStatus {
+        roots: authority.roots.clone(),
+        waits_for: laggards(local, authority),
+        join_tokens: table.join_tokens().filter(|it| it.expires_ms > now_ms).cloned().collect(),
+        nodes: table
+            .nodes()
+            .map(|it| model::trust::Enrollment { token: TokenId::default(), ..it.clone() })
+            .collect(),
+    })
+}
+
+/// Returns the members for which the previous root has to stay trusted.
+///
+/// An agent of this datacenter that is away follows the rotation when it returns, and so does one that takes longer than
+/// a certificate's life. Another datacenter could not, so its servers count until they have left.
+fn laggards(local: &LocalServer, authority: &Authority) -> Vec<String> {
+    if !authority.roots.is_rotating() {
+        return Vec::new();
+    }
+    let since = Duration::from_millis(local.clock.now_ms().saturating_sub(authority.rotated_ms));
+    let view = local.state.view();
+    // A revoked agent still has the gossip key, but never renews.
+    let can_renew = |name: &str| {
+        !local.config.trust.is_enrolled
+            || local.config.trust.auto_encrypt
+            || view.trust().node(name).is_some()
+    };
+    let lan = local
+        .gossip
+        .iter()
+        .filter(|_| since < local.config.trust.certificate_ttl)
+        .flat_map(gossip::Gossip::members);
+    let lan = lan.filter(|it| it.status == Status::Alive && can_renew(&it.name));
+    // With `auto_encrypt` alone, each datacenter has its own authority.
+    let wan = local
+        .wan
+        .iter()
+        .filter(|_| local.config.trust.is_enrolled)
+        .flat_map(gossip::Gossip::members);
+    let wan = wan.filter(|it| {
+        it.status != Status::Left && it.tags.get("dc") != Some(&local.config.datacenter)
+    });
+    let is_behind = |member: &gossip::Member| {
+        announced(member).is_some_and(|it| it.generation < authority.roots.all.len())
+    };
+    lan.chain(wan).filter(is_behind).map(|member| member.name).collect()
+}
+
+fn announced(member: &gossip::Member) -> Option<RootsVersion> {
+    RootsVersion::from_tag(member.tags.get(RootsVersion::TAG)?)
+}

@@ -1,0 +1,173 @@
+//! Answers the requests of agents for certificates.
+
+use authority::admission::{self, Admission, Context, Refusal};
+use authority::roots::Subject;
+use authority::{application, certificates};
+use gossip::Status;
+use model::trust::{
+    Application, ClusterSettings, Credential, Enrollment, Issued, Membership, SignedApplication,
+    TrustRow,
+};
+use model::{Access, Error, Resource, Secret, TokenCheck, TokenId};
+use scheduler::Priority;
+
+use super::{authority, cluster, commit, duty, internal};
+use crate::core::Core;
+use crate::history::Author;
+
+pub(super) async fn answer(core: &Core, signed: &SignedApplication) -> Result<Issued, Error> {
+    let local = &*core.local;
+    let applicant = application::decode(signed).map_err(|it| Error::invalid(it.to_string()))?;
+    let (node, new_datacenter) = match &applicant.credential {
+        Credential::JoinToken(secret) => {
+            let Admission { node, new_datacenter, .. } =
+                join(core, signed, &applicant, secret).await?;
+            (Some(node), new_datacenter)
+        }
+        Credential::Renewal(token) => {
+            let table = local.state.view().trust().clone();
+            cluster(local, &table)?;
+            let node = admission::renew(&|name| table.get(name).cloned(), &applicant, token)
+                .map_err(refused)?;
+            verify(signed, &applicant).await?;
+            (Some(node), None)
+        }
+        Credential::AutoEncrypt(token) => {
+            authorize_auto_encrypt(core, &applicant, token).await?;
+            verify(signed, &applicant).await?;
+            (None, None)
+        }
+    };
+    let table = local.state.view().trust().clone();
+    let signer = authority(local, &table)?.clone();
+    let settings = table.cluster().map(|it| duty::current_settings(local, it));
+    let membership = node
+        .zip(settings)
+        .map(|(node, settings)| membership(&applicant, node, settings, new_datacenter));
+    let is_server = membership.as_ref().is_some_and(|it| it.is_server);
+    let datacenter =
+        membership.as_ref().map_or(&local.config.datacenter, |it| &it.cluster.datacenter).clone();
+    let (domain, ttl, now_ms) = (
+        local.config.trust.domain.clone(),
+        local.config.trust.certificate_ttl,
+        local.clock.now_ms(),
+    );
+    let sign = move || {
+        let Application { names, public_key, .. } = &applicant;
+        let subject =
+            Subject { is_server, datacenter: &datacenter, domain: &domain, names, public_key };
+        let certificate =
+            authority::roots::issue(&signer, subject, now_ms, ttl).map_err(internal)?;
+        Ok(Issued {
+            roots: signer.roots.clone(),
+            certificate,
+            membership,
+            authority: is_server.then_some(signer),
+        })
+    };
+    scheduler::offload(Priority::Low, sign).await
+}
+
+fn refused(refusal: Refusal) -> Error {
+    Error::Invalid(refusal.to_string())
+}
+
+async fn verify(signed: &SignedApplication, applicant: &Application) -> Result<(), Error> {
+    let (signed, applicant) = (signed.clone(), applicant.clone());
+    let verified =
+        scheduler::offload(Priority::Low, move || application::verify(&signed, &applicant)).await;
+    verified.map_err(|it| Error::invalid(it.to_string()))
+}
+
+async fn join(
+    core: &Core,
+    signed: &SignedApplication,
+    applicant: &Application,
+    secret: &Secret,
+) -> Result<Admission, Error> {
+    let local = &*core.local;
+    let decide = || {
+        let table = local.state.view().trust().clone();
+        let namesakes = local.gossip.iter().flat_map(|it| it.members_named(&applicant.node));
+        let is_name_alive = namesakes.into_iter().any(|it| it.status == Status::Alive);
+        let context = Context {
+            cluster: cluster(local, &table)?,
+            is_name_alive,
+            now_ms: local.clock.now_ms(),
+        };
+        admission::join(&|name| table.get(name).cloned(), applicant, secret, context)
+            .map_err(refused)
+    };
+    let first = decide()?;
+    verify(signed, applicant).await?;
+    if let Some(name) = first.new_datacenter.as_ref().filter(|_| first.change.is_some()) {
+        let mut servers = local.wan.iter().flat_map(gossip::Gossip::members);
+        if servers.any(|it| it.status == Status::Alive && it.tags.get("dc") == Some(name)) {
+            return Err(Error::Invalid(format!(
+                "datacenter {name} exists; create tokens for its servers there"
+            )));
+        }
+    }
+    // Joins that count the uses of a token would invalidate each other's changes.
+    let mut rows = first.change.iter().flat_map(|it| &it.rows);
+    let counts = rows.any(|it| {
+        matches!(it.after.as_deref(), Some(TrustRow::JoinToken(_))) && it.before != it.after
+    });
+    let _turn = if counts { Some(core.counted_joins.lock().await) } else { None };
+    let mut admission = decide()?;
+    if let Some(change) = admission.change.take() {
+        commit(core, &Author::Leader, change).await?;
+        tracing::info!(
+            "node {:?} has joined with token {}",
+            applicant.node,
+            admission.node.join_token
+        );
+    }
+    Ok(admission)
+}
+
+async fn authorize_auto_encrypt(
+    core: &Core,
+    applicant: &Application,
+    token: &TokenId,
+) -> Result<(), Error> {
+    if !core.local.config.trust.auto_encrypt {
+        return Err(Error::invalid("the servers don't have auto_encrypt.allow_tls"));
+    }
+    let view = core.local.state.view();
+    let permissions = core.resolver.authorize(&view, &token.0, TokenCheck::Exists).await?;
+    permissions.require(Resource::Node, applicant.node.as_bytes(), Access::Write)?;
+    if view.trust().get(&TrustRow::revoked_name(&authority::hash(&applicant.public_key))).is_some()
+    {
+        return Err(refused(Refusal::Revoked));
+    }
+    match applicant.names.iter().find(|name| !certificates::is_safe_name(name)) {
+        Some(name) => {
+            Err(Error::Invalid(format!("a client's certificate can't have the name {name:?}")))
+        }
+        None => Ok(()),
+    }
+}
+
+fn membership(
+    applicant: &Application,
+    node: Enrollment,
+    mut cluster: ClusterSettings,
+    new_datacenter: Option<String>,
+) -> Membership {
+    let mut token = node.token;
+    if let Some(datacenter) = new_datacenter {
+        // The token that was made for it replicates. It makes its own node's token itself.
+        let management_token = std::mem::take(&mut token);
+        cluster = ClusterSettings {
+            datacenter,
+            management_token,
+            servers: Vec::new(),
+            lan: Vec::new(),
+            ..cluster
+        };
+    } else if !node.is_server || cluster.datacenter == cluster.primary_datacenter {
+        cluster.management_token = TokenId::default();
+    }
+    Membership { node: applicant.node.clone(), is_server: node.is_server, token, cluster }
+}

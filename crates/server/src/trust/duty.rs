@@ -1,0 +1,159 @@
+//! The leader's care of the authority: it creates it, keeps the settings current, and ends rotations.
+
+use std::time::Duration;
+
+use gossip::Status;
+use model::trust::{
+    Authority, ClusterSettings, TrustChange, TrustRequest, TrustResponse, TrustRow,
+};
+use model::{Command, Error, Operation, OperationResponse, Secret};
+use store::TrustTable;
+
+use super::{announced, commit, internal, laggards};
+use crate::core::Core;
+use crate::history::Author;
+use crate::local::LocalServer;
+use crate::proposer::Proposer;
+use crate::{access, directory};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The shortest rotation, so that a new leader has heard of the members before it judges them.
+const ROTATION_MIN: Duration = Duration::from_secs(3);
+
+/// How long an expired join token is kept, so that its refusal can name the cause.
+const EXPIRED_KEPT_MS: u64 = 24 * 3600 * 1000;
+
+/// The most expired join tokens that one entry deletes.
+const EXPIRED_MAX: usize = 100;
+
+/// Writes the first rows of a datacenter that this server founds, unless the log has them.
+pub(crate) async fn found(local: &LocalServer, proposer: &Proposer) -> Result<(), Error> {
+    let founding = local.config.trust.founding.as_ref();
+    if let Some(change) = founding.filter(|it| local.state.view().trust().permits(it)) {
+        proposer.propose(Command::Trust(Box::new(change.clone()))).await?;
+    }
+    Ok(())
+}
+
+/// Runs while this server leads. Never returns.
+pub(crate) async fn run(core: &Core) {
+    let config = &core.local.config.trust;
+    if !config.is_enrolled && !config.auto_encrypt {
+        return std::future::pending().await;
+    }
+    let (started, mut last_error) = (tokio::time::Instant::now(), None);
+    loop {
+        let error = Box::pin(step(core, started.elapsed() >= ROTATION_MIN)).await.err();
+        if let Some(error) = error.as_ref().filter(|_| error != last_error) {
+            tracing::warn!("cannot update the certificate authority: {error}");
+        }
+        last_error = error;
+        scheduler::grid::sleep(INTERVAL).await;
+    }
+}
+
+async fn step(core: &Core, knows_members: bool) -> Result<(), Error> {
+    let local = &*core.local;
+    let (table, now_ms) = (local.state.view().trust().clone(), local.clock.now_ms());
+    let mut change = TrustChange::default();
+    let Some(stored) = table.authority() else {
+        if local.config.trust.is_enrolled {
+            return found(local, &core.proposer).await;
+        }
+        change.put(
+            None,
+            TrustRow::Authority(authority::roots::rotate(None, now_ms).map_err(internal)?),
+        );
+        return commit(core, &Author::Leader, change).await;
+    };
+    let mut wanted = stored.clone();
+    if stored.roots.is_rotating() && knows_members && laggards(local, stored).is_empty() {
+        wanted.roots.retired = stored.roots.all.len() - 1;
+        tracing::info!("the rotation of the certificate authority has ended");
+    } else if let Some(newer) = newer_of_primary(core, &table, stored).await? {
+        (wanted.roots.all, wanted.key, wanted.rotated_ms) = (newer.roots.all, newer.key, now_ms);
+    }
+    if wanted != *stored {
+        change.put(Some(TrustRow::Authority(stored.clone())), TrustRow::Authority(wanted));
+    }
+    if let Some(stored) = table.cluster().filter(|_| local.config.trust.is_enrolled) {
+        let current = current_settings(local, stored);
+        if current != *stored {
+            change.put(Some(TrustRow::Cluster(stored.clone())), TrustRow::Cluster(current));
+        }
+    }
+    for token in
+        table.join_tokens().filter(|it| it.expires_ms + EXPIRED_KEPT_MS < now_ms).take(EXPIRED_MAX)
+    {
+        change.delete(TrustRow::JoinToken(token.clone()));
+    }
+    if change.rows.is_empty() { Ok(()) } else { commit(core, &Author::Leader, change).await }
+}
+
+/// Returns the datacenter whose authority this one shares, if that is another.
+pub(super) fn primary<'a>(local: &LocalServer, table: &'a TrustTable) -> Option<&'a str> {
+    let cluster = table.cluster().filter(|_| local.config.trust.is_enrolled)?;
+    Some(cluster.primary_datacenter.as_str()).filter(|it| *it != local.config.datacenter)
+}
+
+/// Fetches the primary datacenter's authority if one of its servers announces a newer root.
+async fn newer_of_primary(
+    core: &Core,
+    table: &TrustTable,
+    own: &Authority,
+) -> Result<Option<Authority>, Error> {
+    let local = &*core.local;
+    let Some((primary, wan)) = primary(local, table).zip(local.wan.as_ref()) else {
+        return Ok(None);
+    };
+    let is_ahead = |it: &gossip::Member| {
+        directory::is_agent_of(it, primary)
+            && announced(it).is_some_and(|it| it.generation > own.roots.all.len())
+    };
+    if !directory::server_members(wan).iter().any(is_ahead) {
+        return Ok(None);
+    }
+    let (export, token) =
+        (Operation::Trust(Box::new(TrustRequest::Export)), local.replication_token.get());
+    Ok(match access::ask_source(&core.resolver, export, token).await? {
+        OperationResponse::Trust(response) => match *response {
+            TrustResponse::Authority(it)
+                if it.roots.all.starts_with(&own.roots.all) && it.roots.all != own.roots.all =>
+            {
+                Some(it)
+            }
+            _ => None,
+        },
+        _ => None,
+    })
+}
+
+/// Returns the settings with the current gossip keys and servers, which change outside of the log.
+pub(super) fn current_settings(local: &LocalServer, stored: &ClusterSettings) -> ClusterSettings {
+    let mut settings = stored.clone();
+    let Some(gossip) = &local.gossip else { return settings };
+    if let Some(keyring) = gossip.keyring() {
+        settings.gossip_keys = keyring.list().into_iter().map(|key| Secret(key.into())).collect();
+    }
+    // Failed servers stay while they are in the Raft configuration, since a restore must notice if they run.
+    let peers = local.peers().into_iter().map(|peer| local.addresses.resolve(peer).address);
+    settings.servers = sorted(peers.chain([local.config.raft_address()]));
+    let addresses = |pool: &gossip::Gossip, datacenter: &str| {
+        let servers = directory::server_members(pool);
+        let servers = servers
+            .iter()
+            .filter(|it| it.status != Status::Left && directory::is_agent_of(it, datacenter));
+        sorted(servers.map(|it| it.address.to_string()))
+    };
+    settings.lan = addresses(gossip, &local.config.datacenter);
+    let primary = local.wan.as_ref().map(|wan| addresses(wan, &stored.primary_datacenter));
+    if let Some(primary) = primary.filter(|it| !it.is_empty()) {
+        settings.primary_wan = primary;
+    }
+    settings
+}
+
+fn sorted(texts: impl Iterator<Item = String>) -> Vec<String> {
+    texts.collect::<std::collections::BTreeSet<_>>().into_iter().collect()
+}

@@ -1,0 +1,142 @@
+//! The table of the cluster's certificate authority. It shares the index of the token table.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use model::trust::{Authority, ClusterSettings, Enrollment, JoinToken, TrustChange, TrustRow};
+use model::{AclToken, Text};
+
+use super::acl::Acls;
+use crate::apply::Applier;
+use crate::digest::{RowSum, hash_row};
+use crate::history::RowKey;
+use crate::view::View;
+
+/// The rows of the authority, by name.
+#[derive(Debug, Clone, Default)]
+pub struct TrustTable {
+    rows: OrdMap<Text, Arc<TrustRow>>,
+    /// The digest of the rows.
+    pub(crate) sum: RowSum,
+}
+
+impl TrustTable {
+    pub(crate) fn insert(&mut self, row: Arc<TrustRow>) {
+        let name = row.name();
+        self.remove(&name);
+        self.sum.add(hash_row(&*row));
+        self.rows.insert(name, row);
+    }
+
+    fn remove(&mut self, name: &[u8]) {
+        self.sum.subtract(self.rows.remove(name).map(|row| hash_row(&*row)));
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<TrustRow>> {
+        self.rows.values()
+    }
+
+    /// Returns the row with this name.
+    pub fn get(&self, name: &[u8]) -> Option<&Arc<TrustRow>> {
+        self.rows.get(name)
+    }
+
+    /// Returns whether both have the same rows, in constant time.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.sum == other.sum
+    }
+
+    /// Returns the authority.
+    pub fn authority(&self) -> Option<&Authority> {
+        let TrustRow::Authority(row) = &**self.get(TrustRow::AUTHORITY.as_bytes())? else {
+            return None;
+        };
+        Some(row)
+    }
+
+    /// Returns the settings of a cluster that `-init` has made.
+    pub fn cluster(&self) -> Option<&ClusterSettings> {
+        let TrustRow::Cluster(row) = &**self.get(TrustRow::CLUSTER.as_bytes())? else {
+            return None;
+        };
+        Some(row)
+    }
+
+    /// Returns the holder of a node name.
+    pub fn node(&self, name: &str) -> Option<&Enrollment> {
+        let TrustRow::Node(row) = &**self.get(&TrustRow::node_name(name))? else { return None };
+        Some(row)
+    }
+
+    fn from(&self, prefix: &str) -> impl Iterator<Item = &TrustRow> {
+        self.rows.range(Text::from(prefix)..).map(|(_, row)| &**row)
+    }
+
+    /// Returns the join tokens.
+    pub fn join_tokens(&self) -> impl Iterator<Item = &JoinToken> {
+        let rows = self.from(TrustRow::JOIN_TOKENS);
+        rows.map_while(|row| if let TrustRow::JoinToken(it) = row { Some(it) } else { None })
+    }
+
+    /// Returns the nodes that have joined, sorted by name.
+    pub fn nodes(&self) -> impl Iterator<Item = &Enrollment> {
+        let rows = self.from(TrustRow::NODES);
+        rows.map_while(|row| if let TrustRow::Node(it) = row { Some(it) } else { None })
+    }
+
+    /// Returns the nodes whose keys are barred.
+    pub fn revoked(&self) -> impl Iterator<Item = &Enrollment> {
+        let rows = self.from(TrustRow::REVOKED);
+        rows.map_while(|row| if let TrustRow::Revoked(it) = row { Some(it) } else { None })
+    }
+
+    /// Returns whether the rows are as a change expects them.
+    pub fn permits(&self, change: &TrustChange) -> bool {
+        change.rows.iter().all(|row| self.get(&row.name) == row.before.as_ref())
+    }
+
+    /// Returns the tokens of a snapshot with those that this authority has issued, and without those that it has revoked.
+    pub(crate) fn keep_tokens(&self, live: &Acls, loaded: &Acls) -> Acls {
+        let mut tokens = loaded.clone();
+        let issued = self.nodes().map(|node| &node.token);
+        let issued = issued.chain(self.cluster().map(|cluster| &cluster.management_token));
+        for token in issued.filter_map(|secret| live.get(&secret.0)) {
+            tokens.insert(AclToken::clone(token));
+        }
+        for node in self.revoked() {
+            tokens.remove(&node.token.0);
+        }
+        tokens
+    }
+}
+
+impl View {
+    /// Returns the table of the certificate authority.
+    pub fn trust(&self) -> &TrustTable {
+        &self.state().trust
+    }
+}
+
+impl Applier<'_> {
+    /// Applies a change. Returns whether its conditions held.
+    pub(crate) fn change_trust(&mut self, change: TrustChange) -> bool {
+        if !self.state.trust.permits(&change) {
+            return false;
+        }
+        for row in change.rows.into_iter().filter(|row| row.before != row.after) {
+            self.will_write(RowKey::Trust(row.name.clone()));
+            match row.after {
+                Some(after) => self.state.trust.insert(after),
+                None => self.state.trust.remove(&row.name),
+            }
+            self.touch_acls(true);
+        }
+        for token in change.deleted_tokens {
+            self.remove_token(&token.0);
+        }
+        for token in change.new_tokens {
+            self.put_token(AclToken { create_index: self.index, ..token });
+        }
+        true
+    }
+}

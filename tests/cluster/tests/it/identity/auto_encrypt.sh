@@ -1,0 +1,33 @@
+# shellcheck shell=bash
+# The usual set-up of a current Consul: files from `consul tls` on servers, and auto_encrypt on clients.
+consul tls ca create -name-constraint
+fails 'already exists' consul tls ca create
+consul tls cert create -server
+consul tls cert create -server -additional-dnsname=second.consul
+openssl verify -CAfile consul-agent-ca.pem dc1-server-consul-{0,1}.pem
+[ "$(stat -c %a dc1-server-consul-0-key.pem)" = 600 ]
+export CONSUL_HTTP_TOKEN=11111111-1111-4111-8111-111111111111
+common='ca_file = "consul-agent-ca.pem", verify_server_hostname = true, ports { https = 8501 }'
+cp dc1-server-consul-0.pem own.pem
+cp dc1-server-consul-0-key.pem own.key
+start s1 1 -server -bootstrap -auto-reload-config -hcl="$common" -hcl="
+  cert_file = \"own.pem\", key_file = \"own.key\", verify_incoming_rpc = true, auto_encrypt { allow_tls = true }
+  acl { enabled = true, default_policy = \"deny\", tokens { initial_management = \"$CONSUL_HTTP_TOKEN\" } }"
+eventually consul tls status
+node=$(consul acl token create -node-identity=c1:dc1 -format=json | jq -r .SecretID)
+client=(-retry-join=127.0.0.1 -hcl="$common, auto_encrypt { tls = true }, acl { tokens { agent = \"$node\" } }")
+start c2 3 "${client[@]}"
+start c1 2 "${client[@]}"
+eventually at 2 consul kv put a 1
+eventually grep -q 'Waiting for a certificate.*Permission denied' c2.log
+refused "can't have the name" c1 "${client[@]}" -hcl='auto_encrypt { dns_san = ["server.dc1.consul"] }'
+refused 'needs ca_file' c1 -retry-join=127.0.0.1 -hcl='auto_encrypt { tls = true }'
+fails 'need a cluster' consul join-token create
+consul tls rotate
+crash c1
+start c1 2 "${client[@]}"
+eventually at 2 consul kv put a 2
+
+cp dc1-server-consul-1.pem own.pem
+cp dc1-server-consul-1-key.pem own.key
+eventually consul kv get -http-addr=https://127.0.0.1:8501 -ca-file=consul-agent-ca.pem -tls-server-name=second.consul a
