@@ -1,6 +1,7 @@
-/** Signing in, missing permissions, and the management of tokens, policies and roles. */
+/** Signing in, missing permissions, and the management of tokens, policies, roles and auth methods. */
 
 import assert from "node:assert/strict";
+import { generateKeyPairSync } from "node:crypto";
 import { test } from "node:test";
 import { ACL_SETTINGS, Agent, MASTER_TOKEN } from "./support/agent.js";
 import { PHONE } from "./support/browser.js";
@@ -175,4 +176,27 @@ test("controls that the token may not use are disabled, and name the rule", asyn
   await user.edit("autumn");
   await user.click("Review changes", "Save");
   await user.sees("Saved theme");
+});
+
+test("an auth method gets a binding rule, and takes it along when it is deleted", async (t) => {
+  const key = generateKeyPairSync("rsa", { modulusLength: 2048 }).publicKey.export({ type: "spki", format: "pem" });
+  const user = await visit(t, agent, "dc1/auth-methods");
+  await user.signIn(MASTER_TOKEN);
+  await user.click("New auth method");
+  await user.fill("Name", "ci");
+  await user.click("Save auth method");
+  await user.sees("Invalid Auth Method");
+  await user.fill("Configuration in JSON", JSON.stringify({ JWTValidationPubKeys: [key] }));
+  await user.click("Save auth method");
+  await user.sees("Auth methods / ci", "0 binding rules");
+  await user.click("New binding rule");
+  await user.page.getByLabel(/^Grants/).selectOption("templated-policy");
+  await user.fill("Name", "builtin/service");
+  await user.fill("Variable name", "web");
+  await user.click("Save binding rule");
+  await user.sees("1 binding rule", "templated-policy builtin/service web");
+  await user.page.getByRole("button", { name: "Delete…" }).first().click();
+  await user.click("Delete auth method");
+  await user.sees("Deleted ci");
+  assert.deepEqual(await agent.get("acl/binding-rules"), []);
 });

@@ -18,6 +18,7 @@ mod dns;
 mod event_loop;
 mod filter;
 pub(crate) mod history;
+mod identity;
 mod idle;
 mod kv;
 mod large;
@@ -91,6 +92,12 @@ const BENCHMARKS: &[Benchmark] = &[
         name: "rules",
         about: "reads and lists of 10,000 keys with a policy of 1,000 rules",
         measure: acl::rules,
+    },
+    Benchmark { name: "login", about: "logins with a cached key set", measure: identity::login },
+    Benchmark {
+        name: "join",
+        about: "a cluster from -init and join tokens, and 1,000 joins at once",
+        measure: identity::join,
     },
     Benchmark {
         name: "txn",

@@ -2,7 +2,7 @@
 //!
 //! Each bug is a patch in [`FOLDER`] with a heading of two lines: what it breaks, and within how many seeds the simulation
 //! must catch it, as in `caught within 40 seeds`. If another kind of simulation than [`Kind::Keys`] catches it, the line
-//! ends with `of agents`, `of locks`, `of backups`, `of datacenters`, `of overload`, `of operators`, `of history`, `of subscriptions` or `of crowds`.
+//! ends with `of agents`, `of locks`, `of backups`, `of datacenters`, `of overload`, `of operators`, `of history`, `of subscriptions`, `of identity` or `of crowds`.
 //! If a unit test catches it instead, the line is `caught by test NAME of CRATE`.
 //! All patches are merged into one copy of the tree, which is built once; see [`switches`].
 
@@ -124,6 +124,7 @@ fn seeds_of(patch: &str) -> Result<(u64, Kind)> {
                     (number, "overload") => Some((number, Kind::Overload)),
                     (number, "operators") => Some((number, Kind::Operator)),
                     (number, "history") => Some((number, Kind::History)),
+                    (number, "identity") => Some((number, Kind::Identity)),
                     (number, "subscriptions") => Some((number, Kind::Subscriptions)),
                     (number, "crowds") => Some((number, Kind::Crowd)),
                     _ => None,

@@ -35,6 +35,8 @@ pub(crate) enum Kind {
     History,
     /// Clusters with agents whose readers share subscriptions.
     Subscriptions,
+    /// Clusters with a certificate authority, whose agents join and renew.
+    Identity,
     /// Large clusters of agents with few faults, in which delays are measured.
     Crowd,
 }
@@ -52,6 +54,7 @@ impl Kind {
             Self::Operator => Some("tests/sim/ledger-operator.txt"),
             Self::History => Some("tests/sim/ledger-history.txt"),
             Self::Subscriptions => Some("tests/sim/ledger-subscriptions.txt"),
+            Self::Identity => Some("tests/sim/ledger-identity.txt"),
             Self::Crowd => None,
         }
     }
@@ -68,6 +71,7 @@ impl Kind {
             Self::Operator => &["--operator"],
             Self::History => &["--history"],
             Self::Subscriptions => &["--subscriptions"],
+            Self::Identity => &["--identity"],
             Self::Crowd => &["--crowd", "200"],
         }
     }
@@ -77,7 +81,7 @@ impl Kind {
         match self {
             Self::Keys | Self::Locks | Self::Datacenters | Self::Operator | Self::History => 200,
             Self::Agents | Self::Backups | Self::Overload => 100,
-            Self::Subscriptions => 1000,
+            Self::Subscriptions | Self::Identity => 1000,
             Self::Crowd => 2,
         }
     }
@@ -87,7 +91,7 @@ impl Kind {
         match self {
             Self::Keys | Self::Agents | Self::Locks | Self::Datacenters | Self::Crowd => 120,
             Self::Backups => 400,
-            Self::Operator => 60,
+            Self::Operator | Self::Identity => 60,
             Self::Overload | Self::History => 30,
             Self::Subscriptions => 20,
         }
@@ -126,6 +130,8 @@ pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
         Kind::History
     } else if arguments.switch("--subscriptions") {
         Kind::Subscriptions
+    } else if arguments.switch("--identity") {
+        Kind::Identity
     } else {
         Kind::Keys
     };
@@ -189,13 +195,23 @@ fn sized_crowd(size: u64, from: u64, seeds: u64) -> Result<()> {
 
 /// Builds the simulation of a source tree and returns the path of the binary.
 pub(crate) fn build(tree: &Path) -> Result<PathBuf> {
+    Ok(build_target(tree, &[])?.join("simulation"))
+}
+
+/// Builds an example of the simulation's package, and returns its path.
+pub(crate) fn build_example(tree: &Path, name: &str) -> Result<PathBuf> {
+    Ok(build_target(tree, &["--example", name])?.join("examples").join(name))
+}
+
+/// Returns the folder of the profile.
+fn build_target(tree: &Path, selection: &[&str]) -> Result<PathBuf> {
     let mut command = cargo(&["build", "--profile", "sim", "-p", "simulation", "--quiet"]);
-    command.current_dir(tree);
+    command.args(selection).current_dir(tree);
     run(&mut command)?;
     let folder = std::env::var_os("CARGO_TARGET_DIR")
         .filter(|_| tree == root())
         .map_or_else(|| tree.join("target"), PathBuf::from);
-    Ok(folder.join("sim/simulation"))
+    Ok(folder.join("sim"))
 }
 
 /// Runs one seed twice with its trace, to check that it is deterministic.

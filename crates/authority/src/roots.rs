@@ -27,7 +27,22 @@ pub fn rotate(previous: Option<&Authority>, now_ms: u64) -> Result<Authority, Er
         certificate: profile.self_sign(&key)?.into(),
         cross_certificate: cross.unwrap_or_default(),
     });
-    Ok(Authority { roots, key: Secret(key.der().into()), rotated_ms: now_ms })
+    Ok(Authority { roots, key: Secret(key.der().into()), rotated_ms: now_ms, origin: Vec::new() })
+}
+
+/// Returns an authority that signs with an existing certificate and key in PEM.
+///
+/// # Errors
+/// If they are invalid, or don't belong together.
+pub fn adopt(certificate: &[u8], key: &Secret, now_ms: u64) -> Result<Authority, Error> {
+    let chain = wire::pem::certificates(certificate).map_err(|why| Error(why.to_string()))?;
+    let key = PrivateKey::from_pem(&key.0)?;
+    let root = |it: &CertificateDer<'_>| Root { certificate: it[..].into(), ..Root::default() };
+    let roots = Roots { all: Vec::from_iter(chain.first().map(root)), retired: 0 };
+    let authority =
+        Authority { roots, key: Secret(key.der().into()), rotated_ms: now_ms, origin: Vec::new() };
+    sign_with(&authority, &Profile::authority(now_ms, LIFETIME), &key.public_key())?;
+    Ok(authority)
 }
 
 fn sign_with(authority: &Authority, profile: &Profile, public_key: &[u8]) -> Result<Text, Error> {

@@ -10,6 +10,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Read, Write};
 
+use model::trust::TrustRow;
 use model::{AclToken, Text};
 use store::archive::{Loader, Record, RecordFilter, RecordValidator, TypeName, Warnings};
 use wire::msgpack::RecordReader;
@@ -88,6 +89,9 @@ fn rewrite(
                 _,
             ) => {
                 acls.add(raw.kind, raw.bytes).map_err(SnapshotError::state)?;
+            }
+            (Record::Trust(TrustRow::Authority(it)), Release::Current) if !it.origin.is_empty() => {
+                it.origin.iter().for_each(|record| bytes.extend_from_slice(&record.0));
             }
             (Record::Trust(_), _) => losses.count("records of the certificate authority"),
             (Record::ReplicatedKey(_), _) => losses.count("replication state of keys"),

@@ -149,7 +149,7 @@ fn a_review_reports_every_key_of_every_file() {
     let (_dir, sources) = directory(&[
         (
             "a.hcl",
-            "server = true\nsever = 1\nconnect { enabled = true }\nauto_encrypt { tls = true }\nlog_level = \"x\"",
+            "server = true\nsever = 1\nconnect { enabled = true }\nauto_config { enabled = true }\nlog_level = \"x\"",
         ),
         ("b.hcl", "broken {"),
         ("c.json", "{\"ui\": 1,\n\"retry_join\": [\"provider=azure\", \"a\",\n\"provider=mdns\"]}"),
@@ -161,7 +161,7 @@ fn a_review_reports_every_key_of_every_file() {
         (1, "server", Verdict::Supported),
         (2, "sever", Verdict::Unknown),
         (3, "connect", Verdict::NoEffect),
-        (4, "auto_encrypt", Verdict::Refused),
+        (4, "auto_config", Verdict::Refused),
         (5, "log_level", Verdict::Invalid),
         (1, "ui", Verdict::Invalid),
         (2, "retry_join[0]", Verdict::Invalid),

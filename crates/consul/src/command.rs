@@ -636,6 +636,9 @@ mod tests {
             ("history undo", &[&flag, "7"]),
             ("info", &[&flag]),
             ("join", &[&flag, "127.0.0.1"]),
+            ("join-token create", &[&flag]),
+            ("join-token list", &[&flag]),
+            ("join-token revoke", &[&flag, "11111111-1111-1111-1111-111111111111"]),
             ("keyring", &[&flag, "-list"]),
             ("kv delete", &[&flag, "k"]),
             ("kv export", &[&flag, "k"]),
@@ -645,6 +648,8 @@ mod tests {
             ("kv revert", &[&flag, "-at=7", "k"]),
             ("leave", &[&flag]),
             ("lock", &[&flag, "p", "true"]),
+            ("login", &[&flag, "-method=m", "-bearer-token-file=/nonexistent"]),
+            ("logout", &[&flag]),
             ("maint", &[&flag]),
             ("members", &[&flag]),
             ("migrate check", &[&flag]),
@@ -673,6 +678,11 @@ mod tests {
             ("snapshot save", &[&flag, "/nonexistent/s"]),
             ("snapshot show", &["/nonexistent/consul-1.snap"]),
             ("snapshot verify", &["/nonexistent"]),
+            ("tls ca create", &["-days=0"]),
+            ("tls cert create", &["-server", "-ca=/nonexistent"]),
+            ("tls revoke", &[&flag, "n"]),
+            ("tls rotate", &[&flag]),
+            ("tls status", &[&flag]),
             ("troubleshoot ports", &[]),
             ("validate", &["/nonexistent"]),
             ("watch", &[&flag, "-type=nodes"]),
@@ -680,10 +690,10 @@ mod tests {
         // These need neither agent nor file; only invalid flags make them fail.
         const SELF_SUFFICIENT: &[&str] = &["keygen", "version"];
         for command in Command::ALL {
-            let (action, command) = (command.action, &command.syntax().name);
+            let command = &command.syntax().name;
             let line = cases.iter().find(|(listed, _)| listed == command);
             let name: Vec<&str> = command.split(' ').collect();
-            if let Action::Acl(_) = action {
+            if name[0] == "acl" && line.is_none() {
                 let printed = consul(&[&name[..], &[&flag]].concat(), b"", &[]);
                 assert_eq!((printed.status, printed.stdout.as_str()), (1, ""), "{command:?}");
                 assert!(!printed.stderr.is_empty(), "{command:?}");

@@ -17,7 +17,7 @@ struct Signer(rcgen::KeyPair);
 
 impl Signer {
     fn new() -> Self {
-        Self(rcgen::KeyPair::generate().unwrap())
+        Self(rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
     }
 
     fn jwk(&self, id: &str) -> Value {

@@ -93,6 +93,8 @@ pub struct Authority {
     pub key: Secret,
     /// When the last root was added, in milliseconds since 1970.
     pub rotated_ms: u64,
+    /// The records of a current Consul's snapshot from which it was taken, until its first rotation.
+    pub origin: Vec<Secret>,
 }
 
 /// What all agents of a datacenter get when they join.

@@ -13,8 +13,8 @@ use model::{
 use protocol::Leveled as _;
 use rpc::{ByteStream, CallError, Hop, RestoreOptions, RestoreSummary, ServerError};
 use store::archive::{
-    Chunks, SelectionError, TypeName, UnknownRecords, Verified, resolve_source, resolve_target,
-    verify_part,
+    Chunks, MeshAuthority, SelectionError, TypeName, UnknownRecords, Verified, resolve_source,
+    resolve_target, verify_part,
 };
 use uuid::Uuid;
 use wire::archive;
@@ -94,7 +94,7 @@ async fn restore_local(
     }
     // Lock only after verification, so that a slow upload blocks no other restore.
     let _one_at_a_time = core.snapshots.try_lock_restore()?;
-    let restored = summarize(&checked.verified);
+    let (mut verified, is_whole) = (checked.verified.clone(), checked.part.is_none());
     let id = core.local.ids.generate();
     let mut open = core.snapshots.open_restore();
     let started = tokio::time::Instant::now();
@@ -108,7 +108,15 @@ async fn restore_local(
     {
         tracing::warn!("cannot create the built-in ACL tokens after a restore: {error}");
     }
-    sent.map(|()| restored)
+    sent?;
+    if is_whole {
+        match crate::trust::adopt(core, &verified.mesh_authority).await {
+            Ok(true) => verified.skipped.retain(|kind, _| !MeshAuthority::has_type(*kind)),
+            Ok(false) => {}
+            Err(error) => verified.warnings.push(format!("the authority is left out: {error}")),
+        }
+    }
+    Ok(summarize(&verified))
 }
 
 /// Logs and returns what a restore leaves out.

@@ -15,6 +15,7 @@ use model::trust::{
 use model::{Command, CommandResponse, Error, Secret, Text, TokenId};
 use rpc::Consistency;
 use store::TrustTable;
+use store::archive::MeshAuthority;
 
 use crate::core::Core;
 use crate::history::Author;
@@ -128,6 +129,33 @@ async fn commit(core: &Core, author: &Author, change: TrustChange) -> Result<(),
     }
 }
 
+/// Stores the authority of a cluster with `auto_encrypt` that has none, and returns whether it did.
+///
+/// It is made only when the first client asks, so that a restore before then can bring the former one.
+async fn establish(
+    core: &Core,
+    make: impl FnOnce(u64) -> Result<Authority, authority::Error>,
+) -> Result<bool, Error> {
+    let local = &*core.local;
+    let TrustConfig { is_enrolled, auto_encrypt, .. } = local.config.trust;
+    if is_enrolled || !auto_encrypt || local.state.view().trust().authority().is_some() {
+        return Ok(false);
+    }
+    let mut change = TrustChange::default();
+    change.put(None, TrustRow::Authority(make(local.clock.now_ms()).map_err(internal)?));
+    commit(core, &Author::Leader, change).await.map(|()| true)
+}
+
+/// Takes the authority of a restored snapshot of a current Consul, and returns whether it did.
+pub(crate) async fn adopt(core: &Core, found: &MeshAuthority) -> Result<bool, Error> {
+    let Some((certificate, key)) = found.signer() else { return Ok(false) };
+    establish(core, |now_ms| {
+        let taken = authority::roots::adopt(&certificate, &key, now_ms)?;
+        Ok(Authority { origin: found.records().to_vec(), ..taken })
+    })
+    .await
+}
+
 /// Returns the authority in use. A snapshot may bring one to a cluster that uses none.
 fn authority<'a>(local: &LocalServer, table: &'a TrustTable) -> Result<&'a Authority, Error> {
     let TrustConfig { is_enrolled, auto_encrypt, .. } = local.config.trust;
@@ -137,7 +165,9 @@ fn authority<'a>(local: &LocalServer, table: &'a TrustTable) -> Result<&'a Autho
         ));
     }
     table.authority().ok_or_else(|| {
-        Error::Unavailable("the certificate authority is not created yet".to_owned())
+        let when =
+            if is_enrolled { "" } else { "; the first client with auto_encrypt.tls causes it" };
+        Error::Unavailable(format!("the certificate authority is not created yet{when}"))
     })
 }
 

@@ -98,6 +98,7 @@ pub(crate) struct Cluster {
     /// The ACL settings of a cluster without a site.
     pub(crate) acl: server::Acl,
     pub(crate) history: server::HistoryConfig,
+    pub(crate) trust: server::TrustConfig,
     pub(crate) observer: Option<Observe>,
     /// The servers' `bootstrap_expect`.
     expected: usize,
@@ -147,6 +148,7 @@ impl Cluster {
             site: None,
             acl: server::Acl::default(),
             history: server::HistoryConfig::default(),
+            trust: server::TrustConfig::default(),
             observer: None,
             expected: servers,
             has_gossip: rng.random_bool(0.7),
@@ -278,7 +280,7 @@ impl Cluster {
     fn server_config(&mut self, slot: usize) -> server::Config {
         let ip = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1 + u8::try_from(slot).unwrap_or(0)));
         server::Config {
-            trust: server::TrustConfig::default(),
+            trust: self.trust.clone(),
             datacenter: "dc1".to_owned(),
             node_name: self.slots[slot].name.clone(),
             advertise_address: ip,

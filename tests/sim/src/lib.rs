@@ -12,7 +12,8 @@
 //! anti-entropy, [`run_crowd`] for a large pool, [`run_locks`] for sessions, locks and semaphores,
 //! [`run_backups`] for snapshot agents, [`run_datacenters`] for several datacenters,
 //! [`run_overload`] for bulk writes beside sessions, [`run_operator`] for disasters,
-//! [`run_history`] for journals and continuous backup, and [`run_subscriptions`] for the lists that agents keep.
+//! [`run_history`] for journals and continuous backup, [`run_subscriptions`] for the lists that agents keep, and
+//! [`run_identity`] for the certificate authority.
 //! A new fault goes into `faults.rs`; a new property is a function in [`check`].
 //!
 //! HTTP parsing, sockets, threads and processes are left out on purpose; `crates/consul/tests`
@@ -28,6 +29,7 @@ mod clients;
 mod cluster;
 mod datacenters;
 mod faults;
+mod identity;
 mod journals;
 mod locks;
 mod network;
@@ -42,6 +44,7 @@ pub use agents::{AgentsReport, CrowdReport, run_agents, run_crowd};
 pub use backups::{BackupsReport, run_backups};
 pub use cluster::Counts;
 pub use datacenters::{DatacentersReport, run_datacenters};
+pub use identity::{IdentityReport, run_identity};
 pub use journals::{HistoryReport, run_history};
 pub use locks::{LocksReport, run_locks};
 pub use operator::{OperatorReport, run_operator};

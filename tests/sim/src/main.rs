@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 
 use simulation::{
     Failure, Plan, run, run_agents, run_backups, run_crowd, run_datacenters, run_history,
-    run_locks, run_operator, run_overload, run_subscriptions,
+    run_identity, run_locks, run_operator, run_overload, run_subscriptions,
 };
 
-const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --subscriptions | --crowd AGENTS] [--seconds S] [--threads N] [--trace] [--twice EVERY]";
+const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --subscriptions | --identity | --crowd AGENTS] [--seconds S] [--threads N] [--trace] [--twice EVERY]";
 
 /// The scenario to run. Each has independent seeds.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,6 +41,8 @@ enum Kind {
     History,
     /// Readers at agents share subscriptions.
     Subscriptions,
+    /// Agents join and renew their certificates.
+    Identity,
     /// A large pool of this many agents, with few faults.
     Crowd(usize),
 }
@@ -80,6 +82,7 @@ fn parse_arguments() -> Option<Arguments> {
             "--operator" => arguments.kind = Kind::Operator,
             "--history" => arguments.kind = Kind::History,
             "--subscriptions" => arguments.kind = Kind::Subscriptions,
+            "--identity" => arguments.kind = Kind::Identity,
             "--crowd" => arguments.kind = Kind::Crowd(args.next()?.parse().ok()?),
             "--trace" => arguments.trace = true,
             _ => return None,
@@ -161,7 +164,7 @@ fn print_summary(kind: Kind, total: &Total) {
                 total.delay.as_secs_f64()
             );
         }
-        Kind::History | Kind::Subscriptions => {
+        Kind::History | Kind::Subscriptions | Kind::Identity => {
             let cases = total.cases.iter().map(|(case, count)| format!("{count} × {case}"));
             println!("cases: {}", cases.collect::<Vec<_>>().join(", "));
         }
@@ -322,6 +325,11 @@ fn simulate(kind: Kind, plan: Plan) -> Result<RunResult, Box<Failure>> {
                 result(format!("{report:?}"), report.summary.simulated, report.summary.hash);
             RunResult { cases: report.cases, ..common }
         }
+        Kind::Identity => {
+            let report = run_identity(plan)?;
+            let common = result(format!("{report:?}"), report.summary.simulated, 0);
+            RunResult { cases: report.cases, ..common }
+        }
         Kind::Crowd(size) => {
             let measured = run_crowd(plan, size)?;
             println!("{measured}");
@@ -349,7 +357,9 @@ fn run_seed(arguments: &Arguments, seed: u64) -> Total {
     let failed = |simulated| Total { simulated, failures: 1, ..Total::default() };
     match run_on_thread(plan) {
         Ok(Ok(result)) => {
-            if arguments.twice > 0 && seed.is_multiple_of(arguments.twice) {
+            // Keys and signatures differ from run to run.
+            if kind != Kind::Identity && arguments.twice > 0 && seed.is_multiple_of(arguments.twice)
+            {
                 let again = run_on_thread(plan);
                 if !matches!(&again, Ok(Ok(again)) if *again == result) {
                     let again = again.map(|again| again.map(|again| again.report_text));

@@ -141,8 +141,12 @@ impl Agent {
         Ok(())
     }
 
+    pub(super) fn data_dir(&self) -> PathBuf {
+        self.folder.path().join("data")
+    }
+
     pub(super) fn raft_folder(&self) -> PathBuf {
-        self.folder.path().join("data/raft")
+        self.data_dir().join("raft")
     }
 
     /// Waits for its first accepted write.

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::trust::{Enrollment, JoinToken, Root, Roots, TrustResponse, TrustStatus};
 use model::{
-    AclLink, AclOp, AclPolicy, AclRole, AclWritten, CommandResponse, NodeIdentity,
-    OperationResponse, OwnToken, Privileges, ReadResponse, ResolvedToken, ServiceIdentity,
-    TemplatedPolicy, Token, TokenDetails, TokenId, Uuid,
+    AclLink, AclOp, AclPolicy, AclRole, AclWritten, AuthMethod, BindingRule, CommandResponse,
+    ConfigValue, NodeIdentity, OperationResponse, OwnToken, Privileges, ReadResponse,
+    ResolvedToken, Secret, ServiceIdentity, TemplatedPolicy, Token, TokenDetails, TokenId, Uuid,
 };
 use rpc::Meta;
 use testkit::FakeResponse;
@@ -18,10 +19,23 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         return FakeResponse::Operate(OperationResponse::Policy(Box::new(resolved)));
     }
     let written = |object| FakeResponse::Write(CommandResponse::Acl(object));
+    let trust = |it| FakeResponse::Operate(OperationResponse::Trust(Box::new(it)));
     let response = match name {
         "written-token" => return written(AclWritten::Token(token())),
         "written-policy" => return written(AclWritten::Policy(policy())),
         "written-role" => return written(AclWritten::Role(role())),
+        "written-method" => return written(AclWritten::AuthMethod(method())),
+        "written-rule" => return written(AclWritten::BindingRule(rule())),
+        "login" => return FakeResponse::Operate(OperationResponse::Token(login_token())),
+        "trust-status" => return trust(TrustResponse::Status(trust_status())),
+        "join-token" => {
+            return trust(TrustResponse::JoinToken(join_token(), Secret("text".into())));
+        }
+        "method" => ReadResponse::AuthMethodGet(Some(method())),
+        "no-method" => ReadResponse::AuthMethodGet(None),
+        "methods" => ReadResponse::AuthMethodList(vec![method()]),
+        "rule" => ReadResponse::BindingRuleGet(Some(rule())),
+        "rules" => ReadResponse::BindingRuleList(vec![rule()]),
         "deleted" => return FakeResponse::Write(CommandResponse::Nothing),
         "token" => ReadResponse::TokenGet(Some(token())),
         "legacy-token" => ReadResponse::TokenGet(Some(legacy_token())),
@@ -119,7 +133,6 @@ fn legacy_token() -> Arc<Token> {
     })
 }
 
-/// Returns a token that only a snapshot of a current Consul can bring.
 fn login_token() -> Arc<Token> {
     let mut details = TokenDetails::with_accessor(id(6));
     details.auth_method = "nomad".into();
@@ -129,4 +142,52 @@ fn login_token() -> Arc<Token> {
         ..TemplatedPolicy::default()
     }];
     Arc::new(Token { details, ..Token::default() })
+}
+
+fn method() -> Arc<AuthMethod> {
+    Arc::new(AuthMethod {
+        name: "nomad".into(),
+        kind: "jwt".into(),
+        display_name: "Nomad".into(),
+        description: "Workloads".into(),
+        max_token_ttl: Duration::from_secs(300),
+        token_locality: "local".into(),
+        config: [("JWKSURL".into(), ConfigValue::Text("https://nomad/keys".into()))].into(),
+        ..AuthMethod::default()
+    })
+}
+
+fn rule() -> Arc<BindingRule> {
+    Arc::new(BindingRule {
+        id: id(7),
+        auth_method: "nomad".into(),
+        selector: "value.service is not empty".into(),
+        bind_type: "templated-policy".into(),
+        bind_name: "builtin/service".into(),
+        bind_variable: "${value.service}".into(),
+        ..BindingRule::default()
+    })
+}
+
+fn join_token() -> JoinToken {
+    JoinToken {
+        id: id(8),
+        expires_ms: 1_700_000_000_000,
+        uses_left: Some(2),
+        ..JoinToken::default()
+    }
+}
+
+fn trust_status() -> TrustStatus {
+    let root = Root { certificate: "root".into(), ..Root::default() };
+    TrustStatus {
+        roots: Roots { all: vec![root], retired: 0 },
+        waits_for: vec!["n1".to_owned()],
+        join_tokens: vec![join_token()],
+        nodes: vec![Enrollment {
+            node: "n1".to_owned(),
+            join_token: id(8),
+            ..Enrollment::default()
+        }],
+    }
 }

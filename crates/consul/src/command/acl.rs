@@ -132,7 +132,9 @@ impl AclCommand {
             Self::Read(Token) if syntax::ReadToken::read(parsed).expanded => {
                 let token = lookup.selected(Token, parsed).await?;
                 let path = format!("/v1/acl/token/{}", lookup::id_of(Token, &token));
-                Outcome::Expanded(http::read_json(client, parsed, &path, Some("expanded")).await?)
+                Outcome::Expanded(
+                    http::read_json(client, parsed, &path, Some(("expanded", "true"))).await?,
+                )
             }
             Self::Read(kind) => Outcome::One(kind, lookup.selected(kind, parsed).await?),
             Self::List(kind) => {

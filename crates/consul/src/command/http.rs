@@ -175,13 +175,13 @@ pub(super) async fn read_json<T: DeserializeOwned>(
     client: &Client,
     parsed: &Parsed,
     path: &str,
-    switch: Option<&'static str>,
+    parameter: Option<(&'static str, &str)>,
 ) -> Result<T, client::Error> {
     let datacenter = datacenter(parsed);
     let parameters = [
         (!datacenter.is_empty()).then_some(("dc", datacenter.as_str())),
         StaleFlag::read(parsed).stale.then_some(("stale", "")),
-        switch.map(|name| (name, "true")),
+        parameter,
     ];
     let body = client.document(path, &Vec::from_iter(parameters.into_iter().flatten())).await?;
     serde_json::from_slice(&body).map_err(|error| client::Error::Decode(error.to_string()))
@@ -439,7 +439,7 @@ mod tests {
         };
 
         // Certificate authorities.
-        let unknown = "invalid peer certificate: \"CN=agent\" was issued by \"CN=test authority\", which is neither among the system's certificate authorities nor in the chain of the peer: add that authority there, or append the intermediate certificates to the peer's certificate file";
+        let unknown = "invalid peer certificate: \"CN=agent\" was issued by \"CN=test authority\", which is neither among the system's certificate authorities nor in the chain of the peer: add that authority there, or append the intermediate certificates to the peer's certificate file\nName the agent's authority with -ca-file or CONSUL_CACERT";
         let foreign = ca(&elsewhere);
         check(get(&agent, &["-ca-file", &ca(&agent)], &[]), found());
         check(get(&agent, &[], &[("CONSUL_CACERT", &ca(&agent))]), found());

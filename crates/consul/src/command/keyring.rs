@@ -118,7 +118,7 @@ struct Pool {
 fn list(client: &Client, parsed: &Parsed, is_json: bool, console: &mut Console<'_>) -> u8 {
     let flags = KeyringFlags::read(parsed);
     let pools = http::block_on(async {
-        let switch = flags.local_only.then_some("local-only");
+        let switch = flags.local_only.then_some(("local-only", "true"));
         let pools =
             http::read_json::<Option<Vec<Pool>>>(client, parsed, "/v1/operator/keyring", switch);
         pools.await.map_err(error_text)

@@ -700,7 +700,7 @@ mod tests {
                 &["kv", "get", "secret"],
                 "GET /v1/kv/secret",
                 1,
-                "Error querying Consul agent: Unexpected response code: 403 (Permission denied)\n",
+                "Error querying Consul agent: Unexpected response code: 403 (Permission denied)\nNo ACL token was given, and access control denies or hides results: set CONSUL_HTTP_TOKEN, or use -token-file\n",
             ),
             (
                 &["kv", "get", "-recurse", "foo/"],

@@ -465,7 +465,7 @@ mod tests {
         let mock = MockAgent::tcp(|_| MockResponse::status(403, "Permission denied"));
         let address = format!("-http-addr={}", mock.address);
         let output = consul(&["lock", &address, "p", "c"], b"", &[]);
-        let reason = "Lock acquisition failed: failed to create session: Unexpected response code: 403 (Permission denied)\n";
+        let reason = "Lock acquisition failed: failed to create session: Unexpected response code: 403 (Permission denied)\nNo ACL token was given, and access control denies or hides results: set CONSUL_HTTP_TOKEN, or use -token-file\n";
         assert_eq!((output.status, output.error()), (1, reason));
     }
 

@@ -249,7 +249,6 @@ fn a_restore_lists_what_it_leaves_out() {
     for line in [
         "Skipped 1 records of type ConfigEntry",
         "Warning: service \"web-sidecar-proxy\" of kind \"connect-proxy\" is left out",
-        "Warning: token c72d7a97-b05c-e7b8-0869-f86cf1652159 is from auth method \"k8s\"",
     ] {
         assert!(output.contains(line), "{output}");
     }

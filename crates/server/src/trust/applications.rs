@@ -11,7 +11,7 @@ use model::trust::{
 use model::{Access, Error, Resource, Secret, TokenCheck, TokenId};
 use scheduler::Priority;
 
-use super::{authority, cluster, commit, duty, internal};
+use super::{authority, cluster, commit, duty, establish, internal};
 use crate::core::Core;
 use crate::history::Author;
 
@@ -35,6 +35,7 @@ pub(super) async fn answer(core: &Core, signed: &SignedApplication) -> Result<Is
         Credential::AutoEncrypt(token) => {
             authorize_auto_encrypt(core, &applicant, token).await?;
             verify(signed, &applicant).await?;
+            establish(core, |now_ms| authority::roots::rotate(None, now_ms)).await?;
             (None, None)
         }
     };

@@ -1,4 +1,4 @@
-//! The leader's care of the authority: it creates it, keeps the settings current, and ends rotations.
+//! The leader's care of the authority: it founds it, keeps the settings current, and ends rotations.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use model::trust::{
 use model::{Command, Error, Operation, OperationResponse, Secret};
 use store::TrustTable;
 
-use super::{announced, commit, internal, laggards};
+use super::{announced, commit, laggards};
 use crate::core::Core;
 use crate::history::Author;
 use crate::local::LocalServer;
@@ -58,14 +58,7 @@ async fn step(core: &Core, knows_members: bool) -> Result<(), Error> {
     let (table, now_ms) = (local.state.view().trust().clone(), local.clock.now_ms());
     let mut change = TrustChange::default();
     let Some(stored) = table.authority() else {
-        if local.config.trust.is_enrolled {
-            return found(local, &core.proposer).await;
-        }
-        change.put(
-            None,
-            TrustRow::Authority(authority::roots::rotate(None, now_ms).map_err(internal)?),
-        );
-        return commit(core, &Author::Leader, change).await;
+        return found(local, &core.proposer).await;
     };
     let mut wanted = stored.clone();
     if stored.roots.is_rotating() && knows_members && laggards(local, stored).is_empty() {

@@ -186,7 +186,7 @@ fn may_have_later_fields(kind: RecordKind, object: &[u8]) -> bool {
 }
 
 /// Returns a decoder at the value of a nested field, such as `Service.Kind`.
-fn field<'a>(object: &'a [u8], path: &str) -> Option<Decoder<'a>> {
+pub(super) fn field<'a>(object: &'a [u8], path: &str) -> Option<Decoder<'a>> {
     path.split('.').try_fold(Decoder::new(object), |mut decoder, name| {
         for _ in 0..decoder.map().ok()?? {
             if decoder.raw().ok()? == name.as_bytes() {

@@ -62,6 +62,8 @@ pub struct Verified {
     pub feature: Option<Feature>,
     /// The objects of a later release that are left out or will behave differently.
     pub warnings: Vec<String>,
+    /// The skipped records of the mesh's authority.
+    pub mesh_authority: super::MeshAuthority,
 }
 
 impl Verified {
@@ -116,6 +118,7 @@ pub fn verify_each(
         hash: [0; 32],
         feature: None,
         warnings: Vec::new(),
+        mesh_authority: super::MeshAuthority::default(),
     };
     if verified.last_index > INDEX_MAX {
         let index = verified.last_index;
@@ -129,6 +132,7 @@ pub fn verify_each(
         let len = 1 + record.bytes.len();
         let Some(kind) = kind_if_kept(&record, unknown, &mut filter)? else {
             verified.skipped.entry(record.kind).or_default().add(len);
+            verified.mesh_authority.note(&record);
             continue;
         };
         if len > RESTORE_RECORD_MAX {

@@ -144,5 +144,5 @@ fn the_digest_keeps_its_values() {
     let differing = digest.differing_tables(&empty);
     assert!(filled.iter().all(|table| differing.contains(table)), "{differing:?}");
     let folded = digest.sums().iter().fold(0_u64, |all, sum| all.rotate_left(1) ^ sum);
-    assert_eq!((Digest::VERSION, folded), (1, 0x86b57fc4ece14d2a));
+    assert_eq!((Digest::VERSION, folded), (1, 0x402a3b08447dab31));
 }

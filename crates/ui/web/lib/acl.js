@@ -4,11 +4,11 @@
  * @typedef {{ ID: string, Name: string }} Link
  * @typedef {{ Policies?: Link[], Roles?: Link[], ServiceIdentities?: { ServiceName: string, Datacenters?: string[] }[],
  *   NodeIdentities?: { NodeName: string, Datacenter: string }[],
- *   TemplatedPolicies?: { TemplateName: string, TemplateVariables?: { name?: string }, Datacenters?: string[] }[] }} Privileges
+ *   TemplatedPolicies?: { TemplateName: string, TemplateVariables?: { Name?: string }, Datacenters?: string[] }[] }} Privileges
  * @typedef {Privileges & Partial<Link & { AccessorID: string, SecretID: string, Description: string, Type: string,
  *   Rules: string, Datacenters: string[], Enforce: boolean, Local: boolean, ExpirationTime: string,
  *   DisplayName: string, MaxTokenTTL: string, TokenLocality: string, Config: object, AuthMethod: string, Selector: string,
- *   BindType: string, BindName: string, BindVars: { name: string }, ModifyIndex: number }>} AclObject
+ *   BindType: string, BindName: string, BindVars: { Name: string }, ModifyIndex: number }>} AclObject
  */
 
 import { request } from "./api.js";

@@ -43,12 +43,12 @@ const RULE = {
   title: "Binding rules",
   isNested: true,
   columns: [
-    { title: "Grants", slot: "name", cell: (row) => [row.BindType, row.BindName, row.BindVars?.name].join(" ") },
+    { title: "Grants", slot: "name", cell: (row) => [row.BindType, row.BindName, row.BindVars?.Name].join(" ") },
     { title: "Selector", slot: "detail", cell: (row) => row.Selector || "all logins" },
   ],
   edit(page, rule) {
     const { Description = "", Selector = "", BindType = "service", BindName = "" } = rule;
-    const form = { Description, Selector, BindType, BindName, name: rule.BindVars?.name ?? "" };
+    const form = { Description, Selector, BindType, BindName, name: rule.BindVars?.Name ?? "" };
     const isTemplate = () => form.BindType === "templated-policy";
     const body = () => [
       field("Selector", form, "Selector", { placeholder: "all logins" }),
@@ -59,7 +59,7 @@ const RULE = {
     ];
     openEditor(page, RULE, rule, body, (put) => {
       const { name, ...fields } = form;
-      return put({ ...fields, AuthMethod: page.route.name, BindVars: isTemplate() ? { name } : undefined });
+      return put({ ...fields, AuthMethod: page.route.name, BindVars: isTemplate() ? { Name: name } : undefined });
     });
   },
 };

@@ -20,6 +20,7 @@ fn run(script: &str) {
         let script = read("tests/it/identity/prelude.sh") + script;
         let mut shell = Command::new("bash");
         shell.args(["-c", &script]).current_dir(dir.path()).env("CONSUL", program());
+        shell.env("FIXTURES", Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fixtures"));
         let output = shell.output().unwrap();
         let [out, errors] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
         assert!(output.status.success(), "{out}\n{errors}");

@@ -60,7 +60,7 @@ impl Encode for BindingRule {
             o.field("BindType", &self.bind_type).field("BindName", &self.bind_name);
             if !self.bind_variable.is_empty() {
                 o.object("BindVars", |o| {
-                    o.field("name", &self.bind_variable);
+                    o.field("Name", &self.bind_variable);
                 });
             }
             o.field("CreateIndex", &self.create_index).field("ModifyIndex", &self.modify_index);

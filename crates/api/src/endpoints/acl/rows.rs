@@ -172,7 +172,7 @@ impl Encode for TemplatedPolicy {
             o.field("TemplateID", &self.id).field("TemplateName", &self.template);
             if !self.name.is_empty() {
                 o.object("TemplateVariables", |o| {
-                    o.field("name", &self.name);
+                    o.field("Name", &self.name);
                 });
             }
             list_field(o, "Datacenters", &self.datacenters);

@@ -196,13 +196,9 @@ impl Session<'_> {
 
     /// Lists the objects; only those of an auth method unless `method` is empty.
     async fn list(&self, subject: Subject, method: &str) -> Result<Vec<Value>> {
-        let mut list: Vec<Value> =
-            http::read_json(self.client, self.parsed, &format!("{}s", subject.path()), None)
-                .await?;
-        list.retain(|it| {
-            method.is_empty() || plain(&it["AuthMethod"]).eq_ignore_ascii_case(method)
-        });
-        Ok(list)
+        let of_method = (!method.is_empty()).then_some(("authmethod", method));
+        let path = format!("{}s", subject.path());
+        Ok(http::read_json(self.client, self.parsed, &path, of_method).await?)
     }
 
     /// Returns the name of the method, or the id of the rule, that the flags select.

@@ -164,7 +164,7 @@ pub(super) fn privilege(item: &Value) -> String {
     }
 }
 
-/// Returns the variable of a templated policy. Releases before 0.4.0 write its name with a capital.
+/// Returns the variable of a templated policy. HashiCorp's agents write its name in lower case.
 pub(super) fn template_variable(policy: &Value) -> String {
     let variables = &policy["TemplateVariables"];
     plain(variables.get("name").unwrap_or(&variables["Name"]))

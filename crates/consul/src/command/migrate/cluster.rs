@@ -44,6 +44,9 @@ fn section(report: Report) -> Section {
             "Peering" => (&mut section.missing, "there is no cluster peering"),
             "Area" => (&mut section.missing, "there are no network areas"),
             "Autopilot" => (&mut section.changes, "the new cluster keeps its own settings"),
+            "ConnectCA" => {
+                (&mut section.changes, "only servers with auto_encrypt take the authority")
+            }
             // Consul creates the others by itself, even if nothing uses the mesh.
             _ => (&mut section.changes, "internal data that is not needed here"),
         };

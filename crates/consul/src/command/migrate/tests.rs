@@ -41,7 +41,7 @@ fn reports_the_state_of_the_cluster() {
     for (response, status, expected) in [
         (snapshot("full-0.7.1"), 0, "Changes: 0. Missing: 0."),
         (snapshot("from-1.7.3"), 2, "missing  Intention (1) is left out"),
-        (snapshot("from-1.7.3"), 2, "missing  token c72d7a97-b05c-e7b8-0869-f86cf1652159 is from"),
+        (snapshot("from-1.7.3"), 2, "works    ACLBindingRule (1)"),
         (snapshot("edge/crash-unknown-type-99"), 2, "missing  a restore would be refused"),
         (MockResponse::status(403, "Permission denied"), 1, "specify a management token"),
         (MockResponse::ok("other data"), 1, "Error reading a snapshot"),

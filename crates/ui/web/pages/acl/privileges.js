@@ -22,7 +22,7 @@ const identities = ({ ServiceIdentities = [], NodeIdentities = [] }) => ({
 const templates = ({ TemplatedPolicies = [] }) =>
   TemplatedPolicies.map(
     ({ TemplateName, TemplateVariables, Datacenters }) =>
-      TemplateName + (TemplateVariables ? `=${TemplateVariables.name}` : "") + (Datacenters ? `:${Datacenters}` : ""),
+      TemplateName + (TemplateVariables ? `=${TemplateVariables.Name}` : "") + (Datacenters ? `:${Datacenters}` : ""),
   );
 
 /** Splits `name:scope` words. @param {string} text */
@@ -100,7 +100,7 @@ export async function privilegeEditor(page, privileges, hasRoles) {
       NodeIdentities: parseIdentities(form.nodes).map(([NodeName, Datacenter = page.dc]) => ({ NodeName, Datacenter })),
       TemplatedPolicies: parseIdentities(form.templates).map(([template, scope]) => {
         const [TemplateName, name] = template.split("=");
-        return { TemplateName, TemplateVariables: name ? { name } : undefined, Datacenters: scope?.split(",") };
+        return { TemplateName, TemplateVariables: name ? { Name: name } : undefined, Datacenters: scope?.split(",") };
       }),
     }),
   };

@@ -13,12 +13,21 @@ cp dc1-server-consul-0-key.pem own.key
 start s1 1 -server -bootstrap -auto-reload-config -hcl="$common" -hcl="
   cert_file = \"own.pem\", key_file = \"own.key\", verify_incoming_rpc = true, auto_encrypt { allow_tls = true }
   acl { enabled = true, default_policy = \"deny\", tokens { initial_management = \"$CONSUL_HTTP_TOKEN\" } }"
-eventually consul tls status
+eventually fails 'not created yet' consul tls status
+
+# The servers take the authority of a current Consul's snapshot, and return it.
+records() { consul snapshot decode "$1" | grep '"Type":"ConnectCA'; }
+consul snapshot restore "$FIXTURES/snapshots/from-1.7.3.snap"
+consul snapshot save -for=current back.snap
+[ "$(records back.snap)" = "$(records "$FIXTURES/snapshots/from-1.7.3.snap")" ]
+records back.snap | jq -r 'select(.Type == "ConnectCA").Data.RootCert' > former.pem
+
 node=$(consul acl token create -node-identity=c1:dc1 -format=json | jq -r .SecretID)
 client=(-retry-join=127.0.0.1 -hcl="$common, auto_encrypt { tls = true }, acl { tokens { agent = \"$node\" } }")
 start c2 3 "${client[@]}"
 start c1 2 "${client[@]}"
 eventually at 2 consul kv put a 1
+openssl verify -CAfile former.pem c1/identity/cert.pem
 eventually grep -q 'Waiting for a certificate.*Permission denied' c2.log
 refused "can't have the name" c1 "${client[@]}" -hcl='auto_encrypt { dns_san = ["server.dc1.consul"] }'
 refused 'needs ca_file' c1 -retry-join=127.0.0.1 -hcl='auto_encrypt { tls = true }'
