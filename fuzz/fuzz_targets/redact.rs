@@ -39,7 +39,10 @@ libfuzzer_sys::fuzz_target!(|state: &[u8]| {
             let token = row.token;
             assert!(token.is_empty() || token == model::ANONYMOUS || !contains(state, &token));
         }
+        Record::Trust(_) => panic!("the authority's rows are left out"),
         Record::Session(_)
+        | Record::AuthMethod(_)
+        | Record::BindingRule(_)
         | Record::AclPolicy(_)
         | Record::AclRole(_)
         | Record::Tombstone(..)

@@ -48,8 +48,8 @@ pub struct Config {
     /// The most rows that a read, or a slice of log entries, may visit on the event loop; default
     /// [`Config::STEP_ROWS_MAX`]. Longer work is offloaded.
     pub step_rows_max: usize,
-    /// Seeds id generation: random in production, fixed in the simulator.
-    pub seed: u64,
+    /// Makes ids predictable, for simulations. Secrets of tokens are ids too, so production has none.
+    pub seed: Option<u64>,
 }
 
 /// Settings of history. Whether it is enabled is replicated state.

@@ -74,12 +74,12 @@ impl LocalServer {
     }
 }
 
-/// A seeded source of random ids.
+/// A source of random ids. Without a seed, its 256 bits come from the system.
 pub(crate) struct IdGenerator(Mutex<StdRng>);
 
 impl IdGenerator {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(Mutex::new(StdRng::seed_from_u64(seed)))
+    pub(crate) fn new(seed: Option<u64>) -> Self {
+        Self(Mutex::new(seed.map_or_else(rand::make_rng, StdRng::seed_from_u64)))
     }
 
     /// Returns a new random id.

@@ -298,7 +298,7 @@ impl Cluster {
             compress_threads: 1,
             snapshot_execution: SnapshotExecution::InPlace,
             step_rows_max: step_rows_max(slot),
-            seed: self.rng.random(),
+            seed: Some(self.rng.random()),
         }
     }
 

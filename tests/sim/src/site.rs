@@ -71,7 +71,7 @@ impl Site {
         config.kv_replication = self.kv_replication.clone();
         let member_name = format!("{}.{}", config.node_name, config.datacenter);
         let mut pool = gossip::Config::wan(member_name, pool_address(wan_slot));
-        pool.seed = !config.seed;
+        pool.seed = !config.seed.unwrap_or_default();
         pool.member_file = Some(self.member_files[slot].clone());
         let member = Gossip::start(pool, self.wan.pool_endpoint(wan_slot))
             .await

@@ -307,7 +307,7 @@ pub(super) fn server_config(
         compress_threads: thread::available_parallelism().map_or(1, usize::from).min(2),
         snapshot_execution: server::SnapshotExecution::OnAThread,
         step_rows_max: server::Config::STEP_ROWS_MAX,
-        seed: rand::random(),
+        seed: None,
     }
 }
 

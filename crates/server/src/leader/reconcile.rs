@@ -547,7 +547,7 @@ mod tests {
             snapshot_execution: crate::SnapshotExecution::InPlace,
             trust: crate::TrustConfig::default(),
             step_rows_max: Config::STEP_ROWS_MAX,
-            seed: 1,
+            seed: Some(1),
         }
     }
 

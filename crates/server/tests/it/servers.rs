@@ -107,7 +107,7 @@ pub(crate) fn log_config(id: NodeId) -> consensus::Config {
 pub(crate) fn server_config(id: NodeId) -> server::Config {
     server::Config {
         advertise_address: IpAddr::from([10, 0, 0, u8::try_from(id).unwrap()]),
-        seed: id,
+        seed: Some(id),
         snapshot_execution: SnapshotExecution::InPlace,
         step_rows_max: server::Config::STEP_ROWS_MAX,
         ..setup::config(&peer(id).name)

@@ -171,7 +171,7 @@ impl Simulation {
         let id = self.hosts[host].id;
         let log = consensus::Config { seed: self.rng.random(), ..log_config(id) };
         let config = server::Config {
-            seed: self.rng.random(),
+            seed: Some(self.rng.random()),
             snapshot_execution: SnapshotExecution::InPlace,
             step_rows_max: server::Config::STEP_ROWS_MAX,
             rpc_hold_timeout: Duration::from_millis(100),

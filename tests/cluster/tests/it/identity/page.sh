@@ -23,7 +23,8 @@ consul() {
       ;;
     'snapshot agent'*)
       "$CONSUL" "${@/\/mnt\/backups/backups}" >> backup.log 2>&1 &
-      pids[backup]=$!
+      # shellcheck disable=SC2034 # `crash` reads it.
+      pids["backup"]=$!
       ;;
     doctor) eventually voters 3 && eventually "$CONSUL" doctor ;;
     *) "$CONSUL" "$@" ;;
