@@ -32,7 +32,9 @@ pub enum Refusal {
     OnlyServers,
     #[error("the join token is only for the node {0:?}")]
     OtherNode(String),
-    #[error("the name {0:?} belongs to a live node; choose another with -node, or stop that node")]
+    #[error(
+        "the name {0:?} belongs to a live node; choose another with -node, or stop that node and try again in 30 s"
+    )]
     NameTaken(String),
     #[error("the name {0:?} belongs to a server; choose another with -node")]
     ServerName(String),

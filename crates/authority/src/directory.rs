@@ -30,6 +30,8 @@ pub struct Identity {
     pub is_founder: bool,
     /// The founder's first change, until the log has it. Only so long may it bootstrap.
     pub founding: Option<TrustChange>,
+    /// Whether `-restore` has filled the directory.
+    pub is_restored: bool,
 }
 
 /// The directory. Each file is replaced atomically, and that of the [`Identity`] last.

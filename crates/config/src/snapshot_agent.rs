@@ -188,7 +188,7 @@ fn has_section(text: &str) -> bool {
     }
 }
 
-/// Converts the names and values of flags. Other flags and empty values are skipped.
+/// Converts the names and values of flags. Other flags are skipped, and so are empty values, except in lists.
 ///
 /// # Errors
 /// If a value is invalid.
@@ -196,11 +196,16 @@ pub fn from_flags<'name, 'text>(
     flags: impl IntoIterator<Item = (&'name str, &'text str)>,
 ) -> Result<Document, Error> {
     let mut document = Document::of(&KEYS);
-    for (name, text) in flags.into_iter().filter(|(_, text)| !text.is_empty()) {
+    for (name, text) in flags {
         let mut flags = KEYS.iter().filter_map(|key| Some((key, key.flag?.0)));
         let Some((key, flag)) = flags.find(|(_, flag)| *flag == name) else { continue };
         let invalid = |why| Error::Flag { flag, why };
-        if key.shape == Shape::Map {
+        if text.is_empty() {
+            // An unset variable in a script must not turn encryption off.
+            if key.shape == Shape::List {
+                return Err(invalid("the value is empty".to_owned()));
+            }
+        } else if key.shape == Shape::Map {
             let pair = text.split_once('=');
             let (name, value) =
                 pair.ok_or_else(|| invalid(format!("{text:?} is not in the form name=value")))?;

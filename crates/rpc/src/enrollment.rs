@@ -4,6 +4,7 @@
 //! a length of four bytes and a value in format 2.
 
 use std::io;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use model::trust::{Issued, Roots, SignedApplication, TrustRequest, TrustResponse};
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tls::{Connector, Stream};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::preface::ENROLLMENT;
 use crate::{Hop, OperateOptions, Request, Response, RpcHandler, ServerError};
@@ -112,6 +113,25 @@ impl Connection {
     }
 }
 
+/// Spaces the handshakes of applicants. A thousand at once would delay other requests by a tenth of a second.
+#[derive(Debug, Default)]
+pub(crate) struct Pace(Mutex<Option<Instant>>);
+
+impl Pace {
+    const INTERVAL: Duration = Duration::from_millis(4);
+    const WAIT_MAX: Duration = Duration::from_secs(4);
+
+    /// Returns when a new applicant may begin, or `None` if it has to try again later.
+    pub(crate) fn reserve(&self, now: Instant) -> Option<Instant> {
+        let mut next = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let turn = next.map_or(now, |it| it.max(now));
+        (turn <= now + Self::WAIT_MAX).then(|| {
+            *next = Some(turn + Self::INTERVAL);
+            turn
+        })
+    }
+}
+
 /// Serves an agent. Returns whether it got a certificate.
 pub(crate) async fn serve(
     mut stream: Stream<TcpStream>,
@@ -171,4 +191,18 @@ async fn receive<T: DeserializeOwned>(
     let mut bytes = Vec::new();
     stream.take(length.into()).read_to_end(&mut bytes).await?;
     wire::compact::from_slice_skipping(&bytes).map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn applicants_wait_in_turn_for_a_limited_time() {
+        let (pace, now) = (Pace::default(), Instant::now());
+        let turns = Vec::from_iter(std::iter::from_fn(|| pace.reserve(now)));
+        assert_eq!((turns.len(), turns[0], turns[1]), (1001, now, now + Pace::INTERVAL));
+        let later = now + 2 * Pace::WAIT_MAX;
+        assert_eq!(pace.reserve(later), Some(later));
+    }
 }

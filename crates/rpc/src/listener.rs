@@ -119,6 +119,7 @@ impl Listener {
             rpc_handler,
             tls,
             last_rejection: Mutex::default(),
+            applicants: enrollment::Pace::default(),
         });
         let budgets = Budgets {
             partial: ByteBudget::new(config.partial_bytes_max),
@@ -214,6 +215,7 @@ struct ConnectionHandler {
     raft_runtime: Option<Handle>,
     /// The last warning about a connection, with its time.
     last_rejection: Mutex<Option<(IpAddr, String, Instant)>>,
+    applicants: enrollment::Pace,
 }
 
 /// The time in which the same rejection is logged once. A barred agent tries many times a second.
@@ -267,6 +269,10 @@ impl ConnectionHandler {
             let acceptor = self.tls.as_ref().and_then(Tls::applicant_acceptor);
             let acceptor =
                 acceptor.ok_or("it asks for a certificate, and this server issues none")?;
+            let Some(turn) = self.applicants.reserve(tokio::time::Instant::now()) else {
+                return Ok("too many agents wait for a certificate".to_owned());
+            };
+            tokio::time::sleep_until(turn).await;
             let (stream, _) = acceptor.accept(stream).await?;
             return match Box::pin(enrollment::serve(stream, &*self.rpc_handler)).await {
                 Ok(outcome) => outcome

@@ -3,6 +3,7 @@
 //! A call that failed on the way is retried at another server if that is safe: a read always, a write only if it was not sent.
 //! An error that a server returned is final and never retried.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -42,6 +43,7 @@ pub struct RemoteBackend {
     hold_timeout: Duration,
     /// The last datacenter that a server could not reach.
     unreachable: watch::Sender<Text>,
+    has_lost_contact: Arc<AtomicBool>,
 }
 
 impl std::fmt::Debug for RemoteBackend {
@@ -59,7 +61,13 @@ impl RemoteBackend {
             leader: Arc::default(),
             hold_timeout: RPC_HOLD_TIMEOUT,
             unreachable: watch::Sender::default(),
+            has_lost_contact: Arc::default(),
         }
+    }
+
+    /// Returns whether the last attempt of a call got no response, and was not repeated.
+    pub fn has_lost_contact(&self) -> bool {
+        self.has_lost_contact.load(Ordering::Relaxed)
     }
 
     /// Locks the list of servers, to read or to change it. Don't hold the lock across an `await`.
@@ -160,6 +168,10 @@ impl RemoteBackend {
                 }
                 None => forward(&*self.client, &server, Hop::First, request).await,
             };
+            let is_answered = matches!(result, Ok(_) | Err(CallError::Server(_)));
+            if is_answered && self.has_lost_contact() {
+                self.has_lost_contact.store(false, Ordering::Relaxed);
+            }
             let error = match result {
                 Ok(response) => {
                     if !is_foreign && is_subscription && is_cut_off(&response) {
@@ -190,6 +202,7 @@ impl RemoteBackend {
                 self.servers().mark_failed(&server);
             }
             if !is_retryable || failures.record(attempt_start, self.hold_timeout) {
+                self.has_lost_contact.store(!is_answered, Ordering::Relaxed);
                 return Err(caller_error(error, is_idempotent))
                     .inspect_err(client_metrics::count_if_exceeded);
             }

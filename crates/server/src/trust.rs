@@ -216,6 +216,8 @@ fn new_join_token(
         Some(format!(
             "expected a node name and at most {ADDRESSES_MAX} addresses, each of at most 255 characters"
         ))
+    } else if addresses.iter().any(|it| it.contains('/')) {
+        Some("an address is a server's host or host:port, without a scheme or a path".to_owned())
     } else if table.join_tokens().filter(|it| it.expires_ms > now_ms).count() >= JOIN_TOKENS_MAX {
         Some(format!("there are {JOIN_TOKENS_MAX} join tokens; revoke some"))
     } else if let JoinRole::Datacenter(name) = &role {

@@ -43,7 +43,12 @@ struct Founder {
 
 impl Founder {
     fn start(setup: &Setup, ports: Ports) -> Result<Self> {
-        let agent = Agent::launch(setup, "s1", ports, &json!({"server": true, "init": true}))?;
+        let agent = Agent::launch(
+            setup,
+            "s1",
+            ports,
+            &json!({"server": true, "init": true, "ports": {"https": -1}}),
+        )?;
         let file = eventually(|| Ok(std::fs::read_to_string(agent.data_dir().join("admin.env"))?))?;
         let token = file.split("CONSUL_HTTP_TOKEN='").nth(1).and_then(|it| it.split('\'').next());
         Ok(Self { token: token.context("admin.env has no token")?.to_owned(), agent })
@@ -76,7 +81,7 @@ pub(super) fn join(setup: &Setup) -> Result<Vec<Measure>> {
     let mut agents = Vec::new();
     for (name, ports) in ["s2", "s3", "client"].into_iter().zip(others) {
         let is_server = name != "client";
-        let settings = json!({"server": is_server, "join_token": founder.join_token(is_server)?});
+        let settings = json!({"server": is_server, "join_token": founder.join_token(is_server)?, "ports": {"https": -1}});
         agents.push(Agent::launch(setup, name, ports, &settings)?);
     }
     eventually(|| {

@@ -265,6 +265,7 @@ fn converts_flags() {
     );
     for (flag, message) in [
         (("interval", "-1h"), "-interval: time: negative duration -1h"),
+        (("encrypt-to", ""), "-encrypt-to: the value is empty"),
         (("login-meta", "x"), "-login-meta: \"x\" is not in the form name=value"),
     ] {
         assert_eq!(from_flags([flag]).unwrap_err().to_string(), message);

@@ -19,6 +19,10 @@ const REMEDIES: &[(&[&str], &str)] = &[
         "Name one of the certificate's names with -tls-server-name or CONSUL_TLS_SERVER_NAME",
     ),
     (
+        &["close_notify"],
+        "A server or the agent has closed the connection; the agent's log says if its node was revoked",
+    ),
+    (
         &["CertificateRequired", "requires a certificate"],
         "Show a certificate with -client-cert and -client-key",
     ),

@@ -112,6 +112,11 @@ pub(super) fn revoke(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         // The secret stays out of the URL.
         let id = match model::parse_uuid(word.as_bytes()) {
             Some(id) => id,
+            None if !word.trim().starts_with(join_token::PREFIX) => {
+                return Err(
+                    "Expected a token, or a whole ID from 'consul join-token list'".to_owned()
+                );
+            }
             None => join_token::id(
                 &word.parse::<Invitation>().map_err(|error| format!("Error: {error}"))?.secret,
             ),

@@ -79,7 +79,13 @@ pub(super) async fn login(
         http::write_options(parsed),
     );
     let token = client.send_json(Method::POST, ("/v1/acl/login", ""), Some(&body), &options).await;
-    let token = token.map_err(|error| format!("Error logging in: {error}"))?;
+    let token = token.map_err(|error| match error.to_string() {
+        // That is the original's answer, which other programs look for.
+        text if text.contains("ACL not found") => {
+            format!("Error logging in: there is no auth method {:?}: {text}", flags.method)
+        }
+        text => format!("Error logging in: {text}"),
+    })?;
     let secret = token["SecretID"].as_str().unwrap_or_default();
     if let Err(error) =
         replace(Path::new(&flags.token_sink_file), secret.as_bytes(), Readers::Owner)

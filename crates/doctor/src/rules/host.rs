@@ -17,7 +17,7 @@ const SYNC_SLOW: Duration = Duration::from_millis(100);
 const HOUR: u64 = 60 * 60;
 const DAY: u64 = 24 * HOUR;
 
-const RENEW: &str = "Replace the file and run `consul reload`, or correct the TLS settings";
+const RENEW: &str = "Replace the file and run `consul reload`, or correct the TLS settings; if the cluster issues it, see the agent's log";
 const CHECK_VOLUME: &str = "Check the path, its volume and the kernel log";
 
 pub(super) fn check(node: &str, host: &Host, is_server: bool) -> Vec<Finding> {

@@ -86,7 +86,13 @@ fn quorum(facts: &Agent) -> Option<Finding> {
     let unable: Vec<_> =
         voters.iter().filter_map(|it| leader::able_voter(facts, it).err()).collect();
     if unable.is_empty() {
-        return None;
+        // That is what remains after autopilot has removed one of three.
+        let is_intended = facts.servers.iter().any(|it| it.expect == Some(2));
+        return (voters.len() == 2 && !is_intended).then(|| {
+            Warning
+                .finding("quorum", "0 more of 2 voters may fail: the cluster stops if either does")
+                .remedy("Add a third server, or start the one that has failed")
+        });
     }
     let (total, able, reasons) = (voters.len(), voters.len() - unable.len(), list(unable));
     Some(match able.checked_sub(total / 2 + 1) {

@@ -216,6 +216,16 @@ fn faults_beside_a_leader() {
         &healthy(),
         &[
             (|it| stop(it, 2), "WARNING   server: s2 at a2 does not respond"),
+            (
+                |it| {
+                    it.servers.pop();
+                    it.servers
+                        .iter_mut()
+                        .flat_map(|it| &mut it.membership)
+                        .for_each(|it| it.voters.truncate(2));
+                },
+                "WARNING   quorum: 0 more of 2 voters may fail",
+            ),
             (|it| drop(it.servers.pop()), "0 more of 3 voters may fail: s2 does not respond"),
             (
                 |it| (1..3).for_each(|n| stop(it, n)),

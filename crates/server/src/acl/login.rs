@@ -45,7 +45,7 @@ pub(crate) async fn login(core: &Core, login: &Login) -> Result<Arc<Token>, Erro
     let privileges = scheduler::offload(Priority::Low, bind).await?;
     if privileges.is_empty() {
         return Err(Error::PermissionDeniedBecause(format!(
-            "no binding rule of auth method {:?} grants anything to this login",
+            "no binding rule of auth method {:?} grants anything to this login: none matches it, or the roles and policies that they name don't exist",
             method.name
         )));
     }

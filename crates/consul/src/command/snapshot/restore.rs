@@ -145,6 +145,8 @@ pub(in crate::command) fn copy_newest(
         } else {
             parse(&["--", word, "latest"])
         }?;
+    } else if std::path::Path::new(word).is_dir() {
+        return Err(format!("Error: there is no snapshot in {word}; is its volume mounted?"));
     }
     let identities = source::identities(&parsed)?;
     let found = Wanted::parse(&parsed)?.find(true, &parsed, console)?;

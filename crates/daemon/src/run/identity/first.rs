@@ -49,15 +49,8 @@ pub fn prepare(settings: &Settings, snapshot: Option<SnapshotSource<'_>>) -> Res
     let (_lock, directory) = (data_dir::open(settings)?, Directory::of(dir));
     match directory.load()? {
         Some(identity) if identity.membership.is_some() || wanted.auto_encrypt => {
-            ensure!(
-                !wanted.init || identity.is_founder,
-                "-init is refused: {} belongs to a cluster that this server has joined; omit -init",
-                dir.display()
-            );
+            refuse_contradictions(settings, dir, &identity, snapshot.is_some())?;
             restore::finish(dir)?;
-            if snapshot.is_some() {
-                say("==> WARNING: -restore is ignored, because the data directory has a cluster");
-            }
             return Ok(false);
         }
         _ => {}
@@ -85,6 +78,41 @@ pub fn prepare(settings: &Settings, snapshot: Option<SnapshotSource<'_>>) -> Res
     });
     runtime.shutdown_background();
     done.map(|()| true)
+}
+
+/// Fails if the settings ask for another cluster than that of the data directory.
+fn refuse_contradictions(
+    settings: &Settings,
+    dir: &Path,
+    identity: &Identity,
+    restores: bool,
+) -> Result<()> {
+    let dir = dir.display();
+    ensure!(
+        !settings.identity.init || identity.is_founder,
+        "-init is refused: {dir} belongs to a cluster that this server has joined; omit -init"
+    );
+    ensure!(
+        !restores || identity.is_restored,
+        "-restore is refused: {dir} has a cluster that -init has made; move that directory away first"
+    );
+    if restores {
+        say("==> WARNING: -restore is ignored, because the data directory was already restored");
+    }
+    let token = token_text(settings).ok().and_then(|it| it.parse::<Invitation>().ok());
+    let is_known =
+        |hash| identity.roots.all.iter().any(|it| authority::hash(&it.certificate) == hash);
+    if token.is_none_or(|it| is_known(it.root_hash)) {
+        return Ok(());
+    }
+    let mismatch = format!(
+        "the join token names another authority than {dir} has; to join that cluster, move the directory away"
+    );
+    // An agent that knows other servers may have missed a rotation.
+    let is_alone = identity.membership.as_ref().is_some_and(|it| it.cluster.servers.is_empty());
+    ensure!(!(identity.is_founder && is_alone), mismatch);
+    say(&format!("==> WARNING: {mismatch}"));
+    Ok(())
 }
 
 struct Enrolling<'a> {
@@ -122,12 +150,12 @@ impl Enrolling<'_> {
                 let founding = admission::enroll(table.node(&node.node), &node, cluster);
                 let cluster =
                     ClusterSettings { servers: Vec::new(), lan: Vec::new(), ..cluster.clone() };
-                self.save_founder(authority.clone(), cluster, &node, founding)?;
+                self.save_founder(authority.clone(), cluster, &node, founding, true)?;
             }
             None => {
                 restore::discard_unfinished(dir)?;
                 bail!(
-                    "the snapshot is not from a cluster that -init has made; start without -restore, and use 'consul snapshot restore'"
+                    "the snapshot has no authority: it is redacted, or not from a cluster that -init has made; start without -restore, and use 'consul snapshot restore'"
                 );
             }
         }
@@ -164,7 +192,7 @@ impl Enrolling<'_> {
     fn found(&self, authority: Authority, cluster: ClusterSettings) -> Result<()> {
         let node = self.enrollment();
         let founding = admission::found(&authority, &cluster, &node);
-        self.save_founder(authority, cluster, &node, founding)
+        self.save_founder(authority, cluster, &node, founding, false)
     }
 
     fn save_founder(
@@ -173,6 +201,7 @@ impl Enrolling<'_> {
         cluster: ClusterSettings,
         node: &Enrollment,
         founding: model::trust::TrustChange,
+        is_restored: bool,
     ) -> Result<()> {
         let membership = Membership {
             node: node.node.clone(),
@@ -185,6 +214,7 @@ impl Enrolling<'_> {
             authority: Some(authority),
             is_founder: true,
             founding: Some(founding),
+            is_restored,
             ..Identity::default()
         };
         issue_own(self.directory, &mut identity, &self.key, self.settings)
@@ -254,15 +284,22 @@ async fn persist(attempt: impl AsyncFn() -> Result<Issued, Failure>) -> Result<I
     }
 }
 
+/// Returns the text of the join token as it is now.
+fn token_text(settings: &Settings) -> io::Result<String> {
+    match &settings.identity.join_token_file {
+        Some(path) => wire::text::read(File::open(path)?.take(4 * join_token::LENGTH_MAX as u64)),
+        None => Ok(settings.identity.join_token.0.to_string()),
+    }
+}
+
 /// Returns the text of the join token. Its file may be written after the agent has started.
 async fn read_token(settings: &Settings) -> Result<String> {
     let Some(path) = &settings.identity.join_token_file else {
-        return Ok(settings.identity.join_token.0.to_string());
+        return Ok(token_text(settings)?);
     };
     let mut has_said = false;
     loop {
-        let limit = 4 * join_token::LENGTH_MAX as u64;
-        match File::open(path).and_then(|file| wire::text::read(file.take(limit))) {
+        match token_text(settings) {
             Ok(text) if !text.trim().is_empty() => return Ok(text),
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 return Err(error)

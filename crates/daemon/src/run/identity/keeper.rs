@@ -48,6 +48,7 @@ pub(in crate::run) struct Keeper {
     lan: Gossip,
     wan: Option<Gossip>,
     server: Option<Arc<Server>>,
+    remote: Option<rpc::RemoteBackend>,
     outage: watch::Receiver<Option<Outage>>,
     agent_token: SharedToken,
     /// The server's table when it was last followed.
@@ -88,6 +89,7 @@ impl Keeper {
             } else {
                 None
             },
+            remote: if let Role::Client(remote) = &node.role { Some(remote.clone()) } else { None },
             outage: node.outage.clone(),
             agent_token,
             followed: TrustTable::default(),
@@ -237,11 +239,13 @@ impl Keeper {
         self.other_servers().iter().any(|it| announced(it) > Some(self.identity.roots.version()))
     }
 
-    /// Returns whether the servers are out of reach. Their addresses, keys or roots may have changed.
+    /// Returns whether the servers are out of reach. Their addresses, keys or roots may have changed, or they have revoked this node.
     fn is_cut_off(&self) -> bool {
         let leads = self.server.as_ref().is_some_and(|it| it.status().is_leader);
         let is_alone = self.identity.membership.is_some() && self.other_servers().is_empty();
-        !leads && self.identity.founding.is_none() && (is_alone || self.outage.borrow().is_some())
+        let is_silent = self.outage.borrow().is_some()
+            || self.remote.as_ref().is_some_and(rpc::RemoteBackend::has_lost_contact);
+        !leads && self.identity.founding.is_none() && (is_alone || is_silent)
     }
 
     fn server_addresses(&self) -> (Vec<String>, Vec<String>) {

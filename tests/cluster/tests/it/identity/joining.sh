@@ -38,6 +38,12 @@ refused revoked c2 -join-token="$clients"
 # A token is needed once, and -init may stay on its own directory only.
 crash s1 s2
 fails 'init is refused' consul agent -server -init -node=s2 -data-dir=s2 -bind=127.0.0.2
+fails 'restore is refused' consul agent -server -init -restore=. -node=s1 -data-dir=s1 -bind=127.0.0.1
+refused 'no snapshot in' s4 -server -init -restore="$(mktemp -d -p .)"
+start other 9 -server -init
+eventually test -e other/admin.env
+crash other
+fails 'another authority' consul agent -server -join-token="$servers" -node=other -data-dir=other -bind=127.0.0.9
 start s1 1 -server -init
 start s2 2 -server -join-token="$servers"
 eventually prints 1 consul kv get a
@@ -49,6 +55,9 @@ eventually resolves 5 consul.service.consul
 fails 'Raft configuration' consul tls revoke s2
 consul tls revoke c1
 eventually grep -q 'revoked node' s1.log s2.log s3.log
+fails '' consul kv get -http-addr=127.0.0.1:8510 a
+eventually grep -q 'this node was revoked' c1.log
+fails 'without a scheme' consul join-token create -address=https://a:8501
 consul snapshot restore before.snap
 consul acl token list > tokens
 fails '' grep 'node c1' tokens
