@@ -1,8 +1,8 @@
 /** Runs axe-core on every page in both colour schemes and widths, and leaves pictures in `target/console`. */
 
 import assert from "node:assert/strict";
-import { join } from "node:path";
 import { generateKeyPairSync } from "node:crypto";
+import { join } from "node:path";
 import { test } from "node:test";
 import axe from "axe-core";
 import { ACL_SETTINGS, Agent, MASTER_TOKEN, TARGET, until } from "./support/agent.js";

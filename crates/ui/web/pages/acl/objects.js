@@ -106,7 +106,9 @@ export function openObject(page, kind, view) {
   return () => {
     const list = page.href(kind.many);
     const title = [crumb(kind.title, list), object ? nameOf(object) : history.feed.names.get(name) || name];
-    const [top, ...details] = object ? view(object, title) : [heading(title), notFound(`All ${words(kind.many)}`, list)];
+    const [top, ...details] = object
+      ? view(object, title)
+      : [heading(title), notFound(`All ${words(kind.many)}`, list)];
     return [top, history.links("Details"), history.view({ kind: kind.one, name }) ?? details];
   };
 }
