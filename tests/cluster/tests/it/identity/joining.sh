@@ -55,7 +55,7 @@ eventually resolves 5 consul.service.consul
 fails 'Raft configuration' consul tls revoke s2
 consul tls revoke c1
 eventually grep -q 'revoked node' s1.log s2.log s3.log
-fails '' consul kv get -http-addr=127.0.0.1:8510 a
+eventually fails '' consul kv get -http-addr=127.0.0.1:8510 a
 eventually grep -q 'this node was revoked' c1.log
 fails 'without a scheme' consul join-token create -address=https://a:8501
 consul snapshot restore before.snap
