@@ -159,6 +159,7 @@ mod tests {
             since: tokio::time::Instant::now(),
             protocol: versions,
             delegate: versions,
+            is_hashicorp: false,
         };
         let seen = to_member(member);
         assert_eq!(seen.tags.into_keys().collect::<Vec<_>>(), ["role"]);

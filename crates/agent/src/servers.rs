@@ -128,6 +128,7 @@ mod tests {
             since: tokio::time::Instant::now(),
             protocol: versions,
             delegate: versions,
+            is_hashicorp: false,
         }
     }
 

@@ -401,6 +401,7 @@ impl PublishedMember {
             since: self.since,
             protocol: record.protocol,
             delegate: record.delegate,
+            is_hashicorp: false,
         }
     }
 }

@@ -23,6 +23,8 @@ pub struct Member {
     pub protocol: Versions,
     /// The delegate (Serf) protocol versions that it supports.
     pub delegate: Versions,
+    /// Whether it is one of HashiCorp's agents.
+    pub is_hashicorp: bool,
 }
 
 /// A member with its name and tags borrowed.

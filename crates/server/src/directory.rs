@@ -257,6 +257,7 @@ pub(crate) mod tests {
             since: Instant::now(),
             protocol: versions,
             delegate: versions,
+            is_hashicorp: false,
         }
     }
 
