@@ -4,4 +4,18 @@
 
 mod caller;
 
+pub mod framing;
+mod link;
+mod outbound;
+mod reader;
+#[cfg(test)]
+mod recordings;
+mod snapshot;
+pub mod streaming;
+mod transport;
+pub mod yamux;
+
 pub use caller::Caller;
+
+pub use outbound::peers;
+pub use transport::{IsHeld, handler_with};

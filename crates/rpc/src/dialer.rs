@@ -15,15 +15,21 @@ use crate::preface::TLS;
 
 /// Opens streams to servers.
 #[derive(Debug, Clone)]
-pub(crate) struct Dialer {
-    pub(crate) tls: Option<Tls>,
-    pub(crate) datacenter: String,
-    pub(crate) timeout: Duration,
+pub struct Dialer {
+    /// The agent's TLS settings.
+    pub tls: Option<Tls>,
+    /// The local datacenter.
+    pub datacenter: String,
+    /// The timeout of connecting, TLS handshake included.
+    pub timeout: Duration,
 }
 
 /// A stream between members, with or without TLS.
-pub(crate) enum MaybeTlsStream {
+#[derive(Debug)]
+pub enum MaybeTlsStream {
+    /// Without TLS.
     Plain(TcpStream),
+    /// After the handshake.
     Tls(Box<Stream<TcpStream>>),
 }
 
@@ -81,7 +87,7 @@ impl Dialer {
     ///
     /// # Errors
     /// If the connection or TLS handshake fails or times out. The message has the same prefix as the original's.
-    pub(crate) async fn dial(
+    pub async fn dial(
         &self,
         address: SocketAddr,
         datacenter: &str,

@@ -54,7 +54,7 @@ const LONG_RESPONSES_MAX: usize = 32;
 
 /// The number of urgent requests that are admitted beyond the limits, and the largest size of each.
 const RESERVED_REQUESTS: usize = 4096;
-const RESERVED_SIZE: usize = 16 << 10;
+pub(crate) const RESERVED_SIZE: usize = 16 << 10;
 
 /// Twice the client's own limit.
 fn calls_max(protocol: Protocol) -> usize {
@@ -81,7 +81,23 @@ impl Shared {
     fn admit_urgent(self: &Arc<Self>, message: &[u8], format: Format) -> Option<RequestPermit> {
         let is_urgent = message.len() <= RESERVED_SIZE
             && protocol::Call::decode(message, format).is_ok_and(|(it, _)| it.request.is_urgent());
-        is_urgent.then(|| RequestPermit::acquire(self, &self.reserve, RESERVED_SIZE))?
+        is_urgent.then(|| self.admit_from_reserve())?
+    }
+
+    pub(crate) fn admit_from_reserve(self: &Arc<Self>) -> Option<RequestPermit> {
+        RequestPermit::acquire(self, &self.reserve, RESERVED_SIZE)
+    }
+
+    /// Checks the number of all requests, and charges `size` bytes to `budget`.
+    pub(crate) fn admit(
+        self: &Arc<Self>,
+        budget: &Arc<ByteBudget>,
+        size: usize,
+    ) -> Result<RequestPermit, Error> {
+        if self.requests.load(Ordering::Relaxed) >= self.requests_max {
+            return Err(Limit::Requests.error());
+        }
+        RequestPermit::acquire(self, budget, size).ok_or_else(|| Limit::RequestBytes.error())
     }
 }
 
@@ -208,7 +224,8 @@ struct FinishedRequest {
 }
 
 /// The share of a request in the listener's limits, held from its arrival until its response is queued.
-struct RequestPermit {
+#[derive(Debug)]
+pub struct RequestPermit {
     shared: Arc<Shared>,
     budget: Arc<ByteBudget>,
     size: usize,
@@ -456,13 +473,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
 
     /// Checks the limits. Beyond them the request fails with [`Error::Busy`], so its caller may use another server.
     fn admit(&self, size: usize) -> Result<RequestPermit, Error> {
-        let is_full = self.count() >= calls_max(self.protocol)
-            || self.shared.requests.load(Ordering::Relaxed) >= self.shared.requests_max;
-        if is_full {
+        if self.count() >= calls_max(self.protocol) {
             return Err(Limit::Requests.error());
         }
-        RequestPermit::acquire(&self.shared, &self.running_bytes, size)
-            .ok_or_else(|| Limit::RequestBytes.error())
+        self.shared.admit(&self.running_bytes, size)
     }
 
     fn respond_with_error(&mut self, id: u32, error: Error) {

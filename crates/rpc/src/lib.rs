@@ -34,6 +34,7 @@ mod outbound;
 
 mod listener;
 
+mod handover;
 mod limits;
 
 mod inbound;
@@ -61,9 +62,14 @@ mod recorded;
 
 pub use calls::{CallError, DisconnectedClient, RpcClient, RpcHandler, ServerAddress};
 pub use cluster::{Backend, Cluster, ListBody, ListStream, Listed, SnapshotStream};
+pub use dialer::{Dialer, MaybeTlsStream};
 pub use envelope::{
     Envelope, current_source, forward, sender_level, with_source, with_source_sync,
 };
+pub use handover::{
+    Admission, HashicorpConnection, HashicorpHandler, HashicorpProtocol, Reservation,
+};
+pub use inbound::RequestPermit;
 pub use listener::{Listener, ListenerConfig};
 pub use pool::{Pool, PoolConfig};
 pub use protocol::{

@@ -1,5 +1,6 @@
 //! The server side over TCP: one port for all protocols between members.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -17,6 +18,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::dialer::MaybeTlsStream;
 use crate::frame::ByteBudget;
+use crate::handover::{Admission, HashicorpConnection, HashicorpHandler, HashicorpProtocol};
 use crate::inbound::{self, Shared};
 use crate::limits::{Budgets, ConnectionPermit, LimitReached, SourceLimits};
 use crate::preface::{ENROLLMENT, Protocol, TLS};
@@ -41,6 +43,13 @@ pub struct ListenerConfig {
 }
 
 impl ListenerConfig {
+    pub(crate) fn budgets(&self) -> Budgets {
+        Budgets {
+            partial: ByteBudget::new(self.partial_bytes_max),
+            running: ByteBudget::new(self.request_bytes_max),
+        }
+    }
+
     /// Returns whether a new connection stays within so many quarters of the limits.
     fn admits(&self, socket: &impl AsRawFd, connections: usize, quarters: usize) -> bool {
         let share = |limit: usize| limit - limit / 4 * (4 - quarters);
@@ -71,11 +80,17 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 const BACKLOG: u32 = 4096;
 
 /// Listens for connections of other members.
-#[derive(Debug)]
 pub struct Listener {
     socket: TcpListener,
     config: ListenerConfig,
     raft_runtime: Option<Handle>,
+    hashicorp: Option<HashicorpHandler>,
+}
+
+impl fmt::Debug for Listener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Listener").field("socket", &self.socket).finish_non_exhaustive()
+    }
 }
 
 impl Listener {
@@ -87,13 +102,19 @@ impl Listener {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         socket.set_reuseaddr(true)?;
         socket.bind(address)?;
-        Ok(Self { socket: socket.listen(BACKLOG)?, config, raft_runtime: None })
+        Ok(Self { socket: socket.listen(BACKLOG)?, config, raft_runtime: None, hashicorp: None })
     }
 
     /// Moves the connections for Raft messages to this runtime after their handshake.
     #[must_use]
     pub fn with_raft_on(self, runtime: Handle) -> Self {
         Self { raft_runtime: Some(runtime), ..self }
+    }
+
+    /// Passes the connections of HashiCorp's agents to this handler. Without one they are closed.
+    #[must_use]
+    pub fn with_hashicorp(self, handler: HashicorpHandler) -> Self {
+        Self { hashicorp: Some(handler), ..self }
     }
 
     /// Returns the address, with the selected port.
@@ -111,21 +132,19 @@ impl Listener {
         tls: Option<Tls>,
         stop: impl Future<Output = ()>,
     ) {
-        let Self { socket, config, raft_runtime } = self;
+        let Self { socket, config, raft_runtime, hashicorp } = self;
         let handler = Arc::new(ConnectionHandler {
             shared: Arc::new(Shared::new(config.requests_max)),
             preface_timeout: config.preface_timeout,
             raft_runtime: raft_runtime.filter(|it| it.id() != Handle::current().id()),
             rpc_handler,
             tls,
+            hashicorp,
             last_rejection: Mutex::default(),
+            raft_callers: Mutex::default(),
             applicants: enrollment::Pace::default(),
         });
-        let budgets = Budgets {
-            partial: ByteBudget::new(config.partial_bytes_max),
-            running: ByteBudget::new(config.request_bytes_max),
-        };
-        let limits = SourceLimits::new(config.connections_max, budgets);
+        let limits = SourceLimits::new(config.connections_max, config.budgets());
         let mut connections = JoinSet::new();
         let mut is_full = false;
         let mut stop = pin!(stop);
@@ -213,6 +232,9 @@ struct ConnectionHandler {
     shared: Arc<Shared>,
     preface_timeout: Duration,
     raft_runtime: Option<Handle>,
+    hashicorp: Option<HashicorpHandler>,
+    /// HashiCorp's servers whose Raft messages were logged.
+    raft_callers: Mutex<BTreeSet<IpAddr>>,
     /// The last warning about a connection, with its time.
     last_rejection: Mutex<Option<(IpAddr, String, Instant)>>,
     applicants: enrollment::Pace,
@@ -220,6 +242,12 @@ struct ConnectionHandler {
 
 /// The time in which the same rejection is logged once. A barred agent tries many times a second.
 const REJECTION_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The number of HashiCorp's servers whose Raft messages are logged.
+const RAFT_CALLERS_MAX: usize = 64;
+
+/// The highest type of a message of HashiCorp's Raft, which follows the protocol byte.
+const RAFT_TYPE_MAX: u8 = 4;
 
 /// Why a connection was rejected.
 struct Rejected(String);
@@ -265,7 +293,7 @@ impl ConnectionHandler {
         let Some(first) = self.read_byte(&mut stream).await? else {
             return Ok("no data received".to_owned());
         };
-        if first == ENROLLMENT {
+        if first == ENROLLMENT || first == HashicorpProtocol::InsecureCalls.byte() {
             let acceptor = self.tls.as_ref().and_then(Tls::applicant_acceptor);
             let acceptor =
                 acceptor.ok_or("it asks for a certificate, and this server issues none")?;
@@ -274,6 +302,12 @@ impl ConnectionHandler {
             };
             tokio::time::sleep_until(turn).await;
             let (stream, _) = acceptor.accept(stream).await?;
+            if first != ENROLLMENT {
+                let stream = MaybeTlsStream::Tls(Box::new(stream));
+                return self
+                    .hand_over(stream, HashicorpProtocol::InsecureCalls, None, permit)
+                    .await;
+            }
             return match Box::pin(enrollment::serve(stream, &*self.rpc_handler)).await {
                 Ok(outcome) => outcome
                     .map(|()| "certificate issued".to_owned())
@@ -321,11 +355,21 @@ impl ConnectionHandler {
         permit: &ConnectionPermit,
         is_crowded: bool,
     ) -> Result<String, Rejected> {
+        if let Some(protocol) = HashicorpProtocol::from_first(first) {
+            return self.hand_over(stream, protocol, None, permit).await;
+        }
         let protocol =
             Protocol::from_byte(first).ok_or_else(|| format!("unknown protocol byte {first}"))?;
         let version = self.read_byte(&mut stream).await?;
-        let format = (version.and_then(|byte| protocol.format(byte)))
-            .ok_or("unsupported protocol version; agents of the original Consul can't join")?;
+        if let Some(protocol) = version.and_then(|it| HashicorpProtocol::from_second(first, it)) {
+            return self.hand_over(stream, protocol, version, permit).await;
+        }
+        let Some(format) = version.and_then(|byte| protocol.format(byte)) else {
+            if protocol == Protocol::Raft && version.is_some_and(|it| it <= RAFT_TYPE_MAX) {
+                return Ok(self.refuse_hashicorp_raft(permit.address));
+            }
+            return Err("unsupported protocol version".into());
+        };
         if protocol == Protocol::Raft && !self.may_use_raft(identity) {
             return Err(
                 "Raft requires a server certificate, because verify_server_hostname is set".into(),
@@ -358,6 +402,31 @@ impl ConnectionHandler {
             }
             (Protocol::Raft | Protocol::Requests, _) => Ok(serve(stream, rpc_handler).await),
         }
+    }
+
+    async fn hand_over(
+        &self,
+        stream: MaybeTlsStream,
+        protocol: HashicorpProtocol,
+        received: Option<u8>,
+        permit: &ConnectionPermit,
+    ) -> Result<String, Rejected> {
+        let handler = self.hashicorp.as_ref().ok_or("this port serves no HashiCorp agents")?;
+        let admission =
+            Admission { shared: Arc::clone(&self.shared), budgets: permit.budgets.clone() };
+        let address = permit.address;
+        Ok(handler(HashicorpConnection { stream, protocol, received, address, admission }).await)
+    }
+
+    /// Logs the first attempt of each server, which repeats it for as long as it runs.
+    fn refuse_hashicorp_raft(&self, address: IpAddr) -> String {
+        let mut callers = self.raft_callers.lock().unwrap_or_else(PoisonError::into_inner);
+        if callers.len() < RAFT_CALLERS_MAX && callers.insert(address) {
+            tracing::warn!(
+                "the HashiCorp server at {address} sends Raft messages, which this server refuses: the two can't share a cluster"
+            );
+        }
+        "Raft messages of a HashiCorp server".to_owned()
     }
 
     fn may_use_raft(&self, identity: Option<&PeerIdentity>) -> bool {

@@ -1,0 +1,209 @@
+//! Calls in the streams of yamux. All calls of a connection run in its task.
+//!
+//! While the peer doesn't read its responses, its reads are not polled, so that few responses wait in memory.
+//! Writes continue, because each holds a permit that all members share.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::future::{AbortHandle, Abortable, Aborted, BoxFuture};
+use futures::stream::FuturesUnordered;
+use rpc::Reservation;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{Instant, Interval, MissedTickBehavior};
+
+use super::{Calls, FIRST_REQUEST_TIMEOUT, IDLE_TIMEOUT, REQUEST_MAX};
+use crate::framing::{CallHeader, Splitter};
+use crate::link::{self, Link};
+use crate::yamux::{Event, Session, Side, StreamId};
+
+/// How often deadlines are checked.
+const TICK: Duration = Duration::from_secs(5);
+
+/// Agents ping every 30 s. One that is silent for so long is gone.
+const READ_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// The number of unsent responses at which reads are suspended.
+const BACKLOG_MAX: usize = 32;
+
+/// The number of calls that start in one round, and of those of each kind that finish.
+const ROUND_CALLS_MAX: usize = 16;
+
+/// The number of received calls that wait for their start, from which nothing more is read.
+const RECEIVED_MAX: usize = 64;
+
+type Running = BoxFuture<'static, (StreamId, Result<[Bytes; 2], Aborted>)>;
+
+/// Serves a connection until it ends, and returns the reason. `received` is its first byte.
+pub(super) async fn serve(
+    io: impl AsyncRead + AsyncWrite + Unpin,
+    received: Option<u8>,
+    calls: Calls,
+) -> String {
+    let mut link = Link::new(io, Side::Server);
+    if let Err(error) = link.session.receive(&mut received.as_slice()) {
+        return error.to_string();
+    }
+    let mut tick = tokio::time::interval_at(Instant::now() + TICK, TICK);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let streams = Streams {
+        partial: BTreeMap::new(),
+        partial_size: 0,
+        reservation: calls.admission.reserve_partial(),
+        received: VecDeque::new(),
+        running: BTreeMap::new(),
+        calls,
+    };
+    let mut connection = Connection {
+        link,
+        streams,
+        reads: FuturesUnordered::new(),
+        others: FuturesUnordered::new(),
+        tick,
+        idle_until: Instant::now() + FIRST_REQUEST_TIMEOUT,
+    };
+    link::drive(|cx| connection.round(cx)).await
+}
+
+struct Connection<T> {
+    link: Link<T>,
+    streams: Streams,
+    reads: FuturesUnordered<Running>,
+    others: FuturesUnordered<Running>,
+    tick: Interval,
+    /// When the connection is closed, if it has no call by then.
+    idle_until: Instant,
+}
+
+/// The streams that have a call. Idle ones are known only to the session.
+struct Streams {
+    calls: Calls,
+    partial: BTreeMap<StreamId, Splitter>,
+    /// The bytes in `partial`.
+    partial_size: usize,
+    reservation: Reservation,
+    /// The calls that were not polled yet, and whether each only reads.
+    received: VecDeque<(Running, bool)>,
+    running: BTreeMap<StreamId, AbortHandle>,
+}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
+    /// Reads, runs calls and writes. Returns whether there was progress.
+    fn round(&mut self, cx: &mut Context<'_>) -> Result<bool, String> {
+        let mut has_progress = self.streams.received.len() < RECEIVED_MAX
+            && self.link.read(cx, |session, event| self.streams.handle(session, event))?;
+        for _ in 0..ROUND_CALLS_MAX {
+            let Some((call, is_read)) = self.streams.received.pop_front() else { break };
+            (if is_read { &self.reads } else { &self.others }).push(call);
+            has_progress = true;
+        }
+        has_progress |= self.poll_calls(cx);
+        has_progress |= self.link.write(cx)?;
+        while self.tick.poll_tick(cx).is_ready() {
+            self.check_deadlines()?;
+        }
+        Ok(has_progress)
+    }
+
+    fn poll_calls(&mut self, cx: &mut Context<'_>) -> bool {
+        let session = &mut self.link.session;
+        let mut has_progress = false;
+        for (calls, backlog_max) in [(&mut self.others, usize::MAX), (&mut self.reads, BACKLOG_MAX)]
+        {
+            for _ in 0..ROUND_CALLS_MAX {
+                if session.backlog() >= backlog_max {
+                    break;
+                }
+                let Poll::Ready(Some((id, response))) = calls.poll_next_unpin(cx) else { break };
+                has_progress = true;
+                if let Ok(response) = response {
+                    self.streams.running.remove(&id);
+                    response.into_iter().for_each(|part| session.send(id, part));
+                }
+            }
+        }
+        if has_progress {
+            self.idle_until = Instant::now() + IDLE_TIMEOUT;
+        }
+        has_progress
+    }
+
+    fn check_deadlines(&mut self) -> Result<(), String> {
+        self.link.check_progress()?;
+        if self.link.last_received().elapsed() >= READ_TIMEOUT {
+            return Err("no data from the peer".to_owned());
+        }
+        let is_idle = self.streams.running.is_empty() && self.link.session.backlog() == 0;
+        if is_idle && Instant::now() >= self.idle_until {
+            return Err("idle for too long".to_owned());
+        }
+        Ok(())
+    }
+}
+
+impl Streams {
+    fn handle(&mut self, session: &mut Session, event: Event<'_>) -> Result<(), String> {
+        match event {
+            Event::Closed(id) => self.cancel(id),
+            Event::Data(id, data) => {
+                if let Err(reason) = self.receive(session, id, data) {
+                    tracing::debug!("reset a stream from {}: {reason}", self.calls.caller.address);
+                    metrics::counter!("consul.rpc.request_error").increment(1);
+                    self.cancel(id);
+                    session.reset(id);
+                }
+            }
+        }
+        if !self.reservation.resize(self.partial_size) {
+            return Err("too many bytes of incomplete requests".to_owned());
+        }
+        Ok(())
+    }
+
+    fn take_partial(&mut self, id: StreamId) -> Option<Splitter> {
+        self.partial.remove(&id).inspect(|splitter| self.partial_size -= splitter.buffered())
+    }
+
+    fn cancel(&mut self, id: StreamId) {
+        self.take_partial(id);
+        if let Some(call) = self.running.remove(&id) {
+            call.abort();
+        }
+    }
+
+    fn receive(&mut self, session: &Session, id: StreamId, mut data: &[u8]) -> Result<(), String> {
+        const EARLY: &str = "a request arrived before the response to the last one";
+        if self.running.contains_key(&id) || session.has_output(id) {
+            return Err(EARLY.to_owned());
+        }
+        let mut splitter =
+            self.take_partial(id).unwrap_or_else(|| Splitter::new(CallHeader::VALUES, REQUEST_MAX));
+        let Some(message) = splitter.push(&mut data).map_err(|it| it.to_string())? else {
+            self.partial_size += splitter.buffered();
+            self.partial.insert(id, splitter);
+            return Ok(());
+        };
+        if !data.is_empty() {
+            return Err(EARLY.to_owned());
+        }
+        let (header, body) = CallHeader::split(&message).map_err(|it| it.to_string())?;
+        let is_read = is_read(&header.method);
+        let (handle, registration) = AbortHandle::new_pair();
+        let call = Abortable::new(self.calls.start(header, body), registration);
+        self.running.insert(id, handle);
+        let call = futures::FutureExt::map(call, move |response| (id, response));
+        self.received.push_back((Box::pin(call), is_read));
+        Ok(())
+    }
+}
+
+/// Returns whether a method only reads, so that it may wait while responses are not taken.
+fn is_read(method: &str) -> bool {
+    const WORDS: [&str; 9] =
+        ["Get", "List", "Read", "Node", "Checks", "Dump", "Resolve", "Execute", "Roots"];
+    let name = method.split_once('.').map_or(method, |(_, name)| name);
+    WORDS.iter().any(|word| name.contains(word))
+}

@@ -1,0 +1,47 @@
+//! Calls without yamux, one after the other.
+
+use std::convert::Infallible;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::timeout;
+
+use super::{Calls, FIRST_REQUEST_TIMEOUT, IDLE_TIMEOUT, REQUEST_MAX};
+use crate::framing::{CallHeader, Splitter};
+use crate::reader::{self, Reader};
+
+/// The largest request of an agent without a certificate. It holds a signing request.
+const INSECURE_REQUEST_MAX: usize = 16 << 10;
+
+/// Serves a connection until it ends, and returns the reason.
+pub(super) async fn serve(io: impl AsyncRead + AsyncWrite, calls: Calls) -> String {
+    let Err(reason) = run(io, &calls).await;
+    reason
+}
+
+async fn run(io: impl AsyncRead + AsyncWrite, calls: &Calls) -> Result<Infallible, String> {
+    let (input, mut output) = tokio::io::split(io);
+    let mut input = Reader::new(input, &[]);
+    let size_max = if calls.caller.is_insecure { INSECURE_REQUEST_MAX } else { REQUEST_MAX };
+    let mut patience = FIRST_REQUEST_TIMEOUT;
+    loop {
+        let splitter = Splitter::new(CallHeader::VALUES, size_max);
+        let message = input.message(splitter, Some(calls.admission.reserve_partial()));
+        let message = timeout(patience, message).await.map_err(|_| "idle for too long")??;
+        let (header, body) =
+            CallHeader::split(&message).map_err(|error| format!("invalid data: {error}"))?;
+        drop(message);
+        let response = tokio::select! {
+            biased;
+            response = calls.start(header, body) => response,
+            () = input.closed() => return Err("closed by the peer".to_owned()),
+        };
+        for part in response {
+            reader::write(&mut output, &part).await?;
+        }
+        if calls.caller.is_insecure {
+            // Each attempt takes a turn of the listener.
+            return Err("its only call is answered".to_owned());
+        }
+        patience = IDLE_TIMEOUT;
+    }
+}
