@@ -10,6 +10,7 @@ pub mod directory;
 pub mod join_token;
 mod key;
 pub mod roots;
+pub mod spiffe;
 #[cfg(test)]
 mod tests;
 

@@ -45,6 +45,18 @@ pub fn adopt(certificate: &[u8], key: &Secret, now_ms: u64) -> Result<Authority,
     Ok(authority)
 }
 
+/// Returns a new authority that also trusts an existing root in PEM, whose key is elsewhere.
+///
+/// # Errors
+/// If that root is invalid.
+pub fn succeed(certificate: &[u8], now_ms: u64) -> Result<Authority, Error> {
+    let chain = wire::pem::certificates(certificate).map_err(|why| Error(why.to_string()))?;
+    let former = chain.first().ok_or_else(|| Error("the former root is missing".to_owned()))?;
+    let mut authority = rotate(None, now_ms)?;
+    authority.roots.all.insert(0, Root { certificate: former[..].into(), ..Root::default() });
+    Ok(authority)
+}
+
 fn sign_with(authority: &Authority, profile: &Profile, public_key: &[u8]) -> Result<Text, Error> {
     let root =
         authority.roots.all.last().ok_or_else(|| Error("the authority has no root".to_owned()))?;
@@ -66,6 +78,8 @@ pub struct Subject<'a> {
     pub names: &'a [String],
     /// Its public key.
     pub public_key: &'a [u8],
+    /// The SPIFFE id, which HashiCorp's agents have.
+    pub spiffe_id: Option<&'a str>,
 }
 
 /// Returns the certificate of an agent.
@@ -82,6 +96,7 @@ pub fn issue(
     let common_name = role_name(role, subject.datacenter, subject.domain);
     let mut names = Vec::from([&common_name, "localhost", "127.0.0.1", "::1"].map(str::to_owned));
     names.extend(subject.names.iter().filter(|name| is_safe_name(name)).cloned());
+    names.extend(subject.spiffe_id.map(str::to_owned));
     let profile = Profile { usage: Usage::Agent, common_name, names, now_ms, lifetime };
     sign_with(authority, &profile, subject.public_key)
 }

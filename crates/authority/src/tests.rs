@@ -25,6 +25,7 @@ fn certificate(authority: &Authority, key: &PrivateKey, is_server: bool, names: 
         domain: "consul.",
         names,
         public_key: &key.public_key(),
+        spiffe_id: None,
     };
     roots::issue(authority, subject, NOW, HOUR).unwrap()
 }

@@ -15,6 +15,7 @@ pub(crate) mod stored_definition;
 pub(crate) mod summary;
 pub(crate) mod txn;
 pub(crate) mod usage;
+pub mod validate;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

@@ -35,7 +35,7 @@ impl Coordinate {
 }
 
 /// The coordinate of a node.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct NodeCoordinate {
     /// The node's name.
     pub node: Text,

@@ -18,6 +18,9 @@ pub struct NewEvent {
     pub payload: Text,
     /// The filters that select the receiving agents.
     pub filters: EventFilters,
+    /// The id, if one of HashiCorp's agents has made it. Otherwise the server does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<Uuid>,
 }
 
 /// A user event that was sent.
@@ -121,6 +124,7 @@ mod tests {
     #[test]
     fn validate_rejects_invalid_events() {
         let event = |name: &str, node: &str, service: &str, tag: &str| NewEvent {
+            id: None,
             name: name.into(),
             payload: Text::default(),
             filters: EventFilters { node: node.into(), service: service.into(), tag: tag.into() },

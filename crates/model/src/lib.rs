@@ -51,8 +51,9 @@ pub use acl::replication::{
 };
 pub use acl::rules::{Policy, Rule};
 pub use acl::token::{
-    ANONYMOUS_ACCESSOR, AclOp, AclWritten, BOOTSTRAP_TOKEN_NAME, NOT_BOOTSTRAPPED, OwnToken,
-    RULES_ELSEWHERE, TimeDetail, Token, TokenDetails, TokenGet, TokenList, TokenSelf,
+    ANONYMOUS_ACCESSOR, AclOp, AclWritten, BOOTSTRAP_TOKEN_NAME, LinkedObjects, NOT_BOOTSTRAPPED,
+    OwnToken, RULES_ELSEWHERE, TimeDetail, Token, TokenDetails, TokenGet, TokenLinks, TokenList,
+    TokenSelf,
 };
 pub use acl::{
     ANONYMOUS, AclInfo, AclList, AclToken, DefaultPolicy, DownPolicy, Grant, ResolvedToken,
@@ -85,6 +86,7 @@ pub use catalog::summary::{
 };
 pub use catalog::txn::{CatalogRow, CatalogTxnOutcome, CatalogTxnRead, CatalogVerb, TxnOp, TxnRow};
 pub use catalog::usage::{CatalogUsage, Usage};
+pub use catalog::validate;
 pub use catalog::{
     CONSUL, CatalogNode, CatalogNodes, CatalogService, CatalogServices, DeregisterTarget,
     Deregistration, Instance, Node, NodeServices, Registration, RegistrationMode, Service, TextMap,

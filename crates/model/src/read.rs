@@ -25,7 +25,7 @@ use crate::{
 };
 use crate::{
     AddressOwner, AuthMethod, AuthMethodGet, AuthMethodList, BindingRule, BindingRuleGet,
-    BindingRuleList, ReverseLookup,
+    BindingRuleList, LinkedObjects, ReverseLookup, TokenLinks,
 };
 
 /// A read request whose response type is known at compile time.
@@ -118,6 +118,7 @@ read_requests! {
     AclObjects => Vec<AclObject>, token Management;
     TokenGet => Option<Arc<Token>>, token Exists;
     TokenSelf => Option<OwnToken>, token Exists;
+    TokenLinks => Option<LinkedObjects>, token Exists;
     TokenList => Vec<Arc<Token>>, token Exists;
     PolicyGet => Option<Arc<AclPolicy>>, token Exists;
     PolicyList => Vec<Arc<AclPolicy>>, token Exists;

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::request::{
-    Application, Credential, Issued, Membership, NewJoinToken, SignedApplication, TrustRequest,
-    TrustResponse, TrustStatus,
+    Application, Credential, Issued, Membership, NewJoinToken, SignedApplication, SignedRequest,
+    TrustRequest, TrustResponse, TrustStatus,
 };
 use crate::{AclToken, Text, TokenId};
 

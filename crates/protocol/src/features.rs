@@ -267,6 +267,7 @@ impl Leveled for ReadRequest {
             | Self::AuthMethodList(_)
             | Self::BindingRuleGet(_)
             | Self::BindingRuleList(_)
+            | Self::TokenLinks(_)
             | Self::ListChanges(_)
             | Self::ListPage(_) => FeatureLevel::Five,
             Self::QueryExecuteRemote(read) if read.service.details.is_some() => FeatureLevel::Four,
@@ -321,6 +322,7 @@ impl Leveled for ReadRequest {
 impl Leveled for Operation {
     fn level(&self) -> FeatureLevel {
         match self {
+            Self::FireEvent(event) if event.id.is_some() => FeatureLevel::Five,
             Self::Peers
             | Self::RaftConfiguration
             | Self::RaftRemovePeer(_)

@@ -136,6 +136,7 @@ pub(crate) fn list_of_read(response: &mut ReadResponse) -> Option<&mut dyn List>
         | R::AclInfo(_)
         | R::TokenGet(_)
         | R::TokenSelf(_)
+        | R::TokenLinks(_)
         | R::PolicyGet(_)
         | R::RoleGet(_)
         | R::AuthMethodGet(_)

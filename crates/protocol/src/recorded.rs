@@ -680,6 +680,7 @@ fn error_kinds() -> Messages {
 
 fn new_event() -> NewEvent {
     NewEvent {
+        id: None,
         name: "deploy".into(),
         payload: "v2".into(),
         filters: EventFilters { node: "^web".into(), service: "api".into(), tag: "blue".into() },
@@ -912,7 +913,7 @@ fn messages_match_their_recordings() {
             ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
             MatchingServices, MatchingChecks, ReverseLookup,
             HistoryChanges, HistoryKv, HistoryStatus, HistoryExport, ListChanges, ListPage,
-            AuthMethodGet, AuthMethodList, BindingRuleGet, BindingRuleList,
+            AuthMethodGet, AuthMethodList, BindingRuleGet, BindingRuleList, TokenLinks,
         } of acl::requests(read_requests()).into_iter().chain(history::requests()).chain([subscription::request(), pages::request()]).chain(identity::requests()))),
         encoded(each_variant!(ReadResponse {
             KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
@@ -924,7 +925,7 @@ fn messages_match_their_recordings() {
             ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
             MatchingServices, MatchingChecks, ReverseLookup,
             HistoryChanges, HistoryKv, HistoryStatus, HistoryExport, ListChanges, ListPage,
-            AuthMethodGet, AuthMethodList, BindingRuleGet, BindingRuleList,
+            AuthMethodGet, AuthMethodList, BindingRuleGet, BindingRuleList, TokenLinks,
         } of acl::responses(answers()).into_iter().chain(history::responses()).chain([subscription::response(), pages::response()]).chain(identity::responses()))),
         encoded(each_variant!(Operation {
             Peers, RaftConfiguration, RaftRemovePeer, Keyring, PoolKeyring, ResolveToken, SessionRenew,

@@ -21,6 +21,7 @@ use crate::subscriptions::Subscriptions;
 
 mod first_write;
 mod lists;
+mod near;
 
 pub use lists::{ListBody, ListStream, Listed};
 

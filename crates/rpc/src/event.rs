@@ -116,6 +116,7 @@ mod tests {
     fn event(name: &str, payload: &[u8]) -> UserEvent {
         let id = parse_uuid(b"b54fe110-7af5-cafc-d1fb-afc8ba432b1c").unwrap();
         let event = NewEvent {
+            id: None,
             name: name.into(),
             payload: payload.into(),
             filters: EventFilters::default(),
@@ -178,29 +179,30 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn encoding_round_trips(
-            name in "[^\\p{Cc}]{1,20}",
-            payload: Vec<u8>,
-            node: Vec<u8>,
-            service: Vec<u8>,
-            tag: Vec<u8>,
-            id: u128,
-        ) {
-            let event = NewEvent {
-                name: name.into(),
-                payload: payload.into(),
-                filters: EventFilters {
-                    node: node.into(),
-                    service: service.into(),
-                    tag: tag.into(),
-                },
-            };
-            let event = event.with_id(model::Uuid::from_u128(id));
-            let (name, envelope) = encode(&event).unwrap();
-            if name.len() + envelope.len() <= SIZE_MAX {
-                prop_assert_eq!(decode(&name, &envelope), Some(Ok(event)));
+            #[test]
+            fn encoding_round_trips(
+                name in "[^\\p{Cc}]{1,20}",
+                payload: Vec<u8>,
+                node: Vec<u8>,
+                service: Vec<u8>,
+                tag: Vec<u8>,
+                id: u128,
+            ) {
+                let event = NewEvent {
+    id: None,
+                    name: name.into(),
+                    payload: payload.into(),
+                    filters: EventFilters {
+                        node: node.into(),
+                        service: service.into(),
+                        tag: tag.into(),
+                    },
+                };
+                let event = event.with_id(model::Uuid::from_u128(id));
+                let (name, envelope) = encode(&event).unwrap();
+                if name.len() + envelope.len() <= SIZE_MAX {
+                    prop_assert_eq!(decode(&name, &envelope), Some(Ok(event)));
+                }
             }
         }
-    }
 }

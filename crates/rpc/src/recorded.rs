@@ -33,6 +33,7 @@ fn frames() -> Vec<(String, Vec<u8>)> {
 
 fn new_event() -> NewEvent {
     NewEvent {
+        id: None,
         name: "deploy".into(),
         payload: "v2".into(),
         filters: EventFilters { node: "^web".into(), service: "api".into(), tag: "blue".into() },

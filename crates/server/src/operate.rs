@@ -272,7 +272,7 @@ async fn fire_event(local: &LocalServer, event: &NewEvent) -> Result<Uuid, Error
         let filters = event.filters.clone();
         scheduler::offload(scheduler::Priority::Low, move || filters.check_compiles()).await?;
     }
-    let id = local.ids.generate();
+    let id = event.id.unwrap_or_else(|| local.ids.generate());
     let (name, envelope) = rpc::event::encode(&event.with_id(id))
         .map_err(|error| Error::invalid(error.to_string()))?;
     let sent = gossip.user_event(&name, envelope.into(), false).await;

@@ -34,6 +34,7 @@ pub(crate) fn read(
         ReadRequest::AclList(request) => read_for(request, view, cx),
         ReadRequest::TokenGet(request) => read_for(request, view, cx),
         ReadRequest::TokenSelf(request) => read_for(request, view, cx),
+        ReadRequest::TokenLinks(request) => read_for(request, view, cx),
         ReadRequest::TokenList(request) => read_for(request, view, cx),
         ReadRequest::PolicyGet(request) => read_for(request, view, cx),
         ReadRequest::PolicyList(request) => read_for(request, view, cx),

@@ -76,6 +76,10 @@ pub(crate) async fn execute(
                 .await
                 .map(|it| TrustResponse::Issued(Box::new(it)));
         }
+        TrustRequest::SignRequest(pem) => {
+            let signed = applications::sign_request(core, pem, token, &author).await?;
+            return Ok(TrustResponse::Signed(Box::new(signed)));
+        }
         TrustRequest::Status => return status(local).map(TrustResponse::Status),
         TrustRequest::Export => {
             return authority(local, &table).cloned().map(TrustResponse::Authority);
@@ -148,9 +152,12 @@ async fn establish(
 
 /// Takes the authority of a restored snapshot of a current Consul, and returns whether it did.
 pub(crate) async fn adopt(core: &Core, found: &MeshAuthority) -> Result<bool, Error> {
-    let Some((certificate, key)) = found.signer() else { return Ok(false) };
+    let Some(root) = found.active_root() else { return Ok(false) };
     establish(core, |now_ms| {
-        let taken = authority::roots::adopt(&certificate, &key, now_ms)?;
+        let taken = match found.signer() {
+            Some((certificate, key)) => authority::roots::adopt(&certificate, &key, now_ms)?,
+            None => authority::roots::succeed(&root, now_ms)?,
+        };
         Ok(Authority { origin: found.records().to_vec(), ..taken })
     })
     .await
@@ -298,12 +305,18 @@ fn laggards(local: &LocalServer, authority: &Authority) -> Vec<String> {
             || local.config.trust.auto_encrypt
             || view.trust().node(name).is_some()
     };
+    let is_behind = |member: &gossip::Member| {
+        announced(member).is_some_and(|it| it.generation < authority.roots.all.len())
+    };
     let lan = local
         .gossip
         .iter()
         .filter(|_| since < local.config.trust.certificate_ttl)
         .flat_map(gossip::Gossip::members);
     let lan = lan.filter(|it| it.status == Status::Alive && can_renew(&it.name));
+    // HashiCorp's clients don't announce their roots.
+    let lan =
+        lan.filter(|it| is_behind(it) || (it.is_hashicorp && local.config.trust.auto_encrypt));
     // With `auto_encrypt` alone, each datacenter has its own authority.
     let wan = local
         .wan
@@ -313,10 +326,7 @@ fn laggards(local: &LocalServer, authority: &Authority) -> Vec<String> {
     let wan = wan.filter(|it| {
         it.status != Status::Left && it.tags.get("dc") != Some(&local.config.datacenter)
     });
-    let is_behind = |member: &gossip::Member| {
-        announced(member).is_some_and(|it| it.generation < authority.roots.all.len())
-    };
-    lan.chain(wan).filter(is_behind).map(|member| member.name).collect()
+    lan.chain(wan.filter(is_behind)).map(|member| member.name).collect()
 }
 
 fn announced(member: &gossip::Member) -> Option<RootsVersion> {

@@ -24,7 +24,6 @@ mod body;
 pub(crate) mod fields;
 mod node_services;
 mod rows;
-pub(crate) mod validate;
 
 pub(crate) use body::{read_check, read_node, read_service};
 use body::{read_deregistration, read_registration};
@@ -137,7 +136,7 @@ pub(crate) fn register(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let (registration, datacenter) = decode_body(&body, read_registration)?;
         drop(body);
         if api.config.behavior.has(BehaviorChange::Registrations) {
-            validate::registration(&registration).map_err(internal_error)?;
+            model::validate::registration(&registration).map_err(internal_error)?;
         }
         respond(
             write_registration(&api, registration, in_datacenter(options, datacenter)).await,

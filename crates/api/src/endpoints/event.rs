@@ -28,7 +28,7 @@ pub(crate) fn fire(call: Call<'_>) -> Result<ResponseFuture, Response> {
             }
             BodyError::TimedOut | BodyError::Broken => body_error(error, String::new),
         })?;
-        let event = NewEvent { name, payload: Text::from(&payload[..]), filters };
+        let event = NewEvent { name, payload: Text::from(&payload[..]), filters, id: None };
         rpc::event::validate(&event).map_err(|error| cluster_error(&error))?;
         let operation = Operation::FireEvent(Box::new(event.clone()));
         let result = cluster.operate(operation, options).await;

@@ -718,6 +718,7 @@ fn events() -> EventBuffer {
     let ids = ["f4a4d3e6-7b1c-4d0a-9d5b-2f7e7c8a1b02", "b54fe110-7af5-cafc-d1fb-afc8ba432b1c"];
     for (ltime, (id, name)) in (4..).zip(ids.into_iter().zip(["backup", "deploy"])) {
         let event = NewEvent {
+            id: None,
             name: name.into(),
             payload: if name == "deploy" { "v2 <b>" } else { "" }.into(),
             filters: EventFilters { service: "^web".into(), ..EventFilters::default() },

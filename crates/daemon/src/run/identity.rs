@@ -67,6 +67,7 @@ fn issue_own(
         domain,
         names: &names,
         public_key: &key.public_key(),
+        spiffe_id: None,
     };
     let certificate =
         authority::roots::issue(authority, subject, now_ms(), settings.identity.certificate_ttl)?;

@@ -233,6 +233,7 @@ impl ReadRequest {
             | Self::SessionNode(_)
             | Self::AclInfo(_)
             | Self::TokenSelf(_)
+            | Self::TokenLinks(_)
             | Self::QueryGet(_)
             | Self::QueryList(_)
             | Self::QueryExecute(_)

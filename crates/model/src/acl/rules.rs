@@ -232,7 +232,8 @@ impl Policy {
         is_exact.then_some(target).into_iter().chain(prefixes.map(move |it| (resource, it, true)))
     }
 
-    fn prefix_rules(&self) -> impl Iterator<Item = (Resource, Text, Access)> {
+    /// Returns the rules for prefixes, each with its kind and access.
+    pub fn prefix_rules(&self) -> impl Iterator<Item = (Resource, Text, Access)> {
         self.rules.iter().flat_map(|(resource, rules)| {
             rules.0.iter().map(|rule| (*resource, rule.prefix.clone(), rule.access))
         })

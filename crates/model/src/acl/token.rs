@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gocompat::GoDuration;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -14,6 +15,9 @@ use crate::{
     Index, Permissions, Privileges, REDACTED_TOKEN, Resource, Row, Text, TokenId, TokenKind,
     parse_uuid,
 };
+
+/// The shortest lifetime of a new token in a current Consul. Its maximum of 24 hours ended with release 1.16.
+const LIFETIME_MIN: Duration = Duration::from_secs(60);
 
 /// The accessor of the anonymous token.
 pub const ANONYMOUS_ACCESSOR: Uuid = Uuid::from_u128(2);
@@ -234,6 +238,32 @@ impl AclOp {
     pub fn is_bootstrap(&self) -> bool {
         matches!(self, Self::Bootstrap { .. })
     }
+
+    /// Applies [`Privileges::merge_identities`] to the token or role that it writes.
+    pub fn merge_identities(&mut self, may_narrow: bool) {
+        if let Self::TokenCreate { token, .. } | Self::TokenUpdate(token) = self {
+            token.details.privileges.merge_identities(may_narrow);
+        } else if let Self::RoleCreate(role) | Self::RoleUpdate(role) = self {
+            role.privileges.merge_identities(may_narrow);
+        }
+    }
+
+    /// Refuses a new token that would expire sooner than a current Consul allows. `now` is the time since 1970.
+    ///
+    /// # Errors
+    /// The text of that Consul.
+    pub fn check_lifetime(&self, now: Duration) -> Result<(), String> {
+        let Self::TokenCreate { token, ttl } = self else { return Ok(()) };
+        let until_expiry = || Duration::from_millis(token.details.expires_ms?).checked_sub(now);
+        match ttl.or_else(until_expiry).filter(|it| *it < LIFETIME_MIN) {
+            None => Ok(()),
+            Some(lifetime) => Err(format!(
+                "ExpirationTime cannot be less than {} in the future (was {})",
+                GoDuration::from(LIFETIME_MIN),
+                GoDuration::from(lifetime)
+            )),
+        }
+    }
 }
 
 /// The object that an [`AclOp`] has written.
@@ -263,6 +293,19 @@ pub struct TokenSelf(pub TokenId);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnToken(pub Arc<Token>);
 
+/// Reads the roles and policies that the token with this secret links, for an agent that compiles the rules itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenLinks(pub TokenId);
+
+/// The response to [`TokenLinks`], which needs no permission.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct LinkedObjects {
+    /// The roles.
+    pub roles: Vec<Arc<AclRole>>,
+    /// The policies of the token and of its roles, whatever their datacenters.
+    pub policies: Vec<Arc<AclPolicy>>,
+}
+
 /// Lists all tokens, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenList;
@@ -280,6 +323,12 @@ impl Row for Arc<Token> {
             }
             token.secret = TokenId(REDACTED_TOKEN.into());
         }
+    }
+}
+
+impl Row for LinkedObjects {
+    fn is_visible(&self, _: &Permissions) -> bool {
+        true
     }
 }
 

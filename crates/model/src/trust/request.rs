@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{Authority, ClusterSettings, Enrollment, JoinRole, JoinToken, Roots, Secret};
-use crate::{Text, TokenId};
+use crate::{Index, Text, TokenId};
 
 /// A request about the authority.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,17 +27,23 @@ pub enum TrustRequest {
     Status,
     /// Returns the authority with its key to another datacenter, as [`TrustResponse::Authority`].
     Export,
+    /// Signs the certificate request (PKCS #10, in PEM) of one of HashiCorp's client agents, if the caller's token may
+    /// write its node. Returns [`TrustResponse::Signed`].
+    SignRequest(Text),
 }
 
 impl TrustRequest {
     /// Returns whether it needs no ACL token, because it is public or has a credential of its own.
     pub fn is_open(&self) -> bool {
-        matches!(self, Self::Roots | Self::Apply(_))
+        matches!(self, Self::Roots | Self::Apply(_) | Self::SignRequest(_))
     }
 
     /// Returns whether a repetition changes nothing more.
     pub fn is_idempotent(&self) -> bool {
-        matches!(self, Self::Roots | Self::Apply(_) | Self::Status | Self::Export)
+        matches!(
+            self,
+            Self::Roots | Self::Apply(_) | Self::SignRequest(_) | Self::Status | Self::Export
+        )
     }
 }
 
@@ -54,6 +60,21 @@ pub enum TrustResponse {
     Status(TrustStatus),
     /// The authority.
     Authority(Authority),
+    /// The certificate for a request.
+    Signed(Box<SignedRequest>),
+}
+
+/// The response to [`TrustRequest::SignRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct SignedRequest {
+    /// The roots, the last of which has signed.
+    pub roots: Roots,
+    /// The certificate, in DER.
+    pub certificate: Text,
+    /// The node that it is for.
+    pub node: String,
+    /// An index of the state that is higher than that of each earlier certificate.
+    pub index: Index,
 }
 
 /// What entitles an agent to a certificate.

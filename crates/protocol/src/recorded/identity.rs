@@ -48,21 +48,23 @@ pub(super) fn command() -> Command {
     Command::Trust(Box::new(change))
 }
 
-pub(super) fn requests() -> [ReadRequest; 4] {
+pub(super) fn requests() -> [ReadRequest; 5] {
     [
         AuthMethodGet("m".into()).into(),
         AuthMethodList.into(),
         BindingRuleGet(Uuid::nil()).into(),
         BindingRuleList("m".into()).into(),
+        model::TokenLinks(TokenId("t".into())).into(),
     ]
 }
 
-pub(super) fn responses() -> [ReadResponse; 4] {
+pub(super) fn responses() -> [ReadResponse; 5] {
     [
         ReadResponse::AuthMethodGet(Some(Arc::new(method()))),
         ReadResponse::AuthMethodList(vec![Arc::default()]),
         ReadResponse::BindingRuleGet(Some(Arc::default())),
         ReadResponse::BindingRuleList(Vec::new()),
+        ReadResponse::TokenLinks(Some(model::LinkedObjects::default())),
     ]
 }
 
@@ -91,6 +93,7 @@ pub(super) fn parts() -> Messages {
         TrustRequest::Rotate,
         TrustRequest::Status,
         TrustRequest::Export,
+        TrustRequest::SignRequest("r".into()),
     ];
     let responses = [
         TrustResponse::Roots(Roots::default()),
@@ -101,6 +104,7 @@ pub(super) fn parts() -> Messages {
         TrustResponse::JoinToken(JoinToken::default(), Secret::default()),
         TrustResponse::Status(TrustStatus::default()),
         TrustResponse::Authority(authority()),
+        TrustResponse::Signed(Box::default()),
     ];
     let credentials = [
         Credential::JoinToken(Secret::default()),
@@ -116,12 +120,13 @@ pub(super) fn parts() -> Messages {
     };
     let roles = [JoinRole::Client, JoinRole::Server, JoinRole::Datacenter("d".to_owned())];
     [
-        encoded(each_variant!(TrustRequest { Roots, Apply, CreateJoinToken, RevokeJoinToken, RevokeNode, Rotate, Status, Export } of requests)),
-        encoded(each_variant!(TrustResponse { Roots, Issued, JoinToken, Status, Authority } of responses)),
+        encoded(each_variant!(TrustRequest { Roots, Apply, CreateJoinToken, RevokeJoinToken, RevokeNode, Rotate, Status, Export, SignRequest } of requests)),
+        encoded(each_variant!(TrustResponse { Roots, Issued, JoinToken, Status, Authority, Signed } of responses)),
         encoded(each_variant!(TrustRow { Authority, Cluster, JoinToken, Node, Revoked } of rows())),
         encoded(each_variant!(Credential { JoinToken, Renewal, AutoEncrypt } of credentials)),
         encoded(each_variant!(JoinRole { Client, Server, Datacenter } of roles)),
         encoded(vec![("Application".to_owned(), application)]),
+        encoded(vec![("NewEvent with id".to_owned(), model::NewEvent { id: Some(Uuid::max()), ..Default::default() })]),
     ]
     .concat()
 }

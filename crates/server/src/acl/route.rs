@@ -60,6 +60,7 @@ pub(crate) fn is_global_read(
         ReadRequest::TokenGet(request) => is_local_token(view, request.0),
         ReadRequest::TokenList(_) => access::has_replica(&core.local, view),
         ReadRequest::TokenSelf(_)
+        | ReadRequest::TokenLinks(_)
         | ReadRequest::PolicyGet(_)
         | ReadRequest::PolicyList(_)
         | ReadRequest::RoleGet(_)

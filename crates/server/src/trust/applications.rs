@@ -2,13 +2,13 @@
 
 use authority::admission::{self, Admission, Context, Refusal};
 use authority::roots::Subject;
-use authority::{application, certificates};
+use authority::{application, certificates, spiffe};
 use gossip::Status;
 use model::trust::{
     Application, ClusterSettings, Credential, Enrollment, Issued, Membership, SignedApplication,
-    TrustRow,
+    SignedRequest, TrustChange, TrustRow,
 };
-use model::{Access, Error, Resource, Secret, TokenCheck, TokenId};
+use model::{Access, Error, Resource, Secret, Text, TokenCheck, TokenId};
 use scheduler::Priority;
 
 use super::{authority, cluster, commit, duty, establish, internal};
@@ -55,8 +55,14 @@ pub(super) async fn answer(core: &Core, signed: &SignedApplication) -> Result<Is
     );
     let sign = move || {
         let Application { names, public_key, .. } = &applicant;
-        let subject =
-            Subject { is_server, datacenter: &datacenter, domain: &domain, names, public_key };
+        let subject = Subject {
+            is_server,
+            datacenter: &datacenter,
+            domain: &domain,
+            names,
+            public_key,
+            spiffe_id: None,
+        };
         let certificate =
             authority::roots::issue(&signer, subject, now_ms, ttl).map_err(internal)?;
         Ok(Issued {
@@ -65,6 +71,42 @@ pub(super) async fn answer(core: &Core, signed: &SignedApplication) -> Result<Is
             membership,
             authority: is_server.then_some(signer),
         })
+    };
+    scheduler::offload(Priority::Low, sign).await
+}
+
+/// Answers the certificate request of one of HashiCorp's client agents.
+pub(super) async fn sign_request(
+    core: &Core,
+    pem: &Text,
+    token: &Text,
+    author: &Author,
+) -> Result<SignedRequest, Error> {
+    let (local, invalid) = (&*core.local, |it: authority::Error| Error::invalid(it.to_string()));
+    let applicant = spiffe::parse_request(pem, token).map_err(invalid)?;
+    authorize_auto_encrypt(core, &applicant, &TokenId(token.clone())).await?;
+    let pem = pem.clone();
+    scheduler::offload(Priority::Low, move || spiffe::verify_request(&pem))
+        .await
+        .map_err(invalid)?;
+    establish(core, |now_ms| authority::roots::rotate(None, now_ms)).await?;
+    // These agents ignore a certificate whose index is not new.
+    commit(core, author, TrustChange::default()).await?;
+
+    let view = local.state.view();
+    let (signer, index) = (authority(local, view.trust())?.clone(), view.index());
+    drop(view);
+    let (datacenter, now_ms) = (local.config.datacenter.clone(), local.clock.now_ms());
+    let (domain, ttl) = (local.config.trust.domain.clone(), local.config.trust.certificate_ttl);
+    let sign = move || {
+        let Application { node, names, public_key, .. } = &applicant;
+        let id = spiffe::agent_id(&signer.roots, &datacenter, node);
+        let (datacenter, domain, spiffe_id) = (&datacenter, &domain, Some(&*id));
+        let subject =
+            Subject { is_server: false, datacenter, domain, names, public_key, spiffe_id };
+        let certificate =
+            authority::roots::issue(&signer, subject, now_ms, ttl).map_err(internal)?;
+        Ok(SignedRequest { roots: signer.roots, certificate, node: applicant.node, index })
     };
     scheduler::offload(Priority::Low, sign).await
 }

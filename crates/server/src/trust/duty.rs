@@ -61,6 +61,10 @@ async fn step(core: &Core, knows_members: bool) -> Result<(), Error> {
         return found(local, &core.proposer).await;
     };
     let mut wanted = stored.clone();
+    // A root without a key came from a snapshot, whose agents may join much later.
+    let is_imported = stored.roots.all.last().is_some_and(|it| it.cross_certificate.is_empty());
+    let age = Duration::from_millis(now_ms.saturating_sub(stored.rotated_ms));
+    let knows_members = knows_members && !(is_imported && age < local.config.trust.certificate_ttl);
     if stored.roots.is_rotating() && knows_members && laggards(local, stored).is_empty() {
         wanted.roots.retired = stored.roots.all.len() - 1;
         tracing::info!("the rotation of the certificate authority has ended");

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use crate::servers::{ELECTION_WAIT, TestServers};
 
 fn deploy(payload: &[u8]) -> NewEvent {
-    NewEvent { name: "deploy".into(), payload: payload.into(), filters: EventFilters::default() }
+    NewEvent { name: "deploy".into(), payload: payload.into(), ..NewEvent::default() }
 }
 
 async fn fire(env: &TestServers, id: u64, event: &NewEvent) -> Result<Uuid, Error> {

@@ -40,13 +40,21 @@ impl MeshAuthority {
         &self.records
     }
 
+    fn of_type(&self, kind: u8) -> impl Iterator<Item = &[u8]> {
+        self.records.iter().filter_map(move |it| it.0.strip_prefix(&[kind][..]))
+    }
+
+    /// Returns the certificate of the root in use, in PEM.
+    pub fn active_root(&self) -> Option<Text> {
+        let is_active = |root: &&[u8]| field(root, "Active").and_then(|it| it.peek()) == Some(0xc3);
+        Some(text(self.of_type(ROOT).find(is_active)?, "RootCert"))
+    }
+
     /// Returns the certificate and the key that sign, in PEM; `None` if another provider, such as Vault, has the key.
     pub fn signer(&self) -> Option<(Text, Secret)> {
-        let of = |kind| self.records.iter().filter_map(move |it| it.0.strip_prefix(&[kind][..]));
-        let is_active = |root: &&[u8]| field(root, "Active").and_then(|it| it.peek()) == Some(0xc3);
-        let root = text(of(ROOT).find(is_active)?, "RootCert");
+        let root = self.active_root()?;
         let is_same = |state: &&[u8]| text(state, "RootCert").trim_ascii() == root.trim_ascii();
-        let state = of(PROVIDER).find(is_same).filter(|_| self.bytes <= BYTES_MAX)?;
+        let state = self.of_type(PROVIDER).find(is_same).filter(|_| self.bytes <= BYTES_MAX)?;
         // Another datacenter signs with a certificate from the primary one.
         let own = Some(text(state, "IntermediateCert")).filter(|it| !it.is_empty());
         Some((own.unwrap_or_else(|| root.clone()), Secret(text(state, "PrivateKey"))))

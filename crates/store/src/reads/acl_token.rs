@@ -1,12 +1,13 @@
 //! Reads of the current ACL API: tokens by accessor, policies and roles.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use acl::RuleSources;
 use model::{
-    ANONYMOUS, AclKey, AclObjects, AclRole, AclToken, AuthMethodGet, AuthMethodList,
-    BindingRuleGet, BindingRuleList, OwnToken, PolicyGet, PolicyList, Privileges, Retention,
-    RoleGet, RoleList, Text, TokenGet, TokenList, TokenSelf, Uuid,
+    ANONYMOUS, AclKey, AclObjects, AclPolicy, AclRole, AclToken, AuthMethodGet, AuthMethodList,
+    BindingRuleGet, BindingRuleList, LinkedObjects, OwnToken, PolicyGet, PolicyList, Privileges,
+    Retention, RoleGet, RoleList, Text, TokenGet, TokenLinks, TokenList, TokenSelf, Uuid,
 };
 
 use crate::AclDefinitions;
@@ -75,6 +76,30 @@ impl Read for TokenSelf {
         let (state, secret) = (view.state(), &self.0.0);
         let row = view.token(if secret.is_empty() { ANONYMOUS.as_bytes() } else { secret });
         respond(view, cx, row.iter(), || Some(OwnToken(describe(state, row?))))
+    }
+}
+
+impl Read for TokenLinks {
+    fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
+        let (definitions, secret) = (view.acl_definitions(), &self.0.0);
+        let row = view.token(if secret.is_empty() { ANONYMOUS.as_bytes() } else { secret });
+        let own = row.map(|row| describe(view.state(), row).details.privileges.clone());
+        let is_active = |key| view.acl_replica().retention(&key) != Some(Retention::Inactive);
+        let roles = own.iter().flat_map(|it| &it.roles).map(|link| link.id);
+        let roles = roles.filter(|id| is_active(AclKey::Role(*id)));
+        let roles = Vec::from_iter(roles.filter_map(|id| definitions.role(id)));
+        let privileges = own.iter().chain(roles.iter().map(|role| &role.privileges));
+        let links = privileges.flat_map(|it| &it.policies);
+        respond(view, cx, links.clone(), || {
+            own.as_ref()?;
+            let find = |id| AclPolicy::find_built_in(id).or_else(|| definitions.policy(id));
+            let ids = BTreeSet::from_iter(links.map(|link| link.id)).into_iter();
+            let policies = ids.filter(|id| is_active(AclKey::Policy(*id))).filter_map(find);
+            Some(LinkedObjects {
+                roles: roles.iter().map(|role| describe_role(view, role)).collect(),
+                policies: policies.cloned().collect(),
+            })
+        })
     }
 }
 

@@ -720,6 +720,7 @@ impl Naive {
             | ReadRequest::AuthMethodList(_)
             | ReadRequest::BindingRuleGet(_)
             | ReadRequest::BindingRuleList(_)
+            | ReadRequest::TokenLinks(_)
             | ReadRequest::RoleList(_)
             | ReadRequest::AclObjects(_)
             | ReadRequest::ServiceSummaries(_)

@@ -168,7 +168,14 @@ impl Applicant {
             return Err("the server has no authority".to_owned());
         };
         let (datacenter, domain, public_key) = ("dc1", "consul", &self.key.public_key());
-        let subject = Subject { is_server: true, datacenter, domain, names: &[], public_key };
+        let subject = Subject {
+            is_server: true,
+            datacenter,
+            domain,
+            names: &[],
+            public_key,
+            spiffe_id: None,
+        };
         let own =
             issue(authority, subject, NOW_MS, CERTIFICATE_TTL).map_err(|it| it.to_string())?;
         verify_server(&[own.as_bytes().into()], &roots, &self.known, "server.dc1.consul", NOW_MS)

@@ -106,7 +106,7 @@ pub(super) fn write(
     ResponseFuture::new(async move {
         let mut op = Box::new(decode(&collect_json(&api, call.body).await?)?);
         let behavior = api.config.behavior;
-        merge_identities(&mut op, behavior.has(BehaviorChange::AclRequests));
+        op.merge_identities(behavior.has(BehaviorChange::AclRequests));
         if behavior.has(BehaviorChange::TokenLifetime) {
             Box::pin(super::token::check_lifetime(&api, &op, &options.token)).await?;
         }
@@ -120,14 +120,6 @@ pub(super) fn write(
             Err(error) => Err(acl_error(&error)),
         }
     })
-}
-
-fn merge_identities(op: &mut AclOp, may_narrow: bool) {
-    if let AclOp::TokenCreate { token, .. } | AclOp::TokenUpdate(token) = op {
-        token.details.privileges.merge_identities(may_narrow);
-    } else if let AclOp::RoleCreate(role) | AclOp::RoleUpdate(role) = op {
-        role.privileges.merge_identities(may_narrow);
-    }
 }
 
 /// Sends a change. If older servers can't take an update with `"Enforce": true`, and it is redundant, it is left out.

@@ -1,8 +1,7 @@
 //! `/v1/acl/token`, `/v1/acl/tokens` and `/v1/acl/bootstrap`.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use gocompat::GoDuration;
 use http_server::Response;
 use model::{
     Access, AclOp, BehaviorChange, Error, Resource, Text, Token, TokenGet, TokenId, TokenList,
@@ -17,9 +16,6 @@ use crate::call::{Call, ResponseFuture, decode_body, decode_optional_body, json,
 use crate::error::{acl_error, bad_request, cluster_error, internal_error};
 use crate::json::Envelope;
 use crate::state::Api;
-
-/// The shortest lifetime of a new token in a current Consul. Its maximum of 24 hours ended with release 1.16.
-const LIFETIME_MIN: Duration = Duration::from_secs(60);
 
 /// The parameters that select tokens. A current Consul takes one of them at a time.
 const SELECTORS: [&str; 4] = ["policy", "role", "authmethod", "servicename"];
@@ -41,22 +37,12 @@ pub(crate) fn create(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Refuses a new token that would expire too soon. A `caller` that may not create tokens is denied instead.
 pub(super) async fn check_lifetime(api: &Api, op: &AclOp, caller: &Text) -> Result<(), Response> {
-    let AclOp::TokenCreate { token, ttl } = op else { return Ok(()) };
-    let until_expiry = || {
-        let expiry = Duration::from_millis(token.details.expires_ms?);
-        expiry.checked_sub(SystemTime::UNIX_EPOCH.elapsed().ok()?)
-    };
-    let Some(lifetime) = ttl.or_else(until_expiry).filter(|it| *it < LIFETIME_MIN) else {
-        return Ok(());
-    };
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let Err(refusal) = op.check_lifetime(now) else { return Ok(()) };
     (api.agent.acl().resolve(caller).await)
         .and_then(|authorization| authorization.require(Resource::Acl, b"", Access::Write))
         .map_err(|error| acl_error(&error))?;
-    Err(internal_error(format!(
-        "ExpirationTime cannot be less than {} in the future (was {})",
-        GoDuration::from(LIFETIME_MIN),
-        GoDuration::from(lifetime)
-    )))
+    Err(internal_error(refusal))
 }
 
 /// Replaces a token, or copies it if the path ends in `/clone`.

@@ -13,7 +13,6 @@ use crate::endpoints::catalog::fields::{
     read_addresses, read_header, read_meta, read_ports, read_service_locality, read_weights,
     skip_or_refuse, skip_or_refuse_in_service,
 };
-use crate::endpoints::catalog::validate;
 use crate::error::{bad_request, internal_error};
 use crate::json::{DecodeError, Reader, decode};
 
@@ -138,9 +137,9 @@ impl ServiceBody {
     /// Rejects what only a current Consul refuses, with its statuses.
     pub(crate) fn validate_strictly(&self) -> Result<(), Response> {
         self.unknown.reject()?;
-        validate::service_address(&self.service).map_err(bad_request)?;
+        model::validate::service_address(&self.service).map_err(bad_request)?;
         self.checks.iter().try_for_each(CheckBody::validate_strictly)?;
-        validate::address_families(&self.service).map_err(internal_error)
+        model::validate::address_families(&self.service).map_err(internal_error)
     }
 
     /// Validates the body and converts it into a service definition.

@@ -63,7 +63,7 @@ impl TxnBody {
             if let TxnOp::Catalog(verb, row) = op
                 && let CatalogRow::Service(_, service) = &**row
                 && verb.is_set()
-                && let Err(what) = crate::endpoints::catalog::validate::service_address(service)
+                && let Err(what) = model::validate::service_address(service)
             {
                 self.errors.push(TxnError { op_index, what });
             }

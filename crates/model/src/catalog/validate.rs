@@ -2,10 +2,13 @@
 //!
 //! The texts begin like those of Consul.
 
-use model::{Registration, Service, parse_address};
+use crate::{Registration, Service, parse_address};
 
 /// Refuses the address of a listener on all interfaces, to which no client can connect.
-pub(crate) fn service_address(service: &Service) -> Result<(), String> {
+///
+/// # Errors
+/// The text of the refusal.
+pub fn service_address(service: &Service) -> Result<(), String> {
     let address = &service.address;
     if ["0.0.0.0", "::", "[::]"].into_iter().any(|any| *address == any) {
         return Err(format!(
@@ -16,7 +19,10 @@ pub(crate) fn service_address(service: &Service) -> Result<(), String> {
 }
 
 /// Refuses a tagged address of an agent's service that is not of its tag's family. Consul doesn't test `wan_ipv6`.
-pub(crate) fn address_families(service: &Service) -> Result<(), String> {
+///
+/// # Errors
+/// The text of the refusal.
+pub fn address_families(service: &Service) -> Result<(), String> {
     for (tag, version) in [("lan_ipv4", 4), ("wan_ipv4", 4), ("lan_ipv6", 6)] {
         if let Some(tagged) = service.tagged_addresses().get(tag.as_bytes())
             && parse_address(&tagged.address).is_none_or(|it| it.is_ipv4() != (version == 4))
@@ -30,7 +36,10 @@ pub(crate) fn address_families(service: &Service) -> Result<(), String> {
 }
 
 /// Validates a registration in the catalog.
-pub(super) fn registration(registration: &Registration) -> Result<(), String> {
+///
+/// # Errors
+/// The text of the refusal.
+pub fn registration(registration: &Registration) -> Result<(), String> {
     registration.service.iter().try_for_each(service_address)?;
     let node = &registration.node.name;
     match registration.checks.iter().find(|it| it.node.to_lowercase() != node.to_lowercase()) {

@@ -1,0 +1,159 @@
+//! The certificates of HashiCorp's client agents with `auto_encrypt`, which name an agent by a SPIFFE id:
+//! `spiffe://TRUST-DOMAIN/agent/client/dc/DATACENTER/id/NODE`.
+
+use std::net::IpAddr;
+
+use model::trust::{Application, Credential, Roots};
+use model::{Text, TokenId, Uuid};
+use x509_parser::certification_request::X509CertificationRequest;
+use x509_parser::extensions::{GeneralName, ParsedExtension};
+use x509_parser::prelude::FromDer as _;
+use x509_parser::{parse_x509_certificate, pem::parse_x509_pem};
+
+use crate::{Error, hash};
+
+/// The longest certificate request, in bytes of PEM.
+const REQUEST_MAX: usize = 16 << 10;
+
+const SCHEME: &str = "spiffe://";
+
+fn invalid(why: impl std::fmt::Display) -> Error {
+    Error(format!("invalid certificate request: {why}"))
+}
+
+fn with_request<T>(
+    pem: &[u8],
+    read: impl FnOnce(&X509CertificationRequest<'_>) -> Result<T, Error>,
+) -> Result<T, Error> {
+    if pem.len() > REQUEST_MAX {
+        return Err(invalid(format_args!("longer than {REQUEST_MAX} bytes")));
+    }
+    let (_, block) = parse_x509_pem(pem).map_err(invalid)?;
+    read(&X509CertificationRequest::from_der(&block.contents).map_err(invalid)?.1)
+}
+
+/// Reads a certificate request (RFC 2986) that came with this ACL token, without verifying its signature.
+///
+/// # Errors
+/// If it is invalid, or is not that of one client agent.
+pub fn parse_request(pem: &[u8], token: &Text) -> Result<Application, Error> {
+    with_request(pem, |request| {
+        let (mut ids, mut names) = (Vec::new(), Vec::new());
+        for extension in request.requested_extensions().into_iter().flatten() {
+            let ParsedExtension::SubjectAlternativeName(all) = extension else { continue };
+            for name in &all.general_names {
+                match name {
+                    GeneralName::URI(id) => ids.push(*id),
+                    GeneralName::DNSName(name) => names.push((*name).to_owned()),
+                    GeneralName::IPAddress(bytes) => names.extend(address(bytes)),
+                    _ => return Err(invalid("only URIs, DNS names and IP addresses are allowed")),
+                }
+            }
+        }
+        let node = ids.first().filter(|_| ids.len() == 1).and_then(|id| node_of(id));
+        Ok(Application {
+            node: node.ok_or_else(|| {
+                invalid("expected the SPIFFE id of a client agent; there is no service mesh")
+            })?,
+            is_server: false,
+            public_key: request.certification_request_info.subject_pki.raw.into(),
+            names,
+            credential: Credential::AutoEncrypt(TokenId(token.clone())),
+        })
+    })
+}
+
+/// Checks that a certificate request is signed with the key that it names.
+///
+/// # Errors
+/// If it is not.
+pub fn verify_request(pem: &[u8]) -> Result<(), Error> {
+    with_request(pem, |request| request.verify_signature().map_err(invalid))
+}
+
+fn address(bytes: &[u8]) -> Option<String> {
+    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    Some(v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()?.to_string())
+}
+
+/// Returns the node of an agent's id. The trust domain is ignored, since an agent doesn't know it at first.
+fn node_of(id: &str) -> Option<String> {
+    let (_, path) = id.strip_prefix(SCHEME)?.split_once('/')?;
+    let (_, node) = path.strip_prefix("agent/client/dc/")?.split_once('/')?;
+    let mut parts =
+        node.strip_prefix("id/").filter(|it| !it.is_empty() && !it.contains('/'))?.split('%');
+    let mut name = Vec::from(parts.next()?);
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        name.push(u8::from_str_radix(digits, 16).ok()?);
+        name.extend(rest.bytes());
+    }
+    String::from_utf8(name).ok()
+}
+
+/// Returns the SPIFFE id of a client agent.
+pub fn agent_id(roots: &Roots, datacenter: &str, node: &str) -> String {
+    let escape = |byte: u8| match byte {
+        b'-' | b'.' | b'_' => char::from(byte).to_string(),
+        _ if byte.is_ascii_alphanumeric() => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    let node = String::from_iter(node.bytes().map(escape));
+    format!("{SCHEME}{}/agent/client/dc/{datacenter}/id/{node}", trust_domain(roots))
+}
+
+/// Returns the trust domain that the first root names, as one from a snapshot does, or else one made from its hash.
+pub fn trust_domain(roots: &Roots) -> String {
+    let first = roots.all.first().map(|root| root.certificate.as_bytes()).unwrap_or_default();
+    let named = || {
+        let (_, root) = parse_x509_certificate(first).ok()?;
+        root.subject_alternative_name().ok()??.value.general_names.iter().find_map(|it| match it {
+            GeneralName::URI(id) => id.strip_prefix(SCHEME).map(str::to_owned),
+            _ => None,
+        })
+    };
+    let hash = hash(first);
+    named().unwrap_or_else(|| {
+        format!("{}.consul", Uuid::from_bytes(std::array::from_fn(|at| hash[at])))
+    })
+}
+
+/// What HashiCorp's agents are told about a certificate. Bytes are in hexadecimal, with colons.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Facts {
+    /// Its SHA-1 fingerprint, which only names a root.
+    pub id: String,
+    /// Its serial number.
+    pub serial: String,
+    /// Its subject key identifier; empty if it has none.
+    pub key_id: String,
+    /// The start of its validity, in milliseconds since 1970.
+    pub not_before_ms: u64,
+    /// The end of its validity.
+    pub not_after_ms: u64,
+}
+
+impl Facts {
+    /// Reads a certificate in DER.
+    ///
+    /// # Errors
+    /// If it is invalid.
+    pub fn of(der: &[u8]) -> Result<Self, Error> {
+        let (_, parsed) = parse_x509_certificate(der)
+            .map_err(|why| Error(format!("invalid certificate: {why}")))?;
+        let hex =
+            |bytes: &[u8]| Vec::from_iter(bytes.iter().map(|it| format!("{it:02x}"))).join(":");
+        let ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0) * 1000;
+        let key_id = parsed.extensions().iter().find_map(|it| match it.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => Some(hex(id.0)),
+            _ => None,
+        });
+        Ok(Self {
+            id: hex(ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, der).as_ref()),
+            serial: hex(parsed.raw_serial()),
+            key_id: key_id.unwrap_or_default(),
+            not_before_ms: ms(parsed.validity().not_before.timestamp()),
+            not_after_ms: ms(parsed.validity().not_after.timestamp()),
+        })
+    }
+}
