@@ -3,6 +3,7 @@
 //! Calls of their agents become calls of a [`rpc::Cluster`], and the other way round. No rule of the domain lives here.
 
 mod caller;
+pub mod codec;
 
 pub mod framing;
 mod link;
