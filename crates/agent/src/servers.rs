@@ -30,6 +30,13 @@ pub fn require_certificates(
     })
 }
 
+/// Returns whether this pool lists the server as one of HashiCorp's, which have another protocol.
+pub fn is_hashicorp(gossip: &Gossip, server: &ServerAddress) -> bool {
+    let members = gossip.members_tagged(SERVER.name, SERVER.value);
+    let mut theirs = members.iter().filter(|member| member.is_hashicorp);
+    theirs.any(|member| member.name == server.node && member.address.ip() == server.address.ip())
+}
+
 /// Keeps the list of servers up to date until gossip stops.
 pub async fn track(gossip: Gossip, datacenter: String, servers: RemoteBackend) {
     let mut events = gossip.subscribe();
@@ -45,8 +52,10 @@ pub async fn track(gossip: Gossip, datacenter: String, servers: RemoteBackend) {
         }
         let current = members.iter().filter(|member| !is_former_name(member, &members));
         let levels = current.filter_map(|member| level(member, &datacenter)).collect();
+        let has_hashicorp = known.iter().any(|server| is_hashicorp(&gossip, server));
         {
             let mut servers = servers.servers();
+            servers.set_has_hashicorp(has_hashicorp);
             servers.set(known);
             servers.set_levels(levels);
         }

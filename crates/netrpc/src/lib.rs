@@ -18,5 +18,5 @@ pub mod yamux;
 
 pub use caller::Caller;
 
-pub use outbound::peers;
+pub use outbound::{Client, ClientConfig, peers};
 pub use transport::{IsHeld, handler_with};

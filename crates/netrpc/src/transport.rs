@@ -103,18 +103,9 @@ impl Calls {
                         Err("the handler of the request panicked".to_owned())
                     })
                 }
-                Err(error) => Err(error_text(&error)),
+                Err(error) => Err(crate::codec::error_text(&error)),
             };
             header.respond(result)
         }
-    }
-}
-
-pub(crate) fn error_text(error: &Error) -> String {
-    match error {
-        Error::Busy(cause) => {
-            format!("rate limit exceeded, try again later or against a different server: {cause}")
-        }
-        _ => error.to_string(),
     }
 }

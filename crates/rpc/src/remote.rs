@@ -324,7 +324,7 @@ pub(crate) fn unexpected_response() -> Error {
 
 impl Backend for RemoteBackend {
     fn subscribes(&self, _: &ReadOptions) -> bool {
-        self.servers().require_level(protocol::FeatureLevel::Five).is_ok()
+        self.servers().has_shortcuts()
     }
 
     fn read(

@@ -29,13 +29,20 @@ pub struct ServerList {
     list: Vec<ServerAddress>,
     /// The protocol level of each server of the datacenter, failed ones included.
     levels: Vec<(String, FeatureLevel)>,
+    /// Whether one of the servers in the list is HashiCorp's.
+    has_hashicorp: bool,
     rng: StdRng,
 }
 
 impl ServerList {
     /// Creates an empty list.
     pub fn new(seed: u64) -> Self {
-        Self { list: Vec::new(), levels: Vec::new(), rng: StdRng::seed_from_u64(seed) }
+        Self {
+            list: Vec::new(),
+            levels: Vec::new(),
+            has_hashicorp: false,
+            rng: StdRng::seed_from_u64(seed),
+        }
     }
 
     /// Adds a server, or updates its address. Servers are identified by their node names.
@@ -66,6 +73,16 @@ impl ServerList {
     /// Sets the protocol levels of all servers of the datacenter, by node name.
     pub fn set_levels(&mut self, levels: Vec<(String, FeatureLevel)>) {
         self.levels = levels;
+    }
+
+    /// Sets whether one of the servers in the list is HashiCorp's. Those have no level.
+    pub fn set_has_hashicorp(&mut self, has_hashicorp: bool) {
+        self.has_hashicorp = has_hashicorp;
+    }
+
+    /// Returns whether all servers serve subscriptions, pages, and direct calls to the leader.
+    pub(crate) fn has_shortcuts(&self) -> bool {
+        !self.has_hashicorp && self.require_level(FeatureLevel::Five).is_ok()
     }
 
     /// Fails unless all servers support this level, because a server may forward the request to any other.
@@ -201,6 +218,15 @@ mod tests {
         for (datacenter, expected) in [("", "old"), ("dc1", "old"), ("dc2", "new")] {
             assert_eq!(servers.first_for(datacenter.as_bytes()).unwrap().node, expected);
         }
+    }
+
+    #[test]
+    fn hashicorp_servers_have_no_shortcuts() {
+        let mut servers = servers(&["a", "b"]);
+        servers.set_levels(vec![("a".into(), FeatureLevel::NEWEST)]);
+        assert!(servers.has_shortcuts());
+        servers.set_has_hashicorp(true);
+        assert!(!servers.has_shortcuts());
     }
 
     #[test]

@@ -26,7 +26,7 @@ use super::pools::BoundPool;
 use super::runtime_metrics::{self, CountingHandler};
 use super::tasks::{spawn_until, until};
 use super::tokens::TokenStore;
-use super::{data_dir, join, say};
+use super::{data_dir, hashicorp, join, say};
 use crate::doctor::Reporter;
 
 /// This agent as a cluster member: gossip, RPC and, on a server, Raft.
@@ -42,6 +42,7 @@ pub(super) struct Node {
     /// The directory of the Raft log; `None` in development mode and on clients.
     log_dir: Option<PathBuf>,
     pool: Pool,
+    calls: netrpc::Client,
     stop: watch::Sender<bool>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -121,13 +122,16 @@ impl Node {
             Some(tls.clone()),
             &settings.node.datacenter,
         );
+        let pools = [&gossip].into_iter().chain(&wan).cloned().collect();
+        let token = tokens.shared(TokenKind::Replication);
+        let calls = hashicorp::client(settings, (&pool, tls), pools, token, workers.clone());
         let (stop, stopped) = watch::channel(false);
         let log_events =
             |pool: &Gossip| spawn_until(&stopped, agent::member_events::log(pool.clone()));
         let mut tasks: Vec<_> = wan.iter().chain([&gossip]).map(log_events).collect();
         if tls.raft_needs_server_certificate() {
             for members in wan.iter().chain([&gossip]) {
-                let verify = agent::servers::require_certificates(members, Arc::new(pool.clone()));
+                let verify = agent::servers::require_certificates(members, Arc::new(calls.clone()));
                 tasks.push(spawn_until(&stopped, verify));
             }
         }
@@ -137,7 +141,8 @@ impl Node {
         };
         let (cluster, role, reporter) = if let Some(listener) = listener {
             let server =
-                start_server(settings, enrolled.as_ref(), &gossip, wan.clone(), &pool).await?;
+                start_server(settings, enrolled.as_ref(), &gossip, wan.clone(), (&pool, &calls))
+                    .await?;
             let fetcher = agent::checks::Fetcher::new(
                 settings.local.enable_link_local_checks,
                 workers.clone(),
@@ -158,7 +163,7 @@ impl Node {
             (server.cluster(), Role::Server(server), reporter)
         } else {
             let remote =
-                RemoteBackend::new(Arc::new(pool.clone()), ServerList::new(rand::random()));
+                RemoteBackend::new(Arc::new(calls.clone()), ServerList::new(rand::random()));
             let track =
                 track_servers(gossip.clone(), settings.node.datacenter.clone(), remote.clone());
             tasks.push(spawn_until(&stopped, track));
@@ -188,6 +193,7 @@ impl Node {
                 .filter(|_| settings.server.enabled)
                 .map(|data_dir| data_dir.join(LOG_DIR)),
             pool,
+            calls,
             stop,
             tasks: Mutex::new(tasks),
         };
@@ -236,6 +242,7 @@ impl Node {
             server.shutdown().await;
         }
         self.pool.shutdown().await;
+        self.calls.shutdown().await;
         if let Some(wan) = &self.wan {
             wan.shutdown().await;
         }
@@ -362,7 +369,7 @@ async fn start_server(
     enrolled: Option<&authority::directory::Identity>,
     gossip: &Gossip,
     wan: Option<Gossip>,
-    pool: &Pool,
+    (pool, calls): (&Pool, &netrpc::Client),
 ) -> anyhow::Result<Server> {
     let (disk, scratch_dir): (Arc<dyn Disk>, PathBuf) = match &settings.node.data_dir {
         Some(data_dir) => {
@@ -404,7 +411,7 @@ async fn start_server(
         disk,
         history_disk: settings.node.data_dir.as_deref().and_then(open_history),
         transport: Arc::new(PoolTransport::new(pool.clone())),
-        calls: Arc::new(pool.clone()),
+        calls: Arc::new(calls.clone()),
         clock: Arc::new(SystemClock),
         gossip: Some(gossip.clone()),
         wan,

@@ -26,7 +26,7 @@ pub(crate) async fn save(
     let SaveOptions { token, datacenter, stale } = options;
     let request = SnapshotRequest { datacenter, token, stale, operation: SAVE };
     let stream = send_request(pool, server, request).await?;
-    let (meta, mut input) = receive_response(stream).await?;
+    let (meta, mut input) = receive_response(server, stream).await?;
     let (sender, archive) = rpc::byte_stream();
     pool.spawn(async move { snapshot::receive_archive(&mut input, sender.require_finish()).await });
     Ok(SnapshotStream { meta, history: None, archive })
@@ -52,7 +52,7 @@ pub(crate) async fn restore(
             break;
         }
     }
-    receive_response(stream).await.map(|_| RestoreSummary::default())
+    receive_response(server, stream).await.map(|_| RestoreSummary::default())
 }
 
 async fn send_request(
@@ -70,6 +70,7 @@ async fn send_request(
 
 /// Ends the upload, which a server that forwards the request waits for even if it is empty.
 async fn receive_response(
+    server: &ServerAddress,
     mut stream: MaybeTlsStream,
 ) -> Result<(Meta, Reader<MaybeTlsStream>), CallError> {
     let exchange = async {
@@ -81,5 +82,5 @@ async fn receive_response(
     let received = received.unwrap_or_else(|_| Err("timed out waiting for the server".to_owned()));
     let (message, input) = received.map_err(CallError::outcome_unknown)?;
     let response = snapshot::decode_response(&message).map_err(errors::invalid_response)?;
-    Ok((response.map_err(|text| errors::from_text(&text))?, input))
+    Ok((response.map_err(|text| errors::from_text(server, &text))?, input))
 }

@@ -43,7 +43,7 @@ pub async fn peers(
     decode_peers(&body).map_err(|error| format!("invalid response: {error}"))
 }
 
-pub(super) fn decode_peers(body: &[u8]) -> Result<Vec<String>, DecodeError> {
+fn decode_peers(body: &[u8]) -> Result<Vec<String>, DecodeError> {
     let mut decoder = Decoder::new(body);
     let mut peers = Vec::new();
     for _ in 0..decoder.array()?.unwrap_or(0) {

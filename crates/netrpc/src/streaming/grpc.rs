@@ -63,7 +63,7 @@ impl Status {
 /// Clients look for parts of the text, as in the errors of calls.
 impl From<Error> for Status {
     fn from(error: Error) -> Self {
-        Self::new(Code::Unknown, crate::transport::error_text(&error))
+        Self::new(Code::Unknown, crate::codec::error_text(&error))
     }
 }
 

@@ -9,9 +9,9 @@ use tokio::time::timeout;
 
 use super::{FIRST_REQUEST_TIMEOUT, StateAccess};
 use crate::Caller;
+use crate::codec::error_text;
 use crate::reader::{self, Reader};
 use crate::snapshot::{self, RESTORE, SAVE, SnapshotRequest};
-use crate::transport::error_text;
 
 /// How long the rest of a refused upload is discarded. Its sender reads the error only after it has sent everything.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);

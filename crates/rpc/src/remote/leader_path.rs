@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use model::{Error, Operation, OperationResponse};
-use protocol::FeatureLevel;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -190,7 +189,7 @@ impl RemoteBackend {
     /// Returns the leader, if it accepts this agent.
     async fn find_leader(&self) -> Option<ServerAddress> {
         let first = self.first(b"").ok()?;
-        self.servers().require_level(FeatureLevel::Five).ok()?;
+        self.servers().has_shortcuts().then_some(())?;
         let leader = self.leader_known_to(&first).await?;
         let ping = self.client.call(&leader, Hop::Direct, Request::Ping);
         let pong = timeout(PING_TIMEOUT, ping).await.ok()?;
