@@ -6,6 +6,7 @@ mod caller;
 pub mod codec;
 
 pub mod framing;
+pub mod inbound;
 mod link;
 mod outbound;
 mod reader;

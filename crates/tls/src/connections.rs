@@ -65,6 +65,7 @@ struct TlsConfigs {
     https_server: Option<Arc<ServerConfig>>,
     client: Option<Arc<ClientConfig>>,
     authorities: Option<Authorities>,
+    authority_certificates: Vec<Vec<u8>>,
     certificate: Option<Arc<dyn ResolvesClientCert>>,
     certificate_fields: Option<Certificate>,
 }
@@ -186,6 +187,11 @@ impl Tls {
         (current.authorities.clone(), current.certificate.clone())
     }
 
+    /// Returns the certificates of the trusted authorities, in DER.
+    pub fn authorities(&self) -> Vec<Vec<u8>> {
+        self.0.current.load().authority_certificates.clone()
+    }
+
     /// Returns the certificate that new connections use: that for members, or else that for HTTPS.
     pub fn certificate(&self) -> Option<Certificate> {
         self.0.current.load().certificate_fields.clone()
@@ -255,6 +261,7 @@ impl TlsConfigs {
                 .transpose()?
                 .flatten(),
             authorities: material.roots.clone(),
+            authority_certificates: material.authorities.iter().map(|it| it.to_vec()).collect(),
             certificate: material.identity.as_ref().map(|own| Arc::clone(&own.client_resolver)),
             certificate_fields: material.certificate().or_else(|| https_material.certificate()),
             rpc_server: (config.server)

@@ -166,3 +166,14 @@ impl From<Rule> for BindingRule {
         Self { bind_variable: variables.unwrap_or_default().name, ..row }
     }
 }
+
+impl From<LoginParams> for model::Login {
+    fn from(LoginParams { method, bearer, meta }: LoginParams) -> Self {
+        let mut description = "token created via login".to_owned();
+        if !meta.is_empty() {
+            let pairs = meta.iter().map(|(key, value)| (key.to_string(), value.to_string()));
+            description = format!("{description}: {}", serde_json::Value::from_iter(pairs));
+        }
+        Self { method, bearer, description: description.into() }
+    }
+}

@@ -108,3 +108,9 @@ impl From<&WriteRequest> for OperateOptions {
         Self { token: request.token.clone(), datacenter: request.datacenter.clone(), stale: false }
     }
 }
+
+impl From<QueryOptions> for WriteRequest {
+    fn from(QueryOptions { datacenter, token, .. }: QueryOptions) -> Self {
+        Self { datacenter, token }
+    }
+}

@@ -101,7 +101,7 @@ impl TlsError {
 pub(super) struct Material {
     pub(super) roots: Option<Authorities>,
     pub(super) identity: Option<Identity>,
-    authorities: Vec<CertificateDer<'static>>,
+    pub(super) authorities: Vec<CertificateDer<'static>>,
 }
 
 /// This agent's certificate with its key.

@@ -1,0 +1,81 @@
+//! The methods of `ACL` before Consul 1.4. The datacenter that manages the ACLs answers them.
+
+use model::{
+    Access, AclInfo, AclList, Command, Error, Grant, Operation, OperationResponse, Policy,
+    RULES_ELSEWHERE, Resource, Text, TokenId,
+};
+use rpc::{OperateOptions, WithMeta};
+
+use super::acl::read_complete;
+use super::call::{Call, Reply, id_reply, respond, unexpected};
+use crate::codec::acl_legacy::{
+    AclIdRequest, AclRequest, Acls, EventRule, NameRule, NodeRule, PrefixRule, ResolvedPolicy,
+    Rules,
+};
+use crate::codec::{QueryOptions, WriteRequest, encode};
+
+pub(super) async fn apply(call: Call<'_>, request: AclRequest) -> Reply {
+    let command = match request.verb.as_bytes() {
+        b"set" => Command::AclSet(Box::new(request.token)),
+        b"delete" => Command::AclDelete(TokenId(request.token.id)),
+        _ => return Err(Error::invalid("Invalid ACL Operation")),
+    };
+    let datacenter = call.config().acl_datacenter.clone();
+    call.write(command, WriteRequest { datacenter, ..request.options }).await.map(id_reply)
+}
+
+pub(super) async fn get(call: Call<'_>, request: AclIdRequest) -> Reply {
+    let options =
+        QueryOptions { datacenter: call.config().acl_datacenter.clone(), ..request.options };
+    let WithMeta { response, meta } = call.read(AclInfo { id: request.id }, &options).await?;
+    Ok(encode(&Acls { tokens: Vec::from_iter(response), meta }))
+}
+
+pub(super) async fn list(call: Call<'_>, options: QueryOptions) -> Reply {
+    let options = QueryOptions { datacenter: call.config().acl_datacenter.clone(), ..options };
+    let WithMeta { response: mut tokens, meta } = read_complete(call, AclList, options).await?;
+    respond(tokens.len(), move || {
+        // A secondary datacenter would copy these without their limits.
+        tokens.retain(|token| token.rules != RULES_ELSEWHERE);
+        Acls { tokens, meta }
+    })
+    .await
+}
+
+pub(super) async fn resolve(call: Call<'_>, request: AclIdRequest) -> Reply {
+    let options = OperateOptions { token: request.id, ..OperateOptions::default() };
+    let OperationResponse::Policy(token) = call.operate(Operation::ResolveToken, options).await?
+    else {
+        return Err(unexpected());
+    };
+    let ttl = token.ttl;
+    let (parent, rules) = match token.grant.without_reports() {
+        Grant::Disabled => return Err(Error::AclsDisabled),
+        Grant::Unknown => return Err(Error::AclNotFound),
+        Grant::Everything => ("manage", Rules::default()),
+        Grant::Rules(policy) if policy.default_access() == Access::Deny => ("deny", rules(&policy)),
+        Grant::Rules(policy) => ("allow", rules(&policy)),
+        Grant::PartlyEnforced(_) => return Err(unexpected()),
+    };
+    respond(rules.keys.len() / 8, move || ResolvedPolicy::new(parent, rules, ttl)).await
+}
+
+fn rules(policy: &Policy) -> Rules {
+    let mut rules = Rules::default();
+    for (resource, prefix, access) in policy.prefix_rules() {
+        let access = Text::from(access.as_str());
+        match resource {
+            Resource::Key => rules.keys.push(PrefixRule { prefix, access }),
+            Resource::Query => rules.queries.push(PrefixRule { prefix, access }),
+            Resource::Service => rules.services.push(NameRule { prefix, access }),
+            Resource::Node => rules.nodes.push(NameRule { prefix, access }),
+            Resource::Session => rules.sessions.push(NodeRule { prefix, access }),
+            Resource::Agent => rules.agents.push(NodeRule { prefix, access }),
+            Resource::Event => rules.events.push(EventRule { prefix, access }),
+            Resource::Keyring => rules.keyring = access,
+            Resource::Operator => rules.operator = access,
+            Resource::Acl | Resource::Mesh | Resource::Peering => {}
+        }
+    }
+    rules
+}

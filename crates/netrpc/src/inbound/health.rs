@@ -1,0 +1,108 @@
+//! The methods of `Health`, and the dump of instances for the web interface.
+
+use std::sync::Arc;
+
+use model::{
+    Check, CheckList, Error, HealthNode, HealthService, HealthState, Instance, MatchingChecks,
+    NodeSummaries, NodeSummary, Text, TextMap, TypedRead,
+};
+use rpc::WithMeta;
+
+use super::call::{Call, Reply, refuse_peer, respond};
+use super::catalog::{instance, instance_selection, read_summaries};
+use crate::codec::catalog::{NodeRequest, ServiceDumpRequest, ServiceRequest};
+use crate::codec::health::{CheckServiceNode, HealthChecks, Instances, StateRequest};
+use crate::codec::{QueryOptions, Source};
+
+pub(super) async fn service(call: Call<'_>, request: ServiceRequest) -> Reply {
+    let (tag, mut selection) =
+        instance_selection(call, &request, filter::catalog::instance).await?;
+    // Agents that ask for it don't look at the checks themselves, not even for DNS.
+    match request.health_filter {
+        0 | 2 => {}
+        1 => selection.0.push(Box::new(|row, _| !row.checks.iter().any(|it| it.is_critical()))),
+        other => return Err(Error::Invalid(format!("unknown HealthFilterType {other}"))),
+    }
+    let (passing_only, options) = (request.health_filter == 2, &request.options);
+    let read = HealthService { service: request.service.clone(), tag, passing_only };
+    let WithMeta { response, meta } = call.read_selected(read, selection, options).await?;
+    let rows = call.sort(response, |row| &row.node.name, &request.source, options).await;
+    let datacenter = call.datacenter(&options.datacenter);
+    respond(rows.len(), move || Instances { instances: shown(&rows, &datacenter), meta }).await
+}
+
+pub(super) fn shown(rows: &[Arc<Instance>], datacenter: &Text) -> Vec<CheckServiceNode> {
+    rows.iter().map(|row| CheckServiceNode::new(row, datacenter)).collect()
+}
+
+pub(super) async fn node_checks(call: Call<'_>, request: NodeRequest) -> Reply {
+    refuse_peer(&request.peer)?;
+    read(call, HealthNode { node: request.node }, &Source::default(), &request.options).await
+}
+
+pub(super) async fn service_checks(call: Call<'_>, request: ServiceRequest) -> Reply {
+    refuse_peer(&request.peer)?;
+    if request.has_tags {
+        return Err(Error::invalid("Tag filtering is not supported"));
+    }
+    let list = CheckList::Service(model::HealthChecks { service: request.service });
+    read_by_node_meta(call, list, request.node_meta, &request.source, &request.options).await
+}
+
+pub(super) async fn checks_in_state(call: Call<'_>, request: StateRequest) -> Reply {
+    refuse_peer(&request.peer)?;
+    let list = CheckList::State(HealthState { state: request.state });
+    read_by_node_meta(call, list, request.node_meta, &request.source, &request.options).await
+}
+
+async fn read_by_node_meta(
+    call: Call<'_>,
+    list: CheckList,
+    node_meta: TextMap,
+    source: &Source,
+    options: &QueryOptions,
+) -> Reply {
+    match list {
+        list if !node_meta.is_empty() => {
+            read(call, MatchingChecks { list, node_meta }, source, options).await
+        }
+        CheckList::Service(request) => read(call, request, source, options).await,
+        CheckList::State(request) => read(call, request, source, options).await,
+    }
+}
+
+async fn read(
+    call: Call<'_>,
+    request: impl TypedRead<Response = Vec<Arc<Check>>>,
+    source: &Source,
+    options: &QueryOptions,
+) -> Reply {
+    let selection = call.selection(filter::catalog::check, options).await?;
+    let WithMeta { response, meta } = call.read_selected(request, selection, options).await?;
+    let checks = call.sort(response, |check| &check.node, source, options).await;
+    respond(checks.len(), move || HealthChecks { checks, meta }).await
+}
+
+pub(super) async fn service_dump(call: Call<'_>, request: ServiceDumpRequest) -> Reply {
+    refuse_peer(&request.peer)?;
+    if request.has_kind && !request.kind.is_empty() {
+        return Err(Error::invalid("these servers have no service mesh"));
+    }
+    let (rows, size, meta) = read_summaries(call, NodeSummaries::All, &request.options).await?;
+    let datacenter = call.datacenter(&request.options.datacenter);
+    respond(size, move || {
+        let rows = Vec::from_iter(rows.iter().flat_map(instances_of));
+        Instances { instances: shown(&rows, &datacenter), meta }
+    })
+    .await
+}
+
+fn instances_of(row: &NodeSummary) -> impl Iterator<Item = Arc<Instance>> {
+    row.services.iter().map(|service| {
+        let checks = row.checks.iter().map(|it| &it.check);
+        let own = checks.filter(|it| {
+            it.service_id.is_empty() || it.service_id.eq_ignore_ascii_case(&service.id)
+        });
+        instance(&row.node, service, own.cloned().collect())
+    })
+}

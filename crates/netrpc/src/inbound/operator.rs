@@ -1,0 +1,99 @@
+//! The methods of `Status` and `Operator`, and `Internal.KeyringOperation`.
+
+use model::{
+    AutopilotSet, BehaviorChange, Command, CommandResponse, Error, KeyringVerb, Operation,
+    OperationResponse, Peers, RaftServer,
+};
+use rpc::{Meta, OperateOptions};
+
+use super::call::{Call, Reply, unexpected};
+use crate::codec::operator::{
+    AutopilotSetRequest, ClusterHealth, KeyringRequest, KeyringResponses, RaftConfiguration,
+    RemovePeerRequest,
+};
+use crate::codec::{Empty, QueryOptions, encode, non_empty};
+
+async fn read_peers(call: Call<'_>, options: &QueryOptions) -> Result<Peers, Error> {
+    match call.operate(Operation::Peers, options).await? {
+        OperationResponse::Peers(peers) => Ok(peers),
+        _ => Err(unexpected()),
+    }
+}
+
+pub(super) async fn leader(call: Call<'_>, options: QueryOptions) -> Reply {
+    Ok(encode(&read_peers(call, &options).await?.leader))
+}
+
+pub(super) async fn peers(call: Call<'_>, options: QueryOptions) -> Reply {
+    Ok(encode(&read_peers(call, &options).await?.servers))
+}
+
+/// Lets the address of a server be its id for callers that know no other.
+fn apply_behavior(call: Call<'_>, server: &mut RaftServer) {
+    if !call.behavior.has(BehaviorChange::ServerIds) {
+        server.node_id.clear();
+    }
+}
+
+pub(super) async fn raft_configuration(call: Call<'_>, options: QueryOptions) -> Reply {
+    let response = call.operate(Operation::RaftConfiguration, &options).await?;
+    let OperationResponse::RaftConfiguration(mut found) = response else {
+        return Err(unexpected());
+    };
+    found.servers.iter_mut().for_each(|server| apply_behavior(call, server));
+    let servers = found.servers.into_iter().map(Into::into).collect();
+    Ok(encode(&RaftConfiguration { servers, index: found.index }))
+}
+
+pub(super) async fn remove_peer(call: Call<'_>, request: RemovePeerRequest) -> Reply {
+    let server = non_empty(request.id).unwrap_or(request.address);
+    call.operate(Operation::RaftRemovePeer(server), &request.options).await?;
+    Ok(encode(&Empty {}))
+}
+
+pub(super) async fn autopilot(call: Call<'_>, options: QueryOptions) -> Reply {
+    match call.operate(Operation::AutopilotConfig, &options).await? {
+        OperationResponse::AutopilotConfig(config) => Ok(encode(&config)),
+        _ => Err(unexpected()),
+    }
+}
+
+pub(super) async fn set_autopilot(call: Call<'_>, request: AutopilotSetRequest) -> Reply {
+    let cas = request.is_cas.then_some(request.config.modify_index);
+    let command = Command::AutopilotSet(Box::new(AutopilotSet { config: request.config, cas }));
+    Ok(encode(&(call.write(command, request.options).await? == CommandResponse::Applied(true))))
+}
+
+pub(super) async fn server_health(call: Call<'_>, options: QueryOptions) -> Reply {
+    let options = OperateOptions { stale: false, ..(&options).into() };
+    let response = call.operate(Operation::AutopilotHealth, options).await?;
+    let OperationResponse::AutopilotHealth(mut health) = response else { return Err(unexpected()) };
+    health.servers.iter_mut().for_each(|it| apply_behavior(call, &mut it.server));
+    Ok(encode(&ClusterHealth {
+        healthy: health.is_healthy(),
+        failure_tolerance: health.failure_tolerance(),
+        servers: health.servers.into_iter().map(Into::into).collect(),
+    }))
+}
+
+pub(super) async fn keyring(call: Call<'_>, request: KeyringRequest) -> Reply {
+    let verb = request.to_verb()?;
+    if request.local_only && verb != KeyringVerb::List {
+        return Err(Error::invalid(
+            "argument error: LocalOnly can only be used for List operations",
+        ));
+    }
+    let operation = if request.forwarded || request.local_only {
+        Operation::PoolKeyring { wan: false, verb }
+    } else {
+        Operation::Keyring(verb)
+    };
+    // The receiver runs it, whatever datacenter it names.
+    let options = OperateOptions { token: request.options.token, ..OperateOptions::default() };
+    match call.operate(operation, options).await? {
+        OperationResponse::Keyring(pools) => {
+            Ok(encode(&KeyringResponses { pools, meta: Meta::default() }))
+        }
+        _ => Err(unexpected()),
+    }
+}
