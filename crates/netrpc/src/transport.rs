@@ -32,7 +32,7 @@ pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 pub type IsHeld = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// Runs a call with its method and body.
-type Dispatch =
+pub(crate) type Dispatch =
     Arc<dyn Fn(String, Bytes, Caller) -> BoxFuture<'static, CallResult> + Send + Sync + 'static>;
 
 /// The encoded body of a response, or the text of its error.

@@ -1,1 +1,390 @@
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Mutex;
 
+use bytes::Bytes;
+use model::{
+    Access, AclLink, AclObject, AclObjects, AclPolicy, AclVersion, CatalogNode, CatalogNodes,
+    CatalogServices, Command, CommandResponse, CoordinateNodes, Error, GLOBAL_MANAGEMENT_ID, Grant,
+    HealthNode, HealthService, KvGet, KvOp, KvVerb, Operation, OperationResponse, QueryList,
+    ReadRequest, ReadResponse, Resource, SessionList, Uuid,
+};
+use rpc::{
+    DisconnectedClient, Listener, ListenerConfig, Meta, OperateOptions, ReadOptions, WriteOptions,
+};
+use testkit::{FakeCluster, FakeServer};
+use tokio::task::JoinSet;
+
+use super::*;
+use crate::codec::acl::{Policies, PolicyBatchRequest, Token, TokenResponse, Tokens};
+use crate::codec::kv::KeyRequest;
+use crate::codec::{self, QueryOptions};
+use crate::framing::CallHeader;
+use crate::recordings;
+
+/// A call that the server expects, and its response.
+type Step = (String, Result<Vec<u8>, String>);
+
+/// Returns the recorded response with this name.
+fn recorded(release: &str, name: &str) -> Step {
+    let calls = recordings::read_release(release, "calls");
+    let call = calls.iter().find(|it| it.name() == name).unwrap();
+    let (header, body) = CallHeader::split(&call.bytes("answered").into()).unwrap();
+    (header.method, if header.error.is_empty() { Ok(body.to_vec()) } else { Err(header.error) })
+}
+
+fn answer(method: &str, body: &impl codec::Value) -> Step {
+    (method.to_owned(), Ok(codec::encode(body)))
+}
+
+fn refusal(method: &str, text: &str) -> Step {
+    (method.to_owned(), Err(text.to_owned()))
+}
+
+fn missing(method: &str) -> Step {
+    refusal(method, &format!("rpc: can't find method {method}"))
+}
+
+/// A HashiCorp server of `dc1` that follows a script, and a client of it.
+struct Scripted {
+    client: Client,
+    server: ServerAddress,
+    script: Arc<Mutex<VecDeque<Step>>>,
+    requests: Arc<Mutex<Vec<Bytes>>>,
+    _task: JoinSet<()>,
+}
+
+impl Scripted {
+    async fn start() -> Self {
+        let script = Arc::new(Mutex::new(VecDeque::<Step>::new()));
+        let requests = Arc::new(Mutex::new(Vec::new()));
+        let (steps, received) = (Arc::clone(&script), Arc::clone(&requests));
+        let dispatch: crate::transport::Dispatch = Arc::new(move |method, body, _| {
+            received.lock().unwrap().push(body);
+            let step = steps.lock().unwrap().pop_front_if(|(expected, _)| *expected == method);
+            let response = step.map_or_else(|| Err(format!("unexpected {method}")), |it| it.1);
+            Box::pin(std::future::ready(response))
+        });
+        let unused = FakeCluster::new();
+        let handler =
+            crate::transport::handler_with(dispatch, unused.cluster(), Arc::new(|| false));
+        let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
+        let listener = Listener::bind(any_port, ListenerConfig::default()).await.unwrap();
+        let address = listener.local_address().unwrap();
+        let (listener, mut task) = (listener.with_hashicorp(handler), JoinSet::new());
+        task.spawn(listener.serve(Arc::new(FakeServer(unused)), None, std::future::pending()));
+        let config = ClientConfig {
+            dialer: Dialer {
+                tls: None,
+                datacenter: "dc1".into(),
+                timeout: Duration::from_secs(30),
+            },
+            is_hashicorp: Box::new(|server| server.node == "s1"),
+            default_policy: DefaultPolicy::Deny,
+            token_ttl: Duration::from_secs(30),
+            replication_token: Box::new(|| "replicator".into()),
+        };
+        let client = Client::new(Arc::new(DisconnectedClient), config, Handle::current());
+        let server = ServerAddress { address, node: "s1".into(), datacenter: "dc1".into() };
+        Self { client, server, script, requests, _task: task }
+    }
+
+    /// Sends a request, which must make exactly the calls of the script.
+    async fn run(&self, request: Request, script: Vec<Step>) -> Result<Response, Error> {
+        self.script.lock().unwrap().extend(script);
+        let result = self.client.call(&self.server, Hop::First, request).await;
+        let left: Vec<_> = self.script.lock().unwrap().drain(..).map(|it| it.0).collect();
+        assert!(left.is_empty(), "{left:?} are left after {result:?}");
+        result.map_err(CallError::into_cause)
+    }
+
+    async fn read(
+        &self,
+        request: impl Into<ReadRequest>,
+        script: Vec<Step>,
+    ) -> Result<ReadResponse, Error> {
+        match self.run(Request::Read(request.into(), ReadOptions::default()), script).await? {
+            Response::Read(found) => Ok(found.response),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    async fn operate(
+        &self,
+        operation: Operation,
+        script: Vec<Step>,
+    ) -> Result<OperationResponse, Error> {
+        let options = OperateOptions { token: "secret".into(), ..OperateOptions::default() };
+        match self.run(Request::Operate(operation, options), script).await? {
+            Response::Operate(response) => Ok(response),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    async fn resolve(&self, datacenter: &str, script: Vec<Step>) -> Result<Grant, Error> {
+        match self.operate(Operation::ResolveRules(datacenter.into()), script).await? {
+            OperationResponse::Policy(resolved) => Ok(resolved.grant),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn last_request<T: codec::Value>(&self) -> T {
+        codec::decode(self.requests.lock().unwrap().last().unwrap()).unwrap()
+    }
+}
+
+#[tokio::test]
+async fn other_servers_get_our_own_protocol() {
+    let peer = Scripted::start().await;
+    let ours = ServerAddress { node: "s2".into(), ..peer.server.clone() };
+    let result = peer.client.call(&ours, Hop::First, Request::Ping).await;
+    assert_eq!(result.unwrap_err(), CallError::not_sent("this server has no peers"));
+}
+
+#[tokio::test]
+async fn reads_have_the_recorded_rows() {
+    let service = HealthService { service: "web".into(), tag: None, passing_only: false };
+    let cases: [(&str, ReadRequest, &str); 10] = [
+        ("KVS.Get", KvGet { key: "k".into() }.into(), "Entries"),
+        ("KVS.Get absent", KvGet { key: "k".into() }.into(), "Entries"),
+        ("KVS.List", model::KvList { prefix: "".into() }.into(), "Entries"),
+        ("Catalog.ListNodes", CatalogNodes.into(), "Nodes"),
+        ("Catalog.ListServices", CatalogServices.into(), "Services"),
+        ("Health.NodeChecks", HealthNode { node: "c1".into() }.into(), "HealthChecks"),
+        ("Health.ServiceNodes", service.into(), "Nodes"),
+        ("Session.List", SessionList.into(), "Sessions"),
+        ("PreparedQuery.List", QueryList.into(), "Queries"),
+        ("Coordinate.ListNodes", CoordinateNodes.into(), "Coordinates"),
+    ];
+    let peer = Scripted::start().await;
+    for release in ["0.7.1", "1.7.3"] {
+        let calls = recordings::read_release(release, "calls");
+        for (name, request, field) in cases.clone() {
+            let shown = &calls.iter().find(|it| it.name() == name).unwrap().0["response"];
+            let rows = &shown[field];
+            let count = rows.as_array().map(Vec::len).or(rows.as_object().map(|it| it.len()));
+            let request = Request::Read(request, ReadOptions::default());
+            let Ok(Response::Read(found)) = peer.run(request, vec![recorded(release, name)]).await
+            else {
+                panic!("{name} of {release} failed");
+            };
+            assert_eq!(found.meta.index, shown["Index"], "{name} of {release}");
+            let found = match found.response {
+                ReadResponse::KvGet(entry) => entry.iter().count(),
+                list => model::Filter::row_count(&list),
+            };
+            assert_eq!(found, count.unwrap_or(0), "{name} of {release}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_blocking_query_names_its_datacenter_index_and_wait() {
+    let peer = Scripted::start().await;
+    let (token, wait) = (Text::from("secret"), Duration::from_secs(9));
+    let options = ReadOptions { token: token.clone(), index: 7, wait, ..ReadOptions::default() };
+    let request = Request::Read(KvGet { key: "k".into() }.into(), options);
+    peer.run(request, vec![recorded("1.7.3", "KVS.Get blocking")]).await.unwrap();
+    let options =
+        QueryOptions { datacenter: "dc1".into(), token, index: 7, wait, ..Default::default() };
+    assert_eq!(peer.last_request::<KeyRequest>(), KeyRequest { key: "k".into(), options });
+}
+
+#[tokio::test]
+async fn only_verbs_with_a_condition_can_be_refused() {
+    let peer = Scripted::start().await;
+    for (verb, expected) in [(KvVerb::Set, true), (KvVerb::Delete, true), (KvVerb::Cas(1), false)] {
+        let op = KvOp { verb, key: "k".into(), value: "v".into(), flags: 0 };
+        let request = Request::Write(Command::Kv(op), WriteOptions::default());
+        let response = peer.run(request, vec![recorded("1.7.3", "KVS.Apply set")]).await;
+        assert!(
+            matches!(response, Ok(Response::Write(CommandResponse::Applied(it))) if it == expected)
+        );
+    }
+}
+
+#[tokio::test]
+async fn texts_become_kinds_of_errors() {
+    let cases = [
+        ("rpc error making call: rpc error making call: ACL not found", Error::AclNotFound),
+        ("rpc error: Permission denied", Error::PermissionDenied),
+        ("Permission denied: token lacks", Error::PermissionDeniedBecause("token lacks".into())),
+        ("Reading keyring denied by ACLs", Error::PermissionDenied),
+        ("No cluster leader", Error::NoLeader),
+        ("No path to datacenter", Error::NoPath),
+        ("ACL support disabled", Error::AclsDisabled),
+        ("raft apply failed: leadership lost while committing log", Error::OutcomeUnknown),
+        ("rpc error making call: EOF", Error::Internal("EOF".into())),
+        ("Must provide node", Error::invalid("Must provide node")),
+    ];
+    let peer = Scripted::start().await;
+    for (text, expected) in cases {
+        let script = vec![refusal("Catalog.NodeServices", text)];
+        assert_eq!(peer.read(CatalogNode { node: "".into() }, script).await.unwrap_err(), expected);
+    }
+}
+
+#[tokio::test]
+async fn what_the_server_lacks_is_named() {
+    let peer = Scripted::start().await;
+    let error = peer.operate(Operation::Limits, vec![]).await.unwrap_err();
+    let expected =
+        "limits of lanes need all servers on this release; the HashiCorp server s1 is older";
+    assert_eq!((error.is_server_too_old(), &*error.to_string()), (true, expected));
+    let script = vec![missing("Operator.ServerHealth")];
+    let error = peer.operate(Operation::AutopilotHealth, script).await.unwrap_err();
+    assert!(error.to_string().starts_with("calls of Operator.ServerHealth need"), "{error}");
+}
+
+fn policy(id: u128, rules: &str, datacenters: &[&str]) -> AclPolicy {
+    let datacenters = datacenters.iter().copied().map(Text::from).collect();
+    AclPolicy { id: Uuid::from_u128(id), rules: rules.into(), datacenters, ..AclPolicy::default() }
+}
+
+fn policies(method: &str, rows: &[&AclPolicy]) -> Step {
+    let policies = rows.iter().map(|row| (*row).into()).collect();
+    answer(method, &Policies { policies, meta: Meta::default() })
+}
+
+fn token(accessor: u128, secret: &str, policies: &[&AclPolicy]) -> Token {
+    let mut token = Token::default();
+    (token.row.details.accessor, token.row.secret.0) = (Uuid::from_u128(accessor), secret.into());
+    token.row.details.privileges.policies =
+        policies.iter().map(|it| AclLink::by_id(it.id)).collect();
+    token
+}
+
+fn token_read(token: Token) -> Step {
+    answer("ACL.TokenRead", &TokenResponse { token: Some(token), ..TokenResponse::default() })
+}
+
+fn tokens(method: &str, tokens: &[&Token]) -> Step {
+    answer(
+        method,
+        &Tokens { tokens: tokens.iter().copied().cloned().collect(), ..Tokens::default() },
+    )
+}
+
+fn access(grant: Result<Grant, Error>, key: &str) -> Access {
+    let Ok(Grant::Rules(rules)) = grant else { panic!("{grant:?}") };
+    rules.access(Resource::Key, key.as_bytes())
+}
+
+#[tokio::test]
+async fn resolves_the_recorded_tokens() {
+    let peer = Scripted::start().await;
+    let script = vec![recorded("1.7.3", "ACL.TokenRead"), recorded("1.7.3", "ACL.PolicyResolve")];
+    assert_eq!(peer.resolve("", script).await, Ok(Grant::Everything));
+    let script = vec![recorded("1.7.3", "ACL.TokenRead absent")];
+    assert_eq!(peer.resolve("", script).await, Ok(Grant::Unknown));
+    let script = vec![refusal("ACL.TokenRead", "ACL support disabled")];
+    assert_eq!(peer.resolve("", script).await, Ok(Grant::Disabled));
+    let script = vec![refusal("ACL.TokenRead", "a text of a later release")];
+    assert!(matches!(peer.resolve("", script).await, Err(Error::Internal(_))));
+    let script = vec![missing("ACL.TokenRead"), recorded("0.7.1", "ACL.Get")];
+    assert_eq!(access(peer.resolve("", script).await, "unmentioned"), Access::Deny);
+}
+
+#[tokio::test]
+async fn a_policy_of_another_datacenter_is_never_dropped() {
+    let everywhere = policy(10, r#"key_prefix "" { policy = "write" }"#, &[]);
+    let in_dc2 = policy(11, r#"key_prefix "a" { policy = "deny" }"#, &["dc2"]);
+    let bearer = token(5, "secret", &[&everywhere, &in_dc2]);
+    let start = || vec![token_read(bearer.clone()), policies("ACL.PolicyResolve", &[&everywhere])];
+    let peer = Scripted::start().await;
+    assert_eq!(access(peer.resolve("", start()).await, "a"), Access::Write);
+
+    let script = [start(), vec![policies("ACL.PolicyBatchRead", &[&everywhere, &in_dc2])]].concat();
+    assert_eq!(access(peer.resolve("dc2", script).await, "a"), Access::Deny);
+    assert_eq!(peer.last_request::<PolicyBatchRequest>().options.token, "replicator");
+    for withheld in
+        [policies("ACL.PolicyBatchRead", &[]), refusal("ACL.PolicyBatchRead", "ACL not found")]
+    {
+        let result = peer.resolve("dc2", [start(), vec![withheld]].concat()).await;
+        assert!(matches!(result, Err(Error::Invalid(_))), "{result:?}");
+    }
+
+    let mut local = bearer.clone();
+    local.row.details.is_local = true;
+    assert_eq!(peer.resolve("dc2", vec![token_read(local)]).await, Ok(Grant::Unknown));
+}
+
+#[tokio::test]
+async fn the_version_tells_a_rebuilt_primary_from_the_same() {
+    let peer = Scripted::start().await;
+    let version = async |created_ms| -> AclVersion {
+        let anonymous = Token { created: Some(created_ms).into(), ..token(2, "anonymous", &[]) };
+        let roles =
+            codec::acl::Roles { meta: Meta { index: 40, ..Meta::default() }, roles: vec![] };
+        let script = vec![
+            recorded("1.7.3", "ACL.ReplicationStatus"),
+            token_read(anonymous),
+            recorded("1.7.3", "ACL.PolicyBatchRead"),
+            answer("ACL.RoleBatchRead", &roles),
+        ];
+        match peer.operate(Operation::AclVersion(None), script).await {
+            Ok(OperationResponse::AclVersion(version)) => *version,
+            other => panic!("{other:?}"),
+        }
+    };
+    let first = version(1000).await;
+    assert_eq!((first.index, &first), (40, &version(1000).await));
+    assert_ne!(first.servers, version(2000).await.servers);
+
+    let status = model::AclReplicationStatus { enabled: true, ..Default::default() };
+    let script =
+        vec![answer("ACL.ReplicationStatus", &codec::acl::ReplicationStatus::from(status))];
+    let error = peer.operate(Operation::AclVersion(None), script).await.unwrap_err();
+    assert!(error.to_string().starts_with("dc1 does not manage tokens"), "{error}");
+}
+
+#[tokio::test]
+async fn the_objects_of_a_replica_are_complete_or_an_error() {
+    let management = policy(GLOBAL_MANAGEMENT_ID.as_u128(), "", &[]);
+    let (anonymous, app, hidden) =
+        (token(2, "anonymous", &[]), token(5, "secret", &[&management]), token(5, "<hidden>", &[]));
+    let list = |rows: &[&Token]| tokens("ACL.TokenList", rows);
+    let batch = |rows: &[&Token]| tokens("ACL.TokenBatchRead", rows);
+    let roles = || recorded("1.7.3", "ACL.RoleList");
+    let then_the_rest = |mut script: Vec<Step>| {
+        let rows = [&management];
+        script.extend([
+            roles(),
+            policies("ACL.PolicyList", &rows),
+            policies("ACL.PolicyBatchRead", &rows),
+        ]);
+        script
+    };
+    let both = [&anonymous, &app];
+    let cases = [
+        (then_the_rest(vec![list(&both), batch(&both)]), Ok(3)),
+        // A token is deleted between the two calls.
+        (then_the_rest(vec![list(&both), batch(&[&anonymous]), list(&[&anonymous])]), Ok(2)),
+        (vec![list(&both), batch(&[&anonymous]), list(&both)], Err("all tokens")),
+        (then_the_rest(vec![list(&[])]), Err("anonymous token")),
+        (
+            vec![list(&both), batch(&both), roles(), policies("ACL.PolicyList", &[])],
+            Err("global-management"),
+        ),
+        (vec![list(&both), batch(&both), missing("ACL.RoleList")], Err("ACL.RoleList")),
+        (
+            then_the_rest(vec![list(&both), batch(&[&anonymous, &hidden])]),
+            Err("lacks write access"),
+        ),
+        (vec![refusal("ACL.TokenList", "Permission denied")], Err("lacks write access")),
+    ];
+    let peer = Scripted::start().await;
+    for (script, expected) in cases {
+        match (peer.read(AclObjects, script).await, expected) {
+            (Ok(ReadResponse::AclObjects(objects)), Ok(count)) => {
+                assert_eq!(objects.len(), count);
+                assert!(matches!(objects[0], AclObject::Policy(_)));
+            }
+            (Err(error), Err(part)) => assert!(error.to_string().contains(part), "{error}"),
+            other => panic!("{other:?}"),
+        }
+    }
+    let script = vec![missing("ACL.TokenList"), recorded("0.7.1", "ACL.List")];
+    let legacy = peer.read(AclObjects, script).await;
+    assert!(matches!(&legacy, Ok(ReadResponse::AclObjects(it)) if it.len() >= 2), "{legacy:?}");
+}
