@@ -20,4 +20,4 @@ pub mod yamux;
 pub use caller::Caller;
 
 pub use outbound::{Client, ClientConfig, peers};
-pub use transport::{IsHeld, handler_with};
+pub use transport::{IsHeld, handler};

@@ -7,7 +7,7 @@ mod snapshots;
 mod tests;
 
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +18,7 @@ use rpc::{Admission, Cluster, HashicorpConnection, HashicorpHandler, HashicorpPr
 
 use crate::Caller;
 use crate::framing::CallHeader;
+use crate::inbound::{Config, Methods};
 
 /// The largest request, as between our own members.
 const REQUEST_MAX: usize = 8 << 20;
@@ -27,6 +28,10 @@ pub(crate) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Agents close their idle connections after two minutes.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Cached to avoid a registry lookup on each request.
+static REQUESTS: LazyLock<metrics::Counter> =
+    LazyLock::new(|| metrics::counter!("consul.rpc.request"));
 
 /// Returns whether this server must not answer from its state yet, because it waits for that of the cluster that it replaces.
 pub type IsHeld = Arc<dyn Fn() -> bool + Send + Sync>;
@@ -39,7 +44,21 @@ pub(crate) type Dispatch =
 type CallResult = Result<Vec<u8>, String>;
 
 /// Returns the handler that [`rpc::Listener::with_hashicorp`] takes.
-pub fn handler_with(dispatch: Dispatch, cluster: Cluster, is_held: IsHeld) -> HashicorpHandler {
+pub fn handler(cluster: Cluster, config: Config) -> HashicorpHandler {
+    let is_held = Arc::clone(&config.is_held);
+    let methods = Arc::new(Methods::new(cluster.clone(), config));
+    let dispatch: Dispatch = Arc::new(move |method, body, caller| {
+        let methods = Arc::clone(&methods);
+        Box::pin(async move { methods.call(&method, body, &caller).await })
+    });
+    handler_with(dispatch, cluster, is_held)
+}
+
+pub(crate) fn handler_with(
+    dispatch: Dispatch,
+    cluster: Cluster,
+    is_held: IsHeld,
+) -> HashicorpHandler {
     Arc::new(move |connection| {
         let HashicorpConnection { stream, protocol, received, address, admission } = connection;
         let caller = Caller { address, is_insecure: protocol == HashicorpProtocol::InsecureCalls };
@@ -88,6 +107,7 @@ struct Calls {
 impl Calls {
     /// Returns the future of a call, which yields the header and the body of the response.
     fn start(&self, header: CallHeader, body: Bytes) -> impl Future<Output = [Bytes; 2]> + use<> {
+        REQUESTS.increment(1);
         let is_urgent = matches!(&*header.method, "Session.Renew" | "Session.Apply");
         let admitted = self
             .admission

@@ -1,11 +1,34 @@
 //! Connects this agent to HashiCorp's: the calls to their servers, and those of their agents.
 
+use std::sync::Arc;
+
 use agent::SharedToken;
 use config::Settings;
 use gossip::Gossip;
-use rpc::{Dialer, Pool, PoolConfig, ServerAddress};
+use model::BehaviorVersion;
+use rpc::{Cluster, Dialer, HashicorpHandler, Pool, PoolConfig, ServerAddress};
 use tls::Tls;
 use tokio::runtime::Handle;
+
+/// Returns the handler for the connections of HashiCorp's agents to this server.
+pub(super) fn handler(
+    settings: &Settings,
+    tls: &Tls,
+    cluster: Cluster,
+    is_held: netrpc::IsHeld,
+) -> HashicorpHandler {
+    let api::Config { wait_default, wait_max, .. } = settings.api.limits.api_config();
+    let config = netrpc::inbound::Config {
+        datacenter: settings.node.datacenter.as_str().into(),
+        acl_datacenter: settings.acl.server.datacenter.as_str().into(),
+        wait_default,
+        wait_max,
+        auto_encrypt: settings.identity.allows_auto_encrypt.then(|| tls.clone()),
+        is_held,
+        behavior_of: Arc::new(|_| BehaviorVersion::V1_22),
+    };
+    netrpc::handler(cluster, config)
+}
 
 /// Returns the client for all requests to servers. It uses `pool` for those that gossip doesn't list as HashiCorp's.
 pub(super) fn client(
@@ -29,5 +52,5 @@ pub(super) fn client(
         token_ttl: settings.acl.server.ttl,
         replication_token: Box::new(move || replication_token.get()),
     };
-    netrpc::Client::new(std::sync::Arc::new(pool.clone()), config, workers)
+    netrpc::Client::new(Arc::new(pool.clone()), config, workers)
 }

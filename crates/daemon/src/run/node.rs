@@ -151,7 +151,9 @@ impl Node {
             tokens.attach_server(server.replication_token());
             let reporter = reporter(Some(&server));
             let counted = Arc::new(CountingHandler(server.serve(), Arc::clone(&reporter), tracer));
-            let serving = listener.serve(counted, Some(tls.clone()), until(&stopped));
+            let theirs = hashicorp::handler(settings, tls, server.cluster(), Arc::new(|| false));
+            let serving =
+                listener.with_hashicorp(theirs).serve(counted, Some(tls.clone()), until(&stopped));
             tasks.push(workers.spawn(serving));
             let server = Arc::new(server);
             tasks.push(spawn_until(
