@@ -126,7 +126,7 @@ pub(super) fn parts() -> Messages {
         encoded(each_variant!(Credential { JoinToken, Renewal, AutoEncrypt } of credentials)),
         encoded(each_variant!(JoinRole { Client, Server, Datacenter } of roles)),
         encoded(vec![("Application".to_owned(), application)]),
-        encoded(vec![("NewEvent with id".to_owned(), model::NewEvent { id: Some(Uuid::max()), ..Default::default() })]),
+        encoded(vec![("NewEvent.id".to_owned(), model::NewEvent { id: Some(Uuid::max()), ..Default::default() })]),
     ]
     .concat()
 }
