@@ -103,12 +103,16 @@ pub mod catalog;
 pub mod coordinate;
 mod error;
 pub mod event;
+#[doc(hidden)]
+pub mod fuzzing;
 pub mod health;
 pub mod kv;
 pub mod operator;
 mod options;
 pub mod query;
 pub mod session;
+#[cfg(test)]
+pub(crate) mod tests;
 mod time;
 pub mod trust;
 pub mod txn;

@@ -220,8 +220,17 @@ async fn dump(call: Call<'_>, request: NodeSummaries, options: &QueryOptions) ->
     let datacenter = call.datacenter(&options.datacenter);
     let info = move |NodeSummary { node, services, checks }| NodeInfo {
         services: services.iter().map(|service| service.shown_on(&node)).collect(),
-        checks: checks.into_iter().map(|it| it.check).collect(),
+        checks: checks.into_iter().map(|it| with_tags(it.check, &services)).collect(),
         node: Node::new(&node, &datacenter),
     };
     respond(size, move || NodeDump { nodes: rows.into_iter().map(info).collect(), meta }).await
+}
+
+/// Adds the tags of its service to a check.
+fn with_tags(mut check: Arc<model::Check>, services: &[Arc<model::Service>]) -> Arc<model::Check> {
+    let service = services.iter().find(|it| it.id.eq_ignore_ascii_case(&check.service_id));
+    if let Some(tags) = service.and_then(|it| it.tags.as_deref()) {
+        Arc::make_mut(&mut check).set_service_tags(tags);
+    }
+    check
 }

@@ -1,0 +1,193 @@
+//! Tokens at a client, the replication to a secondary datacenter, and logins.
+
+use model::{Command, Operation, OperationResponse, ReadResponse};
+use rpc::{Consistency, Meta};
+use testkit::ReceivedRequest;
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn a_token_resolves_only_what_it_links() {
+    let subject = Subject::start(config()).await;
+    let policy = |name| {
+        subject.call(
+            "ACL.PolicySet",
+            json!({"Policy": {"Name": name, "Rules": "operator = \"read\""}}),
+        )
+    };
+    let (linked, other) = (policy("linked").await, policy("other").await);
+    let role = subject
+        .call("ACL.RoleSet", json!({"Role": {"Name": "r", "Policies": [{"Name": "linked"}]}}))
+        .await;
+    let token = subject.call("ACL.TokenSet", json!({"ACLToken": {"Roles": [{"Name": "r"}]}})).await;
+    let secret = token["SecretID"].as_str().unwrap();
+    let resolve = |id: &Json| {
+        subject.call_as(secret, "ACL.PolicyResolve", json!({"PolicyIDs": [id], "AllowStale": true}))
+    };
+    assert_eq!(resolve(&linked["ID"]).await.unwrap()["Policies"], json!([linked]));
+    assert_eq!(resolve(&other["ID"]).await.unwrap_err(), "Permission denied");
+    let roles = subject.call_as(secret, "ACL.RoleResolve", json!({"RoleIDs": [role["ID"]]})).await;
+    assert_eq!(roles.unwrap()["Roles"], json!([role]));
+    let own = subject
+        .call_as("", "ACL.TokenRead", json!({"TokenID": secret, "TokenIDType": "secret"}))
+        .await
+        .unwrap();
+    assert_eq!([&own["Token"], &own["SourceDatacenter"]], [&token, &json!("dc1")]);
+
+    // Agents cache rules by these two.
+    let update =
+        json!({"Policy": {"ID": linked["ID"], "Name": "linked", "Rules": "operator = \"write\""}});
+    let updated = subject.call("ACL.PolicySet", update).await;
+    assert!(updated["Hash"] != linked["Hash"] && updated["ModifyIndex"] != linked["ModifyIndex"]);
+    subject.call("ACL.TokenDelete", json!({"TokenID": token["AccessorID"]})).await;
+    assert_eq!(resolve(&linked["ID"]).await.unwrap_err(), "ACL not found");
+}
+
+#[tokio::test(start_paused = true)]
+async fn agents_before_1_4_get_parsed_rules() {
+    let subject = Subject::start(config()).await;
+    let secret = subject.token("p", "key_prefix \"a/\" { policy = \"write\" } node_prefix \"n\" { policy = \"read\" } keyring = \"read\"").await;
+    let resolved = subject.call_as("", "ACL.GetPolicy", json!({"ACL": secret})).await.unwrap();
+    assert_eq!([&resolved["Parent"], &resolved["Policy"]["Keyring"]], ["deny", "read"]);
+    assert_eq!(resolved["Policy"]["Keys"], json!([{"Prefix": "a/", "Policy": "write"}]));
+    assert_eq!(resolved["Policy"]["Nodes"], json!([{"Name": "n", "Policy": "read"}]));
+    assert_ne!(resolved["ETag"], subject.call("ACL.GetPolicy", json!({"ACL": ""})).await["ETag"]);
+    assert_eq!(
+        subject.call_as("", "ACL.GetPolicy", json!({"ACL": "x"})).await.unwrap_err(),
+        "ACL not found"
+    );
+    assert_eq!(
+        column(&subject.call("ACL.List", json!({})).await["ACLs"], "/ID"),
+        json!([ROOT, "anonymous"])
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_secondary_datacenter_gets_a_complete_list_or_an_error() {
+    let subject = Subject::start(config()).await;
+    let reader = subject.token("reader", "acl = \"read\"").await;
+    subject.call("ACL.TokenSet", json!({"ACLToken": {"Local": true}})).await;
+    let request = || json!({"IncludeGlobal": true, "AllowStale": true});
+    let listed = subject.call("ACL.TokenList", request()).await;
+    assert_eq!(column(&listed["Tokens"], "/Local"), json!([false, false, false]));
+    let batch = json!({"AccessorIDs": column(&listed["Tokens"], "/AccessorID")});
+    let fetched = subject.call("ACL.TokenBatchRead", batch.clone()).await;
+    assert_eq!(column(&fetched["Tokens"], "/Hash"), column(&listed["Tokens"], "/Hash"));
+    assert_eq!(
+        subject.call_as(&reader, "ACL.TokenBatchRead", batch).await.unwrap()["Redacted"],
+        true
+    );
+    for (token, method) in [
+        (&*reader, "ACL.TokenList"),
+        (&reader, "ACL.List"),
+        ("", "ACL.PolicyList"),
+        ("", "ACL.RoleList"),
+    ] {
+        let error = subject.call_as(token, method, request()).await.unwrap_err();
+        assert!(error.starts_with("Permission denied"), "{method}: {error}");
+    }
+    let policies = &subject.call("ACL.PolicyList", json!({})).await["Policies"];
+    assert_eq!(
+        [&policies[0]["Name"], &policies[0]["ModifyIndex"]],
+        [&json!("global-management"), &json!(0)]
+    );
+}
+
+#[tokio::test]
+async fn lists_for_replication_come_from_the_leader_of_a_cluster_with_acls() {
+    let cluster = FakeCluster::new();
+    let (subject, disabled) = (
+        Subject::fake(&cluster, config()),
+        Subject::fake(&cluster, Config { acl_datacenter: "".into(), ..config() }),
+    );
+    for method in [
+        "ACL.TokenList",
+        "ACL.PolicyList",
+        "ACL.RoleList",
+        "ACL.List",
+        "ACL.TokenBatchRead",
+        "ACL.PolicyBatchRead",
+    ] {
+        assert_eq!(
+            disabled.call_as(ROOT, method, json!({})).await.unwrap_err(),
+            "ACL support disabled"
+        );
+        cluster.push_response(FakeResponse::Error(Error::NoLeader));
+        assert_eq!(
+            subject.call_as(ROOT, method, json!({"AllowStale": true})).await.unwrap_err(),
+            "No cluster leader"
+        );
+        let [ReceivedRequest::Read(_, options)] = &cluster.take_requests()[..] else {
+            panic!("{method}")
+        };
+        assert_eq!(options.consistency, Consistency::Default, "{method}");
+    }
+}
+
+#[tokio::test]
+async fn a_new_token_is_found_on_the_leader_and_a_foreign_local_one_is_not() {
+    let cluster = FakeCluster::new();
+    let subject = Subject::fake(&cluster, Config { acl_datacenter: "primary".into(), ..config() });
+    let read = |token: Option<model::Token>| {
+        let response = ReadResponse::TokenSelf(token.map(|it| model::OwnToken(Arc::new(it))));
+        cluster.push_response(FakeResponse::Read(
+            response,
+            Meta { known_leader: true, ..Meta::default() },
+        ));
+    };
+    let call = || {
+        subject.call(
+            "ACL.TokenRead",
+            json!({"TokenID": "t", "TokenIDType": "secret", "AllowStale": true}),
+        )
+    };
+    let mut token = model::Token { description: "new".into(), ..model::Token::default() };
+    read(None);
+    read(Some(token.clone()));
+    assert_eq!(call().await["Token"]["Description"], "new");
+
+    token.details.is_local = true;
+    read(Some(token));
+    let unknown = model::ResolvedToken {
+        grant: model::Grant::Unknown,
+        ttl: Duration::ZERO,
+        expires_in: None,
+    };
+    cluster.push_response(FakeResponse::Operate(OperationResponse::Policy(Box::new(unknown))));
+    assert_eq!(call().await["Token"], Json::Null);
+}
+
+#[tokio::test]
+async fn auth_methods_and_logins_reach_the_cluster() {
+    let cluster = FakeCluster::new();
+    let subject = Subject::fake(&cluster, config());
+    let token = model::Token { secret: model::TokenId("new".into()), ..model::Token::default() };
+    cluster.push_response(FakeResponse::Operate(OperationResponse::Token(Arc::new(token))));
+    let request = json!({"Auth": {"AuthMethod": "m", "BearerToken": "jwt", "Meta": {"pod": "a"}}});
+    assert_eq!(subject.call("ACL.Login", request).await["SecretID"], "new");
+    cluster.push_response(FakeResponse::Operate(OperationResponse::Nothing));
+    subject.call_as("new", "ACL.Logout", json!({})).await.unwrap();
+    cluster.push_response(FakeResponse::Error(Error::NoLeader));
+    let config = json!({"ClockSkewLeeway": 6e10, "BoundAudiences": ["a"], "ClaimMappings": {"k": "v"}, "JWKSURL": null});
+    let _ = subject
+        .call_as(ROOT, "ACL.AuthMethodSet", json!({"AuthMethod": {"Name": "m", "Config": config}}))
+        .await;
+
+    let [
+        ReceivedRequest::Operate(Operation::Login(login), _),
+        ReceivedRequest::Operate(Operation::Logout, logout),
+        ReceivedRequest::Write(Command::Acl(op), _),
+    ] = &cluster.take_requests()[..]
+    else {
+        panic!("other requests")
+    };
+    assert_eq!([&login.method, &login.bearer.0, &logout.token], ["m", "jwt", "new"]);
+    assert_eq!(login.description, r#"token created via login: {"pod":"a"}"#);
+    let model::AclOp::AuthMethodSet { method, .. } = &**op else { panic!("{op:?}") };
+    let expected = [
+        ("BoundAudiences".into(), model::ConfigValue::List(vec!["a".into()])),
+        ("ClaimMappings".into(), model::ConfigValue::Map([("k".into(), "v".into())].into())),
+        ("ClockSkewLeeway".into(), model::ConfigValue::Number(60_000_000_000)),
+    ];
+    assert_eq!(method.config, expected.into());
+}
