@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::keyring::Keyring;
 use crate::member::{Member, Versions};
 use crate::member_file::Storage;
+use crate::network::NetworkFuture;
 
 /// The longest name of a member, in bytes.
 pub const NAME_LENGTH_MAX: usize = 255;
@@ -24,6 +25,18 @@ pub const TAGS_SIZE_MAX: usize = 512;
 /// join.
 pub type Admit = Arc<dyn Fn(&Member) -> Result<(), String> + Send + Sync>;
 
+/// Decides whether this member may make itself known to a pool with HashiCorp's agents. The error is the reason for the other side or the caller.
+pub type Gate = Arc<dyn Fn(Encounter) -> NetworkFuture<'static, Result<(), String>> + Send + Sync>;
+
+/// A pool with agents of HashiCorp that this member doesn't know yet.
+#[derive(Debug, Clone)]
+pub struct Encounter {
+    /// Its members.
+    pub members: Vec<Member>,
+    /// Its Lamport clock of user events; 1 if it has never had one.
+    pub event_time: u64,
+}
+
 /// Configuration of a member of a pool.
 #[derive(Clone)]
 pub struct Config {
@@ -34,8 +47,7 @@ pub struct Config {
     pub advertise: SocketAddr,
     /// The member's tags; at most [`TAGS_SIZE_MAX`] bytes in all.
     pub tags: BTreeMap<String, String>,
-    /// The label of the pool, such as `lan:dc1`. Packets with another label are rejected and
-    /// counted.
+    /// The label of the pool, such as `lan`. Our members with another label are refused; HashiCorp's have none.
     pub label: String,
     /// Timing of the pool. Default: [`Timing::lan`].
     pub timing: Timing,
@@ -53,6 +65,10 @@ pub struct Config {
     pub save_failed: bool,
     /// The encryption keys. `None`: gossip is not encrypted.
     pub keyring: Option<Keyring>,
+    /// Whether a member with keys rejects what is not encrypted. Default: yes.
+    pub verify_incoming: bool,
+    /// Whether a member with keys encrypts what it sends. Default: yes.
+    pub verify_outgoing: bool,
     /// Whether network coordinates are computed. Default: yes.
     pub coordinates: bool,
     /// The gossip protocol versions that this member advertises. Default: 1 to 5, speaking 2.
@@ -62,6 +78,10 @@ pub struct Config {
     pub delegate: Versions,
     /// Admission check for other members. Default: all are admitted.
     pub admit: Admit,
+    /// With a gate, a member looks at a pool before it joins. Default: none.
+    pub gate: Option<Gate>,
+    /// Whether it speaks only the format of releases before 0.4.0, to test upgrades. Default: no.
+    pub is_released: bool,
     /// The label of its metrics. Default: LAN.
     pub kind: PoolKind,
     /// Seed of all random generators.
@@ -103,6 +123,10 @@ impl Config {
             member_file: None,
             save_failed: false,
             keyring: None,
+            verify_incoming: true,
+            verify_outgoing: true,
+            gate: None,
+            is_released: false,
             coordinates: true,
             protocol: Versions::PROTOCOL,
             delegate: Versions::DELEGATE,
@@ -203,6 +227,22 @@ impl Timing {
             gossip_fan_out: 4,
             gossip_to_dead: Duration::from_secs(60),
             ..Self::lan()
+        }
+    }
+
+    /// Returns this timing, with nothing shorter than HashiCorp's agents expect (`memberlist/config.go`).
+    pub(crate) fn with_hashicorp(self, kind: PoolKind) -> Self {
+        let (interval, timeout, factor, sync) = match kind {
+            PoolKind::Lan => (1000, 500, 4, 30),
+            PoolKind::Wan => (5000, 3000, 6, 60),
+        };
+        Self {
+            probe_interval: self.probe_interval.max(Duration::from_millis(interval)),
+            probe_timeout: self.probe_timeout.max(Duration::from_millis(timeout)),
+            suspicion_factor: self.suspicion_factor.max(factor),
+            sync_interval: self.sync_interval.max(Duration::from_secs(sync)),
+            small_pool: 0,
+            ..self
         }
     }
 

@@ -5,12 +5,10 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
+use sha2::{Digest, Sha256};
 use tokio::sync::Notify;
 
 use crate::member::Member;
-
-/// The name of the event that reaps the member in its payload, if that has left. Releases before 0.2.0 only pass it on.
-pub(crate) const PRUNE: &str = "_prune";
 
 /// Maximum number of queued events per subscriber. Beyond it the oldest are dropped and counted in
 /// [`Event::Missed`].
@@ -52,6 +50,24 @@ pub struct UserEvent {
     pub payload: Bytes,
     /// Whether receivers may coalesce it with later events of the same name.
     pub coalesce: bool,
+}
+
+/// Identifies a user event by its Lamport time and a hash of its content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct EventKey {
+    pub(crate) ltime: u64,
+    pub(crate) hash: u64,
+}
+
+/// Returns the key that identifies a user event.
+pub(crate) fn event_key(event: &UserEvent) -> EventKey {
+    let mut hash = Sha256::new();
+    hash.update((event.name.len() as u64).to_be_bytes());
+    hash.update(event.name.as_bytes());
+    hash.update(&event.payload);
+    let digest = hash.finalize();
+    let first = digest.first_chunk().expect("SHA-256 has 32 bytes");
+    EventKey { ltime: event.ltime, hash: u64::from_be_bytes(*first) }
 }
 
 /// Error of [`Gossip::user_event`](crate::Gossip::user_event).

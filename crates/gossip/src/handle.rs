@@ -14,9 +14,8 @@ use crate::config::{Config, PoolKind, StartError, TagsError};
 use crate::coordinate::Coordinate;
 use crate::driver;
 use crate::event::{EventError, Events, Subscribers, USER_EVENT_SIZE_MAX};
-use crate::identity::Id;
-use crate::item::{self, Record};
-use crate::member::{JoinFilter, Member, Status};
+use crate::id::Id;
+use crate::member::{JoinFilter, Member};
 use crate::member_table::{MemberSnapshot, MemberTable};
 use crate::name_conflict::{NameConflict, NameConflicts};
 use crate::network::Network;
@@ -42,6 +41,7 @@ struct Shared {
     keyring: Option<crate::Keyring>,
     local: Id,
     kind: PoolKind,
+    label: String,
     state: Arc<SharedState>,
     requests: mpsc::Sender<DriverRequest>,
     task: Mutex<Option<JoinHandle<()>>>,
@@ -119,7 +119,7 @@ impl Gossip {
     /// Starts a member. It is alone in its pool until it joins another member or finds one in its member file.
     pub async fn start(config: Config, network: Arc<dyn Network>) -> Result<Self, StartError> {
         let (local, kind, keyring) = (Id::of(&config.name), config.kind, config.keyring.clone());
-        let view = Arc::new(SharedState::default());
+        let (view, label) = (Arc::new(SharedState::default()), config.label.clone());
         let (requests, wished) = mpsc::channel(REQUESTS_QUEUED_MAX);
         let task = driver::start(config, network, Arc::clone(&view), wished)?;
         #[expect(
@@ -127,8 +127,15 @@ impl Gossip {
             reason = "this is the one task of a member; `shutdown` joins it"
         )]
         let task = tokio::spawn(scheduler::profile::label("gossip", task));
-        let shared =
-            Shared { local, kind, keyring, state: view, requests, task: Mutex::new(Some(task)) };
+        let shared = Shared {
+            local,
+            kind,
+            label,
+            keyring,
+            state: view,
+            requests,
+            task: Mutex::new(Some(task)),
+        };
         Ok(Self { shared: Arc::new(shared) })
     }
 
@@ -233,23 +240,18 @@ impl Gossip {
     /// Forces a failed member into the left state. An alive member refutes it and stays; an unknown name is no
     /// error.
     pub async fn force_leave(&self, name: &str) {
-        let name = name.to_owned();
-        let _ = timeout(
-            2 * BROADCAST_TIMEOUT,
-            self.request(|answer| DriverRequest::ForceLeave { name, reply: answer }),
-        )
-        .await;
+        self.remove(name, false).await;
     }
 
     /// Like [`force_leave`](Self::force_leave), and then removes the member from the lists of all members.
     pub async fn prune(&self, name: &str) {
-        if self.member(name).is_none() {
-            return;
-        }
-        self.force_leave(name).await;
-        let payload = Bytes::from(name.to_owned());
-        if let Err(error) = self.user_event(crate::event::PRUNE, payload, false).await {
-            tracing::warn!("cannot prune member '{name}': {error}");
+        self.remove(name, true).await;
+    }
+
+    async fn remove(&self, name: &str, prune: bool) {
+        if self.member(name).is_some() {
+            let asked = |reply| DriverRequest::ForceLeave { name: name.to_owned(), prune, reply };
+            let _ = timeout(2 * BROADCAST_TIMEOUT, self.request(asked)).await;
         }
     }
 
@@ -273,12 +275,23 @@ impl Gossip {
 
     /// Replaces this member's tags.
     pub fn set_tags(&self, tags: BTreeMap<String, String>) -> Result<(), TagsError> {
-        item::check_tags(&tags)?;
+        crate::serf::tags::check(&tags, &self.shared.label)?;
         let mut roster = self.shared.state.roster();
         roster.tags_wanted = Some(tags);
         drop(roster);
         self.shared.state.settings_changed.notify_one();
         Ok(())
+    }
+
+    /// Sets or removes one tag, whatever [`set_tags`](Self::set_tags) names before or afterwards. It is left out while it doesn't fit.
+    pub fn pin_tag(&self, name: &'static str, value: Option<&str>) {
+        self.shared.state.roster().pinned_tags.insert(name, value.map(str::to_owned));
+        self.shared.state.settings_changed.notify_one();
+    }
+
+    /// Whether one of HashiCorp's agents is alive in this pool.
+    pub fn has_hashicorp_agents(&self) -> bool {
+        self.shared.state.roster().members.has_hashicorp()
     }
 
     /// Checks all further joins, by this member or through it. All members of the pool need the same filter.
@@ -347,7 +360,7 @@ impl Gossip {
 pub(crate) enum DriverRequest {
     Join { addresses: Vec<SocketAddr>, replay_events: bool, reply: oneshot::Sender<JoinReport> },
     Leave { reply: oneshot::Sender<()> },
-    ForceLeave { name: String, reply: oneshot::Sender<()> },
+    ForceLeave { name: String, prune: bool, reply: oneshot::Sender<()> },
     UserEvent { name: String, payload: Bytes, coalesce: bool, reply: oneshot::Sender<u64> },
     Keys { operation: KeyOperation, limit: Duration, reply: oneshot::Sender<KeyReport> },
     Ping { id: Id, reply: oneshot::Sender<()> },
@@ -372,36 +385,12 @@ pub(crate) struct Roster {
     last_join: Option<(Instant, JoinReport)>,
     pub(crate) join_filter: Option<JoinFilter>,
     pub(crate) proofs: Option<Proofs>,
+    pub(crate) pinned_tags: BTreeMap<&'static str, Option<String>>,
     pub(crate) tags_wanted: Option<BTreeMap<String, String>>,
 }
 
 impl SharedState {
     pub(crate) fn roster(&self) -> MutexGuard<'_, Roster> {
         self.roster.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// A published member. In a pool of a thousand, each member holds a thousand of these, so they are small.
-#[derive(Debug, Clone)]
-pub(crate) struct PublishedMember {
-    pub(crate) record: Arc<Record>,
-    pub(crate) address: SocketAddr,
-    pub(crate) status: Status,
-    pub(crate) since: Instant,
-}
-
-impl PublishedMember {
-    pub(crate) fn member(&self) -> Member {
-        let record = &*self.record;
-        Member {
-            name: record.name.clone(),
-            address: self.address,
-            tags: record.tags.clone(),
-            status: self.status,
-            since: self.since,
-            protocol: record.protocol,
-            delegate: record.delegate,
-            is_hashicorp: false,
-        }
     }
 }

@@ -6,35 +6,39 @@
 //! services or datacenters, only members with a name, an address and a status.
 //!
 //! Start reading at [`Gossip`], the handle that callers hold. Behind it, one task (`driver.rs`)
-//! owns the state of the pool (`pool/`). That state is a pure state machine: time is an argument,
-//! the random generator is seeded, and its outputs are a list of packets to send and events to
-//! publish. `foca` is the SWIM core: it decides which member to probe and when, which of two
-//! updates about a member is newer, and when this member must renew its identity. This crate adds
-//! what the core lacks: names and tags, broadcasts, suspicion with confirmations and local health
-//! awareness (the Lifeguard extensions), graceful leave, user events, full state sync between two
-//! members, reaping, and keys.
+//! owns the state of the pool (`serf/`). That state is a pure state machine: time is an argument,
+//! the random generator is seeded, and its outputs are a list of packets to send and members to
+//! publish. It speaks the protocols of HashiCorp's memberlist and Serf; the crates of those names
+//! don't share Go's encoding. `legacy/` speaks to agents of earlier releases, and `engines.rs` combines the two.
 //!
-//! To add a gossiped message: a variant of `Item` in `item.rs`, and its arm in `pool/receive.rs`.
+//! To add a gossiped message: a variant of `Message` in `serf/message.rs`, and its arm in `serf/receive.rs`.
 //!
 //! `docs/internals/gossip.md` specifies the wire format.
 
 mod config;
 mod connections;
 mod driver;
+mod engines;
+mod error;
 mod event;
-mod exchange;
-mod fields;
 mod handle;
-mod identity;
-mod item;
+mod id;
+mod keys;
+mod legacy;
+mod limits;
 mod member;
 mod member_table;
 mod metrics;
 mod name_conflict;
 mod network;
-mod packet;
-mod pool;
+mod output;
+mod published;
+mod queue;
+mod rate_limit;
+mod serf;
 mod sockets;
+mod suspicion;
+mod timers;
 mod verification;
 
 pub mod coordinate;
@@ -45,20 +49,19 @@ mod private_file;
 pub mod sim;
 
 pub use config::{
-    Admit, Config, LABEL_LENGTH_MAX, NAME_LENGTH_MAX, PoolKind, StartError, TAGS_SIZE_MAX,
-    TagsError, Timing,
+    Admit, Config, Encounter, Gate, LABEL_LENGTH_MAX, NAME_LENGTH_MAX, PoolKind, StartError,
+    TAGS_SIZE_MAX, TagsError, Timing,
 };
 pub use coordinate::Coordinate;
+pub use error::DecodeError;
 pub use event::{EVENTS_QUEUED_MAX, Event, EventError, Events, USER_EVENT_SIZE_MAX, UserEvent};
-pub use fields::DecodeError;
 pub use handle::{Gossip, JoinReport, KeyOperation, KeyReport, Stats};
 pub use keyring::Keyring;
+pub use legacy::{RequestFilter, decode_content, decode_packet, decode_stream};
 pub use member::{JoinFilter, Member, MemberRef, Status, Versions};
 pub use member_table::MemberSnapshot;
 pub use name_conflict::NameConflict;
-pub use network::{
-    DATAGRAM_SIZE_MAX, EXCHANGE_SIZE_MAX, Incoming, Network, NetworkFuture, RequestFilter,
-};
-pub use packet::{decode_content, decode_packet, decode_stream};
+pub use network::{DATAGRAM_SIZE_MAX, EXCHANGE_SIZE_MAX, Incoming, Network, NetworkFuture};
+pub use serf::decode_any;
 pub use sockets::Sockets;
 pub use verification::Claim;

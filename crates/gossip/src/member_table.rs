@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::handle::PublishedMember;
-use crate::identity::Id;
-use crate::member::Member;
+use crate::id::Id;
+use crate::member::{Member, Status};
+use crate::published::PublishedMember;
 
 /// The name and the value of a tag. They are constants of the program, which bounds the number of indexes.
 type Tag = (&'static str, &'static str);
@@ -18,11 +18,32 @@ pub(crate) struct MemberTable {
     by_tag: BTreeMap<Tag, Arc<Vec<Member>>>,
     /// The members with upper-case letters in their names, by the id of the lower-case name.
     mixed_case: BTreeMap<Id, BTreeSet<Id>>,
+    /// The number of members in each status.
+    counts: BTreeMap<Status, usize>,
+    /// The number of HashiCorp's agents that are alive or leaving.
+    hashicorp: usize,
 }
 
 impl MemberTable {
     pub(crate) fn get(&self, id: Id) -> Option<Member> {
         self.by_id.get(&id).map(PublishedMember::member)
+    }
+
+    pub(crate) fn published(&self, id: Id) -> Option<&PublishedMember> {
+        self.by_id.get(&id)
+    }
+
+    /// Returns the ids of the members that are alive or leaving.
+    pub(crate) fn up(&self) -> impl Iterator<Item = Id> {
+        self.by_id.iter().filter(|(_, member)| member.is_up()).map(|(id, _)| *id)
+    }
+
+    pub(crate) const fn has_hashicorp(&self) -> bool {
+        self.hashicorp > 0
+    }
+
+    pub(crate) fn count(&self, status: Status) -> usize {
+        self.counts.get(&status).copied().unwrap_or_default()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -45,11 +66,15 @@ impl MemberTable {
         if lowercase != id {
             self.mixed_case.entry(lowercase).or_default().insert(id);
         }
+        *self.counts.entry(member.status).or_default() += 1;
+        self.hashicorp += usize::from(member.record.is_hashicorp && member.is_up());
         self.by_id.insert(id, member);
     }
 
     pub(crate) fn remove(&mut self, id: Id) {
         let Some(member) = self.by_id.remove(&id) else { return };
+        *self.counts.entry(member.status).or_default() -= 1;
+        self.hashicorp -= usize::from(member.record.is_hashicorp && member.is_up());
         let name = &member.record.name;
         for (_, tagged) in self.by_tag.iter_mut().filter(|(tag, _)| has_tag(&member, **tag)) {
             Arc::make_mut(tagged).retain(|other| other.name != *name);
@@ -113,16 +138,14 @@ impl MemberSnapshot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::item::Record;
-    use crate::member::{Status, Versions};
+    use crate::member::Versions;
+    use crate::published::Profile;
 
     const SERVER: Tag = ("role", "server");
 
     fn publish(table: &mut MemberTable, name: &str, role: &str, status: Status) {
-        let record = Arc::new(Record {
-            revision: 0,
-            time: 0,
-            leaving: false,
+        let record = Arc::new(Profile {
+            is_hashicorp: false,
             name: name.to_owned(),
             tags: [("role".to_owned(), role.to_owned())].into(),
             protocol: Versions::PROTOCOL,

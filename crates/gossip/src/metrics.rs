@@ -6,7 +6,6 @@ use std::time::Duration;
 use metrics::{Counter, Histogram, counter, histogram};
 
 use crate::config::PoolKind;
-use crate::item::Item;
 
 /// The metrics of one kind of pool.
 #[derive(Debug)]
@@ -31,9 +30,10 @@ pub(crate) struct Metrics {
     adjusted: Histogram,
     sent: Histogram,
     received: Histogram,
-    alive: Counter,
-    suspect: Counter,
-    dead: Counter,
+    /// Received statements about members.
+    pub(crate) alive: Counter,
+    pub(crate) suspect: Counter,
+    pub(crate) dead: Counter,
 }
 
 impl Metrics {
@@ -64,20 +64,6 @@ impl Metrics {
             alive: counter!("memberlist.msg.alive", "network" => network),
             suspect: counter!("memberlist.msg.suspect", "network" => network),
             dead: counter!("memberlist.msg.dead", "network" => network),
-        }
-    }
-
-    /// Counts a received member update.
-    pub(crate) fn count_message(&self, item: &Item) {
-        match item {
-            Item::Alive(_) => self.alive.increment(1),
-            Item::Suspect(_) => self.suspect.increment(1),
-            Item::Down(_) => self.dead.increment(1),
-            Item::Leave(_)
-            | Item::User(_)
-            | Item::Nack { .. }
-            | Item::WhoAreYou
-            | Item::Coordinate(_) => {}
         }
     }
 

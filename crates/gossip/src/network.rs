@@ -11,8 +11,8 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use crate::keyring::{KeyChange, KeyChangeResult};
+use crate::legacy::RequestFilter;
 use crate::member_file::{PendingWrite, WriteResult};
-use crate::packet::{self, HEADER_SIZE_MAX};
 
 /// The maximum size of a datagram that is sent or accepted, in bytes.
 pub const DATAGRAM_SIZE_MAX: usize = 1400;
@@ -82,25 +82,6 @@ pub trait Network: fmt::Debug + Send + Sync + 'static {
     /// Wraps the member's task. A simulation stalls the task here, as an overloaded machine would.
     fn run(&self, task: NetworkFuture<'static, ()>) -> NetworkFuture<'static, ()> {
         task
-    }
-}
-
-/// A filter that recognizes the pool of a request by its first bytes.
-#[derive(Debug, Clone)]
-pub struct RequestFilter {
-    pub(crate) label: String,
-    pub(crate) is_sealed: bool,
-}
-
-impl RequestFilter {
-    /// Number of bytes after which it is certain whether a request belongs to the pool.
-    pub const PREFIX_SIZE: usize = HEADER_SIZE_MAX;
-
-    /// Whether a request can't belong to the pool. `beginning` is its first [`PREFIX_SIZE`](Self::PREFIX_SIZE)
-    /// bytes, or all of a shorter one.
-    pub fn rejects(&self, beginning: &[u8]) -> bool {
-        packet::parse_header(beginning)
-            .is_none_or(|front| front.label != self.label || front.is_sealed != self.is_sealed)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The network of real members: a UDP and a TCP socket on the same port.
 //!
-//! A connection carries one request and one response, each with a length prefix of four bytes.
+//! A connection carries one request and one response. In the former format, each has a length prefix of four bytes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,11 +17,11 @@ use tokio::time::timeout;
 use crate::config::PoolKind;
 use crate::connections::{Connections, Slot};
 use crate::keyring::{KeyChange, KeyChangeResult};
+use crate::legacy::{self, RequestFilter};
 use crate::member_file::{PendingWrite, WriteResult};
 use crate::metrics::Metrics;
-use crate::network::{
-    DATAGRAM_SIZE_MAX, EXCHANGE_SIZE_MAX, Incoming, Network, NetworkFuture, RequestFilter,
-};
+use crate::network::{DATAGRAM_SIZE_MAX, EXCHANGE_SIZE_MAX, Incoming, Network, NetworkFuture};
+use crate::serf::Framing;
 
 /// Maximum number of requests queued for the member's task. Further connections wait.
 const REQUESTS_WAITING_MAX: usize = 16;
@@ -119,7 +119,11 @@ impl Network for Sockets {
                 let mut stream = TcpStream::connect(to).await?;
                 metrics.tcp_connect.increment(1);
                 write_frame(&mut stream, &request, metrics).await?;
-                read_frame(&mut stream).await
+                if is_legacy(&request) {
+                    read_frame(&mut stream).await
+                } else {
+                    read_unframed(&mut stream, BytesMut::new(), |_| Ok(())).await
+                }
             };
             timeout(limit, exchange).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         })
@@ -239,31 +243,21 @@ async fn serve(
     slot: &Slot,
     metrics: &Metrics,
 ) -> io::Result<()> {
-    let mut bytes = BytesMut::new();
-    let begun = async {
-        let length = read_length(&mut stream).await?;
-        let beginning = length.min(RequestFilter::PREFIX_SIZE);
-        slot.reserve(beginning)?;
-        read_up_to(&mut stream, &mut bytes, beginning).await?;
-        Ok::<usize, io::Error>(length)
+    let mut first = BytesMut::new();
+    let begun = timeout(BEGIN_TIMEOUT, read_up_to(&mut stream, &mut first, 5));
+    begun.await.map_err(|_| io::ErrorKind::TimedOut)??;
+    // The length of the former format begins with 0 or 1. So may a ping, which has another fifth byte.
+    let (bytes, missing) = if let [high @ (0 | 1), b, c, d, legacy::MAGIC] = first[..] {
+        let length = checked_length(u32::from_be_bytes([high, b, c, d]))?;
+        read_legacy(&mut stream, first.split_off(4), length, request_filter, slot).await?
+    } else {
+        (read_unframed(&mut stream, first, |more| slot.reserve(more)).await?, 0)
     };
-    let length = timeout(BEGIN_TIMEOUT, begun)
-        .await
-        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
-    let is_rejected =
-        request_filter.get().is_some_and(|request_filter| request_filter.rejects(&bytes));
-    if !is_rejected {
-        while bytes.len() < length {
-            let next = (length - bytes.len()).min(READ_SIZE);
-            slot.reserve(next)?;
-            let wanted = bytes.len() + next;
-            read_up_to(&mut stream, &mut bytes, wanted).await?;
-        }
+    if missing == 0 {
         slot.mark_complete();
     }
-    let missing = length - bytes.len();
     let (response, answered) = oneshot::channel();
-    let request = Incoming::Request { from, bytes: bytes.freeze(), reply: response };
+    let request = Incoming::Request { from, bytes, reply: response };
     if requests.send(request).await.is_ok()
         && let Ok(response) = answered.await
     {
@@ -281,6 +275,54 @@ async fn serve(
     Ok(())
 }
 
+fn is_legacy(message: &[u8]) -> bool {
+    message.first() == Some(&legacy::MAGIC)
+}
+
+/// Reads the rest of a request in the former format, unless it is for another pool. Returns it with the number of unread bytes.
+async fn read_legacy(
+    stream: &mut TcpStream,
+    mut bytes: BytesMut,
+    length: usize,
+    filter: &OnceLock<RequestFilter>,
+    slot: &Slot,
+) -> io::Result<(Bytes, usize)> {
+    let mut step = RequestFilter::PREFIX_SIZE;
+    while bytes.len() < length {
+        let wanted = length.min(bytes.len() + step);
+        slot.reserve(wanted - bytes.len())?;
+        read_up_to(stream, &mut bytes, wanted).await?;
+        if filter.get().is_some_and(|filter| filter.rejects(&bytes)) {
+            break;
+        }
+        step = READ_SIZE;
+    }
+    let missing = length.saturating_sub(bytes.len());
+    Ok((bytes.freeze(), missing))
+}
+
+/// Reads the rest of a message of memberlist, and tells `reserve` the size of each part.
+async fn read_unframed(
+    stream: &mut TcpStream,
+    mut bytes: BytesMut,
+    reserve: impl Fn(usize) -> io::Result<()>,
+) -> io::Result<Bytes> {
+    let mut framing = Framing::default();
+    loop {
+        let length = framing
+            .length(&bytes)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        if let Some(length) = length.filter(|it| *it <= bytes.len()) {
+            return Ok(bytes.split_to(length).freeze());
+        }
+        bytes.reserve(bytes.len().clamp(1024, READ_SIZE));
+        match stream.read_buf(&mut bytes).await? {
+            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+            read => reserve(read)?,
+        }
+    }
+}
+
 async fn write_frame(stream: &mut TcpStream, bytes: &[u8], metrics: &Metrics) -> io::Result<()> {
     if bytes.len() > EXCHANGE_SIZE_MAX {
         return Err(io::Error::other(format!(
@@ -289,22 +331,25 @@ async fn write_frame(stream: &mut TcpStream, bytes: &[u8], metrics: &Metrics) ->
         )));
     }
     let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
-    stream.write_all(&length.to_be_bytes()).await?;
+    let prefix = &length.to_be_bytes()[..if is_legacy(bytes) { 4 } else { 0 }];
+    stream.write_all(prefix).await?;
     stream.write_all(bytes).await?;
-    metrics.tcp_sent.increment(bytes.len() as u64 + 4);
-    stream.shutdown().await
+    metrics.tcp_sent.increment((prefix.len() + bytes.len()) as u64);
+    // A released agent may have reset the connection by now, which the next read reports.
+    let _ = stream.shutdown().await;
+    Ok(())
 }
 
 /// Reads a message with its length prefix. Memory grows with the bytes received, not with the announced length.
 async fn read_frame(stream: &mut TcpStream) -> io::Result<Bytes> {
-    let length = read_length(stream).await?;
+    let length = checked_length(stream.read_u32().await?)?;
     let mut bytes = BytesMut::new();
     read_up_to(stream, &mut bytes, length).await?;
     Ok(bytes.freeze())
 }
 
-async fn read_length(stream: &mut TcpStream) -> io::Result<usize> {
-    let length = usize::try_from(stream.read_u32().await?).map_err(io::Error::other)?;
+fn checked_length(length: u32) -> io::Result<usize> {
+    let length = usize::try_from(length).map_err(io::Error::other)?;
     if length > EXCHANGE_SIZE_MAX {
         return Err(io::Error::other(format!(
             "message of {length} bytes exceeds the limit of {EXCHANGE_SIZE_MAX}"

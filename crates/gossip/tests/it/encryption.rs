@@ -114,6 +114,30 @@ fn a_member_without_the_key_cannot_join() {
 }
 
 #[test]
+fn a_running_pool_gets_its_first_key_in_three_rounds() {
+    simulate(async {
+        let mut pool = Pool::of(6, 4).await;
+        for (round, (verify_incoming, verify_outgoing)) in
+            (100..).zip([(false, false), (false, true), (true, true)])
+        {
+            for index in 0..4 {
+                let keyring = Some(Keyring::in_memory(vec![vec![1; 16]]).unwrap());
+                pool.restart(
+                    index,
+                    Config { keyring, verify_incoming, verify_outgoing, ..config(round, index) },
+                )
+                .await;
+                pool.join(index, (index + 1) % 4).await;
+                sleep(Duration::from_secs(30)).await;
+                assert_eq!(pool.failures(0..4), []);
+            }
+        }
+        pool.add(config(6, 4)).await;
+        assert_eq!(pool.members[4].join(&[address(0)], false).await.reached, 0);
+    });
+}
+
+#[test]
 fn pools_with_two_labels_never_mix() {
     for is_encrypted in [false, true] {
         simulate(async {

@@ -9,4 +9,5 @@ mod large;
 mod membership;
 mod pool;
 mod sockets;
+mod upgrade;
 mod wan;

@@ -1,0 +1,62 @@
+//! Errors of received messages, and of requests to other members.
+
+use std::io;
+use std::net::SocketAddr;
+
+/// Error of decoding a received message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum DecodeError {
+    /// The message ends too early.
+    #[error("unexpected end of message")]
+    Short,
+    /// Bytes follow the end of the message.
+    #[error("trailing bytes")]
+    Long,
+    /// Not a gossip packet, or one of a later version.
+    #[error("unknown format")]
+    Format,
+    /// The checksum doesn't match.
+    #[error("checksum mismatch")]
+    Checksum,
+    /// The packet can't be decrypted with any of this member's keys, or only one side is encrypted.
+    #[error("cannot be decrypted with this member's keys")]
+    Key,
+    /// The packet has the label of another pool.
+    #[error("label of another pool")]
+    Label,
+    /// A field has an invalid value.
+    #[error("invalid field value")]
+    Value,
+}
+
+impl From<wire::msgpack::DecodeError> for DecodeError {
+    fn from(error: wire::msgpack::DecodeError) -> Self {
+        if error.problem == wire::msgpack::DecodeErrorKind::Eof { Self::Short } else { Self::Value }
+    }
+}
+
+/// Why a request to another member, or a state sync with it, has failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SyncError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    #[error("it belongs to another pool, '{0}'")]
+    OtherPool(String),
+    #[error("its pool is not encrypted, but this one is")]
+    NotEncrypted,
+    #[error("its pool is encrypted, but this one is not")]
+    Encrypted,
+    #[error("its pool is encrypted with another key")]
+    OtherKey,
+    #[error("member name '{0}' is taken by {1}")]
+    NameTaken(String, SocketAddr),
+    #[error("it has the same name as this member")]
+    SameName,
+    /// One side has refused the other. Members exchange the reason as text.
+    #[error("{0}")]
+    Refused(String),
+    #[error("unexpected response")]
+    UnexpectedResponse,
+}

@@ -1,0 +1,242 @@
+//! Serf's queries. Consul uses them for the keyring, and for the vote about a name that two members claim.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use rand::RngExt as _;
+use wire::msgpack::{Decoder, Encoder};
+
+use super::fields::Value::{Flag, Ip, Nested, Number, Raw, Text};
+use super::fields::{Fields, each, encode};
+use super::message::{Message, Query};
+use super::{Pool, witness_message};
+use crate::error::DecodeError;
+use crate::handle::KeyOperation;
+use crate::id::Id;
+use crate::keyring::{decode_base64, encode_key};
+use crate::keys::{self, KeyResponse};
+use crate::output::{Output, Requester};
+use crate::queue::Subject;
+
+/// The first bytes of payloads.
+const CONFLICT_RESPONSE: u8 = 6;
+const KEY_REQUEST: u8 = 7;
+const KEY_RESPONSE: u8 = 8;
+
+const LIST: &str = "_serf_list-keys";
+const INSTALL: &str = "_serf_install-key";
+const USE: &str = "_serf_use-key";
+const REMOVE: &str = "_serf_remove-key";
+const CONFLICT: &str = "_serf_conflict";
+
+/// The number of queries that are remembered, as in Serf.
+const REMEMBERED: usize = 512;
+
+/// The most keys in a response, so that it fits into a datagram with the longest name.
+const LISTED_KEYS_MAX: usize = 20;
+
+/// The Lamport time and the random id of a query.
+pub(crate) type QueryKey = (u64, u32);
+
+/// The recent queries.
+#[derive(Debug, Default)]
+pub(super) struct Queries {
+    /// Earlier ones are ignored.
+    pub(super) from: u64,
+    /// Those of other members: where to respond, and the response once it is known.
+    seen: BTreeMap<QueryKey, (SocketAddr, Option<Bytes>)>,
+    /// This member's own by caller, encoded for a repetition.
+    running: BTreeMap<u64, (QueryKey, Bytes)>,
+}
+
+impl Pool {
+    /// Asks all other members for a key operation.
+    pub(crate) fn request_key_operation(&mut self, operation: &KeyOperation, caller: u64) {
+        let (name, key) = match operation {
+            KeyOperation::List => (LIST, ""),
+            KeyOperation::Install(key) => (INSTALL, &**key),
+            KeyOperation::Use(key) => (USE, &**key),
+            KeyOperation::Remove(key) => (REMOVE, &**key),
+        };
+        // Each member reports the wrong length of an empty key.
+        let payload = encode(
+            &[KEY_REQUEST],
+            &[(
+                "Key",
+                Raw(&decode_base64(key).ok().filter(|it| it.len() <= 64).unwrap_or_default()),
+            )],
+        );
+        let key @ (ltime, id) = (self.clocks.queries, self.rng.random());
+        self.clocks.queries += 1;
+        let query = Query {
+            ltime,
+            id,
+            source: self.local.address,
+            name,
+            payload: &payload,
+            is_broadcast: true,
+        };
+        self.remember_query(&query);
+        self.broadcast(Subject::Query(ltime, id), &Message::Query(query));
+        let direct = self.encode(&Message::Query(Query { is_broadcast: false, ..query }));
+        self.queries.running.insert(caller, (key, direct));
+    }
+
+    /// Sends a caller's query straight to a member. Ours repeat a response that was lost.
+    pub(crate) fn repeat_key_operation(&mut self, caller: u64, id: Id) {
+        if let Some(((_, query), entry)) =
+            self.queries.running.get(&caller).zip(self.members.get(id))
+        {
+            self.send_encoded(entry.address, std::slice::from_ref(&query.clone()));
+        }
+    }
+
+    pub(crate) fn end_key_operation(&mut self, caller: u64) {
+        self.queries.running.remove(&caller);
+    }
+
+    fn remember_query(&mut self, query: &Query<'_>) {
+        self.queries.seen.insert((query.ltime, query.id), (query.source, None));
+        if self.queries.seen.len() > REMEMBERED
+            && let Some(((oldest, _), _)) = self.queries.seen.pop_first()
+        {
+            self.queries.from = self.queries.from.max(oldest + 1);
+        }
+    }
+
+    /// Handles a query. `encoded` is passed on, with the fields that aren't read here.
+    pub(super) fn handle_query(&mut self, query: &Query<'_>, encoded: &[u8]) {
+        let key = (query.ltime, query.id);
+        if !witness_message(&mut self.clocks.queries, query.ltime)
+            || query.ltime < self.queries.from
+        {
+            return;
+        }
+        if self.queries.seen.contains_key(&key) {
+            if !query.is_broadcast {
+                self.send_response(key);
+            }
+            return;
+        }
+        self.remember_query(query);
+        if query.is_broadcast {
+            self.queue.push(Subject::Query(query.ltime, query.id), Bytes::copy_from_slice(encoded));
+        }
+        let given = || {
+            let fields = query
+                .payload
+                .strip_prefix(&[KEY_REQUEST])
+                .and_then(|it| Fields::read(&mut Decoder::new(it)).ok());
+            encode_key(fields.map_or(&[], |it| it.key))
+        };
+        let operation = match query.name {
+            LIST => KeyOperation::List,
+            INSTALL => KeyOperation::Install(given()),
+            USE => KeyOperation::Use(given()),
+            REMOVE => KeyOperation::Remove(given()),
+            CONFLICT => return self.vote(query),
+            _ => return,
+        };
+        match keys::run(self.envelope.keyring.as_ref(), &operation) {
+            Ok(response) => self.respond_with_keys(key, &response),
+            Err(change) => self.outputs.push(Output::ChangeKeys(change, Requester::Query(key))),
+        }
+    }
+
+    /// Tells a member that doubts its name who has that here. It is not a member yet, so the response is no longer than the query.
+    fn vote(&mut self, query: &Query<'_>) {
+        let Some(holder) = self.members.get(Id::of(&String::from_utf8_lossy(query.payload))) else {
+            return;
+        };
+        let (ip, port) = (holder.address.ip(), holder.address.port().into());
+        let payload = encode(
+            &[CONFLICT_RESPONSE],
+            &[("Name", Text(holder.name())), ("Addr", Ip(ip)), ("Port", Number(port))],
+        );
+        let response = Message::Response {
+            ltime: query.ltime,
+            id: query.id,
+            from: &self.config.name,
+            payload: &payload,
+        };
+        self.send_encoded(query.source, &[self.encode(&response)]);
+    }
+
+    pub(crate) fn respond_with_keys(
+        &mut self,
+        key @ (ltime, id): QueryKey,
+        response: &KeyResponse,
+    ) {
+        let listed = &response.keys[..response.keys.len().min(LISTED_KEYS_MAX)];
+        let keys = |out: &mut Encoder<'_>| {
+            listed.iter().fold(out.array_len(listed.len()), |out, key| out.raw(key.as_bytes()));
+        };
+        let mut message = response.error.clone();
+        if listed.len() < response.keys.len() {
+            message = format!(
+                "only the first {} of {} keys are listed",
+                listed.len(),
+                response.keys.len()
+            );
+        }
+        message.truncate(message.floor_char_boundary(512));
+        let primary = listed.first().map_or("", String::as_str);
+        let fields = [
+            ("Result", Flag(response.error.is_empty())),
+            ("Message", Text(&message)),
+            ("Keys", Nested(&keys)),
+            ("PrimaryKey", Text(primary)),
+        ];
+        let payload = encode(&[KEY_RESPONSE], &fields);
+        let response = self.encode(&Message::Response {
+            ltime,
+            id,
+            from: &self.config.name,
+            payload: &payload,
+        });
+        if let Some((_, kept)) = self.queries.seen.get_mut(&key) {
+            *kept = Some(response);
+            self.send_response(key);
+        }
+    }
+
+    /// Sends the response to a key operation, if it is known and a member has asked.
+    fn send_response(&mut self, key: QueryKey) {
+        if let Some((to, Some(response))) =
+            self.queries.seen.get(&key).filter(|it| self.members.is_at(it.0)).cloned()
+        {
+            self.send_encoded(to, &[response]);
+        }
+    }
+
+    pub(super) fn handle_query_response(&mut self, key: QueryKey, from: &str, payload: &[u8]) {
+        let caller = self.queries.running.iter().find(|(_, it)| it.0 == key);
+        if let Some(((caller, _), response)) = caller.zip(decode_key_response(payload).ok()) {
+            self.outputs.push(Output::KeyResponse {
+                caller: *caller,
+                name: from.to_owned(),
+                response: Some(response),
+            });
+        }
+    }
+}
+
+pub(super) fn decode_key_response(payload: &[u8]) -> Result<KeyResponse, DecodeError> {
+    let mut decoder =
+        Decoder::new(payload.strip_prefix(&[KEY_RESPONSE]).ok_or(DecodeError::Format)?);
+    let mut keys = Vec::new();
+    let fields = Fields::read_with(&mut decoder, |key, decoder| {
+        if key == b"Keys" {
+            each(decoder, |it| {
+                Ok(it.bytes().map(|key| keys.push(String::from_utf8_lossy(key).into_owned()))?)
+            })?;
+        }
+        Ok(key == b"Keys")
+    })?;
+    let error = match String::from_utf8_lossy(fields.message) {
+        message if message.is_empty() && !fields.result => "failed without a reason".to_owned(),
+        message => message.into_owned(),
+    };
+    Ok(KeyResponse { error, keys })
+}
