@@ -367,6 +367,12 @@ declare! {
         reconnect_timeout_wan: Duration = "72h" => restart!(gossip.wan.reconnect_timeout);
         /// first key of gossip, 16, 24 or 32 bytes in base64; an existing keyring takes precedence
         encrypt: Text => restart!(gossip.encrypt), secret;
+        /// with a key, reject gossip that is not encrypted; `false` while a running cluster [gets its first key](../guides/tls.md#encrypt-a-running-cluster)
+        encrypt_verify_incoming: Bool = "true" => restart!(gossip.verify_incoming), was_ignored;
+        /// with a key, encrypt gossip that is sent
+        encrypt_verify_outgoing: Bool = "true" => restart!(gossip.verify_outgoing), was_ignored;
+        /// let this server answer HashiCorp's agents that [have had other servers](../guides/takeover.md#guards), although no snapshot was restored
+        serve_without_restore: Bool = "false" => restart!(gossip.serve_without_restore);
         /// keep gossip keys in memory only, and start with `encrypt` each time
         disable_keyring_file: Bool = "false" => restart!(gossip.disable_keyring_file);
         /// time between rounds of broadcasts, `10ms` to `1h`
@@ -654,8 +660,6 @@ declare! {
         ignored("enable_acl_replication", "see `acl_replication_token`"),
         ignored("enable_central_service_config", NO_MESH),
         ignored("enable_xds_load_balancing", NO_MESH),
-        ignored("encrypt_verify_incoming", GOSSIP),
-        ignored("encrypt_verify_outgoing", GOSSIP),
         ignored("experiments", ""),
         ignored("http_config.idle_timeout", "this [limit](limits.md) is not configurable"),
         ignored("http_config.read_header_timeout", "this [limit](limits.md) is not configurable"),
@@ -756,7 +760,6 @@ const UNIX_SOCKETS: Reload = restart!("unix_sockets": network.unix_sockets);
 const CIPHERS: &str =
     "only suites with forward secrecy and AES-GCM or ChaCha20-Poly1305 are offered";
 const GONE: &str = "the service is gone";
-const GOSSIP: &str = "with a key, gossip is always encrypted and verified";
 const INTERNAL: &str = "built in, as in a current Consul";
 const NO_MESH: &str = "there is no service mesh";
 

@@ -229,7 +229,6 @@ fn harmless_settings_cause_a_warning_that_names_them() {
         (r#"version = "1.22.0""#, "version"),
         (r#"http_config { read_timeout = "15m" }"#, "http_config.read_timeout"),
         ("disable_kv_key_validation = true", "disable_kv_key_validation"),
-        ("encrypt_verify_incoming = false", "encrypt_verify_incoming"),
         (r#"tls_cipher_suites = "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384""#, "tls_cipher_suites"),
         (r#"reconnect_timeout = "10m""#, "reconnect_timeout"),
         ("retry_max_wan = 3", "retry_max_wan"),
@@ -250,7 +249,7 @@ fn harmless_settings_cause_a_warning_that_names_them() {
 fn a_gossip_key_that_is_meant_to_be_optional_causes_a_warning() {
     let text = r#"encrypt = "MDEyMzQ1Njc4OWFiY2RlZg==" encrypt_verify_outgoing = false"#;
     let warnings = from_hcl(text).unwrap().diagnostics.warnings;
-    assert!(warnings[0].ends_with("with agents that lack its key"), "{warnings:?}");
+    assert!(warnings[0].ends_with("once all agents have the key"), "{warnings:?}");
 }
 
 #[test]

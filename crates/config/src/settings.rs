@@ -131,7 +131,7 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
     }
     let local = local::read(values, &mut warnings)?;
     let gossip = gossip::read(values, &network, behavior, &mut warnings)?;
-    warnings.extend(gossip::unverified(&document, &gossip));
+    warnings.extend(gossip::unverified(&gossip));
     let api = api::read(values, dev, &mut warnings)?;
     let telemetry = telemetry::read(values, behavior, host, &mut warnings)?;
     overruled::warn(values, dev, behavior, &mut warnings);

@@ -90,6 +90,7 @@ impl Examiner {
             load::collect(self.agent.clone(), self.limits.clone()),
             self.protection.collect(&self.agent).boxed(),
         );
-        facts::Agent { client, servers, catalog, load, traffic, lanes, states, security }
+        let hashicorp = self.reporter.hashicorp();
+        facts::Agent { client, servers, catalog, load, traffic, lanes, states, security, hashicorp }
     }
 }

@@ -19,6 +19,7 @@ pub(crate) mod datacenter_file;
 mod describe;
 mod event_loop;
 mod file_changes;
+pub(crate) mod guards;
 mod hashicorp;
 mod host_metrics;
 mod http_threads;

@@ -29,6 +29,17 @@ pub struct Agent {
     pub states: Observed<Vec<ComparedState>>,
     /// What protects this agent.
     pub security: Security,
+    /// What gossip tells of a takeover.
+    pub hashicorp: Hashicorp,
+}
+
+/// The state of a takeover from HashiCorp's servers. The default is that there is none.
+#[derive(Debug, Clone, Default)]
+pub struct Hashicorp {
+    /// The names of its servers that are alive in this datacenter.
+    pub servers: Vec<String>,
+    /// Whether a server refuses the calls of its agents until a restore.
+    pub is_held: bool,
 }
 
 /// What an agent leaves unprotected. The default is nothing.

@@ -2,6 +2,7 @@
 
 mod comparison;
 mod datacenters;
+mod hashicorp;
 mod history;
 mod host;
 mod lanes;
@@ -24,7 +25,9 @@ const NAMES_MAX: usize = 10;
 
 /// Returns the findings about a running agent and its servers, worst first. A missing leader is the first of all.
 pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
-    let mut findings = vec![leader::explain(facts)];
+    let mut findings =
+        vec![hashicorp::only_theirs(facts).unwrap_or_else(|| leader::explain(facts))];
+    findings.extend(hashicorp::check(facts));
     findings.extend(servers::clusters(facts));
     findings.extend(servers::copies(facts));
     findings.extend(pools::name_conflicts(facts));

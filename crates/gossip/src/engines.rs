@@ -38,6 +38,8 @@ pub(crate) struct Engines {
     is_released: bool,
     /// The released agents that are alive or may return.
     released: BTreeSet<Id>,
+    /// Whether the former engine ran at the last outputs. A resting one doesn't notice failures.
+    is_bridging: bool,
     /// The members to join in the other format, and whether that is Serf's; the last of them that was tried, and when the next may be.
     unbridged: BTreeMap<Id, (SocketAddr, bool)>,
     next_bridge: (Id, Instant),
@@ -53,6 +55,7 @@ impl Engines {
             legacy: legacy::Engine::new(config.clone(), now),
             serf: serf::Pool::new(config, now),
             released: BTreeSet::new(),
+            is_bridging: false,
             unbridged: BTreeMap::new(),
             next_bridge: (Id(0), now),
             unmatched_events: VecDeque::new(),
@@ -200,6 +203,9 @@ impl Engines {
         if had_released == self.released.is_empty() {
             self.legacy.set_needed(now, !had_released);
             self.serf.set_knows_released(!had_released);
+        }
+        if self.is_bridging != self.legacy.is_running() {
+            self.is_bridging = !self.is_bridging;
             outputs.extend(
                 self.legacy
                     .ids()
@@ -282,8 +288,7 @@ impl Engines {
 
     /// Returns the state of a member that counts.
     fn decide(&self, id: Id, in_serf: Option<PublishedMember>) -> Option<PublishedMember> {
-        let Some(known) =
-            self.legacy.get(id).filter(|it| it.is_released || !self.released.is_empty())
+        let Some(known) = self.legacy.get(id).filter(|it| it.is_released || self.is_bridging)
         else {
             return in_serf;
         };
@@ -304,13 +309,12 @@ impl Engines {
         {
             return;
         }
-        // A resting engine doesn't notice failures.
         let mut next = self
             .unbridged
             .range(last..)
             .skip(1)
             .chain(&self.unbridged)
-            .filter(|(_, (_, in_serf))| !in_serf || !self.released.is_empty());
+            .filter(|(_, (_, in_serf))| !in_serf || self.is_bridging);
         if let Some((&id, &(to, in_serf))) = next.next() {
             self.next_bridge = (id, now + BRIDGE_INTERVAL);
             let join = Join { to, caller: None, replay_events: false };

@@ -148,6 +148,10 @@ impl Engine {
         self.members.keys().copied().collect()
     }
 
+    pub(crate) const fn is_running(&self) -> bool {
+        self.is_running
+    }
+
     pub(crate) fn set_needed(&mut self, now: Instant, is_needed: bool) {
         self.runs_until = Some(now + LINGER).filter(|_| !is_needed && !self.config.is_released);
         self.is_running = true;

@@ -96,7 +96,8 @@ impl Methods {
         if method == "Status.Ping" {
             return Ok(encode(&Empty {}));
         }
-        if (self.config.is_held)() {
+        // An agent asks for its first certificate before it joins the pool.
+        if !caller.is_insecure && (self.config.is_held)() {
             return Err(error_text(&Error::NoLeader));
         }
         let call = Call { methods: self, behavior: (self.config.behavior_of)(caller.address) };

@@ -14,7 +14,7 @@ pub const SIZE_MAX: usize = 512;
 const PREFIX: &str = "consul:event:";
 
 /// The fields of an envelope.
-const FIELDS: [&str; 7] = ["id", "n", "p", "nf", "sf", "tf", "v"];
+const FIELDS: [&str; 7] = ["ID", "n", "p", "nf", "sf", "tf", "v"];
 
 /// Why an event can't be encoded or decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -21,7 +21,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use consensus::{NodeId, Peer};
-use gossip::{Gossip, Member, Status, TagsError};
+use gossip::{Gossip, Member, PoolKind, Status, TagsError};
 use protocol::FeatureLevel;
 use rpc::ServerAddress;
 
@@ -122,9 +122,17 @@ pub(crate) fn parse_id(digits: &str) -> Option<NodeId> {
     is_hex.then(|| NodeId::from_str_radix(digits, 16).ok())?
 }
 
-/// The servers among the members of a pool. The list stays the same allocation until one changes.
+/// The servers among the members of a pool. The list stays the same allocation until one changes, unless HashiCorp's are left out.
 pub(crate) fn server_members(gossip: &Gossip) -> Arc<Vec<Member>> {
-    gossip.members_proven(ROLE, SERVER)
+    without_rivals(gossip, gossip.members_proven(ROLE, SERVER))
+}
+
+/// Leaves out HashiCorp's servers in this datacenter, which can't be members of this cluster.
+fn without_rivals(gossip: &Gossip, servers: Arc<Vec<Member>>) -> Arc<Vec<Member>> {
+    if gossip.kind() == PoolKind::Wan || !servers.iter().any(|it| it.is_hashicorp) {
+        return servers;
+    }
+    Arc::new(servers.iter().filter(|it| !it.is_hashicorp).cloned().collect())
 }
 
 /// The servers of this datacenter, by name, whatever their state.
@@ -134,7 +142,7 @@ pub(crate) fn servers(gossip: &Gossip, datacenter: &str) -> Vec<ServerInfo> {
 
 /// Like [`servers`], with the members that have not shown a certificate.
 pub(crate) fn claimed_servers(gossip: &Gossip, datacenter: &str) -> Vec<ServerInfo> {
-    of_datacenter(&gossip.members_tagged(ROLE, SERVER), datacenter)
+    of_datacenter(&without_rivals(gossip, gossip.members_tagged(ROLE, SERVER)), datacenter)
 }
 
 fn of_datacenter(members: &[Member], datacenter: &str) -> Vec<ServerInfo> {

@@ -263,6 +263,11 @@ impl Server {
         self.core.local.logins.set_fetcher(fetcher);
     }
 
+    /// Returns whether a snapshot has ever been restored into this server's state.
+    pub fn was_restored(&self) -> bool {
+        self.core.local.state.view().restore_index() > 0
+    }
+
     /// Returns this server's copy of the table of the certificate authority.
     pub fn trust(&self) -> store::TrustTable {
         self.core.local.state.view().trust().clone()

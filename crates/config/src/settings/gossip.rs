@@ -12,9 +12,8 @@ use serde_json::Value;
 
 use super::gossip_timing::{self, TimingKeys};
 use super::network::{NetworkConfig, host_port, ip};
-use crate::Document;
 use crate::field::{self, Int, List, Text};
-use crate::keys::{Values, known};
+use crate::keys::Values;
 
 use crate::location::Problem;
 
@@ -33,6 +32,12 @@ pub struct GossipConfig {
     pub rejoin_after_leave: bool,
     /// The initial gossip key, used if no keyring exists yet.
     pub encrypt: Option<EncryptKey>,
+    /// Whether an agent with a key rejects gossip that is not encrypted.
+    pub verify_incoming: bool,
+    /// Whether an agent with a key encrypts.
+    pub verify_outgoing: bool,
+    /// Whether a server answers HashiCorp's agents without the data of their former servers.
+    pub serve_without_restore: bool,
     /// Whether gossip keys are kept in memory only.
     pub disable_keyring_file: bool,
     /// Whether network coordinates are disabled.
@@ -131,20 +136,22 @@ pub(super) fn read(
         discovery: discovery(values)?,
         rejoin_after_leave: values.rejoin_after_leave.get(),
         encrypt: values.encrypt.parse(EncryptKey::parse)?,
+        verify_incoming: values.encrypt_verify_incoming.get(),
+        verify_outgoing: values.encrypt_verify_outgoing.get(),
+        serve_without_restore: values.serve_without_restore.get(),
         disable_keyring_file: values.disable_keyring_file.get(),
         disable_coordinates: values.disable_coordinates.get(),
     })
 }
 
-/// Returns a warning if the keys ask for the unencrypted gossip with which a current Consul introduces a key.
-pub(super) fn unverified(document: &Document, config: &GossipConfig) -> Option<String> {
-    let switches = const { [known("encrypt_verify_incoming"), known("encrypt_verify_outgoing")] };
-    let off = switches.into_iter().find(|path| document.get(path) == Some(&Value::Bool(false)))?;
-    config.encrypt.is_some().then(|| {
-        format!(
-            "{off} = false has no effect: this agent can't gossip with agents that lack its key"
-        )
-    })
+/// Returns a warning if the keys let gossip go unencrypted although there is a key.
+pub(super) fn unverified(config: &GossipConfig) -> Option<String> {
+    let switches = [
+        ("encrypt_verify_incoming", config.verify_incoming),
+        ("encrypt_verify_outgoing", config.verify_outgoing),
+    ];
+    let (off, _) = switches.into_iter().find(|(_, is_on)| !is_on && config.encrypt.is_some())?;
+    Some(format!("{off} = false leaves gossip unprotected; remove it once all agents have the key"))
 }
 
 /// The configuration keys of one pool.

@@ -53,6 +53,7 @@ pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
         }
     };
     doctor::diagnose_agent(&Agent {
+        hashicorp: Default::default(),
         client: None,
         security: Default::default(),
         servers: bytes.split(|it| *it == b'\n').take(5).map(server).collect(),

@@ -93,7 +93,9 @@ pub(super) async fn remote_servers(pool: &Pool, wan: &Gossip, own: &str) -> Vec<
     let mut servers: Vec<_> = members
         .iter()
         .filter_map(|it| Some((it, rpc_address(it)?)))
-        .filter(|(member, rpc)| member.status != Status::Left && rpc.datacenter != own)
+        .filter(|(member, rpc)| {
+            member.status != Status::Left && rpc.datacenter != own && !member.is_hashicorp
+        })
         .collect();
     servers.sort_by_key(|(member, _)| member.status != Status::Alive);
     servers.truncate(REMOTE_SERVERS_MAX);

@@ -131,6 +131,15 @@ impl Reporter {
         Pool::new(PoolConfig::default(), Some(self.tls.clone()), &self.datacenter)
     }
 
+    pub(crate) fn hashicorp(&self) -> doctor::facts::Hashicorp {
+        let servers = self.gossip.members_tagged("role", "consul");
+        let mut alive = servers.iter().filter(|it| it.status == Status::Alive);
+        doctor::facts::Hashicorp {
+            servers: alive.clone().filter(|it| it.is_hashicorp).map(|it| it.name.clone()).collect(),
+            is_held: alive.any(|it| it.tags.contains_key(crate::run::guards::HELD)),
+        }
+    }
+
     /// Returns the servers in gossip that have not left, and the voters.
     fn targets(&self) -> Vec<Target> {
         let rpc = |node: &str, address| ServerAddress {
@@ -141,6 +150,7 @@ impl Reporter {
         let mut members = self.gossip.members_tagged("role", "consul").to_vec();
         members
             .retain(|it| it.status != Status::Left && it.tags.get("dc") == Some(&self.datacenter));
+        members.retain(|it| !it.is_hashicorp);
         // A renamed server is known under both names for a while.
         members.sort_by_key(|it| it.status != Status::Alive);
         let members = members.into_iter().filter_map(|member| {

@@ -20,6 +20,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use super::guards::Guards;
 use super::identity::keeper::Keeper;
 use super::outage::{self, Outage};
 use super::pools::BoundPool;
@@ -110,9 +111,11 @@ impl Node {
         let listener = bind_rpc(settings, rpc_config, &workers).await?;
         let lan = BoundPool::lan(settings, identity.member(reported).tags).await?;
         let wan = BoundPool::wan(settings, &lan).await?;
-        let gossip = lan.start().await?;
+        let guards = Guards::new(settings, tls);
+        let guarded = settings.server.enabled.then_some(&guards);
+        let gossip = lan.start(guarded).await?;
         let wan = match wan {
-            Some(wan) => Some(wan.start().await?),
+            Some(wan) => Some(wan.start(guarded).await?),
             None => None,
         };
 
@@ -122,7 +125,8 @@ impl Node {
             Some(tls.clone()),
             &settings.node.datacenter,
         );
-        let pools = [&gossip].into_iter().chain(&wan).cloned().collect();
+        let pools = Vec::from_iter([&gossip].into_iter().chain(&wan).cloned());
+        guards.attach_pools(pools.clone());
         let token = tokens.shared(TokenKind::Replication);
         let calls = hashicorp::client(settings, (&pool, tls), pools, token, workers.clone());
         let (stop, stopped) = watch::channel(false);
@@ -151,11 +155,14 @@ impl Node {
             tokens.attach_server(server.replication_token());
             let reporter = reporter(Some(&server));
             let counted = Arc::new(CountingHandler(server.serve(), Arc::clone(&reporter), tracer));
-            let theirs = hashicorp::handler(settings, tls, server.cluster(), Arc::new(|| false));
+            let held = Arc::clone(&guards);
+            let is_held = Arc::new(move || held.is_held());
+            let theirs = hashicorp::handler(settings, tls, server.cluster(), is_held);
             let serving =
                 listener.with_hashicorp(theirs).serve(counted, Some(tls.clone()), until(&stopped));
             tasks.push(workers.spawn(serving));
             let server = Arc::new(server);
+            tasks.push(spawn_until(&stopped, guards.watch(Arc::downgrade(&server))));
             tasks.push(spawn_until(
                 &stopped,
                 runtime_metrics::watch_leadership(Arc::clone(&server)),

@@ -10,6 +10,7 @@ use gossip::keyring::KeyringError;
 use gossip::member_file::{FileStorage, Storage};
 use gossip::{Gossip, Keyring, Member, Sockets};
 
+use super::guards::Guards;
 use super::say;
 
 /// The gossip files in the data directory, named as in the original.
@@ -30,8 +31,11 @@ pub(super) struct BoundPool {
 impl BoundPool {
     pub(super) async fn lan(
         settings: &Settings,
-        tags: BTreeMap<String, String>,
+        mut tags: BTreeMap<String, String>,
     ) -> anyhow::Result<Self> {
+        if settings.server.enabled {
+            add_server_tags(settings, &mut tags);
+        }
         let pool = &settings.gossip.lan;
         let sockets = Sockets::bind(pool.bind)
             .await
@@ -52,6 +56,8 @@ impl BoundPool {
             rejoin_after_leave: settings.gossip.rejoin_after_leave,
             member_file: member_file(settings, LAN_MEMBERS_FILE),
             keyring: lan_keyring(settings).map_err(|error| keyring_error(&error))?,
+            verify_incoming: settings.gossip.verify_incoming,
+            verify_outgoing: settings.gossip.verify_outgoing,
             coordinates: !settings.gossip.disable_coordinates,
             admit: Arc::new(admit),
             seed: rand::random(),
@@ -85,15 +91,43 @@ impl BoundPool {
             rejoin_after_leave: lan.config.rejoin_after_leave,
             member_file: member_file(settings, WAN_MEMBERS_FILE),
             keyring: keyring.map_err(|error| keyring_error(&error))?,
+            verify_incoming: lan.config.verify_incoming,
+            verify_outgoing: lan.config.verify_outgoing,
             coordinates: lan.config.coordinates,
+            admit: Arc::new(admit_to_wan),
             seed: rand::random(),
             ..gossip::Config::wan(name, pool.advertise)
         };
         Ok(Some(Self { config, sockets }))
     }
 
-    pub(super) async fn start(self) -> Result<Gossip, gossip::StartError> {
-        Gossip::start(self.config, Arc::new(self.sockets)).await
+    /// Starts the pool, on a server behind its guards.
+    pub(super) async fn start(
+        self,
+        guards: Option<&Arc<Guards>>,
+    ) -> Result<Gossip, gossip::StartError> {
+        let gate = guards.map(|it| it.gate(self.config.kind));
+        Gossip::start(gossip::Config { gate, ..self.config }, Arc::new(self.sockets)).await
+    }
+}
+
+/// Keeps HashiCorp's LAN pools, which have no label, out of the WAN pool.
+fn admit_to_wan(member: &Member) -> Result<(), String> {
+    let tag = |name: &str| member.tags.get(name).map_or("", String::as_str);
+    if !member.is_hashicorp
+        || (tag("role") == "consul" && member.name.ends_with(&format!(".{}", tag("dc"))))
+    {
+        return Ok(());
+    }
+    Err(format!("Member '{}' is not a server in a WAN pool", member.name))
+}
+
+/// Adds the tags from which HashiCorp's agents learn how to call a server.
+fn add_server_tags(settings: &Settings, tags: &mut BTreeMap<String, String>) {
+    let has_acls = !settings.acl.server.datacenter.is_empty();
+    tags.insert("acls".to_owned(), u8::from(has_acls).to_string());
+    if settings.tls.ca_file.is_some() || settings.tls.ca_path.is_some() {
+        tags.insert("use_tls".to_owned(), "1".to_owned());
     }
 }
 

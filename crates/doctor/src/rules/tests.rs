@@ -34,6 +34,7 @@ fn healthy() -> Agent {
     };
     Agent {
         security: Default::default(),
+        hashicorp: Default::default(),
         client: None,
         servers: peers.iter().map(server).collect(),
         catalog: Ok(Catalog::default()),
@@ -225,6 +226,14 @@ fn faults_beside_a_leader() {
                         .for_each(|it| it.voters.truncate(2));
                 },
                 "WARNING   quorum: 0 more of 2 voters may fail",
+            ),
+            (
+                |it| it.hashicorp.servers.push("old".into()),
+                "CRITICAL  takeover: servers of HashiCorp are alive",
+            ),
+            (
+                |it| it.hashicorp.is_held = true,
+                "CRITICAL  takeover: HashiCorp's agents get no answers",
             ),
             (|it| drop(it.servers.pop()), "0 more of 3 voters may fail: s2 does not respond"),
             (

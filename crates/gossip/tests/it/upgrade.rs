@@ -83,6 +83,7 @@ fn a_mixed_pool_shares_events_keys_and_departures() {
                     .user_event("e", Bytes::from_static(b"\x81\xa2ID\xa1x"), false)
                     .await
                     .unwrap();
+                sleep(Duration::from_secs(2)).await;
             }
             sleep(Duration::from_secs(60)).await;
             for index in [1, 3, 5] {
