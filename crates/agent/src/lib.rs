@@ -71,6 +71,7 @@
 //! ```
 
 pub mod acl;
+pub mod caller_behavior;
 pub mod checks;
 pub mod coordinates;
 pub mod definition;

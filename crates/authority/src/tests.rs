@@ -42,6 +42,16 @@ fn verify(
 }
 
 #[test]
+fn a_root_whose_key_is_elsewhere_stays_trusted_beside_a_new_one() {
+    let former = roots::rotate(None, NOW).unwrap();
+    let next = roots::succeed(roots::trusted_pem(&former.roots).as_bytes(), NOW).unwrap();
+    assert!(roots::trusted_pem(&next.roots).starts_with(&roots::trusted_pem(&former.roots)));
+    let issued = certificate(&next, &PrivateKey::generate(), true, &[]);
+    assert_eq!(verify(&issued, &next, &next, NOW), Ok(()));
+    assert!(verify(&issued, &next, &former, NOW).is_err());
+}
+
+#[test]
 fn a_server_is_recognized_across_any_number_of_rotations() {
     let first = roots::rotate(None, NOW).unwrap();
     let last = (0..9).fold(first.clone(), |it, _| roots::rotate(Some(&it), NOW).unwrap());

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use agent::SharedToken;
+use agent::caller_behavior::CallerBehavior;
 use config::Settings;
 use gossip::Gossip;
-use model::BehaviorVersion;
 use rpc::{Cluster, Dialer, HashicorpHandler, Pool, PoolConfig, ServerAddress};
 use tls::Tls;
 use tokio::runtime::Handle;
@@ -15,6 +15,7 @@ pub(super) fn handler(
     settings: &Settings,
     tls: &Tls,
     cluster: Cluster,
+    behavior: CallerBehavior,
     is_held: netrpc::IsHeld,
 ) -> HashicorpHandler {
     let api::Config { wait_default, wait_max, .. } = settings.api.limits.api_config();
@@ -25,7 +26,7 @@ pub(super) fn handler(
         wait_max,
         auto_encrypt: settings.identity.allows_auto_encrypt.then(|| tls.clone()),
         is_held,
-        behavior_of: Arc::new(|_| BehaviorVersion::V1_22),
+        behavior_of: Arc::new(move |address| behavior.of(address)),
     };
     netrpc::handler(cluster, config)
 }

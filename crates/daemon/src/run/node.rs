@@ -157,7 +157,10 @@ impl Node {
             let counted = Arc::new(CountingHandler(server.serve(), Arc::clone(&reporter), tracer));
             let held = Arc::clone(&guards);
             let is_held = Arc::new(move || held.is_held());
-            let theirs = hashicorp::handler(settings, tls, server.cluster(), is_held);
+            let behavior = agent::caller_behavior::CallerBehavior::default();
+            let track = |pool: &Gossip| spawn_until(&stopped, behavior.clone().track(pool.clone()));
+            tasks.extend(wan.iter().chain([&gossip]).map(track));
+            let theirs = hashicorp::handler(settings, tls, server.cluster(), behavior, is_held);
             let serving =
                 listener.with_hashicorp(theirs).serve(counted, Some(tls.clone()), until(&stopped));
             tasks.push(workers.spawn(serving));

@@ -1,13 +1,14 @@
 //! The methods of `Catalog`, and the dumps of nodes for the web interface.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use filter::Schema;
 use filter::catalog::{has_node_meta, has_tag};
 use model::{
-    BehaviorChange, CatalogNode, CatalogNodes, CatalogService, CatalogServices, Command, Error,
-    Instance, MatchingServices, NodeSummaries, NodeSummary, Registration, ReverseLookup,
-    ServiceTags, Text, parse_address,
+    BehaviorChange, CatalogNode, CatalogNodes, CatalogService, CatalogServices, CheckSummary,
+    Command, Error, Instance, MatchingServices, NodeSummaries, NodeSummary, Registration,
+    ReverseLookup, ServiceTags, Text, parse_address,
 };
 use rpc::WithMeta;
 
@@ -220,17 +221,23 @@ async fn dump(call: Call<'_>, request: NodeSummaries, options: &QueryOptions) ->
     let datacenter = call.datacenter(&options.datacenter);
     let info = move |NodeSummary { node, services, checks }| NodeInfo {
         services: services.iter().map(|service| service.shown_on(&node)).collect(),
-        checks: checks.into_iter().map(|it| with_tags(it.check, &services)).collect(),
+        checks: with_tags(checks, &services),
         node: Node::new(&node, &datacenter),
     };
     respond(size, move || NodeDump { nodes: rows.into_iter().map(info).collect(), meta }).await
 }
 
-/// Adds the tags of its service to a check.
-fn with_tags(mut check: Arc<model::Check>, services: &[Arc<model::Service>]) -> Arc<model::Check> {
-    let service = services.iter().find(|it| it.id.eq_ignore_ascii_case(&check.service_id));
-    if let Some(tags) = service.and_then(|it| it.tags.as_deref()) {
-        Arc::make_mut(&mut check).set_service_tags(tags);
-    }
-    check
+/// Returns the checks of a node, each with the tags of its service.
+fn with_tags(
+    checks: Vec<CheckSummary>,
+    services: &[Arc<model::Service>],
+) -> Vec<Arc<model::Check>> {
+    let tags = BTreeMap::from_iter(services.iter().map(|it| (it.id.to_lowercase(), &it.tags)));
+    let add = |CheckSummary { mut check, .. }| {
+        if let Some(Some(tags)) = tags.get(&check.service_id.to_lowercase()) {
+            Arc::make_mut(&mut check).set_service_tags(tags);
+        }
+        check
+    };
+    checks.into_iter().map(add).collect()
 }

@@ -1,5 +1,6 @@
 //! The methods of `Health`, and the dump of instances for the web interface.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::{
@@ -98,11 +99,13 @@ pub(super) async fn service_dump(call: Call<'_>, request: ServiceDumpRequest) ->
 }
 
 fn instances_of(row: &NodeSummary) -> impl Iterator<Item = Arc<Instance>> {
-    row.services.iter().map(|service| {
-        let checks = row.checks.iter().map(|it| &it.check);
-        let own = checks.filter(|it| {
-            it.service_id.is_empty() || it.service_id.eq_ignore_ascii_case(&service.id)
-        });
-        instance(&row.node, service, own.cloned().collect())
+    let mut by_service = BTreeMap::<Text, Vec<_>>::new();
+    for check in row.checks.iter().map(|it| &it.check) {
+        by_service.entry(check.service_id.to_lowercase()).or_default().push(Arc::clone(check));
+    }
+    row.services.iter().map(move |service| {
+        let ids = [Text::default(), service.id.to_lowercase()];
+        let checks = ids.iter().filter_map(|id| by_service.get(id)).flatten();
+        instance(&row.node, service, checks.cloned().collect())
     })
 }

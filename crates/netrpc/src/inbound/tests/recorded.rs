@@ -343,11 +343,10 @@ async fn recorded_operations_reach_the_cluster() {
         assert_eq!(*received, operation);
     }
     let servers = ["127.0.0.11:8300", "127.0.0.12:8300"].map(str::to_owned);
-    cluster.set_peers(Peers {
-        leader: servers[0].clone(),
-        servers: servers.into(),
-        ids: Vec::new(),
-    });
-    replay.compare(&["Status.Leader", "Status.Peers"]).await;
+    let peers = Peers { leader: servers[0].clone(), servers: servers.into(), ids: Vec::new() };
+    for name in ["Status.Leader", "Status.Peers"] {
+        cluster.push_response(FakeResponse::Operate(OperationResponse::Peers(peers.clone())));
+        replay.compare(&[name]).await;
+    }
     assert_eq!(replay.found, [""; 0]);
 }
