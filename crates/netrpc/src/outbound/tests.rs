@@ -286,6 +286,17 @@ async fn resolves_the_recorded_tokens() {
 }
 
 #[tokio::test]
+async fn the_anonymous_token_names_itself_to_get_its_policies() {
+    let dns = policy(10, r#"key_prefix "" { policy = "read" }"#, &[]);
+    let script =
+        vec![token_read(token(2, "anonymous", &[&dns])), policies("ACL.PolicyResolve", &[&dns])];
+    let request = Request::Operate(Operation::ResolveRules("".into()), OperateOptions::default());
+    let peer = Scripted::start().await;
+    peer.run(request, script).await.unwrap();
+    assert_eq!(peer.last_request::<PolicyBatchRequest>().options.token, "anonymous");
+}
+
+#[tokio::test]
 async fn a_policy_of_another_datacenter_is_never_dropped() {
     let everywhere = policy(10, r#"key_prefix "" { policy = "write" }"#, &[]);
     let in_dc2 = policy(11, r#"key_prefix "a" { policy = "deny" }"#, &["dc2"]);

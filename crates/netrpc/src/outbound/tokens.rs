@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use acl::RuleSources;
 use model::{
-    AclPolicy, AclRole, AclToken, DefaultPolicy, Error, Grant, LinkedObjects, Privileges,
-    ReadResponse, ResolvedToken, Text, TokenDetails, TokenKind, Uuid,
+    ANONYMOUS, AclPolicy, AclRole, AclToken, DefaultPolicy, Error, Grant, LinkedObjects,
+    Privileges, ReadResponse, ResolvedToken, Text, TokenDetails, TokenKind, Uuid,
 };
 use rpc::{CallError, Meta, WithMeta};
 use scheduler::Priority;
@@ -69,7 +69,8 @@ pub(super) async fn resolve(
     options: QueryOptions,
 ) -> Result<ResolvedToken, CallError> {
     let datacenter = if datacenter.is_empty() { options.datacenter.clone() } else { datacenter };
-    let lookup = Lookup { server, is_foreign: datacenter != options.datacenter, options };
+    let is_foreign = datacenter != options.datacenter;
+    let lookup = Lookup::new(server, options, is_foreign);
     let resolved = |grant, expires_in| {
         Ok(ResolvedToken { grant, ttl: server.shared.config.token_ttl, expires_in })
     };
@@ -102,7 +103,7 @@ pub(super) async fn resolve(
 /// Reads the roles and policies of a token, for an agent of another datacenter.
 pub(super) async fn links(request: &Read<'_>, secret: Text) -> ReadResult {
     let options = QueryOptions { token: secret, index: 0, ..request.options.clone() };
-    let lookup = Lookup { server: request.server, options, is_foreign: true };
+    let lookup = Lookup::new(request.server, options, true);
     let (token, index) = read(lookup.server, &lookup.options.token, &lookup.options).await?;
     let token = token.filter(|it| !it.is_local());
     let token = token.ok_or_else(|| errors::failed(Error::AclNotFound))?;
@@ -141,7 +142,15 @@ struct Lookup<'a> {
     is_foreign: bool,
 }
 
-impl Lookup<'_> {
+impl<'a> Lookup<'a> {
+    fn new(server: &'a Server, mut options: QueryOptions, is_foreign: bool) -> Self {
+        // The calls for policies and roles don't take an empty token for the anonymous one.
+        if options.token.is_empty() {
+            options.token = ANONYMOUS.into();
+        }
+        Self { server, options, is_foreign }
+    }
+
     async fn sources(&self, token: &AclToken, datacenter: &Text) -> Result<RuleSources, CallError> {
         let Some(privileges) = token.privileges() else { return Ok(RuleSources::default()) };
         let (roles, policies) = self.linked(privileges).await?;
