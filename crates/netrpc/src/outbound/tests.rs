@@ -19,7 +19,7 @@ use super::*;
 use crate::codec::acl::{Policies, PolicyBatchRequest, Token, TokenResponse, Tokens};
 use crate::codec::kv::KeyRequest;
 use crate::codec::{self, QueryOptions};
-use crate::framing::CallHeader;
+use crate::framing::{CallHeader, EMPTY_BODY};
 use crate::recordings;
 
 /// A call that the server expects, and its response.
@@ -139,6 +139,18 @@ async fn other_servers_get_our_own_protocol() {
     let ours = ServerAddress { node: "s2".into(), ..peer.server.clone() };
     let result = peer.client.call(&ours, Hop::First, Request::Ping).await;
     assert_eq!(result.unwrap_err(), CallError::not_sent("this server has no peers"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_server_fails_its_calls() {
+    let (commands, mut received) = tokio::sync::mpsc::unbounded_channel();
+    let (reply, response) = tokio::sync::oneshot::channel();
+    let call = connection::Call { sequence: 1, method: "KVS.Get", body: EMPTY_BODY, reply };
+    assert!(commands.send(connection::Command::Call(Box::new(call))).is_ok());
+    let ((near, _far), started) = (tokio::io::duplex(4096), Instant::now());
+    let reason = connection::run(near, &mut received, Arc::default()).await;
+    assert_eq!((&*reason, started.elapsed().as_secs()), ("the server did not answer a ping", 15));
+    assert_eq!(response.await.unwrap(), Err(CallError::outcome_unknown(reason)));
 }
 
 #[tokio::test]

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::future::{AbortHandle, Abortable, Aborted, BoxFuture};
 use futures::stream::FuturesUnordered;
+use model::Error;
 use rpc::Reservation;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
@@ -28,6 +29,12 @@ const READ_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The number of unsent responses at which reads are suspended.
 const BACKLOG_MAX: usize = 32;
+
+/// The number of unsent responses at which further calls are refused.
+const REFUSING_BACKLOG: usize = 256;
+
+/// The number of futures of a connection. Those of cancelled reads stay while reads are suspended.
+const FUTURES_MAX: usize = 65_536;
 
 /// The number of calls that start in one round, and of those of each kind that finish.
 const ROUND_CALLS_MAX: usize = 16;
@@ -99,6 +106,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
             let Some((call, is_read)) = self.streams.received.pop_front() else { break };
             (if is_read { &self.reads } else { &self.others }).push(call);
             has_progress = true;
+        }
+        if self.reads.len() + self.others.len() > FUTURES_MAX {
+            return Err("too many cancelled calls".to_owned());
         }
         has_progress |= self.poll_calls(cx);
         has_progress |= self.link.write(cx)?;
@@ -174,7 +184,12 @@ impl Streams {
         }
     }
 
-    fn receive(&mut self, session: &Session, id: StreamId, mut data: &[u8]) -> Result<(), String> {
+    fn receive(
+        &mut self,
+        session: &mut Session,
+        id: StreamId,
+        mut data: &[u8],
+    ) -> Result<(), String> {
         const EARLY: &str = "a request arrived before the response to the last one";
         if self.running.contains_key(&id) || session.has_output(id) {
             return Err(EARLY.to_owned());
@@ -190,6 +205,12 @@ impl Streams {
             return Err(EARLY.to_owned());
         }
         let (header, body) = CallHeader::split(&message).map_err(|it| it.to_string())?;
+        if session.backlog() >= REFUSING_BACKLOG {
+            let error = Error::Busy("the caller does not read its responses".to_owned());
+            let response = header.respond(Err(crate::codec::error_text(&error)));
+            response.into_iter().for_each(|part| session.send(id, part));
+            return Ok(());
+        }
         let is_read = is_read(&header.method);
         let (handle, registration) = AbortHandle::new_pair();
         let call = Abortable::new(self.calls.start(header, body), registration);

@@ -1,5 +1,5 @@
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use futures::future::join_all;
 use rpc::{
@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use wire::msgpack::Encoder;
 
 use super::*;
@@ -216,6 +217,42 @@ async fn calls_share_the_limits_of_the_listener() {
     let (waiting, long) = tokio::join!(call("Test.Wait", EMPTY_BODY), others);
     assert!(matches!(waiting, Err(CallError::OutcomeUnknown(_))), "{waiting:?}");
     assert!(matches!(long, Err(CallError::OutcomeUnknown(_))), "{long:?}");
+}
+
+/// Sends these calls over yamux and never reads. Returns the reason for the end, its time, and the number of calls that have run.
+async fn without_reading(methods: &[&str]) -> (String, u64, usize) {
+    let count = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&count);
+    let dispatch: Dispatch = Arc::new(move |_, _, _| {
+        let counted = Arc::clone(&counted);
+        Box::pin(async move {
+            counted.fetch_add(1, Ordering::SeqCst);
+            Ok(raw(&[0; 100 << 10]).to_vec())
+        })
+    });
+    let caller = Caller { address: [127, 0, 0, 1].into(), is_insecure: false };
+    let calls = Calls { dispatch, caller, admission: Admission::new(&ListenerConfig::default()) };
+    let ((mut near, far), started) = (tokio::io::duplex(64), Instant::now());
+    let send = async {
+        for (id, method) in (1_u32..).step_by(2).zip(methods) {
+            let call = [CallHeader::request(method, 1), EMPTY_BODY].concat();
+            let length = u32::try_from(call.len()).unwrap().to_be_bytes();
+            let frame = [&[0, 0, 0, 1][..], &id.to_be_bytes(), &length, &call].concat();
+            near.write_all(&frame).await.unwrap();
+        }
+    };
+    let (reason, ()) = tokio::join!(multiplexed::serve(far, None, calls), send);
+    (reason, started.elapsed().as_secs(), count.load(Ordering::SeqCst))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_does_not_read_holds_few_responses_for_a_short_time() {
+    assert_eq!(without_reading(&[]).await, ("idle for too long".into(), 10, 0));
+    let reason = "the peer does not read".to_owned();
+    let reads_then_writes = [&["KVS.List"; 100][..], &["KVS.Apply"; 10]].concat();
+    assert_eq!(without_reading(&reads_then_writes).await, (reason.clone(), 30, 32 + 10));
+    let (ended, _, count) = without_reading(&["Txn.Apply"; 1000]).await;
+    assert!(ended == reason && (256..300).contains(&count), "{ended} after {count}");
 }
 
 #[tokio::test]
