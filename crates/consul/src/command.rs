@@ -201,7 +201,9 @@ impl Command {
         Self::new(&login::LOGOUT, |parsed, console| autopilot::run(parsed, console, login::logout)),
         Self::new(&maint::SYNTAX, maint::run),
         Self::new(&members::SYNTAX, members::run),
+        Self::new(&migrate::BACK, migrate::back),
         Self::new(&migrate::CHECK, migrate::check),
+        Self::new(&migrate::TAKEOVER, migrate::takeover),
         Self::new(&monitor::SYNTAX, monitor::run),
         Self::new(&autopilot::GET_CONFIG, |parsed, console| {
             autopilot::run(parsed, console, autopilot::get_config)
@@ -331,8 +333,8 @@ const GROUPS: &[Group] = &[
     },
     Group {
         name: "migrate",
-        summary: "Prepare a migration from HashiCorp's Consul",
-        about: "Prepare a migration from HashiCorp's Consul. The state moves with 'consul snapshot'.",
+        summary: "Move from HashiCorp's Consul, or back",
+        about: "Check an installation of HashiCorp's Consul, replace its servers while its agents keep running, or go back.",
     },
     Group {
         name: "operator",
@@ -652,7 +654,9 @@ mod tests {
             ("logout", &[&flag]),
             ("maint", &[&flag]),
             ("members", &[&flag]),
+            ("migrate back", &["-server=x"]),
             ("migrate check", &[&flag]),
+            ("migrate takeover", &[&flag, "-dry-run", "-from=unix:///nonexistent"]),
             ("monitor", &[&flag]),
             ("operator autopilot get-config", &[&flag]),
             ("operator autopilot set-config", &[&flag]),

@@ -65,6 +65,21 @@ pub(super) fn client(parsed: &Parsed, console: &mut Console<'_>) -> Result<Clien
     client_from(AgentFlags::read(parsed), console)
 }
 
+/// Like [`client`], with another address, and with the token of another file unless that name is empty.
+pub(super) fn client_with(
+    parsed: &Parsed,
+    address: Option<&str>,
+    token_file: &str,
+    console: &mut Console<'_>,
+) -> Result<Client, client::Error> {
+    let mut flags = AgentFlags::read(parsed);
+    flags.http_addr = address.map(str::to_owned).or(flags.http_addr);
+    if !token_file.is_empty() {
+        token_file.clone_into(&mut flags.token_file);
+    }
+    client_from(flags, console)
+}
+
 fn client_from(flags: AgentFlags, console: &mut Console<'_>) -> Result<Client, client::Error> {
     let or_env = |flag: String, name| {
         Some(flag).filter(|it| !it.is_empty()).or_else(|| console.env_var(name).map(str::to_owned))

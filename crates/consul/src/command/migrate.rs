@@ -1,6 +1,11 @@
 //! `consul migrate check`: reports how an installation of HashiCorp's Consul would behave with this program.
 
+mod back;
 mod cluster;
+mod freeze;
+mod journal;
+mod preflight;
+mod takeover;
 #[cfg(test)]
 mod tests;
 
@@ -9,6 +14,8 @@ use std::path::PathBuf;
 use config::{FileReview, Finding, Host, Verdict};
 use serde::Serialize;
 
+pub(super) use self::back::{BACK, back};
+pub(super) use self::takeover::{TAKEOVER, takeover};
 use super::output::{FORMAT, print_json, wants_json};
 use super::snapshot::printable;
 use super::{OK, http, usage_error};

@@ -3,7 +3,7 @@
 pub(super) mod agent;
 mod build;
 mod compare;
-mod convert;
+pub(super) mod convert;
 mod decode;
 mod download;
 mod inspect;

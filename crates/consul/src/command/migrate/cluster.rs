@@ -25,11 +25,11 @@ pub(super) async fn review(client: &Client, options: &QueryOptions) -> Result<Se
     Ok(section(report.await.map_err(failed)?.map_err(failed)?))
 }
 
-fn failed(cause: impl std::fmt::Display) -> String {
+pub(super) fn failed(cause: impl std::fmt::Display) -> String {
     format!("Error reading a snapshot of the cluster: {cause}")
 }
 
-fn section(report: Report) -> Section {
+pub(super) fn section(report: Report) -> Section {
     let source = format!("State of the cluster at index {}", report.meta.index);
     let mut section = Section { source, ..Section::default() };
     if let Some(fault) = report.fault {

@@ -32,7 +32,10 @@ pub(super) fn release(parsed: &Parsed) -> Result<Option<Release>, String> {
 }
 
 /// Returns the name of the datacenter that is saved.
-pub(super) async fn datacenter(client: &Client, parsed: &Parsed) -> Result<String, String> {
+pub(in crate::command) async fn datacenter(
+    client: &Client,
+    parsed: &Parsed,
+) -> Result<String, String> {
     match http::datacenter(parsed).as_str() {
         "" => client.agent_node_and_datacenter().await.map(|(_, name)| name).map_err(|error| {
             format!("Error reading the agent's datacenter: {error}; specify -datacenter")
@@ -42,7 +45,7 @@ pub(super) async fn datacenter(client: &Client, parsed: &Parsed) -> Result<Strin
 }
 
 /// Converts a snapshot. Returns an unnamed file at its start, and the lines that say what it lacks.
-pub(super) fn convert(
+pub(in crate::command) fn convert(
     mut snapshot: File,
     release: Release,
     datacenter: &str,

@@ -1,0 +1,158 @@
+//! `consul migrate back`: freezes our servers, and writes Raft directories from which HashiCorp's start with their state.
+//!
+//! The layout is that of `file_snapshot.go` in hashicorp/raft.
+
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Seek as _};
+use std::path::Path;
+
+use client::Client;
+use crc_fast::{CrcAlgorithm, Digest};
+use wire::archive::{self, Configuration, Meta, Suffrage};
+
+use super::freeze::{Server, Servers, names};
+use super::journal::{DIR, Journal, Stage};
+use crate::command::snapshot::{convert, printable};
+use crate::command::{http, usage_error};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `migrate back`.
+    struct BackFlags {
+        /// One of HashiCorp's servers, with the content of its file node-id and its RPC address. [default: those of the takeover]
+        server: Vec<String> as "id@host:port",
+        /// Use this snapshot of ours, and freeze nothing.
+        snapshot: String as "file",
+    }
+}
+
+pub(in crate::command) const BACK: Syntax = Syntax {
+    name: "migrate back",
+    arguments: "",
+    summary: "Prepare HashiCorp's servers for the way back",
+    about: "Ask you to kill all of our servers but the leader, which -http-addr names, save its state, and write it as the directory \
+            'raft' below -dir. HashiCorp's servers start from copies of it, so that their agents never see an empty state. This works for \
+            a current Consul, and not for 0.7.1.",
+    example: "consul migrate back\n\
+              consul migrate back -snapshot=backup.snap -server=$(cat /opt/consul/node-id)@10.0.0.1:8300",
+    flags: &[BackFlags::TABLE, DIR, http::DATACENTER, http::AGENT],
+};
+
+pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let BackFlags { server, snapshot } = BackFlags::read(parsed);
+    let named = server.iter().map(|text| {
+        let (id, address) = text.split_once('@')?;
+        let is_valid = model::parse_uuid(id.as_bytes()).is_some()
+            && address.parse::<std::net::SocketAddr>().is_ok();
+        is_valid.then(|| Server {
+            name: id.to_owned(),
+            id: id.to_owned(),
+            address: address.to_owned(),
+        })
+    });
+    let Some(named) = named.collect::<Option<Vec<_>>>() else {
+        return usage_error(
+            console,
+            &BACK,
+            "-server must be a node id, '@', an IP address and a port",
+        );
+    };
+    let journal = Journal::of(parsed);
+    http::with_client(parsed, console, async |client, console| {
+        let plan = journal.load()?;
+        let planned = Vec::from_iter(plan.iter().flat_map(|it| it.servers.all().cloned()));
+        let servers = if named.is_empty() { planned } else { named };
+        if servers.is_empty() {
+            return Err(journal.failed(
+                "there is no takeover; name its directory with -dir, or the servers with -server",
+            ));
+        }
+        if servers.iter().any(|it| it.id == it.address) {
+            return Err("Error: the servers have no node ids, as in Consul 0.7.1; use 'consul snapshot save -for=0.7.1'".to_owned());
+        }
+        let datacenter = match &plan {
+            Some(plan) => plan.datacenter.clone(),
+            None => convert::datacenter(client, parsed).await?,
+        };
+        let _lock = journal.lock()?;
+        let (file, last) = match &*snapshot {
+            "" => {
+                http::interruptible(freeze(client, &journal, console)).await.map_err(|error| {
+                    format!(
+                        "{error}\nStart the servers that you have stopped: then all is as before."
+                    )
+                })?
+            }
+            path => (
+                File::open(path).map_err(|error| format!("Error opening {path}: {error}"))?,
+                "all of our servers".to_owned(),
+            ),
+        };
+        let (converted, losses) = convert::convert(file, backup::Release::Current, &datacenter)?;
+        losses.iter().for_each(|line| console.println(line));
+        let raft = journal.0.join("raft");
+        write_raft(&raft, converted, &servers).map_err(|it| journal.failed(it))?;
+        if let Some(mut plan) = plan {
+            // The next takeover begins afresh.
+            journal.advance(&mut plan, Stage::Checked)?;
+        }
+        console.println(format_args!(
+            "Wrote {}. For each of {}, replace 'raft' in its data directory with a copy, owned by its user. Then kill {last}, and start them.\n\
+             Until then, starting our servers undoes everything.",
+            raft.display(),
+            names(&servers)
+        ));
+        Ok(())
+    })
+}
+
+/// Returns the last snapshot of our servers, and the name of their leader.
+async fn freeze(
+    leader: &Client,
+    journal: &Journal,
+    console: &mut Console<'_>,
+) -> Result<(File, String), String> {
+    let (servers, mut file) = (Servers::read(leader).await?, journal.open("back.snap")?);
+    // A token without the rights fails here, before any server stops.
+    leader
+        .snapshot_save(&client::QueryOptions::default())
+        .await
+        .map_err(|error| format!("Error saving a snapshot: {error}"))?;
+    servers.freeze(leader, console).await?;
+    servers.save(leader, &mut file).await?;
+    Ok((file, printable(&servers.leader.name)))
+}
+
+/// Replaces `raft` with a directory that has this snapshot, and these voters.
+fn write_raft(raft: &Path, snapshot: File, servers: &[Server]) -> io::Result<()> {
+    let staging = tempfile::tempdir_in(raft.parent().unwrap_or(raft))?;
+    let mut state = tempfile::NamedTempFile::new_in(&staging)?;
+    let mut writer = BufWriter::new(&mut state);
+    let Meta { index, size, .. } =
+        archive::unpack(snapshot, &mut writer).map_err(io::Error::other)?.meta;
+    writer.into_inner()?.rewind()?;
+    let mut checksum = Digest::new(CrcAlgorithm::Crc64Xz);
+    io::copy(&mut state, &mut checksum)?;
+
+    let id = format!("1-{index}-1");
+    let folder = staging.path().join("snapshots").join(&id);
+    let voter = |it: &Server| archive::Server {
+        suffrage: Suffrage::VOTER,
+        id: it.id.clone(),
+        address: it.address.clone(),
+    };
+    let configuration = Configuration { servers: servers.iter().map(voter).collect() };
+    let meta = serde_json::json!({
+        "Version": 1, "ID": id, "Index": index, "Term": 1, "Size": size,
+        "Configuration": configuration, "ConfigurationIndex": 1,
+        "CRC": base64_simd::STANDARD.encode_to_string(checksum.finalize().to_be_bytes()),
+    });
+    fs::create_dir_all(&folder)?;
+    state.persist(folder.join("state.bin"))?;
+    fs::write(folder.join("meta.json"), meta.to_string())?;
+    if raft.exists() {
+        fs::remove_dir_all(raft)?;
+    }
+    fs::rename(staging.keep(), raft)
+}

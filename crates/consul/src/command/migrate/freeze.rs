@@ -1,0 +1,224 @@
+//! Takes the last snapshot of a cluster, once the operator has stopped all its servers but the leader.
+//!
+//! That leader has applied all that it ever acknowledged, can acknowledge no more, and still answers stale reads.
+
+use std::fs::File;
+use std::io::{Seek as _, Write as _};
+use std::time::Duration;
+
+use client::{Client, Consistency, QueryOptions};
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::command::snapshot::printable;
+use crate::console::Console;
+
+/// The pause between looks at the servers. HashiCorp's leader steps down 0.5 s after its quorum is gone, at the earliest.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// How long a server that runs may take to accept a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// How long the leader may take to apply what it has committed.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Server {
+    pub(super) name: String,
+    /// Its Raft id.
+    pub(super) id: String,
+    /// Its RPC address.
+    pub(super) address: String,
+}
+
+impl Server {
+    async fn runs(&self) -> bool {
+        matches!(timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.address)).await, Ok(Ok(_)))
+    }
+}
+
+/// The servers of a cluster while it has a quorum.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Servers {
+    pub(super) leader: Server,
+    pub(super) followers: Vec<Server>,
+    term: u64,
+}
+
+/// What a server says about its log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Log {
+    is_leader: bool,
+    term: u64,
+    peers: u64,
+    committed: u64,
+    applied: u64,
+}
+
+impl Log {
+    async fn of(server: &Client) -> Result<Self, String> {
+        let stats = server
+            .agent_stats()
+            .await
+            .map_err(|error| format!("Error asking the leader: {error}"))?;
+        let raft = stats.get("raft").ok_or("Error: that agent is no server; name the leader")?;
+        let number = |name: &str| {
+            raft.get(name)
+                .and_then(|it| it.parse().ok())
+                .ok_or_else(|| format!("Error: the server doesn't tell its {name}"))
+        };
+        Ok(Self {
+            is_leader: raft.get("state").is_some_and(|it| it == "Leader"),
+            term: number("term")?,
+            peers: number("num_peers")?,
+            committed: number("commit_index")?,
+            applied: number("applied_index")?,
+        })
+    }
+}
+
+pub(super) fn names<'a>(servers: impl IntoIterator<Item = &'a Server>) -> String {
+    printable(
+        &Vec::from_iter(servers.into_iter().map(|it| format!("{} ({})", it.name, it.address)))
+            .join(", "),
+    )
+}
+
+impl Servers {
+    /// Reads the servers from their leader, and checks that a freeze can be verified from this machine.
+    pub(super) async fn read(leader: &Client) -> Result<Self, String> {
+        let log = Log::of(leader).await?;
+        let raft = leader
+            .raft_configuration(&QueryOptions::default())
+            .await
+            .map_err(|error| format!("Error reading the servers: {error}"))?;
+        let voters = raft.servers.iter().filter(|it| it.voter).count();
+        let (leaders, followers): (Vec<_>, Vec<_>) =
+            raft.servers.into_iter().partition(|it| it.leader);
+        let [leaders, followers] = [leaders, followers].map(|list| {
+            Vec::from_iter(list.into_iter().map(|it| Server {
+                name: it.node,
+                id: it.id,
+                address: it.address,
+            }))
+        });
+        let Some(own) = leaders.first().filter(|_| log.is_leader) else {
+            return Err(format!(
+                "Error: that server is not the leader; name the HTTP address of {}",
+                names(&leaders)
+            ));
+        };
+        if voters < 2 {
+            return Err("Error: a single voter can't be frozen; add servers first, or stop the writers and move a snapshot".to_owned());
+        }
+        let servers = Self { leader: own.clone(), followers, term: log.term };
+        let running = servers.running().await;
+        let silent = Vec::from_iter(servers.followers.iter().filter(|it| !running.contains(it)));
+        if !silent.is_empty() {
+            return Err(format!(
+                "Error: no connection to {}. This machine must reach all servers, to see them stop; start them, or remove them from Raft",
+                names(silent)
+            ));
+        }
+        Ok(servers)
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &Server> {
+        self.followers.iter().chain([&self.leader])
+    }
+
+    /// Returns the followers that accept connections.
+    pub(super) async fn running(&self) -> Vec<&Server> {
+        let runs = join_all(self.followers.iter().map(Server::runs)).await;
+        self.followers
+            .iter()
+            .zip(runs)
+            .filter_map(|(server, runs)| runs.then_some(server))
+            .collect()
+    }
+
+    /// Asks the operator to stop the followers, and waits until they are gone while the leader still leads.
+    pub(super) async fn freeze(
+        &self,
+        leader: &Client,
+        console: &mut Console<'_>,
+    ) -> Result<(), String> {
+        console.println(format_args!(
+            "Now kill these servers with SIGKILL, and keep them from restarting: {}\nLeave {} running. Waiting...",
+            names(&self.followers),
+            printable(&self.leader.name)
+        ));
+        loop {
+            let is_alone = self.running().await.is_empty();
+            // Asked afterwards: a server that still leads shows that the others never had a leader of their own.
+            let log = Log::of(leader).await?;
+            if !log.is_leader || log.term != self.term {
+                return Err(format!(
+                    "Error: {} has lost its leadership before all others were seen to stop",
+                    printable(&self.leader.name)
+                ));
+            }
+            if log.peers == 0 {
+                return Err("Error: the other servers have left gracefully, so the leader goes on alone; kill them instead".to_owned());
+            }
+            if is_alone {
+                return Ok(());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Saves the state of the frozen leader into `file`.
+    pub(super) async fn save(&self, leader: &Client, file: &mut File) -> Result<(), String> {
+        let end = Instant::now() + APPLY_TIMEOUT;
+        while Instant::now() < end {
+            let before = Log::of(leader).await?;
+            if before.applied >= before.committed {
+                download(leader, Consistency::Stale, file).await?;
+                if Log::of(leader).await?.committed == before.committed {
+                    return self.check_frozen().await;
+                }
+            }
+            self.check_frozen().await?;
+            sleep(POLL_INTERVAL).await;
+        }
+        Err("Error: the leader's log keeps changing".to_owned())
+    }
+
+    pub(super) async fn check_frozen(&self) -> Result<(), String> {
+        match &self.running().await[..] {
+            [] => Ok(()),
+            running => {
+                Err(format!("Error: these servers run again: {}", names(running.iter().copied())))
+            }
+        }
+    }
+}
+
+/// Replaces the content of `file` with a snapshot, and rewinds it.
+pub(super) async fn download(
+    client: &Client,
+    consistency: Consistency,
+    file: &mut File,
+) -> Result<(), String> {
+    let download =
+        client.snapshot_save(&QueryOptions { consistency, ..QueryOptions::default() }).await;
+    receive(download.map_err(|error| format!("Error saving a snapshot: {error}"))?, file).await
+}
+
+pub(super) async fn receive(
+    mut download: client::SnapshotDownload,
+    file: &mut File,
+) -> Result<(), String> {
+    let writing = |error| format!("Error writing a snapshot: {error}");
+    file.set_len(0).and_then(|()| file.rewind()).map_err(writing)?;
+    while let Some(piece) =
+        download.chunk().await.map_err(|error| format!("Error saving a snapshot: {error}"))?
+    {
+        file.write_all(&piece).map_err(writing)?;
+    }
+    file.rewind().map_err(writing)
+}

@@ -1,0 +1,120 @@
+//! The directory in which a takeover keeps its progress and the last snapshot of the old servers.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::PathBuf;
+
+use platform::file::{Readers, replace};
+use serde::{Deserialize, Serialize};
+
+use super::freeze::{Servers, names};
+use crate::flags::{Flag, Parsed, flags};
+
+flags! {
+    /// Flag for the directory of a takeover.
+    struct DirFlag {
+        /// Directory for the progress and the snapshots of the takeover. [default: consul-takeover]
+        dir: Option<String> as "dir",
+    }
+}
+
+pub(super) const DIR: &[Flag] = DirFlag::TABLE;
+
+/// The last step that is complete.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Stage {
+    Checked,
+    Saved,
+    /// From here the new servers may have taken writes.
+    Restored,
+    Joined,
+    Done,
+}
+
+/// A takeover.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Plan {
+    pub(super) stage: Stage,
+    pub(super) datacenter: String,
+    pub(super) servers: Servers,
+    /// The gossip addresses to join, in the order of the attempts.
+    pub(super) lan: Vec<String>,
+    pub(super) wan: Vec<String>,
+}
+
+impl Plan {
+    /// Says where things stand, and how to go on or back.
+    pub(super) fn standing(&self) -> String {
+        let followers = names(&self.servers.followers);
+        match self.stage {
+            Stage::Checked => format!(
+                "No agent uses the new servers. Start those of {followers} that you have stopped: then all is as before, and this command can begin again."
+            ),
+            Stage::Saved => format!(
+                "The old servers are frozen and saved, and no agent uses the new ones. To go on, repeat this command. To go back, start {followers}."
+            ),
+            Stage::Restored => format!(
+                "The new servers have the state, and may have joined the old pool. To go on, repeat this command. To go back while 'consul members' on \
+                 a new server lists no old agent, start {followers}; otherwise use 'consul migrate back'."
+            ),
+            Stage::Joined => "The new servers are in use. Don't start the old ones. To finish, repeat this command; to go back, use 'consul migrate back'.".to_owned(),
+            Stage::Done => format!(
+                "The takeover is complete. Move the raft directories of {} away, and let every agent's retry_join reach the new servers before it restarts.",
+                names(self.servers.all())
+            ),
+        }
+    }
+}
+
+/// The directory.
+pub(super) struct Journal(pub(super) PathBuf);
+
+impl Journal {
+    pub(super) fn of(parsed: &Parsed) -> Self {
+        Self(DirFlag::read(parsed).dir.unwrap_or_else(|| "consul-takeover".to_owned()).into())
+    }
+
+    pub(super) fn failed(&self, error: impl std::fmt::Display) -> String {
+        format!("Error in {}: {error}", self.0.display())
+    }
+
+    /// Creates the directory, and keeps a second command out of it while the result lives.
+    pub(super) fn lock(&self) -> Result<File, String> {
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.0)
+            .map_err(|it| self.failed(it))?;
+        let lock = self.open("lock")?;
+        lock.try_lock()
+            .map(|()| lock)
+            .map_err(|_| self.failed("another command is using this directory"))
+    }
+
+    /// Opens or creates a file that only its owner can read.
+    pub(super) fn open(&self, name: &str) -> Result<File, String> {
+        let mut options = OpenOptions::new();
+        options
+            .read(true)
+            .write(true)
+            .create(true)
+            .mode(0o600)
+            .open(self.0.join(name))
+            .map_err(|it| self.failed(it))
+    }
+
+    pub(super) fn load(&self) -> Result<Option<Plan>, String> {
+        match fs::read(self.0.join("plan.json")) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => serde_json::from_slice(&read.map_err(|it| self.failed(it))?)
+                .map_err(|it| self.failed(it)),
+        }
+    }
+
+    pub(super) fn advance(&self, plan: &mut Plan, stage: Stage) -> Result<(), String> {
+        plan.stage = stage;
+        let json = serde_json::to_vec_pretty(plan).map_err(|it| self.failed(it))?;
+        replace(&self.0.join("plan.json"), &json, Readers::Owner).map_err(|it| self.failed(it))
+    }
+}

@@ -1,0 +1,171 @@
+//! The checks before a takeover. They change nothing.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
+
+use client::{Client, Consistency, Member, QueryOptions};
+
+use super::freeze::{self, Servers, names};
+use super::journal::{Plan, Stage};
+use super::{Section, cluster};
+
+/// The statuses of a member that runs.
+pub(super) const ALIVE: u8 = 1;
+pub(super) const LEAVING: u8 = 2;
+
+/// The most addresses that are tried in each pool.
+const CONTACTS_MAX: usize = 8;
+
+/// The time for the clients to learn of the new servers, and to give up on the old ones.
+const SWITCH_TIME: Duration = Duration::from_millis(1500);
+
+/// What an agent tells about its datacenter.
+struct Side {
+    node: String,
+    datacenter: String,
+    members: Vec<Member>,
+    /// The gossip keys of the LAN pool.
+    keys: BTreeSet<String>,
+}
+
+impl Side {
+    async fn read(client: &Client) -> Result<Self, client::Error> {
+        let (node, datacenter) = client.agent_node_and_datacenter().await?;
+        let is_encrypted = client
+            .agent_stats()
+            .await?
+            .get("serf_lan")
+            .and_then(|it| it.get("encrypted"))
+            .is_some_and(|it| it == "true");
+        let pools = if is_encrypted { client.keyring().await? } else { Vec::new() };
+        let keys = pools
+            .into_iter()
+            .filter(|it| !it.wan && it.datacenter == datacenter)
+            .flat_map(|it| it.keys.into_keys())
+            .collect();
+        Ok(Self { members: client.agent_members(false).await?, node, datacenter, keys })
+    }
+
+    fn tag(&self, name: &str) -> Option<&str> {
+        self.members.iter().find(|it| it.name == self.node)?.tags.get(name).map(String::as_str)
+    }
+}
+
+fn contacts<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<String> {
+    let alive = members.filter(|it| it.status == ALIVE);
+    let addresses = alive.filter_map(|it| {
+        Some(SocketAddr::new(it.addr.parse::<IpAddr>().ok()?, it.port).to_string())
+    });
+    addresses.take(CONTACTS_MAX).collect()
+}
+
+/// Returns the plan, and the findings about the state and the servers.
+pub(super) async fn check(from: &Client, to: &Client) -> Result<(Plan, [Section; 2]), String> {
+    let servers = Servers::read(from).await?;
+    let old =
+        Side::read(from).await.map_err(|error| format!("Error asking the old leader: {error}"))?;
+    let asking = |error| format!("Error asking the new server: {error}");
+    let new = Side::read(to).await.map_err(asking)?;
+    let voters = to
+        .raft_configuration(&QueryOptions::default())
+        .await
+        .map_err(asking)?
+        .servers
+        .iter()
+        .filter(|it| it.voter)
+        .count();
+    // This needs the rights of a restore.
+    to.snapshot_save(&QueryOptions::default()).await.map_err(asking)?;
+
+    let mut section = compare(&old, &new);
+    if voters <= servers.followers.len() {
+        section
+            .changes
+            .push(format!("{voters} new voters replace {} servers", servers.followers.len() + 1));
+    }
+    let mut file = tempfile::tempfile()
+        .map_err(|error| format!("Error creating a temporary file: {error}"))?;
+    let began = Instant::now();
+    freeze::download(from, Consistency::Leader, &mut file).await?;
+    let report = backup::inspect(&file, &backup::Options::default()).map_err(cluster::failed)?;
+    // The inspection has loaded the state as a restore would.
+    let pause = began.elapsed() + SWITCH_TIME;
+    section.changes.push(format!(
+        "writes will pause for about {:.0} s, and up to 10 s longer without -stop-leader",
+        pause.as_secs_f64().ceil()
+    ));
+
+    let is_client = |it: &&Member| it.tags.get("role").is_none_or(|role| role != "consul");
+    let lan = contacts(
+        old.members
+            .iter()
+            .filter(|it| it.name == old.node)
+            .chain(old.members.iter().filter(is_client)),
+    );
+    let wan = from
+        .agent_members(true)
+        .await
+        .map_err(|error| format!("Error listing the WAN pool: {error}"))?;
+    let wan = contacts(wan.iter().filter(|it| it.tags.get("dc") != Some(&old.datacenter)));
+    if !wan.is_empty() && to.agent_members(true).await.unwrap_or_default().is_empty() {
+        section
+            .missing
+            .push("the old servers are federated, and the new one has no WAN pool".to_owned());
+    }
+    section.source =
+        format!("Takeover of datacenter {} from {}", old.datacenter, names(servers.all()));
+    let plan = Plan { stage: Stage::Checked, datacenter: old.datacenter, servers, lan, wan };
+    Ok((plan, [cluster::section(report), section]))
+}
+
+/// Compares the settings that the two sides must share.
+fn compare(old: &Side, new: &Side) -> Section {
+    let is_on = |side: &Side, tag: &str| side.tag(tag).map(|it| it != "0");
+    let shared =
+        new.members.iter().find(|it| old.members.iter().any(|other| other.name == it.name));
+    let mut section = Section::default();
+    for (is_fault, fault) in [
+        (
+            new.tag("role") != Some("consul"),
+            "-http-addr names a client agent; name a new server".to_owned(),
+        ),
+        (
+            new.tag("raft_vsn").is_some(),
+            "-http-addr names one of HashiCorp's servers; name a new one".to_owned(),
+        ),
+        (
+            old.datacenter != new.datacenter,
+            format!("the new servers are in datacenter {}", new.datacenter),
+        ),
+        (
+            shared.is_some(),
+            format!(
+                "both sides have a member {}; the new servers need names of their own, and join only each other",
+                shared.map_or("", |it| &it.name)
+            ),
+        ),
+        (
+            old.keys != new.keys,
+            "the gossip keys differ; give the new servers exactly those of 'consul keyring -list'"
+                .to_owned(),
+        ),
+        (
+            is_on(old, "acls").is_some_and(|it| Some(it) != is_on(new, "acls")),
+            "only one side has ACLs enabled".to_owned(),
+        ),
+        (
+            is_on(old, "use_tls").is_some() && is_on(new, "use_tls").is_none(),
+            "the old servers use TLS; give the new ones certificates of the same authority"
+                .to_owned(),
+        ),
+    ] {
+        section.missing.extend(is_fault.then_some(fault));
+    }
+    let alive = old.members.iter().filter(|it| it.status == ALIVE);
+    let releases = BTreeSet::from_iter(
+        alive.filter_map(|it| it.tags.get("build")?.split(':').next()).filter(|it| !it.is_empty()),
+    );
+    section.works.extend(releases.into_iter().map(|it| format!("agents of {it}")));
+    section
+}

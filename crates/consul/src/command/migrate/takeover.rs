@@ -1,0 +1,324 @@
+//! `consul migrate takeover`: moves a running datacenter from HashiCorp's servers to ours.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::time::Duration;
+
+use backup::{Change, ItemKind};
+use bytes::Bytes;
+use client::{Client, QueryOptions, RestoreOptions};
+use tokio::time::{Instant, sleep};
+
+use super::freeze::{self, names};
+use super::journal::{DIR, Journal, Plan, Stage};
+use super::preflight::{self, ALIVE, LEAVING};
+use super::{INCOMPLETE, print};
+use crate::command::snapshot::printable;
+use crate::command::{OK, http, usage_error};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax, flags};
+
+/// The last snapshot of the old servers, and the first of the new ones, in the journal.
+const LAST: &str = "last.snap";
+const FIRST: &str = "first.snap";
+
+/// How long the old servers may be listed as alive after the join.
+const RETIREMENT_TIMEOUT: Duration = Duration::from_secs(120);
+
+flags! {
+    /// Flags of `migrate takeover`.
+    struct TakeoverFlags {
+        /// HTTP address of the leader of HashiCorp's servers. The flags for TLS apply to it too.
+        from: String as "address",
+        /// File with a management token of the old cluster. [default: the token for the new server]
+        from_token_file: String as "file",
+        /// Shell command that kills the old leader, run once the new servers are in use. Without it the leader is asked to leave, and
+        /// writes that wait there pause for up to 10 s more.
+        stop_leader: String as "command",
+        /// Only check, and estimate the pause; or say where an interrupted takeover stands.
+        dry_run: bool,
+        /// Go on although the state has objects that a restore leaves out, such as those of the service mesh.
+        accept_losses: bool,
+    }
+}
+
+pub(in crate::command) const TAKEOVER: Syntax = Syntax {
+    name: "migrate takeover",
+    arguments: "",
+    summary: "Replace HashiCorp's servers while their agents keep running",
+    about: "Move the state of a running datacenter to new servers, which have formed a cluster of their own; -http-addr names one of \
+            them, and their state is replaced. The command checks both sides, asks you to kill the old followers, verifies that the old \
+            leader can't commit any more, moves its state, joins its pools, makes it leave, and compares the states. If it is interrupted, \
+            repeat it with the same -dir.\n\nThe exit status is 0 on success, 2 if the checks or the comparison have findings, and 1 on errors.",
+    example: "consul migrate takeover -from=10.0.0.1:8500 -dry-run\n\
+              consul migrate takeover -from=10.0.0.1:8500 -from-token-file=old.token -stop-leader='ssh 10.0.0.1 pkill -9 consul'",
+    flags: &[TakeoverFlags::TABLE, DIR, http::AGENT],
+};
+
+/// The connections of a takeover.
+struct Takeover {
+    old: Client,
+    new: Client,
+    /// The new server, with the token that is valid there after the restore.
+    restored: Client,
+    journal: Journal,
+}
+
+pub(in crate::command) fn takeover(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let flags = TakeoverFlags::read(parsed);
+    if flags.from.is_empty() {
+        return usage_error(console, &TAKEOVER, "Must specify the old leader with -from");
+    }
+    let mut connect = |address, token_file| {
+        http::client_with(parsed, address, token_file, console)
+            .map_err(|why| http::connect_error(&why))
+    };
+    let clients = [
+        connect(Some(&*flags.from), &flags.from_token_file),
+        connect(None, &flags.from_token_file),
+        connect(None, ""),
+    ];
+    let takeover = match clients {
+        [Ok(old), Ok(restored), Ok(new)] => {
+            Takeover { old, new, restored, journal: Journal::of(parsed) }
+        }
+        [Err(why), ..] | [_, Err(why), _] | [.., Err(why)] => return http::fail(console, why),
+    };
+    let outcome = http::block_on(http::interruptible(takeover.run(&flags, console)));
+    let status = outcome.unwrap_or_else(|why| http::fail(console, why));
+    if let Ok(Some(plan)) = takeover.journal.load() {
+        console.println(plan.standing());
+    }
+    status
+}
+
+impl Takeover {
+    async fn run(&self, flags: &TakeoverFlags, console: &mut Console<'_>) -> Result<u8, String> {
+        let _lock = (!flags.dry_run).then(|| self.journal.lock()).transpose()?;
+        let mut plan = match self.resume().await? {
+            Some(_) if flags.dry_run => return Ok(OK),
+            Some(plan) => plan,
+            None => {
+                let (mut plan, sections) = preflight::check(&self.old, &self.new).await?;
+                print(&sections, console);
+                let [state, servers] = sections.map(|it| it.missing.is_empty());
+                if !servers || !(state || flags.accept_losses) {
+                    console.eprintln(if servers { "This cluster can't be taken over whole; -accept-losses goes on without what is missing" } else { "Correct what is missing first" });
+                    return Ok(INCOMPLETE);
+                }
+                if flags.dry_run {
+                    return Ok(OK);
+                }
+                self.journal.advance(&mut plan, Stage::Checked)?;
+                plan.servers.freeze(&self.old, console).await?;
+                let mut file = self.journal.open(LAST)?;
+                plan.servers.save(&self.old, &mut file).await?;
+                file.sync_all().map_err(|it| self.journal.failed(it))?;
+                self.journal.advance(&mut plan, Stage::Saved)?;
+                console.println("Frozen and saved.");
+                plan
+            }
+        };
+        if plan.stage == Stage::Saved {
+            self.restore(&plan, console).await?;
+            self.journal.advance(&mut plan, Stage::Restored)?;
+        }
+        let mut status = OK;
+        if plan.stage == Stage::Restored {
+            // It has the state of this moment, and is read after the pause.
+            let first = self
+                .restored
+                .snapshot_save(&QueryOptions::default())
+                .await
+                .map_err(|error| format!("Error reading the new state: {error}"))?;
+            let was_joined = self.has_joined(&self.restored, &plan).await?;
+            if !was_joined {
+                plan.servers.check_frozen().await?;
+                self.join(&plan.lan, false).await?;
+            }
+            self.journal.advance(&mut plan, Stage::Joined)?;
+            console.println("The new servers are in use.");
+            stop_leader(&flags.stop_leader, console).await;
+            if !was_joined {
+                freeze::receive(first, &mut self.journal.open(FIRST)?).await?;
+                status = self.compare(console)?;
+            }
+        }
+        if plan.stage == Stage::Joined {
+            self.join(&plan.wan, true).await?;
+            self.retire(&plan).await?;
+            self.journal.advance(&mut plan, Stage::Done)?;
+        }
+        Ok(status)
+    }
+
+    /// Returns the takeover to go on with. One whose old servers run again is void, unless the new ones are in use.
+    async fn resume(&self) -> Result<Option<Plan>, String> {
+        let Some(plan) = self.journal.load()?.filter(|it| it.stage > Stage::Checked) else {
+            return Ok(None);
+        };
+        let client = if plan.stage == Stage::Saved { self.either().await } else { &self.restored };
+        let is_void = plan.stage < Stage::Joined
+            && !plan.servers.running().await.is_empty()
+            && !self.has_joined(client, &plan).await?;
+        Ok(Some(plan).filter(|_| !is_void))
+    }
+
+    /// Returns the client whose token the new server knows. A restore may have ended after the command.
+    async fn either(&self) -> &Client {
+        if self.new.agent_stats().await.is_ok() { &self.new } else { &self.restored }
+    }
+
+    async fn has_joined(&self, client: &Client, plan: &Plan) -> Result<bool, String> {
+        let members = client
+            .agent_members(false)
+            .await
+            .map_err(|error| format!("Error asking the new server: {error}"))?;
+        let is_old = |it: &client::Member| {
+            plan.servers.all().any(|old| old.name == it.name)
+                || plan.lan.contains(&format!("{}:{}", it.addr, it.port))
+        };
+        Ok(members.iter().any(is_old))
+    }
+
+    async fn restore(&self, plan: &Plan, console: &mut Console<'_>) -> Result<(), String> {
+        let client = self.either().await;
+        plan.servers.check_frozen().await?;
+        if self.has_joined(client, plan).await? {
+            return Err(format!(
+                "Error: the new servers have joined the old pool already. If they refuse its agents, restore {} by hand; otherwise that would undo their writes",
+                self.journal.0.join(LAST).display()
+            ));
+        }
+        let mut file = self.journal.open(LAST)?;
+        let pieces = std::iter::from_fn(move || {
+            let mut piece = Vec::new();
+            (&mut file)
+                .take(256 << 10)
+                .read_to_end(&mut piece)
+                .map(|read| (read > 0).then(|| Bytes::from(piece)))
+                .transpose()
+        });
+        let restored = client
+            .snapshot_restore_with_report(futures::stream::iter(pieces), &RestoreOptions::default())
+            .await;
+        restored.map_err(|error| format!("Error restoring the snapshot: {error}"))?;
+        console.println("Restored.");
+        Ok(())
+    }
+
+    /// Joins a pool through the first of these members that answers.
+    async fn join(&self, addresses: &[String], is_wan: bool) -> Result<(), String> {
+        let mut failures = Vec::new();
+        for address in addresses {
+            match self.restored.agent_join(address, is_wan).await {
+                Ok(()) => return Ok(()),
+                Err(error) => failures.push(format!("Error joining {address}: {error}")),
+            }
+        }
+        if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
+    }
+
+    /// Reports what the old servers had and the new ones lack. These have added their own nodes.
+    fn compare(&self, console: &mut Console<'_>) -> Result<u8, String> {
+        let [last, first] = [LAST, FIRST].map(|name| self.journal.0.join(name));
+        let open = |path| {
+            File::open(path).map_err(|error| backup::ArchiveError::Source(error.into()).into())
+        };
+        let difference = backup::diff(|| open(&last), || open(&first))
+            .map_err(|error| format!("Error comparing the states: {error}"))?;
+        let lost = ItemKind::ALL.map(|kind| {
+            (
+                kind,
+                difference.count(kind, Change::Removed) + difference.count(kind, Change::Changed),
+            )
+        });
+        if lost.iter().all(|(_, count)| *count == 0) {
+            console.println(format_args!(
+                "Compared: all {} objects are the same.",
+                difference.same.values().sum::<u64>()
+            ));
+            return Ok(OK);
+        }
+        let lost = Vec::from_iter(
+            lost.iter()
+                .filter(|(_, count)| *count > 0)
+                .map(|(kind, count)| format!("{kind:?} ({count})")),
+        );
+        console.eprintln(format_args!(
+            "These objects differ: {}. See 'consul snapshot diff {} {}'",
+            lost.join(", "),
+            last.display(),
+            first.display()
+        ));
+        Ok(INCOMPLETE)
+    }
+
+    /// Makes the old leader leave, and removes the old servers from both pools once they are gone.
+    async fn retire(&self, plan: &Plan) -> Result<(), String> {
+        let removal = async {
+            let end = Instant::now() + RETIREMENT_TIMEOUT;
+            for is_wan in [false, true].into_iter().filter(|is_wan| !is_wan || !plan.wan.is_empty())
+            {
+                for server in plan.servers.all() {
+                    let name = if is_wan {
+                        format!("{}.{}", server.name, plan.datacenter)
+                    } else {
+                        server.name.clone()
+                    };
+                    while !self
+                        .remove(&name, is_wan)
+                        .await
+                        .map_err(|error| format!("Error removing {}: {error}", printable(&name)))?
+                    {
+                        if Instant::now() >= end {
+                            return Err(format!("Error: {} still runs; kill it", names([server])));
+                        }
+                        sleep(Duration::from_millis(500)).await;
+                    }
+                }
+            }
+            Ok(())
+        };
+        // It may be gone already, and Consul 0.7.1 has no such request.
+        let leave = async {
+            let _ = self.old.agent_leave().await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            removed = removal => removed,
+            never = leave => never,
+        }
+    }
+
+    /// Removes a member unless it is alive. Returns whether it is gone.
+    async fn remove(&self, name: &str, is_wan: bool) -> Result<bool, client::Error> {
+        match self.restored.agent_members(is_wan).await?.iter().find(|it| it.name == name) {
+            None => Ok(true),
+            Some(member) if [ALIVE, LEAVING].contains(&member.status) => Ok(false),
+            Some(_) if is_wan => {
+                self.restored.agent_force_leave_wan(name, true).await.map(|()| true)
+            }
+            Some(_) => self.restored.agent_prune(name).await.map(|()| true),
+        }
+    }
+}
+
+/// Runs the operator's command, if there is one. After a failure the leader is still asked to leave.
+async fn stop_leader(command: &str, console: &mut Console<'_>) {
+    if command.is_empty() {
+        return;
+    }
+    match tokio::process::Command::new("/bin/sh")
+        .args(["-c", command])
+        .kill_on_drop(true)
+        .status()
+        .await
+    {
+        Ok(status) if status.success() => {}
+        Ok(status) => {
+            console.eprintln(format_args!("Warning: -stop-leader has ended with {status}"))
+        }
+        Err(error) => console.eprintln(format_args!("Warning: -stop-leader can't be run: {error}")),
+    }
+}
