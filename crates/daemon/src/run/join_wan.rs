@@ -86,7 +86,7 @@ mod tests {
             .map(|(name, value)| (name.to_owned(), value.to_owned()));
         let lan = BoundPool::lan(&settings, tags.into()).await.unwrap();
         let wan = BoundPool::wan(&settings, &lan).await.unwrap().unwrap();
-        (settings, wan.start().await.unwrap())
+        (settings, wan.start(None).await.unwrap())
     }
 
     #[tokio::test]
