@@ -29,13 +29,14 @@ mod million;
 mod overload;
 mod probe;
 pub(crate) mod process;
-mod random;
+pub(crate) mod random;
 mod release;
 mod s3;
 mod services;
 mod snapshots;
 pub(crate) mod soak;
 mod table;
+mod takeover;
 mod wan;
 mod watchers;
 
@@ -172,6 +173,8 @@ struct Setup {
     /// The duration of a load.
     time: Duration,
     collector: Collector,
+    /// HashiCorp's program, for the benchmarks that run both.
+    hashicorp: Option<PathBuf>,
 }
 
 impl Setup {
@@ -185,7 +188,14 @@ impl Setup {
             .context("creating a scratch folder")?;
         let time = Duration::from_secs(if quick { 2 } else { 4 });
         let release = release::Release::of(&program)?;
-        Ok(Self { program, release, scratch, time, collector: Collector::default() })
+        Ok(Self {
+            program,
+            release,
+            scratch,
+            time,
+            collector: Collector::default(),
+            hashicorp: None,
+        })
     }
 
     fn agent(&self) -> Result<Agent> {
@@ -205,6 +215,12 @@ pub(crate) fn bench(mut arguments: Arguments) -> Result<()> {
     let single = if only_cluster { &[] } else { BENCHMARKS };
     let mut benchmarks: Vec<&Benchmark> =
         agent_path::BENCHMARKS.iter().chain(single).chain(cluster::BENCHMARKS).collect();
+    let original = original.map(|program| Setup::new(program, quick)).transpose()?;
+    let hashicorp = original.as_ref().filter(|it| it.release == release::Release::HashiCorp1);
+    // They need HashiCorp's program, which they say if they are named.
+    if list || hashicorp.is_some() || !named.is_empty() {
+        benchmarks.extend(takeover::BENCHMARKS);
+    }
     if list {
         for benchmark in benchmarks {
             println!("{:<19} {}", benchmark.name, benchmark.about);
@@ -220,8 +236,8 @@ pub(crate) fn bench(mut arguments: Arguments) -> Result<()> {
         None if as_built => root().join("target/dist/consul"),
         None => build_for_host()?,
     };
-    let setup = Setup::new(program, quick)?;
-    let original = original.map(|program| Setup::new(program, quick)).transpose()?;
+    let hashicorp = hashicorp.map(|it| it.program.clone());
+    let setup = Setup { hashicorp, ..Setup::new(program, quick)? };
     raise_open_files()?;
     benchmarks
         .retain(|benchmark| named.is_empty() || named.iter().any(|name| name == benchmark.name));
@@ -246,7 +262,8 @@ fn report(
                 failed.push(benchmark.name);
             }
         }
-        if let Some(original) = original {
+        let runs_both = takeover::BENCHMARKS.iter().any(|it| it.name == benchmark.name);
+        if let Some(original) = original.filter(|_| !runs_both) {
             println!("== {}: the original", benchmark.name);
             match measure(benchmark, original, runs) {
                 Ok(measured) => original_rows.extend(measured),

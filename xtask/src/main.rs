@@ -22,6 +22,8 @@ mod rolling;
 mod rounds;
 mod sim;
 mod steps;
+#[cfg(target_os = "linux")]
+mod takeover;
 mod tidy;
 
 use std::process::ExitCode;
@@ -107,6 +109,20 @@ const COMMANDS: &[Command] = &[
         operands: "OLD_BINARY [--release] [--no-build] [--binary PATH]",
         about: "upgrade a cluster from an older binary agent by agent under writes, downgrade a server and a client agent, and compare the responses of every endpoint",
         run: rolling::rolling,
+    },
+    #[cfg(target_os = "linux")]
+    Command {
+        name: "takeover",
+        operands: "HASHICORP_BINARY [--rounds N] [--kills] [--seed S] [--jobs N] [--binary PATH]",
+        about: "take a datacenter over from HashiCorp's servers and hand it back, under writes, locks and DNS lookups (default 20 rounds); --kills: kill the command or a server at a random moment; --jobs: rounds at once",
+        run: takeover::takeover,
+    },
+    #[cfg(target_os = "linux")]
+    Command {
+        name: "mixed-pool",
+        operands: "HASHICORP_BINARY [--minutes M] [--size N] [--seed S] [--binary PATH]",
+        about: "run N client agents of HashiCorp's and N of ours (default 50) in one gossip pool under kills, pauses and partitions (default 10 minutes), and check that they agree and report no healthy member as failed",
+        run: takeover::pool::mixed_pool,
     },
     Command {
         name: "fuzz",

@@ -1,0 +1,170 @@
+//! Our servers with HashiCorp's client agents: the pause of a takeover, and the servers' costs before and after it.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::json;
+
+use super::connection::{Pool, request, succeed};
+use super::kv::load_keys;
+use super::load::{Until, run};
+use super::process::{cpu_of, status_of};
+use super::table::Measure;
+use super::watchers::{expect_success, watch_from};
+use super::{Benchmark, Setup};
+use crate::takeover::Programs;
+use crate::takeover::agent::Agent;
+use crate::takeover::load::Load;
+use crate::takeover::operator::Operator;
+use crate::takeover::site::{Site, leader};
+
+pub(super) const BENCHMARKS: &[Benchmark] = &[
+    Benchmark {
+        name: "takeover",
+        about: "the pause of writes in a takeover; requires --original",
+        measure: |setup| pause(setup, "takeover", 3.0, |_| Ok(())),
+    },
+    Benchmark {
+        name: "takeover-large",
+        about: "the same with 3,000 nodes and 100,000 keys; requires --original",
+        measure: |setup| pause(setup, "takeover, 3,000 nodes and 100,000 keys", 15.0, fill),
+    },
+    Benchmark {
+        name: "their-clients",
+        about: "the servers' CPU and memory for HashiCorp's client agents; requires --original",
+        measure: their_clients,
+    },
+];
+
+/// The client agents of each program. Each calls a server of its choice, and a follower forwards, so one would be a matter
+/// of luck.
+const CLIENTS: u8 = 6;
+
+/// The requests through each client agent.
+const READS: u64 = 4_000;
+const WRITES: u64 = 1_500;
+const QUERIES: usize = 1_000;
+
+const KEYS: u64 = 100;
+
+fn with_site<T>(
+    setup: &Setup,
+    clients: u8,
+    work: impl FnOnce(&mut Site<'_>) -> Result<T>,
+) -> Result<T> {
+    let hashicorp = setup.hashicorp.clone().context("--original must name HashiCorp's 1.x")?;
+    let programs = Programs { hashicorp, ours: setup.program.clone() };
+    let folder = tempfile::tempdir_in(&setup.scratch)?;
+    work(&mut Site::start(&programs, folder.path(), 0, clients)?)
+}
+
+fn pause(
+    setup: &Setup,
+    name: &str,
+    limit: f64,
+    prepare: fn(&Agent) -> Result<()>,
+) -> Result<Vec<Measure>> {
+    with_site(setup, 2, |site| {
+        prepare(&site.old[leader(&site.old)?])?;
+        let load = Load::start(site)?;
+        Operator::new(site).take_over(None)?;
+        let pause = load.check()?.pause.as_secs_f64();
+        Ok(vec![Measure::at_most(format!("{name}: pause of writes"), "s", pause, limit)])
+    })
+}
+
+/// Adds 3,000 nodes with five services and checks each, and 100,000 keys of 256 bytes.
+fn fill(server: &Agent) -> Result<()> {
+    run(server.http(), 32, Until::Count(15_000), |number, out| {
+        let (node, service) = (number / 5, format!("service-{}", number % 500));
+        let body = json!({
+            "Node": format!("node-{node}"),
+            "Address": format!("10.1.{}.{}", node / 250, node % 250 + 1),
+            "Service": {"Service": service, "Tags": ["primary", "v1"], "Port": 8080},
+            "Check": {"Name": service, "Status": "passing", "ServiceID": service},
+        });
+        request(out, "PUT", "/v1/catalog/register", body.to_string().as_bytes());
+    })?;
+    load_keys(server.http(), 100_032, 256, 1).map(drop)
+}
+
+fn their_clients(setup: &Setup) -> Result<Vec<Measure>> {
+    with_site(setup, CLIENTS, |site| {
+        // Memory comes first, since a process keeps what an earlier load has freed.
+        let old_memory = query_memory(&site.old, &site.clients)?;
+        let old = costs(&site.old, &site.clients)?;
+        Operator::new(site).take_over(None)?;
+        let memory = query_memory(&site.new, &site.clients)?;
+        let new = costs(&site.new, &site.clients)?;
+        let own = costs(&site.new, &site.start_our_clients(CLIENTS)?)?;
+        let mut rows = Vec::new();
+        for (at, name) in ["GET", "PUT"].into_iter().enumerate() {
+            let (old, new, own) = (old[at], new[at], own[at]);
+            let costs = [
+                Measure::info("CPU of our servers", "µs", new),
+                Measure::info("CPU of HashiCorp's servers", "µs", old),
+                Measure::info("CPU of our servers through our clients", "µs", own),
+                Measure::at_most("against HashiCorp's servers", "×", new / old, 0.25),
+                Measure::at_most("against our clients", "×", new / own, 1.5),
+            ];
+            rows.extend(costs.map(|row| row.prefixed(name)));
+        }
+        rows.push(Measure::at_most("blocking query: memory of our servers", "kB", memory, 6.0));
+        rows.push(Measure::info("blocking query: memory of HashiCorp's", "kB", old_memory));
+        Ok(rows.into_iter().map(|row| row.prefixed("their clients")).collect())
+    })
+}
+
+fn sum(servers: &[Agent], read: impl Fn(u32) -> Result<f64>) -> Result<f64> {
+    servers.iter().map(|server| read(server.id()?)).sum()
+}
+
+/// Returns the CPU time of all servers for a read and for a write, in microseconds.
+fn costs(servers: &[Agent], clients: &[Agent]) -> Result<[f64; 2]> {
+    let cpu = || sum(servers, |id| Ok(cpu_of(&format!("/proc/{id}/stat"))?.as_secs_f64() * 1e6));
+    let cost = |method: &str, body: &[u8], count: u64| -> Result<f64> {
+        let before = cpu()?;
+        for client in clients {
+            run(client.http(), 64, Until::Count(count), |number, out| {
+                request(out, method, &format!("/v1/kv/bench/{}", number % KEYS), body);
+            })?;
+        }
+        Ok((cpu()? - before) / (count as f64 * clients.len() as f64))
+    };
+    let write = cost("PUT", &[b'x'; 64], WRITES)?;
+    Ok([cost("GET", b"", READS)?, write])
+}
+
+/// Returns the growth of all servers for each blocking query that a client holds, in kilobytes.
+fn query_memory(servers: &[Agent], clients: &[Agent]) -> Result<f64> {
+    const KEY: &str = "/v1/kv/watched";
+    const SETTLING: Duration = Duration::from_secs(4);
+    let memory = || sum(servers, |id| status_of(id, "RssAnon:"));
+    let change = |value| succeed(servers[0].http(), "PUT", KEY, value);
+    change(b"before")?;
+    sleep(SETTLING);
+    let before = memory()?;
+    let mut pools = Vec::new();
+    for client in clients {
+        let index = succeed(client.http(), "GET", KEY, b"")?.index;
+        let mut pool = Pool::open(client.http(), QUERIES)?;
+        for at in 0..QUERIES {
+            watch_from(&mut pool, at, KEY, index)?;
+            // Watchers arrive one by one; a burst would measure the queues.
+            sleep(Duration::from_micros(500));
+        }
+        pools.push(pool);
+    }
+    sleep(SETTLING);
+    let growth = memory()? - before;
+    for pool in &mut pools {
+        let returned = pool.drain(|pool, at| expect_success(&pool.connections[at]))?;
+        ensure!(returned == 0, "{returned} queries have returned without a change");
+    }
+    change(b"after")?;
+    for pool in &mut pools {
+        pool.receive(QUERIES, |pool, at| expect_success(&pool.connections[at]))?;
+    }
+    Ok(growth / 1e3 / (QUERIES * clients.len()) as f64)
+}

@@ -1,0 +1,125 @@
+//! The command `takeover`: our servers take a datacenter over from HashiCorp's, and hand it back, under load and with a
+//! checker. HashiCorp's client agents run throughout.
+
+pub(crate) mod agent;
+pub(crate) mod load;
+mod namespace;
+pub(crate) mod operator;
+pub(crate) mod pool;
+mod racks;
+pub(crate) mod site;
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use tempfile::TempDir;
+
+use self::load::Load;
+use self::operator::{BACK_STEPS, Fault, Operator, TAKEOVER_STEPS};
+use self::site::Site;
+use crate::arguments::{Arguments, UsageError};
+use crate::bench::random::Rng;
+use crate::cargo::{cargo, root, run};
+
+/// The longest wait for a condition.
+const TIMEOUT: Duration = Duration::from_secs(180);
+
+/// The two programs.
+#[derive(Debug)]
+pub(crate) struct Programs {
+    pub(crate) hashicorp: PathBuf,
+    pub(crate) ours: PathBuf,
+}
+
+impl Programs {
+    /// Takes `--binary` and the operand, after all other flags. Without the flag, builds ours before the namespace is entered.
+    fn read(mut arguments: Arguments) -> Result<Self> {
+        let binary = arguments.path("--binary")?;
+        let [hashicorp] = &arguments.operands()?[..] else {
+            return Err(UsageError::new("exactly one binary of HashiCorp's is required").into());
+        };
+        if binary.is_none() && !namespace::is_inside() {
+            run(&mut cargo(&["build", "-p", "consul", "--locked"]))?;
+        }
+        let ours = binary.unwrap_or_else(|| root().join("target/debug/consul"));
+        Ok(Self { hashicorp: std::path::absolute(hashicorp)?, ours })
+    }
+}
+
+/// Runs `cargo xtask takeover HASHICORP_BINARY`.
+pub(crate) fn takeover(mut arguments: Arguments) -> Result<()> {
+    let rounds = arguments.number("--rounds")?.unwrap_or(20);
+    let first = arguments.number("--seed")?.unwrap_or(1);
+    let jobs = u8::try_from(arguments.number("--jobs")?.unwrap_or(1).clamp(1, 16))?;
+    let has_kills = arguments.switch("--kills");
+    let programs = Programs::read(arguments)?;
+    if !namespace::enter()? {
+        return Ok(());
+    }
+    let next = AtomicU64::new(first);
+    let work = |subnet| {
+        let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        let play = |seed| {
+            with_logs("takeover-", |folder| round(&programs, folder, subnet, seed, has_kills))
+                .inspect_err(|error| println!("seed {seed}: FAILED: {error:#}"))
+                .ok()
+        };
+        Vec::from_iter(seeds.take_while(|seed| seed - first < rounds).filter_map(play))
+    };
+    let passed = std::thread::scope(|scope| {
+        let workers = Vec::from_iter((0..jobs).map(|job| scope.spawn(move || work(job))));
+        Vec::from_iter(workers.into_iter().flat_map(|it| it.join().unwrap_or_default()))
+    });
+    for (at, name) in ["takeover", "way back"].into_iter().enumerate() {
+        let mut pauses = Vec::from_iter(passed.iter().map(|it| it[at]));
+        pauses.sort();
+        if let (Some(median), Some(longest)) = (pauses.get(pauses.len() / 2), pauses.last()) {
+            println!("{name}: writes paused for {median:.1?} (median), {longest:.1?} at most");
+        }
+    }
+    println!("{} of {rounds} rounds passed", passed.len());
+    ensure!(passed.len() as u64 == rounds, "some rounds have failed");
+    Ok(())
+}
+
+/// Runs a takeover and a way back on a new site, and returns the pause of writes in each.
+fn round(
+    programs: &Programs,
+    folder: &Path,
+    subnet: u8,
+    seed: u64,
+    has_kills: bool,
+) -> Result<[Duration; 2]> {
+    let mut rng = Rng::new(seed);
+    let mut site = Site::start(programs, folder, subnet, 2)?;
+    let load = Load::start(&site)?;
+    let mut operator = Operator::new(&mut site);
+    let fault = has_kills.then(|| Fault::random(&mut rng, TAKEOVER_STEPS));
+    operator.take_over(fault).context("takeover")?;
+    let there = load.check().context("after the takeover")?;
+    let fault = has_kills.then(|| Fault::random(&mut rng, BACK_STEPS));
+    operator.go_back(fault).context("way back")?;
+    let back = load.check().context("after the way back")?;
+    let events = String::from_iter(operator.events.iter().map(|it| format!("\n    {it}")));
+    println!("seed {seed}: takeover: {there}; way back: {back}{events}");
+    Ok([there.pause, back.pause])
+}
+
+/// Runs `work` in a new folder, which is kept only after a failure.
+fn with_logs<T>(prefix: &str, work: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
+    let folder = TempDir::with_prefix(prefix).context("creating a folder")?;
+    work(folder.path()).with_context(|| format!("logs in {}", folder.keep().display()))
+}
+
+/// Repeats `attempt` until it succeeds. After [`TIMEOUT`] it returns the last error.
+fn retry<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    let start = Instant::now();
+    loop {
+        match attempt() {
+            Err(_) if start.elapsed() < TIMEOUT => std::thread::sleep(Duration::from_millis(250)),
+            outcome => return outcome.with_context(|| format!("waiting {TIMEOUT:?} for {what}")),
+        }
+    }
+}

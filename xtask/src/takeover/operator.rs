@@ -1,0 +1,224 @@
+//! The operator: runs `consul migrate takeover` and `back`, and does what they print, also after a fault.
+
+use std::fs::{self, File};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail, ensure};
+
+use super::TIMEOUT;
+use super::agent::Agent;
+use super::namespace::shell;
+use super::site::{MANAGEMENT_TOKEN, Site, leader};
+use crate::bench::random::Rng;
+
+/// How often a command is run before the operator gives up.
+const ATTEMPTS_MAX: usize = 5;
+
+/// What each command prints as it goes on. The empty text stands for its start.
+pub(super) const TAKEOVER_STEPS: &[&str] =
+    &["", "Waiting", "Frozen and saved", "Restored", "are in use"];
+pub(super) const BACK_STEPS: &[&str] = &["", "Waiting"];
+
+/// The process that a fault kills.
+#[derive(Debug, Clone, Copy)]
+enum Victim {
+    Command,
+    /// The leader of the servers that are being frozen.
+    Survivor,
+    /// The server of ours at this position.
+    Ours(usize),
+}
+
+/// A SIGKILL during a command.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Fault {
+    victim: Victim,
+    /// The delay counts from when the command prints this.
+    after: &'static str,
+    delay: Duration,
+    /// Whether the operator then undoes the freeze if the command offers that, and begins again.
+    prefers_undo: bool,
+}
+
+impl Fault {
+    /// Picks a fault after one of these steps.
+    pub(super) fn random(rng: &mut Rng, steps: &[&'static str]) -> Self {
+        // Scrambled, since the generator's first numbers are alike for neighbouring seeds.
+        let mut below =
+            |end: u8| rng.next().wrapping_mul(0x2545_F491_4F6C_DD1D).to_be_bytes()[0] % end;
+        let victims = [Victim::Command, Victim::Survivor, Victim::Ours(below(3).into())];
+        Self {
+            victim: victims[usize::from(below(4) % 3)],
+            after: steps[usize::from(below(u8::MAX)) % steps.len()],
+            // Most steps take milliseconds, so short delays are the most frequent.
+            delay: Duration::from_millis((1 << below(8)) - 1),
+            prefers_undo: below(2) == 0,
+        }
+    }
+}
+
+/// The servers that a command freezes.
+#[derive(Debug, Clone, Copy)]
+enum Side {
+    Old,
+    New,
+}
+
+/// How a command has ended.
+struct Ending {
+    /// None after a kill.
+    code: Option<i32>,
+    output: String,
+}
+
+impl Ending {
+    fn last_line(&self) -> &str {
+        self.output.lines().last().unwrap_or_default()
+    }
+
+    fn summary(&self) -> &str {
+        let error = self.output.lines().find(|line| line.starts_with("Error"));
+        error.unwrap_or(if self.code.is_some() { self.last_line() } else { "killed" })
+    }
+}
+
+pub(crate) struct Operator<'a, 'b> {
+    site: &'a mut Site<'b>,
+    commands: usize,
+    /// The faults, and what was done about them.
+    pub(super) events: Vec<String>,
+}
+
+impl<'a, 'b> Operator<'a, 'b> {
+    pub(crate) fn new(site: &'a mut Site<'b>) -> Self {
+        Self { site, commands: 0, events: Vec::new() }
+    }
+
+    /// Takes the datacenter over. Afterwards all of our servers run, and none of HashiCorp's.
+    pub(crate) fn take_over(&mut self, mut fault: Option<Fault>) -> Result<()> {
+        let mut prefers_undo = fault.is_some_and(|it| it.prefers_undo);
+        let mut survivor = leader(&self.site.old)?;
+        for _ in 0..ATTEMPTS_MAX {
+            let old = &self.site.old[survivor];
+            let mut words = vec![
+                "takeover".to_owned(),
+                format!("-from={}", old.http()),
+                format!("-http-addr={}", self.site.new[0].http()),
+                format!("-stop-leader=kill -9 {}", old.id()?),
+            ];
+            let ending = self.run(&words, Side::Old, survivor, fault.take())?;
+            self.start_all(Side::New)?;
+            match ending.code {
+                Some(0) => return self.site.old[survivor].kill(),
+                Some(2) => bail!("the command has findings: {}", ending.output),
+                _ => self.events.push(format!("takeover: {}", ending.summary())),
+            }
+            words.push("-dry-run".to_owned());
+            let standing = self.run(&words, Side::Old, survivor, None)?;
+            let says = |text| standing.last_line().contains(text);
+            let can_go_on = says("repeat this command") || says("is complete");
+            if !can_go_on || (says("To go back, start") && std::mem::take(&mut prefers_undo)) {
+                self.events.push("started the old servers, and began again".to_owned());
+                survivor = self.start_all(Side::Old)?;
+            } else {
+                let stage = standing.last_line().split('.').next().unwrap_or_default();
+                self.events.push(format!("went on from \"{stage}\""));
+            }
+        }
+        bail!("no success in {ATTEMPTS_MAX} attempts: {:#?}", self.events)
+    }
+
+    /// Hands the datacenter back. Afterwards all of HashiCorp's servers run, and none of ours.
+    pub(super) fn go_back(&mut self, mut fault: Option<Fault>) -> Result<()> {
+        for _ in 0..ATTEMPTS_MAX {
+            let survivor = self.start_all(Side::New)?;
+            let address = format!("-http-addr={}", self.site.new[survivor].http());
+            let ending =
+                self.run(&["back".to_owned(), address], Side::New, survivor, fault.take())?;
+            if ending.code != Some(0) {
+                self.events.push(format!("back: {}; began again", ending.summary()));
+                continue;
+            }
+            let source = self.site.folder.join("consul-takeover/raft");
+            for server in &self.site.old {
+                let raft = server.data_dir.join("raft");
+                fs::remove_dir_all(&raft)?;
+                shell(&format!("cp -r '{}' '{}'", source.display(), raft.display()))?;
+            }
+            self.site.new[survivor].kill()?;
+            return self.start_all(Side::Old).map(drop);
+        }
+        bail!("no success in {ATTEMPTS_MAX} attempts: {:#?}", self.events)
+    }
+
+    fn servers(&mut self, side: Side) -> &mut [Agent] {
+        match side {
+            Side::Old => &mut self.site.old,
+            Side::New => &mut self.site.new,
+        }
+    }
+
+    /// Starts the killed servers of a side, and returns the position of their leader.
+    fn start_all(&mut self, side: Side) -> Result<usize> {
+        self.servers(side).iter_mut().try_for_each(Agent::start)?;
+        leader(self.servers(side))
+    }
+
+    /// Runs `consul migrate`, and kills all servers of `side` but `survivor` when it asks for that. A fault that is due
+    /// after its end is left out.
+    fn run(
+        &mut self,
+        words: &[String],
+        side: Side,
+        survivor: usize,
+        mut fault: Option<Fault>,
+    ) -> Result<Ending> {
+        self.commands += 1;
+        let path = self.site.folder.join(format!("command-{}.log", self.commands));
+        let log = File::create(&path)?;
+        let mut command = Command::new("setpriv");
+        command.args(["--pdeathsig", "KILL", "--"]).arg(&self.site.programs.ours);
+        command.arg("migrate").args(words).current_dir(self.site.folder);
+        // The operator's own CONSUL_ variables must not redirect it.
+        command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        command.env("CONSUL_HTTP_TOKEN", MANAGEMENT_TOKEN).stdin(Stdio::null());
+        let mut child = command.stderr(log.try_clone()?).stdout(log).spawn()?;
+        let (start, mut is_frozen, mut origin) = (Instant::now(), false, None);
+        loop {
+            let status = child.try_wait()?;
+            let output = fs::read_to_string(&path)?;
+            if let Some(status) = status {
+                if fault.is_some() {
+                    self.events.push(format!("{}: ended before its fault", words[0]));
+                }
+                return Ok(Ending { code: status.code(), output });
+            }
+            ensure!(start.elapsed() < TIMEOUT, "the command still runs: {output}");
+            if !is_frozen && output.contains("Waiting") {
+                let mut followers = self.servers(side).iter_mut().enumerate();
+                followers
+                    .try_for_each(|(at, it)| if at == survivor { Ok(()) } else { it.kill() })?;
+                is_frozen = true;
+            }
+            if origin.is_none() && fault.is_some_and(|it| output.contains(it.after)) {
+                origin = Some(Instant::now());
+            }
+            let is_due = |it: &mut Fault| origin.is_some_and(|origin| origin.elapsed() >= it.delay);
+            if let Some(Fault { victim, .. }) = fault.take_if(is_due) {
+                let server = match victim {
+                    Victim::Command => None,
+                    Victim::Ours(at) if self.site.new[at].is_running => {
+                        Some(&mut self.site.new[at])
+                    }
+                    Victim::Survivor | Victim::Ours(_) => Some(&mut self.servers(side)[survivor]),
+                };
+                let name = server.as_ref().map_or("the command", |it| &it.name).to_owned();
+                server.map_or_else(|| Ok(child.kill()?), Agent::kill)?;
+                let line = output.lines().last().unwrap_or_default();
+                self.events.push(format!("{}: killed {name} after \"{line:.40}\"", words[0]));
+            }
+            std::thread::sleep(Duration::from_millis(2));
+        }
+    }
+}
