@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::bench::connection::succeed;
 
@@ -62,6 +62,14 @@ impl Agent {
 
     pub(crate) fn id(&self) -> Result<u32> {
         self.process.as_ref().map(Child::id).context("the agent was never started")
+    }
+
+    /// Removes a setting for the next start.
+    pub(super) fn unset(&self, name: &str) -> Result<()> {
+        let path = self.data_dir.with_extension("json");
+        let mut settings: Map<String, Value> = serde_json::from_slice(&std::fs::read(&path)?)?;
+        settings.remove(name);
+        Ok(std::fs::write(path, Value::from(settings).to_string())?)
     }
 
     /// Starts the process, unless it runs.

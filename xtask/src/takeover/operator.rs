@@ -142,6 +142,8 @@ impl<'a, 'b> Operator<'a, 'b> {
             }
             let source = self.site.folder.join("consul-takeover/raft");
             for server in &self.site.old {
+                // With it, a server asks our killed ones for their peers, and finds no leader for minutes.
+                server.unset("bootstrap_expect")?;
                 let raft = server.data_dir.join("raft");
                 fs::remove_dir_all(&raft)?;
                 shell(&format!("cp -r '{}' '{}'", source.display(), raft.display()))?;
