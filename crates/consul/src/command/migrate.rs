@@ -7,6 +7,8 @@ mod journal;
 mod preflight;
 mod takeover;
 #[cfg(test)]
+mod takeover_tests;
+#[cfg(test)]
 mod tests;
 
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! A pool of a thousand members.
+//! Large pools.
 
 use std::time::Duration;
 
@@ -43,5 +43,35 @@ fn a_thousand_form_one_pool_within_thirty_seconds() {
         assert!(took <= FORMED_WITHIN, "{took:?}");
         let failures = pool.failures(0..SIZE);
         assert!(failures.is_empty(), "{failures:?}");
+    });
+}
+
+/// `GOSSIP_MEMBERS=1000` runs it with that size, which takes more than a minute.
+#[test]
+fn a_pool_at_rest_sends_no_more_than_memberlist() {
+    let size: usize = std::env::var("GOSSIP_MEMBERS").map_or(100, |it| it.parse().unwrap());
+    simulate(async {
+        let mut pool = Pool::new(1);
+        for index in 0..size {
+            pool.add(config(1, index)).await;
+            pool.join(index, 0).await;
+        }
+        pool.wait_for_all(Status::Alive, Instant::now()).await;
+        pool.wait("empty queues", || pool.members.iter().all(|it| it.stats().intent_queue == 0))
+            .await;
+
+        // In one interval of state exchanges, memberlist's defaults send one of them, and a ping and an ack each second. Those have 65 and
+        // 150 bytes. No compression takes a member in an exchange below 30: its id alone has 16 random ones.
+        let seconds = 30 * u64::from(size.next_power_of_two().ilog2() - 4);
+        let limits = (2 * seconds + 1, (65 + 150) * seconds + 2 * 30 * size as u64);
+        let before = [pool.net.delivered(), pool.net.delivered_bytes()];
+        sleep(Duration::from_secs(seconds)).await;
+        let [packets, bytes] =
+            [pool.net.delivered() - before[0], pool.net.delivered_bytes() - before[1]]
+                .map(|it| it / size as u64);
+        println!(
+            "per member in {seconds} s: {packets} packets and {bytes} bytes; memberlist: {limits:?}"
+        );
+        assert!(packets <= limits.0 && bytes <= limits.1);
     });
 }

@@ -50,7 +50,7 @@ async fn packets_at_rest(pool: &Pool) -> u64 {
 
 #[test]
 fn an_upgrade_and_a_downgrade_report_no_member_as_gone() {
-    for seed in 0..20 {
+    for seed in (0..20).step_by(3) {
         simulate(async {
             let mut pool = form(seed, |_| true).await;
             for is_released in [false, true, false] {

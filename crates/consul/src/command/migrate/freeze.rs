@@ -21,6 +21,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// How long a server that runs may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 
+/// How long a leader without a quorum may take to answer. It waits up to 7 s for a leader before it resolves a token.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// How long the leader may take to apply what it has committed.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -46,6 +49,8 @@ pub(super) struct Servers {
     pub(super) leader: Server,
     pub(super) followers: Vec<Server>,
     term: u64,
+    /// The commit index of the last snapshot, once that is saved.
+    saved: u64,
 }
 
 /// What a server says about its log.
@@ -114,7 +119,7 @@ impl Servers {
         if voters < 2 {
             return Err("Error: a single voter can't be frozen; add servers first, or stop the writers and move a snapshot".to_owned());
         }
-        let servers = Self { leader: own.clone(), followers, term: log.term };
+        let servers = Self { leader: own.clone(), followers, term: log.term, saved: 0 };
         let running = servers.running().await;
         let silent = Vec::from_iter(servers.followers.iter().filter(|it| !running.contains(it)));
         if !silent.is_empty() {
@@ -172,13 +177,14 @@ impl Servers {
     }
 
     /// Saves the state of the frozen leader into `file`.
-    pub(super) async fn save(&self, leader: &Client, file: &mut File) -> Result<(), String> {
+    pub(super) async fn save(&mut self, leader: &Client, file: &mut File) -> Result<(), String> {
         let end = Instant::now() + APPLY_TIMEOUT;
         while Instant::now() < end {
             let before = Log::of(leader).await?;
             if before.applied >= before.committed {
                 download(leader, Consistency::Stale, file).await?;
                 if Log::of(leader).await?.committed == before.committed {
+                    self.saved = before.committed;
                     return self.check_frozen().await;
                 }
             }
@@ -186,6 +192,14 @@ impl Servers {
             sleep(POLL_INTERVAL).await;
         }
         Err("Error: the leader's log keeps changing".to_owned())
+    }
+
+    /// Whether the servers run again, or have committed more than was saved. A leader that is gone tells nothing.
+    pub(super) async fn have_resumed(&self, leader: &Client) -> bool {
+        let has_written = timeout(ANSWER_TIMEOUT, Log::of(leader))
+            .await
+            .is_ok_and(|log| log.is_ok_and(|it| it.committed > self.saved));
+        has_written || !self.running().await.is_empty()
     }
 
     pub(super) async fn check_frozen(&self) -> Result<(), String> {

@@ -48,9 +48,7 @@ impl Plan {
     pub(super) fn standing(&self) -> String {
         let followers = names(&self.servers.followers);
         match self.stage {
-            Stage::Checked => format!(
-                "No agent uses the new servers. Start those of {followers} that you have stopped: then all is as before, and this command can begin again."
-            ),
+            Stage::Checked => "No agent uses the new servers. Start the old ones that are stopped: then all is as before, and this command can begin again.".to_owned(),
             Stage::Saved => format!(
                 "The old servers are frozen and saved, and no agent uses the new ones. To go on, repeat this command. To go back, start {followers}."
             ),

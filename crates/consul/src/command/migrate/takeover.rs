@@ -152,16 +152,19 @@ impl Takeover {
         Ok(status)
     }
 
-    /// Returns the takeover to go on with. One whose old servers run again is void, unless the new ones are in use.
+    /// Returns the takeover to go on with. One whose old servers have resumed is void, unless the new ones are in use.
     async fn resume(&self) -> Result<Option<Plan>, String> {
-        let Some(plan) = self.journal.load()?.filter(|it| it.stage > Stage::Checked) else {
+        let Some(mut plan) = self.journal.load()?.filter(|it| it.stage > Stage::Checked) else {
             return Ok(None);
         };
         let client = if plan.stage == Stage::Saved { self.either().await } else { &self.restored };
-        let is_void = plan.stage < Stage::Joined
-            && !plan.servers.running().await.is_empty()
-            && !self.has_joined(client, &plan).await?;
-        Ok(Some(plan).filter(|_| !is_void))
+        if plan.stage >= Stage::Joined
+            || !plan.servers.have_resumed(&self.old).await
+            || self.has_joined(client, &plan).await?
+        {
+            return Ok(Some(plan));
+        }
+        self.journal.advance(&mut plan, Stage::Checked).map(|()| None)
     }
 
     /// Returns the client whose token the new server knows. A restore may have ended after the command.

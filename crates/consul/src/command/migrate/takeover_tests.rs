@@ -1,0 +1,192 @@
+use std::fs;
+use std::net::TcpListener;
+use std::sync::{Arc, Mutex};
+
+use serde_json::{Value, json};
+
+use crate::command::mock_agent::{MockAgent, MockResponse};
+use crate::console::tests::{Output, consul};
+
+const IDS: [&str; 2] =
+    ["11111111-0000-0000-0000-000000000001", "11111111-0000-0000-0000-000000000002"];
+
+/// An old leader with one follower, and a new server.
+struct World {
+    /// The follower's port. The operator kills it once the plan is written.
+    follower: Option<TcpListener>,
+    address: String,
+    plan: std::path::PathBuf,
+    raft: Value,
+    /// The leader's statistics from the kill on.
+    raft_after_kill: Value,
+    new_tags: Value,
+    refuses_joins: bool,
+    is_joined: bool,
+}
+
+fn raft(state: &str, peers: u8, committed: u8) -> Value {
+    json!({"state": state, "term": "2", "num_peers": peers.to_string(), "commit_index": committed.to_string(), "applied_index": committed.to_string()})
+}
+
+impl World {
+    fn answer(&mut self, node: &str, line: &str) -> MockResponse {
+        if self.plan.exists() && self.follower.take().is_some() {
+            self.raft = self.raft_after_kill.clone();
+        }
+        let member = |name: &str, tags: &Value, status: u8| json!({"Name": name, "Addr": "127.0.0.1", "Port": 1, "Tags": tags, "Status": status});
+        let old = json!({"role": "consul", "raft_vsn": "3"});
+        let body = match line.split('?').next().unwrap() {
+            "GET /v1/agent/self" => {
+                json!({"Config": {"NodeName": node, "Datacenter": "dc1"}, "Stats": {"raft": self.raft}})
+            }
+            "GET /v1/operator/raft/configuration" => json!({"Servers": [
+                {"ID": IDS[0], "Node": "old", "Address": "127.0.0.1:1", "Leader": true, "Voter": true},
+                {"ID": IDS[1], "Node": "follower", "Address": self.address, "Voter": true},
+            ]}),
+            "GET /v1/agent/members" if line.contains("wan") => json!([]),
+            "GET /v1/agent/members" if node == "old" => json!([member("old", &old, 1)]),
+            "GET /v1/agent/members" if self.is_joined => json!([member("old", &old, 4)]),
+            "GET /v1/agent/members" => json!([{"Name": "new", "Tags": self.new_tags, "Status": 1}]),
+            "GET /v1/snapshot" => {
+                return MockResponse::ok(
+                    fs::read(concat!(
+                        env!("CARGO_MANIFEST_DIR"),
+                        "/../../fixtures/snapshots/full-0.7.1.snap"
+                    ))
+                    .unwrap(),
+                );
+            }
+            join if join.contains("/join/") && self.refuses_joins => {
+                return MockResponse::status(500, "unreachable");
+            }
+            other => {
+                self.is_joined |= other.contains("/join/");
+                return MockResponse::ok("");
+            }
+        };
+        MockResponse::ok(body.to_string())
+    }
+}
+
+struct Scene {
+    dir: tempfile::TempDir,
+    world: Arc<Mutex<World>>,
+    old: MockAgent,
+    new: MockAgent,
+}
+
+impl Scene {
+    fn new(change: impl FnOnce(&mut World)) -> Self {
+        // Other tests bind 127.0.0.1, and could take the port once it is closed.
+        let (dir, follower) =
+            (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.77:0").unwrap());
+        let mut world = World {
+            address: follower.local_addr().unwrap().to_string(),
+            follower: Some(follower),
+            plan: dir.path().join("plan.json"),
+            raft: raft("Leader", 1, 9),
+            raft_after_kill: raft("Leader", 1, 9),
+            new_tags: json!({"role": "consul"}),
+            refuses_joins: false,
+            is_joined: false,
+        };
+        change(&mut world);
+        let world = Arc::new(Mutex::new(world));
+        let [old, new] = ["old", "new"].map(|node| {
+            let world = Arc::clone(&world);
+            MockAgent::tcp(move |request| world.lock().unwrap().answer(node, &request.line))
+        });
+        Self { dir, world, old, new }
+    }
+
+    fn run(&self, words: &[&str]) -> Output {
+        let flags = [
+            format!("-http-addr={}", self.new.address),
+            format!("-dir={}", self.dir.path().display()),
+        ];
+        consul(&[&["migrate"], words, &[&flags[0], &flags[1]]].concat(), b"", &[])
+    }
+
+    fn takeover(&self, flags: &[&str]) -> Output {
+        self.run(&[&["takeover", &format!("-from={}", self.old.address)], flags].concat())
+    }
+
+    /// Returns the requests that have changed the new server, without their last part.
+    fn changes(&self) -> Vec<String> {
+        let changes = self
+            .new
+            .request_lines()
+            .into_iter()
+            .filter_map(|it| Some(it.strip_prefix("PUT /v1/")?.to_owned()));
+        changes.map(|it| it.split('/').take(2).collect::<Vec<_>>().join("/")).collect()
+    }
+}
+
+#[test]
+fn a_takeover_restores_before_it_joins_and_leaves_a_way_back() {
+    let scene = Scene::new(|_| ());
+    let printed = scene.takeover(&["-dry-run"]);
+    assert!(printed.status == 0 && printed.stdout.contains("writes will pause"), "{printed:?}");
+    assert_eq!((scene.changes(), scene.dir.path().read_dir().unwrap().count()), (vec![], 0));
+
+    let stopped = scene.dir.path().join("stopped");
+    let printed = scene.takeover(&[&format!("-stop-leader=touch {}", stopped.display())]);
+    assert!(
+        printed.status == 0 && printed.stdout.contains("are the same.\nThe takeover is complete"),
+        "{printed:?}"
+    );
+    assert!(stopped.exists());
+    assert_eq!(scene.changes(), ["snapshot", "agent/join", "agent/force-leave"]);
+
+    let printed =
+        scene.run(&["back", &format!("-snapshot={}/last.snap", scene.dir.path().display())]);
+    assert_eq!(printed.status, 0, "{printed:?}");
+    let folder =
+        scene.dir.path().join("raft/snapshots").read_dir().unwrap().next().unwrap().unwrap();
+    let meta: Value =
+        serde_json::from_slice(&fs::read(folder.path().join("meta.json")).unwrap()).unwrap();
+    assert_eq!(meta["ID"], folder.file_name().to_str().unwrap());
+    assert_eq!(meta["Size"], fs::metadata(folder.path().join("state.bin")).unwrap().len());
+    assert_eq!(
+        meta["Configuration"]["Servers"][1],
+        json!({"Suffrage": 0, "ID": IDS[0], "Address": "127.0.0.1:1"})
+    );
+}
+
+#[test]
+fn nothing_moves_without_a_verified_freeze() {
+    let cases: [(fn(&mut World), u8, &str); 5] = [
+        (|it| it.raft = raft("Follower", 1, 9), 1, "is not the leader"),
+        (|it| it.follower = None, 1, "no connection to follower"),
+        (|it| it.new_tags["raft_vsn"] = "3".into(), 2, "names one of HashiCorp's servers"),
+        (|it| it.raft_after_kill = raft("Follower", 1, 9), 1, "has lost its leadership"),
+        (|it| it.raft_after_kill = raft("Leader", 0, 9), 1, "have left gracefully"),
+    ];
+    for (change, status, expected) in cases {
+        let scene = Scene::new(change);
+        let printed = scene.takeover(&[]);
+        assert!(printed.status == status && printed.text().contains(expected), "{printed:?}");
+        assert_eq!(scene.changes(), [""; 0]);
+    }
+}
+
+#[test]
+fn a_repetition_goes_on_unless_the_old_servers_have_written_since() {
+    for (committed, expected) in
+        [(9, "The takeover is complete"), (10, "No agent uses the new servers")]
+    {
+        let scene = Scene::new(|it| it.refuses_joins = true);
+        let printed = scene.takeover(&[]);
+        assert!(
+            printed.status == 1 && printed.stdout.contains("The new servers have the state"),
+            "{printed:?}"
+        );
+        let mut world = scene.world.lock().unwrap();
+        (world.refuses_joins, world.raft) = (false, raft("Candidate", 1, committed));
+        drop(world);
+        let printed = scene.takeover(&[]);
+        assert!(printed.stdout.contains(expected), "{printed:?}");
+        assert_eq!(scene.changes().iter().filter(|it| *it == "snapshot").count(), 1);
+        assert_eq!(scene.world.lock().unwrap().is_joined, committed == 9);
+    }
+}
