@@ -26,6 +26,7 @@ use crate::limits::{LTIME_MAX, LTIME_STEP_MAX, MEMBERS_MAX, is_plausible};
 use crate::member::Status;
 use crate::output::Output;
 use crate::published::PublishedMember;
+use crate::queue::Subject;
 
 /// Average interval of exchanges while the pool is forming.
 const EARLY_SYNC_DELAY: Duration = Duration::from_secs(1);
@@ -33,6 +34,9 @@ const EARLY_SYNC_DELAY: Duration = Duration::from_secs(1);
 /// The pool is forming if more than this many members, or more than this fraction of it, joined since the last early exchange.
 const JOINS_MIN: usize = 4;
 const JOINS_DIVISOR: usize = 32;
+
+/// The most members that one join broadcasts: enough for the servers of a takeover.
+const INTRODUCED_MAX: usize = 16;
 
 /// A join through one address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -215,6 +219,7 @@ impl Pool {
                 None => self.continue_vetted(now, Vetted::Join(join), Ok(())),
             },
             Purpose::Join(join) => {
+                self.introduce(&state);
                 // The caller named this address, so its clocks are accepted however far they are ahead.
                 self.merge(now, &state, LTIME_MAX, join.replay_events);
                 if self.leave_phase == LeavePhase::NotLeaving {
@@ -225,6 +230,19 @@ impl Pool {
             Purpose::Ping | Purpose::Sync => self.merge(now, &state, LTIME_STEP_MAX, true),
         }
         Ok(())
+    }
+
+    /// Broadcasts the members that the other side of a join didn't know. It would do that too, but may be about to stop.
+    fn introduce(&mut self, other: &State<'_>) {
+        let known = BTreeSet::from_iter(
+            other.nodes.iter().filter(|it| it.state == SwimState::Alive).map(|it| it.alive.name),
+        );
+        let all = [(self.id, &self.local)].into_iter().chain(self.members.iter());
+        let unknown =
+            all.filter(|(_, it)| it.state() == SwimState::Alive && !known.contains(it.name()));
+        for (id, entry) in unknown.take(INTRODUCED_MAX) {
+            self.queue.push(Subject::Member(id), Message::Alive(entry.alive()).encode("").into());
+        }
     }
 
     /// Returns what the gate has to judge: an exchange that would make this member known to further agents of HashiCorp.

@@ -44,6 +44,22 @@ fn one_join_propagates_to_all_members() {
 }
 
 #[test]
+fn a_join_spreads_although_its_contact_stops_at_once() {
+    simulate(async {
+        let mut pool = Pool::of(1, 8).await;
+        for index in 8..11 {
+            pool.add(config(1, index)).await;
+            pool.join(index, 8).await;
+        }
+        sleep(Duration::from_secs(10)).await;
+        pool.join(8, 0).await;
+        pool.net.kill(address(0));
+        let took = pool.wait_for_status(1..8, 8..11, Status::Alive).await;
+        assert!(took < Duration::from_secs(1), "{took:?}");
+    });
+}
+
+#[test]
 fn a_graceful_leave_is_not_a_failure() {
     simulate(async {
         let mut pool = Pool::of(2, 5).await;

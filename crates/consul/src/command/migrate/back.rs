@@ -98,7 +98,7 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
             journal.advance(&mut plan, Stage::Checked)?;
         }
         console.println(format_args!(
-            "Wrote {}. For each of {}, replace 'raft' in its data directory with a copy, owned by its user. Then kill {last}, and start them.\n\
+            "Wrote {}. For each of {}, replace 'raft' in its data directory with a copy, owned by its user. Then kill {last}, and start them without bootstrap_expect.\n\
              Until then, starting our servers undoes everything.",
             raft.display(),
             names(&servers)

@@ -97,12 +97,9 @@ pub(super) async fn check(from: &Client, to: &Client) -> Result<(Plan, [Section;
     ));
 
     let is_client = |it: &&Member| it.tags.get("role").is_none_or(|role| role != "consul");
-    let lan = contacts(
-        old.members
-            .iter()
-            .filter(|it| it.name == old.node)
-            .chain(old.members.iter().filter(is_client)),
-    );
+    // A client stays, and passes the news on. The leader is the last resort.
+    let mut lan = contacts(old.members.iter().filter(is_client));
+    lan.extend(contacts(old.members.iter().filter(|it| it.name == old.node)));
     let wan = from
         .agent_members(true)
         .await

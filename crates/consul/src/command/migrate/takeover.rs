@@ -123,28 +123,26 @@ impl Takeover {
             self.restore(&plan, console).await?;
             self.journal.advance(&mut plan, Stage::Restored)?;
         }
-        let mut status = OK;
+        let mut first = None;
         if plan.stage == Stage::Restored {
-            // It has the state of this moment, and is read after the pause.
-            let first = self
-                .restored
-                .snapshot_save(&QueryOptions::default())
-                .await
-                .map_err(|error| format!("Error reading the new state: {error}"))?;
-            let was_joined = self.has_joined(&self.restored, &plan).await?;
-            if !was_joined {
+            if !self.has_joined(&self.restored, &plan).await? {
+                // It has the state of this moment, and is read after the pause.
+                let saved = self.restored.snapshot_save(&QueryOptions::default()).await;
+                first =
+                    Some(saved.map_err(|error| format!("Error reading the new state: {error}"))?);
                 plan.servers.check_frozen().await?;
                 self.join(&plan.lan, false).await?;
             }
             self.journal.advance(&mut plan, Stage::Joined)?;
+        }
+        let mut status = OK;
+        if plan.stage == Stage::Joined {
             console.println("The new servers are in use.");
             stop_leader(&flags.stop_leader, console).await;
-            if !was_joined {
+            if let Some(first) = first {
                 freeze::receive(first, &mut self.journal.open(FIRST)?).await?;
                 status = self.compare(console)?;
             }
-        }
-        if plan.stage == Stage::Joined {
             self.join(&plan.wan, true).await?;
             self.retire(&plan).await?;
             self.journal.advance(&mut plan, Stage::Done)?;
