@@ -212,7 +212,10 @@ impl Pool {
             }
         };
         let state = State { is_join: purpose != Purpose::Sync, ..state };
-        self.check(now, to, &state)?;
+        // One of ours judges the join itself, so that both sides log a refusal.
+        if !matches!(purpose, Purpose::Look(_)) || state.known.is_none() {
+            self.check(now, to, &state)?;
+        }
         match purpose {
             Purpose::Look(join) => match self.encounter(&state) {
                 Some(encounter) => self.outputs.push(Output::Vet(encounter, Vetted::Join(join))),
