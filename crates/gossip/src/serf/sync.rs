@@ -317,7 +317,14 @@ impl Pool {
         let theirs = Vec::from_iter(state.nodes.iter().map(|it| self.describe(it)));
         let [ours, theirs] =
             [&ours, &theirs].map(|side| Vec::from_iter(side.iter().map(PublishedMember::view)));
-        filter(&ours, &theirs)
+        // The sender counts by itself too: after a leave it still lists the members of the pool that it has left.
+        let sender = if theirs.len() > 1 && state.known.is_some() {
+            filter(&ours, &theirs[..1])
+        } else {
+            Ok(())
+        };
+        sender
+            .and_then(|()| filter(&ours, &theirs))
             .inspect_err(|reason| self.log_refused_join(now, peer, reason))
             .map_err(SyncError::Refused)
     }
