@@ -236,8 +236,11 @@ impl Driver {
                 self.pool.handle_response(now, to, purpose, result);
             }
             Wakeup::Verdict(vetted, verdict) => {
-                self.pool.serf.continue_vetted(now, vetted, verdict)
+                // The gate may have set tags.
+                self.apply_settings();
+                self.pool.serf.continue_vetted(now, vetted, verdict);
             }
+
             Wakeup::Request(request) => self.handle_request(now, request),
             Wakeup::SettingsChanged => self.apply_settings(),
             Wakeup::Written(Some(written)) => {

@@ -48,6 +48,7 @@ pub(super) struct Guards {
     tls: Tls,
     file: Option<PathBuf>,
     serves_without_restore: bool,
+    tags: Vec<(&'static str, &'static str)>,
     /// `None` until this server meets HashiCorp's agents.
     verdict: Mutex<Option<Verdict>>,
     pools: OnceLock<Vec<Gossip>>,
@@ -86,6 +87,7 @@ impl Guards {
             datacenter: settings.node.datacenter.clone(),
             own: SocketAddr::new(settings.gossip.lan.advertise.ip(), settings.network.ports.server),
             tls: tls.clone(),
+            tags: super::hashicorp::server_tags(settings),
             file,
             serves_without_restore: settings.gossip.serve_without_restore,
             verdict: Mutex::new(
@@ -165,6 +167,7 @@ impl Guards {
                 ));
             }
         }
+        self.publish_tags();
         if self.verdict().is_none()
             && has_past(&encounter, &self.datacenter, kind)
             && !self.is_released()
@@ -173,6 +176,12 @@ impl Guards {
             sleep(TAG_DELAY).await;
         }
         Ok(())
+    }
+
+    fn publish_tags(&self) {
+        for pool in self.pools() {
+            self.tags.iter().for_each(|(name, value)| pool.pin_tag(name, Some(value)));
+        }
     }
 
     /// Whether a restore or the operator has lifted any hold.
@@ -235,8 +244,15 @@ impl Guards {
         if *self.verdict() == Some(Verdict::Held) && !self.is_released() {
             self.announce(Verdict::Held);
         }
-        let mut next_log = None;
+        let (mut next_log, mut has_tags) = (None, false);
         loop {
+            if !has_tags
+                && (self.verdict().is_some()
+                    || self.pools().iter().any(Gossip::has_hashicorp_agents))
+            {
+                self.publish_tags();
+                has_tags = true;
+            }
             let (before, has_met) = (*self.verdict(), lan.has_hashicorp_agents());
             let after = match before {
                 Some(Verdict::Held) if self.is_released() => Some(Verdict::Open),

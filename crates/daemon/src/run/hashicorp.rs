@@ -55,3 +55,10 @@ pub(super) fn client(
     };
     netrpc::Client::new(Arc::new(pool.clone()), config, workers)
 }
+
+/// Returns the tags from which HashiCorp's agents learn how to call a server.
+pub(super) fn server_tags(settings: &Settings) -> Vec<(&'static str, &'static str)> {
+    let acls = ("acls", if settings.acl.server.datacenter.is_empty() { "0" } else { "1" });
+    let has_authority = settings.tls.ca_file.is_some() || settings.tls.ca_path.is_some();
+    [acls].into_iter().chain(has_authority.then_some(("use_tls", "1"))).collect()
+}

@@ -11,6 +11,7 @@ use gossip::member_file::{FileStorage, Storage};
 use gossip::{Gossip, Keyring, Member, Sockets};
 
 use super::guards::Guards;
+use super::hashicorp::server_tags;
 use super::say;
 
 /// The gossip files in the data directory, named as in the original.
@@ -33,8 +34,13 @@ impl BoundPool {
         settings: &Settings,
         mut tags: BTreeMap<String, String>,
     ) -> anyhow::Result<Self> {
-        if settings.server.enabled {
-            add_server_tags(settings, &mut tags);
+        // With the behaviour of 0.7, they would be new in the list of members, so they wait until they are needed.
+        if settings.server.enabled && settings.behavior != model::BehaviorVersion::V0_7 {
+            tags.extend(
+                server_tags(settings)
+                    .into_iter()
+                    .map(|(name, value)| (name.to_owned(), value.to_owned())),
+            );
         }
         let pool = &settings.gossip.lan;
         let sockets = Sockets::bind(pool.bind)
@@ -120,15 +126,6 @@ fn admit_to_wan(member: &Member) -> Result<(), String> {
         return Ok(());
     }
     Err(format!("Member '{}' is not a server in a WAN pool", member.name))
-}
-
-/// Adds the tags from which HashiCorp's agents learn how to call a server.
-fn add_server_tags(settings: &Settings, tags: &mut BTreeMap<String, String>) {
-    let has_acls = !settings.acl.server.datacenter.is_empty();
-    tags.insert("acls".to_owned(), u8::from(has_acls).to_string());
-    if settings.tls.ca_file.is_some() || settings.tls.ca_path.is_some() {
-        tags.insert("use_tls".to_owned(), "1".to_owned());
-    }
 }
 
 fn member_file(settings: &Settings, name: &str) -> Option<Arc<dyn Storage>> {

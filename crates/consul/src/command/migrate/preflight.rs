@@ -25,8 +25,9 @@ struct Side {
     node: String,
     datacenter: String,
     members: Vec<Member>,
-    /// The gossip keys of the LAN pool.
-    keys: BTreeSet<String>,
+    is_encrypted: bool,
+    /// The gossip keys of the LAN pool; `None` if a member hasn't answered, which fails the whole list.
+    keys: Option<BTreeSet<String>>,
 }
 
 impl Side {
@@ -38,13 +39,17 @@ impl Side {
             .get("serf_lan")
             .and_then(|it| it.get("encrypted"))
             .is_some_and(|it| it == "true");
-        let pools = if is_encrypted { client.keyring().await? } else { Vec::new() };
-        let keys = pools
-            .into_iter()
-            .filter(|it| !it.wan && it.datacenter == datacenter)
-            .flat_map(|it| it.keys.into_keys())
-            .collect();
-        Ok(Self { members: client.agent_members(false).await?, node, datacenter, keys })
+        let pools = if is_encrypted { client.keyring().await.ok() } else { Some(Vec::new()) };
+        let own =
+            pools.map(|all| all.into_iter().filter(|it| !it.wan && it.datacenter == datacenter));
+        let keys = own.map(|own| own.flat_map(|it| it.keys.into_keys()).collect());
+        Ok(Self {
+            members: client.agent_members(false).await?,
+            node,
+            datacenter,
+            is_encrypted,
+            keys,
+        })
     }
 
     fn tag(&self, name: &str) -> Option<&str> {
@@ -143,21 +148,36 @@ fn compare(old: &Side, new: &Side) -> Section {
             ),
         ),
         (
-            old.keys != new.keys,
+            old.is_encrypted != new.is_encrypted
+                || old.keys.as_ref().zip(new.keys.as_ref()).is_some_and(|(old, new)| old != new),
             "the gossip keys differ; give the new servers exactly those of 'consul keyring -list'"
                 .to_owned(),
         ),
         (
-            is_on(old, "acls").is_some_and(|it| Some(it) != is_on(new, "acls")),
+            is_on(old, "acls").zip(is_on(new, "acls")).is_some_and(|(old, new)| old != new),
             "only one side has ACLs enabled".to_owned(),
         ),
         (
-            is_on(old, "use_tls").is_some() && is_on(new, "use_tls").is_none(),
+            is_on(old, "use_tls").is_some()
+                && is_on(new, "acls").is_some()
+                && is_on(new, "use_tls").is_none(),
             "the old servers use TLS; give the new ones certificates of the same authority"
                 .to_owned(),
         ),
     ] {
         section.missing.extend(is_fault.then_some(fault));
+    }
+    if old.keys.is_none() || new.keys.is_none() {
+        section.changes.push(
+            "the gossip keys were not compared, since 'consul keyring -list' fails on one side"
+                .to_owned(),
+        );
+    }
+    if new.tag("acls").is_none() {
+        section.changes.push(
+            "ACLs and TLS were not compared, since the new servers lack behavior_version 1.22"
+                .to_owned(),
+        );
     }
     let alive = old.members.iter().filter(|it| it.status == ALIVE);
     let releases = BTreeSet::from_iter(

@@ -208,12 +208,22 @@ impl Takeover {
         Ok(())
     }
 
-    /// Joins a pool through the first of these members that answers.
+    /// Joins a pool through the first of these members that answers, and then tells the others. In a small pool, much gossip goes to the
+    /// killed servers.
     async fn join(&self, addresses: &[String], is_wan: bool) -> Result<(), String> {
         let mut failures = Vec::new();
-        for address in addresses {
+        for (at, address) in addresses.iter().enumerate() {
             match self.restored.agent_join(address, is_wan).await {
-                Ok(()) => return Ok(()),
+                Ok(()) => {
+                    let others =
+                        addresses[at + 1..].iter().map(|it| self.restored.agent_join(it, is_wan));
+                    let _ = tokio::time::timeout(
+                        Duration::from_secs(1),
+                        futures::future::join_all(others),
+                    )
+                    .await;
+                    return Ok(());
+                }
                 Err(error) => failures.push(format!("Error joining {address}: {error}")),
             }
         }
