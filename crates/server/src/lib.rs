@@ -25,6 +25,7 @@ mod directory;
 mod failover;
 mod handlers;
 mod history;
+mod hold;
 mod keyring;
 mod lanes;
 mod leader;

@@ -43,6 +43,7 @@ pub(crate) struct LocalServer {
     pub(crate) ids: IdGenerator,
     /// The highest index of the stale reads that the leader has answered in this server's place.
     pub(crate) relayed_index: AtomicU64,
+    pub(crate) hold: crate::hold::Hold,
 }
 
 impl LocalServer {

@@ -30,6 +30,9 @@ pub(crate) async fn operate(
     if !core.local.serves(&options.datacenter) {
         return Box::pin(core.datacenters.operate(hop, &operation, &options)).await;
     }
+    if matches!(operation, Operation::SessionRenew(_)) {
+        crate::hold::check(&core.local)?;
+    }
     let needs_leader = operation.needs_leader() || source::is_remote_lookup(&operation, &options);
     // The members are in the log, not in the state, and help to find out why there is no leader.
     let can_answer = || core.local.has_state() || matches!(operation, Operation::RaftConfiguration);

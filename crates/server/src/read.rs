@@ -44,6 +44,7 @@ pub(crate) async fn read(
         // Boxed so that it doesn't enlarge the futures of local requests.
         return Box::pin(core.datacenters.relay_read(hop, request, options)).await;
     }
+    crate::hold::check(&core.local)?;
     if let ReadRequest::ListPage(request) = request {
         return Box::pin(core.lists.read(&core.local, hop, request, options)).await;
     }

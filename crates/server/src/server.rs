@@ -193,6 +193,7 @@ impl Server {
             clock,
             started: Instant::now(),
             relayed_index: 0.into(),
+            hold: crate::hold::Hold::default(),
         };
         let core = Arc::new(Core::new(local, peer_config.election_timeout_max, repair, timers));
         crate::wan::configure(&core.local).map_err(StartError::Tags)?;
@@ -261,6 +262,11 @@ impl Server {
     /// Gives auth methods their way to other programs. Without it, only those with fixed keys work.
     pub fn set_fetcher(&self, fetcher: Arc<dyn login::Fetch>) {
         self.core.local.logins.set_fetcher(fetcher);
+    }
+
+    /// Sets whether reads and writes are refused until a restore. That needs a state without keys, sessions and services.
+    pub fn set_held(&self, is_held: bool) {
+        self.core.local.hold.set(&self.core.local.state.view(), is_held);
     }
 
     /// Returns whether a snapshot has ever been restored into this server's state.

@@ -32,6 +32,7 @@ pub(crate) async fn write(
     if !core.local.serves(&options.datacenter) {
         return Box::pin(core.datacenters.write(hop, &command, &options)).await;
     }
+    crate::hold::check_write(&core.local, &command)?;
     let mut routing = LeaderRequest::new(&core.leadership, hop);
     loop {
         // Servers that can't store may have no leader, and the caller should learn why.

@@ -21,14 +21,14 @@ pub(crate) const HELD: &str = "_held";
 /// The file with the [`Verdict`], in the data directory.
 const FILE: &str = "serf/hashicorp-agents";
 
-/// How long the tag gets to reach the other servers, before HashiCorp's agents learn of them.
-const TAG_DELAY: Duration = Duration::from_millis(500);
+/// How long the other servers get to notice the tag, before HashiCorp's agents learn of them.
+const TAG_DELAY: Duration = Duration::from_secs(2);
 
 /// How long HashiCorp's servers have to answer. A takeover waits this long for machines that are off.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// How long after a takeover the old servers may still be listed as alive.
-const GRACE: Duration = Duration::from_secs(45);
+const GRACE: Duration = Duration::from_secs(30);
 
 /// The interval of the error about them.
 const LOG_INTERVAL: Duration = Duration::from_secs(600);
@@ -212,6 +212,7 @@ impl Guards {
     async fn decide(&self, verdict: Verdict) {
         *self.verdict() = Some(verdict);
         self.announce(verdict);
+        self.hold_own_agents();
         if let Some(file) = self.file.clone() {
             let text = if verdict == Verdict::Open { "open\n" } else { "held\n" };
             let write = move || {
@@ -224,6 +225,13 @@ impl Guards {
         }
     }
 
+    fn hold_own_agents(&self) {
+        if let Some(server) = self.server.get().and_then(Weak::upgrade) {
+            let verdict = *self.verdict();
+            server.set_held(verdict == Some(Verdict::Held) && !self.is_released());
+        }
+    }
+
     fn announce(&self, verdict: Verdict) {
         self.pools()
             .iter()
@@ -231,8 +239,8 @@ impl Guards {
             .for_each(|lan| lan.pin_tag(HELD, (verdict == Verdict::Held).then_some("1")));
         if verdict == Verdict::Held {
             tracing::error!(
-                "HashiCorp's agents in this pool have had other servers, whose data this cluster lacks. They get \"No cluster leader\" \
-                 until a snapshot is restored, or all servers have serve_without_restore = true"
+                "HashiCorp's agents in this pool have had other servers, and this server has no restored snapshot. Requests are refused until \
+                 it has caught up with servers that have one; if none has, restore one, or set serve_without_restore = true on all"
             );
         }
     }
@@ -263,6 +271,7 @@ impl Guards {
             if let Some(verdict) = after.filter(|_| after != before) {
                 self.decide(verdict).await;
             }
+            self.hold_own_agents();
             if has_met && Instant::now() >= *next_log.get_or_insert(Instant::now() + GRACE) {
                 for rival in
                     self.servers().iter().filter(|it| it.is_hashicorp && it.status == Status::Alive)

@@ -17,6 +17,7 @@ mod forwarding;
 mod full_disks;
 mod hidden;
 mod history;
+mod hold;
 mod keyring;
 mod kv_replication;
 mod lanes;

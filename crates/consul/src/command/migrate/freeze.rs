@@ -124,7 +124,7 @@ impl Servers {
         let silent = Vec::from_iter(servers.followers.iter().filter(|it| !running.contains(it)));
         if !silent.is_empty() {
             return Err(format!(
-                "Error: no connection to {}. This machine must reach all servers, to see them stop; start them, or remove them from Raft",
+                "Error: no connection to {}. This machine must reach all servers, to see them stop; start them, or remove them from Raft while there is a quorum",
                 names(silent)
             ));
         }

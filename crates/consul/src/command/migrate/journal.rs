@@ -36,6 +36,8 @@ pub(super) enum Stage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Plan {
     pub(super) stage: Stage,
+    /// Whether old followers were seen running while the new servers were in use.
+    pub(super) was_split: bool,
     pub(super) datacenter: String,
     pub(super) servers: Servers,
     /// The gossip addresses to join, in the order of the attempts.
@@ -48,7 +50,12 @@ impl Plan {
     pub(super) fn standing(&self) -> String {
         let followers = names(&self.servers.followers);
         match self.stage {
-            Stage::Checked => "No agent uses the new servers. Start the old ones that are stopped: then all is as before, and this command can begin again.".to_owned(),
+            Stage::Joined | Stage::Done if self.was_split => format!(
+                "The new servers are in use, but {followers} have run meanwhile, and may have acknowledged writes that the new ones lack. \
+                 While they have a quorum, save their state with 'consul snapshot save', and compare it with 'consul snapshot diff -live'. Then \
+                 kill all old servers, keep their raft directories, and repeat this command."
+            ),
+            Stage::Checked => "No agent uses the new servers. Start any old one that is stopped: then all is as before, and this command can begin again.".to_owned(),
             Stage::Saved => format!(
                 "The old servers are frozen and saved, and no agent uses the new ones. To go on, repeat this command. To go back, start {followers}."
             ),

@@ -26,6 +26,8 @@ struct Side {
     datacenter: String,
     members: Vec<Member>,
     is_encrypted: bool,
+    /// `allow` or `deny`, if the agent tells.
+    default_policy: Option<String>,
     /// The gossip keys of the LAN pool; `None` if a member hasn't answered, which fails the whole list.
     keys: Option<BTreeSet<String>>,
 }
@@ -39,6 +41,14 @@ impl Side {
             .get("serf_lan")
             .and_then(|it| it.get("encrypted"))
             .is_some_and(|it| it == "true");
+        let own: serde_json::Value =
+            serde_json::from_slice(&client.document("/v1/agent/self", &[]).await?)
+                .unwrap_or_default();
+        // It has moved twice between HashiCorp's releases.
+        let places =
+            [&own["Config"], &own["DebugConfig"], &own["DebugConfig"]["ACLResolverSettings"]];
+        let default_policy =
+            places.into_iter().find_map(|it| it["ACLDefaultPolicy"].as_str()).map(str::to_owned);
         let pools = if is_encrypted { client.keyring().await.ok() } else { Some(Vec::new()) };
         let own =
             pools.map(|all| all.into_iter().filter(|it| !it.wan && it.datacenter == datacenter));
@@ -48,6 +58,7 @@ impl Side {
             node,
             datacenter,
             is_encrypted,
+            default_policy,
             keys,
         })
     }
@@ -67,7 +78,13 @@ fn contacts<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<String> {
 
 /// Returns the plan, and the findings about the state and the servers.
 pub(super) async fn check(from: &Client, to: &Client) -> Result<(Plan, [Section; 2]), String> {
-    let servers = Servers::read(from).await?;
+    let servers = Servers::read(from).await.map_err(|error| {
+        if error.contains("403") {
+            format!("{error}\nName a management token of the old cluster with -from-token-file")
+        } else {
+            error
+        }
+    })?;
     let old =
         Side::read(from).await.map_err(|error| format!("Error asking the old leader: {error}"))?;
     let asking = |error| format!("Error asking the new server: {error}");
@@ -117,7 +134,14 @@ pub(super) async fn check(from: &Client, to: &Client) -> Result<(Plan, [Section;
     }
     section.source =
         format!("Takeover of datacenter {} from {}", old.datacenter, names(servers.all()));
-    let plan = Plan { stage: Stage::Checked, datacenter: old.datacenter, servers, lan, wan };
+    let plan = Plan {
+        stage: Stage::Checked,
+        was_split: false,
+        datacenter: old.datacenter,
+        servers,
+        lan,
+        wan,
+    };
     Ok((plan, [cluster::section(report), section]))
 }
 
@@ -166,6 +190,15 @@ fn compare(old: &Side, new: &Side) -> Section {
         ),
     ] {
         section.missing.extend(is_fault.then_some(fault));
+    }
+    match (&old.default_policy, &new.default_policy) {
+        (Some(old), Some(new)) if old == new => {}
+        (Some(old), Some(new)) => section.missing.push(format!(
+            "acl.default_policy is {old} on the old servers, and {new} on the new ones"
+        )),
+        _ => section
+            .changes
+            .push("acl.default_policy was not compared, since one side doesn't tell it".to_owned()),
     }
     if old.keys.is_none() || new.keys.is_none() {
         section.changes.push(

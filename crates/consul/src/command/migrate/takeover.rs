@@ -96,7 +96,7 @@ impl Takeover {
     async fn run(&self, flags: &TakeoverFlags, console: &mut Console<'_>) -> Result<u8, String> {
         let _lock = (!flags.dry_run).then(|| self.journal.lock()).transpose()?;
         let mut plan = match self.resume().await? {
-            Some(_) if flags.dry_run => return Ok(OK),
+            Some(plan) if flags.dry_run => return Ok(if plan.was_split { INCOMPLETE } else { OK }),
             Some(plan) => plan,
             None => {
                 let (mut plan, sections) = preflight::check(&self.old, &self.new).await?;
@@ -142,12 +142,18 @@ impl Takeover {
             if let Some(first) = first {
                 freeze::receive(first, &mut self.journal.open(FIRST)?).await?;
                 status = self.compare(console)?;
+            } else {
+                console.eprintln("Warning: the states can't be compared any more, since the command was interrupted");
             }
+            console.println("Waiting until the old servers are gone...");
             self.join(&plan.wan, true).await?;
-            self.retire(&plan).await?;
-            self.journal.advance(&mut plan, Stage::Done)?;
+            let retired = self.retire(&plan).await;
+            plan.was_split |= plan.servers.check_frozen().await.is_err();
+            self.journal
+                .advance(&mut plan, if retired.is_ok() { Stage::Done } else { Stage::Joined })?;
+            retired?;
         }
-        Ok(status)
+        Ok(if plan.was_split { INCOMPLETE } else { status })
     }
 
     /// Returns the takeover to go on with. One whose old servers have resumed is void, unless the new ones are in use.
@@ -155,6 +161,12 @@ impl Takeover {
         let Some(mut plan) = self.journal.load()?.filter(|it| it.stage > Stage::Checked) else {
             return Ok(None);
         };
+        if plan.stage == Stage::Joined
+            && let Err(running) = plan.servers.check_frozen().await
+        {
+            plan.was_split = true;
+            return self.journal.advance(&mut plan, Stage::Joined).and(Err(running));
+        }
         let client = if plan.stage == Stage::Saved { self.either().await } else { &self.restored };
         if plan.stage >= Stage::Joined
             || !plan.servers.have_resumed(&self.old).await
@@ -233,9 +245,8 @@ impl Takeover {
     /// Reports what the old servers had and the new ones lack. These have added their own nodes.
     fn compare(&self, console: &mut Console<'_>) -> Result<u8, String> {
         let [last, first] = [LAST, FIRST].map(|name| self.journal.0.join(name));
-        let open = |path| {
-            File::open(path).map_err(|error| backup::ArchiveError::Source(error.into()).into())
-        };
+        let open =
+            |path| File::open(path).map_err(|error| backup::ArchiveError::Source(error).into());
         let difference = backup::diff(|| open(&last), || open(&first))
             .map_err(|error| format!("Error comparing the states: {error}"))?;
         let lost = ItemKind::ALL.map(|kind| {

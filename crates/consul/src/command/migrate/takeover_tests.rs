@@ -20,6 +20,7 @@ struct World {
     /// The leader's statistics from the kill on.
     raft_after_kill: Value,
     new_tags: Value,
+    new_policy: &'static str,
     refuses_joins: bool,
     is_joined: bool,
 }
@@ -37,7 +38,7 @@ impl World {
         let old = json!({"role": "consul", "raft_vsn": "3"});
         let body = match line.split('?').next().unwrap() {
             "GET /v1/agent/self" => {
-                json!({"Config": {"NodeName": node, "Datacenter": "dc1"}, "Stats": {"raft": self.raft}})
+                json!({"Config": {"NodeName": node, "Datacenter": "dc1", "ACLDefaultPolicy": if node == "old" { "deny" } else { self.new_policy }}, "Stats": {"raft": self.raft}})
             }
             "GET /v1/operator/raft/configuration" => json!({"Servers": [
                 {"ID": IDS[0], "Node": "old", "Address": "127.0.0.1:1", "Leader": true, "Voter": true},
@@ -68,6 +69,8 @@ impl World {
     }
 }
 
+type Change = fn(&mut World);
+
 struct Scene {
     dir: tempfile::TempDir,
     world: Arc<Mutex<World>>,
@@ -87,6 +90,7 @@ impl Scene {
             raft: raft("Leader", 1, 9),
             raft_after_kill: raft("Leader", 1, 9),
             new_tags: json!({"role": "consul"}),
+            new_policy: "deny",
             refuses_joins: false,
             is_joined: false,
         };
@@ -131,10 +135,7 @@ fn a_takeover_restores_before_it_joins_and_leaves_a_way_back() {
 
     let stopped = scene.dir.path().join("stopped");
     let printed = scene.takeover(&[&format!("-stop-leader=touch {}", stopped.display())]);
-    assert!(
-        printed.status == 0 && printed.stdout.contains("are the same.\nThe takeover is complete"),
-        "{printed:?}"
-    );
+    assert!(printed.status == 0 && printed.stdout.contains("are the same"), "{printed:?}");
     assert!(stopped.exists());
     assert_eq!(scene.changes(), ["snapshot", "agent/join", "agent/force-leave"]);
 
@@ -155,7 +156,8 @@ fn a_takeover_restores_before_it_joins_and_leaves_a_way_back() {
 
 #[test]
 fn nothing_moves_without_a_verified_freeze() {
-    let cases: [(fn(&mut World), u8, &str); 5] = [
+    let cases: [(Change, u8, &str); 6] = [
+        (|it| it.new_policy = "allow", 2, "deny on the old servers, and allow on the new"),
         (|it| it.raft = raft("Follower", 1, 9), 1, "is not the leader"),
         (|it| it.follower = None, 1, "no connection to follower"),
         (|it| it.new_tags["raft_vsn"] = "3".into(), 2, "names one of HashiCorp's servers"),
@@ -188,5 +190,25 @@ fn a_repetition_goes_on_unless_the_old_servers_have_written_since() {
         assert!(printed.stdout.contains(expected), "{printed:?}");
         assert_eq!(scene.changes().iter().filter(|it| *it == "snapshot").count(), 1);
         assert_eq!(scene.world.lock().unwrap().is_joined, committed == 9);
+    }
+}
+
+#[test]
+fn old_servers_that_run_beside_the_new_ones_are_never_a_success() {
+    let scene = Scene::new(|_| ());
+    assert_eq!(scene.takeover(&[]).status, 0);
+    let (plan, address) = {
+        let world = scene.world.lock().unwrap();
+        (world.plan.clone(), world.address.clone())
+    };
+    fs::write(&plan, fs::read_to_string(&plan).unwrap().replace("Done", "Joined")).unwrap();
+    let follower = TcpListener::bind(address).unwrap();
+    let first = scene.takeover(&[]);
+    drop(follower);
+    for (printed, status) in [(first, 1), (scene.takeover(&[]), 2)] {
+        assert!(
+            printed.status == status && printed.stdout.contains("may have acknowledged writes"),
+            "{printed:?}"
+        );
     }
 }
