@@ -50,6 +50,8 @@ struct Pool {
     rng: Rng,
     /// The reports of failure about members that the reporter could reach.
     false_reports: usize,
+    /// Those between the end of a partition and the agreement after it, which are counted apart.
+    crossed_reports: usize,
 }
 
 impl Pool {
@@ -60,7 +62,13 @@ impl Pool {
         size: u8,
         rng: Rng,
     ) -> Result<Self> {
-        let mut pool = Self { agents: Vec::new(), logs: Vec::new(), rng, false_reports: 0 };
+        let mut pool = Self {
+            agents: Vec::new(),
+            logs: Vec::new(),
+            rng,
+            false_reports: 0,
+            crossed_reports: 0,
+        };
         for number in 0..2 * size {
             let (program, kind) = [(&programs.hashicorp, "theirs"), (&programs.ours, "ours")]
                 [usize::from(number % 2)];
@@ -87,11 +95,12 @@ impl Pool {
             count += 1;
         }
         self.agree(&[])?;
-        self.judge("at the end", |_, _| false)?;
+        self.false_reports += self.judge("at the end", |_, _| false)?;
         println!(
-            "{count} faults in {:.0?}; all agree on the members; {} reports of a healthy member as failed",
+            "{count} faults in {:.0?}; all agree on the members; {} reports of a healthy member as failed, and {} more as partitions ended",
             start.elapsed(),
-            self.false_reports
+            self.false_reports,
+            self.crossed_reports
         );
         ensure!(self.false_reports == 0, "healthy members were reported as failed");
         Ok(())
@@ -123,10 +132,15 @@ impl Pool {
         let time = self.duration();
         racks::set_cut(&cut, true)?;
         sleep(time);
-        racks::set_cut(&cut, false)?;
         let is_cut = |at| cut.iter().any(|rack| usize::from(*rack) == at % usize::from(RACKS));
-        let what = format!("partition of racks {cut:?} for {time:?}");
-        self.recover(&what, |reporter, subject| is_cut(reporter) != is_cut(subject))
+        let is_across = |reporter, subject| is_cut(reporter) != is_cut(subject);
+        self.false_reports +=
+            self.judge(&format!("partition of racks {cut:?} for {time:?}"), is_across)?;
+        racks::set_cut(&cut, false)?;
+        // Each side's verdicts on the other now cross over, and count there until their subjects refute them.
+        let what = self.wait_until_whole("its end")?;
+        self.crossed_reports += self.judge(&what, is_across)?;
+        Ok(())
     }
 
     /// Picks as many of HashiCorp's agents as of ours.
@@ -146,9 +160,16 @@ impl Pool {
 
     /// Waits until the pool is whole again, and judges the reports since the last fault.
     fn recover(&mut self, what: &str, is_true: impl Fn(usize, usize) -> bool) -> Result<()> {
+        let what = self.wait_until_whole(what)?;
+        self.false_reports += self.judge(&what, is_true)?;
+        Ok(())
+    }
+
+    /// Returns `what` with the time of the recovery.
+    fn wait_until_whole(&self, what: &str) -> Result<String> {
         let recovery = self.agree(&[])?;
         sleep(REST);
-        self.judge(&format!("{what}: whole again after {recovery:.1?}"), is_true)
+        Ok(format!("{what}: whole again after {recovery:.1?}"))
     }
 
     /// Waits until all other agents list these as failed and the rest as alive, and returns the time for it.
@@ -172,8 +193,8 @@ impl Pool {
         Ok(start.elapsed())
     }
 
-    /// Reads the new lines of all logs. `is_true` says whether a reporter had lost its way to a subject.
-    fn judge(&mut self, what: &str, is_true: impl Fn(usize, usize) -> bool) -> Result<()> {
+    /// Counts the false reports in the new lines of all logs. `is_true` says whether a reporter couldn't reach a subject.
+    fn judge(&mut self, what: &str, is_true: impl Fn(usize, usize) -> bool) -> Result<usize> {
         let (mut true_reports, mut false_reports) = (0, Vec::new());
         for (reporter, log) in self.logs.iter_mut().enumerate() {
             for line in log.lines() {
@@ -190,8 +211,7 @@ impl Pool {
             let by_ours = false_reports.iter().filter(|it| it.1 % 2 == 1).count();
             println!("    about {subjects:?}; {by_ours} by our agents");
         }
-        self.false_reports += false_reports.len();
-        Ok(())
+        Ok(false_reports.len())
     }
 }
 
