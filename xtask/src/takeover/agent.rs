@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Map, Value, json};
 
+use super::retry;
 use crate::bench::connection::succeed;
 
 /// An agent that can be killed and restarted. Killed when dropped.
@@ -91,6 +92,20 @@ impl Agent {
         self.process = Some(child.with_context(|| format!("starting {}", self.name))?);
         self.is_running = true;
         Ok(())
+    }
+
+    /// Waits until it serves HTTP. Consul 1.7.3 sometimes panics as it starts with ACLs, and is then started again.
+    pub(super) fn wait_until_up(&mut self) -> Result<()> {
+        retry(&self.name.clone(), || {
+            let has_exited = self.process.as_mut().map(Child::try_wait).transpose()?.flatten();
+            if has_exited.is_some()
+                && std::fs::read_to_string(self.log())?.contains("monitorACLMode")
+            {
+                self.is_running = false;
+                self.start()?;
+            }
+            self.get("/v1/agent/members").map(drop)
+        })
     }
 
     pub(super) fn signal(&self, signal: Signal) -> Result<()> {

@@ -79,7 +79,7 @@ impl Pool {
             let mut agent = Agent::new(program, folder, format!("{kind}-{number}"), ip, settings)?;
             agent.host = Some(rack.host());
             agent.start()?;
-            retry(&agent.name, || agent.get("/v1/agent/members"))?;
+            agent.wait_until_up()?;
             pool.logs.push(BufReader::new(File::open(agent.log())?));
             pool.agents.push(agent);
         }

@@ -85,8 +85,9 @@ impl<'a> Site<'a> {
             settings[name] = value.clone();
         }
         let launch = |number| self.launch(program, "client", number, settings.clone());
-        let clients = (first..first + count).map(launch).collect::<Result<Vec<_>>>()?;
-        for client in &clients {
+        let mut clients = (first..first + count).map(launch).collect::<Result<Vec<_>>>()?;
+        for client in &mut clients {
+            client.wait_until_up()?;
             retry(&client.name, || call(client.http(), "PUT", "/v1/kv/ready", &Value::Null))?;
         }
         Ok(clients)
