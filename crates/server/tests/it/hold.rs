@@ -7,12 +7,12 @@ use crate::setup::{SingleServer, config, set};
 
 #[tokio::test(start_paused = true)]
 async fn only_an_empty_cluster_is_held_and_only_until_a_restore() {
-    let former = SingleServer::start(config()).await;
+    let former = SingleServer::start(config("a")).await;
     former.put("a", "1").await;
     former.server.set_held(true);
     former.put("b", "2").await;
 
-    let new = SingleServer::start(config()).await;
+    let new = SingleServer::start(config("a")).await;
     new.server.set_held(true);
     let get = || KvGet { key: "a".into() };
     assert!(matches!(
