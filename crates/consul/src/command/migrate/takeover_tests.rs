@@ -167,7 +167,11 @@ fn nothing_moves_without_a_verified_freeze() {
     for (change, status, expected) in cases {
         let scene = Scene::new(change);
         let printed = scene.takeover(&[]);
-        assert!(printed.status == status && printed.text().contains(expected), "{printed:?}");
+        assert!(
+            printed.status == status
+                && [&printed.stdout, &printed.stderr].iter().any(|it| it.contains(expected)),
+            "{printed:?}"
+        );
         assert_eq!(scene.changes(), [""; 0]);
     }
 }
