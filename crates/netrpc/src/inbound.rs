@@ -1,7 +1,7 @@
 //! The methods that HashiCorp's agents call on our servers. Each becomes a call of the [`Cluster`].
 //!
 //! `docs/internals/netrpc.md` lists them. A new one is a function in the file of its subject, and a line in
-//! [`Methods::start`].
+//! `Methods::start`.
 
 mod acl;
 mod acl_legacy;
