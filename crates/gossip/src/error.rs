@@ -3,6 +3,10 @@
 use std::io;
 use std::net::SocketAddr;
 
+use tokio::time::Instant;
+
+use crate::rate_limit::LogThrottle;
+
 /// Error of decoding a received message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
@@ -27,6 +31,24 @@ pub enum DecodeError {
     /// A field has an invalid value.
     #[error("invalid field value")]
     Value,
+}
+
+impl DecodeError {
+    /// Logs a rejected packet. A missing key is a warning, as often as `key_mismatch` allows.
+    pub(crate) fn log(self, now: Instant, from: SocketAddr, key_mismatch: &mut LogThrottle) {
+        tracing::debug!(%from, error = %self, "rejected a gossip packet");
+        if self == Self::Key
+            && let Some(packets) = key_mismatch.record(now)
+        {
+            tracing::warn!(
+                %from,
+                packets,
+                "rejected gossip packets: the sender and this member share no encryption key; if this \
+                 datacenter has missed a key change, run `consul keyring -install=KEY` and then \
+                 `consul keyring -use=KEY` here, with the current key"
+            );
+        }
+    }
 }
 
 impl From<wire::msgpack::DecodeError> for DecodeError {

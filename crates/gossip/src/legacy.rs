@@ -26,7 +26,7 @@ pub use self::packet::{RequestFilter, decode_content, decode_packet, decode_stre
 pub(crate) use self::pool::Purpose;
 use self::pool::{Output as PoolOutput, Pool, RequestAction, ResponseOutcome};
 use crate::config::Config;
-use crate::event::{Event, UserEvent};
+use crate::event::UserEvent;
 use crate::handle::KeyOperation;
 use crate::id::Id;
 use crate::keys::KeyResponse;
@@ -328,7 +328,7 @@ impl Engine {
                 PoolOutput::Exchange { to, request, purpose } => {
                     Output::Exchange { to, request, purpose: output::Purpose::Legacy(purpose) }
                 }
-                PoolOutput::Emit(Event::User(event)) => {
+                PoolOutput::Event(event) => {
                     let [current, released] = EVENT_ID_KEYS;
                     Output::Event(UserEvent {
                         payload: rename_key(event.payload, [released, current]),
@@ -358,8 +358,7 @@ impl Engine {
                 }
                 PoolOutput::PublishCoordinate(id, coordinate) => Output::Coordinate(id, coordinate),
                 PoolOutput::NameConflict(conflict) => Output::NameConflict(conflict),
-                // The driver derives the events of members from their states.
-                PoolOutput::Emit(_) | PoolOutput::PublishMember(..) | PoolOutput::Left => continue,
+                PoolOutput::PublishMember(..) => continue,
             });
         }
     }

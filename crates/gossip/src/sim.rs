@@ -314,6 +314,7 @@ impl Network for SimNetwork {
     }
 
     fn send(&self, to: SocketAddr, datagram: Bytes) {
+        assert!(datagram.len() <= crate::network::DATAGRAM_SIZE_MAX, "no member could read it");
         let mut state = self.net.state();
         let state = &mut *state;
         // A killed process sends nothing, even if its task still runs.

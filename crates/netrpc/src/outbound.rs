@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::pool::Pool;
 use self::server::Server;
-pub use self::status::peers;
+pub use self::status::{PeersError, peers};
 
 /// The settings of a [`Client`].
 pub struct ClientConfig {

@@ -96,20 +96,31 @@ impl Dialer {
             format!("failed to get conn: dial tcp {address}: {reason}")
         };
         let connected = timeout(self.timeout, async {
-            let mut stream =
+            let stream =
                 TcpStream::connect(address).await.map_err(|error| failed(&describe(&error)))?;
-            // Writes are batched already.
-            let _ = stream.set_nodelay(true);
-            let Some(connector) = self.tls.as_ref().and_then(Tls::connector) else {
-                return Ok(MaybeTlsStream::Plain(stream));
-            };
-            stream.write_u8(TLS).await.map_err(|error| failed(&error))?;
-            let datacenter = if datacenter.is_empty() { &self.datacenter } else { datacenter };
-            let (stream, _) =
-                connector.connect(stream, datacenter).await.map_err(|error| failed(&error))?;
-            Ok(MaybeTlsStream::Tls(Box::new(stream)))
+            self.secure(stream, datacenter).await.map_err(|error| failed(&error))
         });
         connected.await.unwrap_or_else(|_| Err(failed(&"i/o timeout")))
+    }
+
+    /// Begins TLS on a new connection to a server, if it is configured. The caller sets a timeout.
+    ///
+    /// # Errors
+    /// If the handshake fails.
+    pub async fn secure(
+        &self,
+        mut stream: TcpStream,
+        datacenter: &str,
+    ) -> io::Result<MaybeTlsStream> {
+        // Writes are batched already.
+        let _ = stream.set_nodelay(true);
+        let Some(connector) = self.tls.as_ref().and_then(Tls::connector) else {
+            return Ok(MaybeTlsStream::Plain(stream));
+        };
+        stream.write_u8(TLS).await?;
+        let datacenter = if datacenter.is_empty() { &self.datacenter } else { datacenter };
+        let (stream, _) = connector.connect(stream, datacenter).await.map_err(io::Error::other)?;
+        Ok(MaybeTlsStream::Tls(Box::new(stream)))
     }
 }
 

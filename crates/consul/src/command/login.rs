@@ -79,12 +79,12 @@ pub(super) async fn login(
         http::write_options(parsed),
     );
     let token = client.send_json(Method::POST, ("/v1/acl/login", ""), Some(&body), &options).await;
-    let token = token.map_err(|error| match error.to_string() {
+    let token = token.map_err(|error| match &error {
         // That is the original's answer, which other programs look for.
-        text if text.contains("ACL not found") => {
-            format!("Error logging in: there is no auth method {:?}: {text}", flags.method)
+        client::Error::Unexpected { code: 403, body } if body.contains("ACL not found") => {
+            format!("Error logging in: there is no auth method {:?}: {error}", flags.method)
         }
-        text => format!("Error logging in: {text}"),
+        _ => format!("Error logging in: {error}"),
     })?;
     let secret = token["SecretID"].as_str().unwrap_or_default();
     if let Err(error) =

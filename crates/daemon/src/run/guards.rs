@@ -10,10 +10,12 @@ use config::Settings;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use gossip::{Encounter, Gate, Gossip, Member, PoolKind, Status};
+use netrpc::PeersError;
 use platform::file::{Readers, replace};
+use rpc::Dialer;
 use server::Server;
 use tls::Tls;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 /// The tag of a server that withholds its state from HashiCorp's agents.
 pub(crate) const HELD: &str = "_held";
@@ -45,7 +47,7 @@ enum Verdict {
 pub(super) struct Guards {
     datacenter: String,
     own: SocketAddr,
-    tls: Tls,
+    dialer: Dialer,
     file: Option<PathBuf>,
     serves_without_restore: bool,
     tags: Vec<(&'static str, &'static str)>,
@@ -86,7 +88,11 @@ impl Guards {
         Arc::new(Self {
             datacenter: settings.node.datacenter.clone(),
             own: SocketAddr::new(settings.gossip.lan.advertise.ip(), settings.network.ports.server),
-            tls: tls.clone(),
+            dialer: Dialer {
+                tls: Some(tls.clone()),
+                datacenter: settings.node.datacenter.clone(),
+                timeout: ANSWER_TIMEOUT,
+            },
             tags: super::hashicorp::server_tags(settings),
             file,
             serves_without_restore: settings.gossip.serve_without_restore,
@@ -134,31 +140,19 @@ impl Guards {
         let theirs = theirs
             .filter_map(|it| server_address(it, &self.datacenter))
             .filter(|it| !ours.contains(it));
-        let ask = async |address| {
-            let peers = timeout(
-                ANSWER_TIMEOUT,
-                netrpc::peers(address, Some(self.tls.clone()), &self.datacenter),
-            )
-            .await;
-            (address, peers.unwrap_or_else(|_| Err("no answer".to_owned())))
-        };
+        let ask = async |address| (address, netrpc::peers(&self.dialer, address).await);
         let (mut asked, mut answers) =
             (FuturesUnordered::from_iter(theirs.take(64).map(ask)), Vec::new());
         while let Some((address, peers)) = asked.next().await {
             match peers {
                 Ok(peers) => answers.push((address, peers)),
                 // It runs, and may be one of a majority that this server's TLS settings don't reach.
-                Err(cause)
-                    if matches!(
-                        timeout(ANSWER_TIMEOUT / 3, tokio::net::TcpStream::connect(address)).await,
-                        Ok(Ok(_))
-                    ) =>
-                {
+                Err(PeersError::Unanswered(cause)) => {
                     return Err(format!(
                         "HashiCorp's server at {address} runs, and doesn't tell its peers: {cause}; correct the TLS settings, or stop it"
                     ));
                 }
-                Err(_) => {}
+                Err(PeersError::Unreachable) => {}
             }
             if has_quorum(&answers) {
                 return Err(format!(

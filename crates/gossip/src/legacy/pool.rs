@@ -34,7 +34,7 @@ use self::entry::{Entry, Liveness};
 use self::probe::{Core, CoreOutput, IndirectProbe, Probe};
 use crate::config::{Admit, Config, Timing};
 use crate::coordinate::{Client, Coordinate};
-use crate::event::{Event, UserEvent};
+use crate::event::UserEvent;
 use crate::handle::Stats;
 use crate::legacy::exchange::{Clocks, EventKey};
 use crate::legacy::identity::{Id, Identity};
@@ -64,8 +64,8 @@ pub(crate) enum Output {
     Send { to: SocketAddr, bytes: Bytes },
     /// Send a request. Its result goes to [`Pool::handle_response`].
     Exchange { to: SocketAddr, request: Bytes, purpose: Purpose },
-    /// Publish an event to the subscribers.
-    Emit(Event),
+    /// Deliver a user event.
+    Event(UserEvent),
     /// Add or update a published member.
     PublishMember(Id, PublishedMember),
     /// Remove a published member.
@@ -74,8 +74,6 @@ pub(crate) enum Output {
     PublishCoordinate(Id, Coordinate),
     /// Record that two members claim one name.
     NameConflict(NameConflict),
-    /// The graceful leave has spread or timed out.
-    Left,
 }
 
 /// The purpose of an outgoing request.
@@ -394,9 +392,5 @@ impl Pool {
         self.events_from = self.events_from.min(ltime);
         self.handle_user_event(event);
         ltime
-    }
-
-    fn emit(&mut self, event: Event) {
-        self.outputs.push(Output::Emit(event));
     }
 }

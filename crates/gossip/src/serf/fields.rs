@@ -53,6 +53,7 @@ fields! {
     nack b"Nack": bool = bool,
     name b"Name": &'a [u8] = bytes,
     node b"Node": &'a [u8] = bytes,
+    offset b"Offset": u64 = uint,
     payload b"Payload": &'a [u8] = bytes,
     port b"Port": u64 = uint,
     prune b"Prune": bool = bool,
@@ -62,6 +63,7 @@ fields! {
     source_port b"SourcePort": u64 = uint,
     state b"State": u64 = uint,
     target b"Target": &'a [u8] = bytes,
+    total b"Total": u64 = uint,
     versions b"Vsn": &'a [u8] = bytes,
 }
 

@@ -8,13 +8,13 @@ use rand::RngExt as _;
 use wire::msgpack::{Decoder, Encoder};
 
 use super::fields::Value::{Flag, Ip, Nested, Number, Raw, Text};
-use super::fields::{Fields, each, encode};
+use super::fields::{Fields, each, encode, narrow};
 use super::message::{Message, Query};
 use super::{Pool, witness_message};
 use crate::error::DecodeError;
 use crate::handle::KeyOperation;
 use crate::id::Id;
-use crate::keyring::{decode_base64, encode_key};
+use crate::keyring::{KEYS_MAX, decode_base64, encode_key};
 use crate::keys::{self, KeyResponse};
 use crate::output::{Output, Requester};
 use crate::queue::Subject;
@@ -33,8 +33,8 @@ const CONFLICT: &str = "_serf_conflict";
 /// The number of queries that are remembered, as in Serf.
 const REMEMBERED: usize = 512;
 
-/// The most keys in a response, so that it fits into a datagram with the longest name.
-const LISTED_KEYS_MAX: usize = 20;
+/// The most keys in a datagram with the longest name. A longer list goes in parts, of which HashiCorp's agents read one.
+const PART_KEYS_MAX: usize = 16;
 
 /// The Lamport time and the random id of a query.
 pub(crate) type QueryKey = (u64, u32);
@@ -44,10 +44,28 @@ pub(crate) type QueryKey = (u64, u32);
 pub(super) struct Queries {
     /// Earlier ones are ignored.
     pub(super) from: u64,
-    /// Those of other members: where to respond, and the response once it is known.
-    seen: BTreeMap<QueryKey, (SocketAddr, Option<Bytes>)>,
-    /// This member's own by caller, encoded for a repetition.
-    running: BTreeMap<u64, (QueryKey, Bytes)>,
+    /// Those of other members: where to respond, and the parts of the response once it is known.
+    seen: BTreeMap<QueryKey, (SocketAddr, Vec<Bytes>)>,
+    /// This member's own, by caller.
+    running: BTreeMap<u64, Running>,
+}
+
+/// A query of this member.
+#[derive(Debug)]
+struct Running {
+    key: QueryKey,
+    /// For a repetition.
+    encoded: Bytes,
+    /// The lists of which parts are missing, by member and position.
+    partial: BTreeMap<Id, BTreeMap<usize, String>>,
+}
+
+/// A received response to a key operation.
+pub(super) struct Part {
+    pub(super) response: KeyResponse,
+    /// The position of its first key, and the length of the whole list. HashiCorp's agents send neither.
+    offset: usize,
+    total: usize,
 }
 
 impl Pool {
@@ -80,15 +98,15 @@ impl Pool {
         self.remember_query(&query);
         self.broadcast(Subject::Query(ltime, id), &Message::Query(query));
         let direct = self.encode(&Message::Query(Query { is_broadcast: false, ..query }));
-        self.queries.running.insert(caller, (key, direct));
+        self.queries
+            .running
+            .insert(caller, Running { key, encoded: direct, partial: BTreeMap::new() });
     }
 
     /// Sends a caller's query straight to a member. Ours repeat a response that was lost.
     pub(crate) fn repeat_key_operation(&mut self, caller: u64, id: Id) {
-        if let Some(((_, query), entry)) =
-            self.queries.running.get(&caller).zip(self.members.get(id))
-        {
-            self.send_encoded(entry.address, std::slice::from_ref(&query.clone()));
+        if let Some((query, entry)) = self.queries.running.get(&caller).zip(self.members.get(id)) {
+            self.send_encoded(entry.address, std::slice::from_ref(&query.encoded.clone()));
         }
     }
 
@@ -97,7 +115,7 @@ impl Pool {
     }
 
     fn remember_query(&mut self, query: &Query<'_>) {
-        self.queries.seen.insert((query.ltime, query.id), (query.source, None));
+        self.queries.seen.insert((query.ltime, query.id), (query.source, Vec::new()));
         if self.queries.seen.len() > REMEMBERED
             && let Some(((oldest, _), _)) = self.queries.seen.pop_first()
         {
@@ -163,66 +181,73 @@ impl Pool {
         self.send_encoded(query.source, &[self.encode(&response)]);
     }
 
-    pub(crate) fn respond_with_keys(
-        &mut self,
-        key @ (ltime, id): QueryKey,
-        response: &KeyResponse,
-    ) {
-        let listed = &response.keys[..response.keys.len().min(LISTED_KEYS_MAX)];
-        let keys = |out: &mut Encoder<'_>| {
-            listed.iter().fold(out.array_len(listed.len()), |out, key| out.raw(key.as_bytes()));
-        };
-        let mut message = response.error.clone();
-        if listed.len() < response.keys.len() {
-            message = format!(
-                "only the first {} of {} keys are listed",
-                listed.len(),
-                response.keys.len()
-            );
-        }
-        message.truncate(message.floor_char_boundary(512));
-        let primary = listed.first().map_or("", String::as_str);
-        let fields = [
-            ("Result", Flag(response.error.is_empty())),
-            ("Message", Text(&message)),
-            ("Keys", Nested(&keys)),
-            ("PrimaryKey", Text(primary)),
-        ];
-        let payload = encode(&[KEY_RESPONSE], &fields);
-        let response = self.encode(&Message::Response {
-            ltime,
-            id,
-            from: &self.config.name,
-            payload: &payload,
-        });
+    pub(crate) fn respond_with_keys(&mut self, key: QueryKey, response: &KeyResponse) {
+        let offsets = (0..response.keys.len().max(1)).step_by(PART_KEYS_MAX);
+        let parts = offsets.map(|offset| self.encode_part(key, response, offset)).collect();
         if let Some((_, kept)) = self.queries.seen.get_mut(&key) {
-            *kept = Some(response);
+            *kept = parts;
             self.send_response(key);
         }
     }
 
+    fn encode_part(&self, (ltime, id): QueryKey, response: &KeyResponse, offset: usize) -> Bytes {
+        let total = response.keys.len();
+        let listed = &response.keys[offset..total.min(offset + PART_KEYS_MAX)];
+        let keys = |out: &mut Encoder<'_>| {
+            listed.iter().fold(out.array_len(listed.len()), |out, key| out.raw(key.as_bytes()));
+        };
+        let mut message = response.error.clone();
+        if listed.len() < total {
+            message = format!("only {} of {total} keys are listed", listed.len());
+        }
+        message.truncate(message.floor_char_boundary(512));
+        let fields = [
+            ("Result", Flag(response.error.is_empty())),
+            ("Message", Text(&message)),
+            ("Keys", Nested(&keys)),
+            ("PrimaryKey", Text(response.keys.first().map_or("", String::as_str))),
+            ("Offset", Number(offset as u64)),
+            ("Total", Number(total as u64)),
+        ];
+        let payload = encode(&[KEY_RESPONSE], &fields);
+        self.encode(&Message::Response { ltime, id, from: &self.config.name, payload: &payload })
+    }
+
     /// Sends the response to a key operation, if it is known and a member has asked.
     fn send_response(&mut self, key: QueryKey) {
-        if let Some((to, Some(response))) =
+        if let Some((to, parts)) =
             self.queries.seen.get(&key).filter(|it| self.members.is_at(it.0)).cloned()
         {
-            self.send_encoded(to, &[response]);
+            parts.into_iter().for_each(|part| self.send_encoded(to, &[part]));
         }
     }
 
     pub(super) fn handle_query_response(&mut self, key: QueryKey, from: &str, payload: &[u8]) {
-        let caller = self.queries.running.iter().find(|(_, it)| it.0 == key);
-        if let Some(((caller, _), response)) = caller.zip(decode_key_response(payload).ok()) {
-            self.outputs.push(Output::KeyResponse {
-                caller: *caller,
-                name: from.to_owned(),
-                response: Some(response),
-            });
+        let running = self.queries.running.iter_mut().find(|(_, it)| it.key == key);
+        let Some(((caller, query), Part { mut response, offset, total })) =
+            running.zip(decode_key_response(payload).ok())
+        else {
+            return;
+        };
+        let id = Id::of(from);
+        if response.keys.len() < total && self.members.get(id).is_some() {
+            let known = query.partial.entry(id).or_default();
+            known.extend((offset..total.min(KEYS_MAX)).zip(response.keys));
+            if known.len() < total {
+                return;
+            }
+            let keys = std::mem::take(known).into_values().collect();
+            response = KeyResponse { error: String::new(), keys };
         }
+        self.outputs.push(Output::KeyResponse {
+            caller: *caller,
+            name: from.to_owned(),
+            response: Some(response),
+        });
     }
 }
 
-pub(super) fn decode_key_response(payload: &[u8]) -> Result<KeyResponse, DecodeError> {
+pub(super) fn decode_key_response(payload: &[u8]) -> Result<Part, DecodeError> {
     let mut decoder =
         Decoder::new(payload.strip_prefix(&[KEY_RESPONSE]).ok_or(DecodeError::Format)?);
     let mut keys = Vec::new();
@@ -238,5 +263,6 @@ pub(super) fn decode_key_response(payload: &[u8]) -> Result<KeyResponse, DecodeE
         message if message.is_empty() && !fields.result => "failed without a reason".to_owned(),
         message => message.into_owned(),
     };
-    Ok(KeyResponse { error, keys })
+    let (offset, total) = (narrow(fields.offset)?, narrow(fields.total)?);
+    Ok(Part { response: KeyResponse { error, keys }, offset, total })
 }

@@ -29,18 +29,7 @@ impl Pool {
 
     pub(super) fn reject_packet(&mut self, now: Instant, from: SocketAddr, error: DecodeError) {
         self.stats.unreadable_packets += 1;
-        tracing::debug!(%from, %error, "rejected a gossip packet");
-        if error == DecodeError::Key
-            && let Some(packets) = self.logs.key_mismatch.record(now)
-        {
-            tracing::warn!(
-                %from,
-                packets,
-                "rejected gossip packets: the sender and this member share no encryption key; if this \
-                 datacenter has missed a key change, run `consul keyring -install=KEY` and then \
-                 `consul keyring -use=KEY` here, with the current key"
-            );
-        }
+        error.log(now, from, &mut self.logs.key_mismatch);
     }
 
     fn handle_message(

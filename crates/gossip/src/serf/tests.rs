@@ -96,7 +96,10 @@ fn recorded_datagrams_have_their_fields() {
                 Message::Query(it) => ("serf-query", ("ID", it.id.into()), ("Name", it.name)),
                 Message::Response { id, from, payload, .. } => {
                     if let Some(keys) = fields["(payload)"]["Keys"].as_array() {
-                        assert_eq!(queries::decode_key_response(payload).unwrap().keys, *keys);
+                        assert_eq!(
+                            queries::decode_key_response(payload).unwrap().response.keys,
+                            *keys
+                        );
                     }
                     ("serf-query-response", ("ID", u64::from(*id)), ("From", *from))
                 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use gossip::keyring::encode_key;
+use gossip::keyring::{KEYS_MAX, encode_key};
+use gossip::sim::LinkConditions;
 use gossip::{Config, KeyOperation, Keyring, Status};
 use tokio::time::sleep;
 
@@ -62,6 +63,30 @@ fn a_pool_changes_its_key_while_it_runs() {
         pool.wait_for_status(0..4, [4], Status::Failed).await;
         let report = member.keys(KeyOperation::List, LIMIT).await;
         assert_eq!((report.members, report.responded), (4, 4));
+    });
+}
+
+#[test]
+fn full_keyrings_are_listed_whole_although_datagrams_are_lost() {
+    simulate(async {
+        let keys = Vec::from_iter((0..KEYS_MAX).map(|it| vec![u8::try_from(it).unwrap(); 32]));
+        let mut pool = Pool::new(1);
+        for index in 0..4 {
+            let keyring = Some(Keyring::in_memory(keys.clone()).unwrap());
+            let name = index.to_string().repeat(255);
+            pool.add(Config { name, keyring, ..config(1, index) }).await;
+            if index > 0 {
+                pool.join(index, 0).await;
+            }
+        }
+        pool.wait("all members", || pool.members.iter().all(|it| it.members_count() == 4)).await;
+        for loss in [0.0, 0.2] {
+            pool.net.set_conditions(LinkConditions { loss, ..LinkConditions::LAN });
+            let report = pool.members[0].keys(KeyOperation::List, LIMIT).await;
+            assert!(report.responded == 4 && report.errors.is_empty(), "{report:?}");
+            assert_eq!(report.keys, keys.iter().map(|it| (encode_key(it), 4)).collect());
+            assert_eq!(report.primary_keys, [(encode_key(&keys[0]), 4)].into());
+        }
     });
 }
 

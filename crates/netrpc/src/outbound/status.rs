@@ -1,41 +1,52 @@
 //! One call of `Status.Peers`, on a connection of its own.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use rpc::{Dialer, HashicorpProtocol};
-use tls::Tls;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout_at};
 use wire::msgpack::{DecodeError, Decoder};
 
 use crate::framing::{CallHeader, EMPTY_BODY, Splitter};
 use crate::reader::{self, Reader};
 
-/// The timeout of the whole call.
-const TIMEOUT: Duration = Duration::from_secs(3);
-
 /// The largest response.
 const RESPONSE_MAX: usize = 64 << 10;
 
-/// Returns the `ip:port` of the Raft peers that a HashiCorp server of `datacenter` knows. It needs no token and no leader.
+/// Why a server's peers are unknown.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PeersError {
+    /// Nothing accepts a connection at the address.
+    #[error("no connection")]
+    Unreachable,
+    /// A server runs there.
+    #[error("{0}")]
+    Unanswered(String),
+}
+
+/// Returns the `ip:port` of the Raft peers that a HashiCorp server of the dialer's datacenter knows. It needs no token and no leader.
 ///
 /// # Errors
-/// The reason, if the server doesn't answer within three seconds or answers with an error.
-pub async fn peers(
-    address: SocketAddr,
-    tls: Option<Tls>,
-    datacenter: &str,
-) -> Result<Vec<String>, String> {
-    let dialer = Dialer { tls, datacenter: datacenter.to_owned(), timeout: TIMEOUT };
-    let call = async {
-        let mut stream = dialer.dial(address, datacenter).await?;
-        let header = CallHeader::request("Status.Peers", 1);
-        let request = [&[HashicorpProtocol::Calls.byte()], &header[..], &EMPTY_BODY].concat();
-        reader::write(&mut stream, &request).await?;
-        let splitter = Splitter::new(CallHeader::VALUES, RESPONSE_MAX);
-        Reader::new(stream, &[]).message(splitter, None).await
+/// If the server doesn't answer within the dialer's timeout, or answers with an error.
+pub async fn peers(dialer: &Dialer, address: SocketAddr) -> Result<Vec<String>, PeersError> {
+    let deadline = Instant::now() + dialer.timeout;
+    let Ok(Ok(stream)) = timeout_at(deadline, TcpStream::connect(address)).await else {
+        return Err(PeersError::Unreachable);
     };
-    let message = tokio::time::timeout(TIMEOUT, Box::pin(call)).await;
-    let message = message.map_err(|_| format!("no response within {TIMEOUT:?}"))??;
+    timeout_at(deadline, Box::pin(ask(dialer, stream)))
+        .await
+        .unwrap_or_else(|_| Err(format!("no response within {:?}", dialer.timeout)))
+        .map_err(PeersError::Unanswered)
+}
+
+async fn ask(dialer: &Dialer, stream: TcpStream) -> Result<Vec<String>, String> {
+    let mut stream =
+        dialer.secure(stream, &dialer.datacenter).await.map_err(|error| error.to_string())?;
+    let header = CallHeader::request("Status.Peers", 1);
+    let request = [&[HashicorpProtocol::Calls.byte()], &header[..], &EMPTY_BODY].concat();
+    reader::write(&mut stream, &request).await?;
+    let splitter = Splitter::new(CallHeader::VALUES, RESPONSE_MAX);
+    let message = Reader::new(stream, &[]).message(splitter, None).await?;
     let (header, body) = CallHeader::split(&message).map_err(|error| error.to_string())?;
     if !header.error.is_empty() {
         return Err(header.error);

@@ -282,8 +282,15 @@ async fn the_rules_of_tls_apply() {
     let tls = tls.ok();
     let port = Port::start(ListenerConfig::default(), tls.clone()).await;
     let address = port.server.address;
-    assert_eq!(crate::peers(address, tls.clone(), "dc1").await.unwrap(), ["10.0.0.1:8300"]);
-    assert!(crate::peers(address, None, "dc1").await.is_err());
+    let dialer =
+        |tls| rpc::Dialer { tls, datacenter: "dc1".to_owned(), timeout: Duration::from_secs(3) };
+    assert_eq!(crate::peers(&dialer(tls.clone()), address).await.unwrap(), ["10.0.0.1:8300"]);
+    let without_tls = crate::peers(&dialer(None), address).await;
+    assert!(matches!(without_tls, Err(crate::PeersError::Unanswered(_))), "{without_tls:?}");
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let stopped = crate::peers(&dialer(None), closed.local_addr().unwrap()).await;
+    assert_eq!(stopped, Err(crate::PeersError::Unreachable));
     assert!(pool(None).call(&port.server, "Test.Echo", EMPTY_BODY).await.is_err());
     let long = raw(&vec![7; 1 << 20]);
     assert!(pool(tls).call(&port.server, "Test.Echo", long.clone()).await == Ok(Ok(long)));

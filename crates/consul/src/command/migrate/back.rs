@@ -113,7 +113,8 @@ async fn freeze(
     journal: &Journal,
     console: &mut Console<'_>,
 ) -> Result<(File, String), String> {
-    let (mut servers, mut file) = (Servers::read(leader).await?, journal.open("back.snap")?);
+    let (mut servers, mut file) =
+        (Servers::read(leader, "-token-file").await?, journal.open("back.snap")?);
     // A token without the rights fails here, before any server stops.
     leader
         .snapshot_save(&client::QueryOptions::default())

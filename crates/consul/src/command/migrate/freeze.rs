@@ -2,6 +2,7 @@
 //!
 //! That leader has applied all that it ever acknowledged, can acknowledge no more, and still answers stale reads.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Seek as _, Write as _};
 use std::time::Duration;
@@ -65,10 +66,11 @@ struct Log {
 
 impl Log {
     async fn of(server: &Client) -> Result<Self, String> {
-        let stats = server
-            .agent_stats()
-            .await
-            .map_err(|error| format!("Error asking the leader: {error}"))?;
+        let stats = server.agent_stats().await;
+        Self::parse(&stats.map_err(|error| format!("Error asking the leader: {error}"))?)
+    }
+
+    fn parse(stats: &BTreeMap<String, BTreeMap<String, String>>) -> Result<Self, String> {
         let raft = stats.get("raft").ok_or("Error: that agent is no server; name the leader")?;
         let number = |name: &str| {
             raft.get(name)
@@ -94,12 +96,16 @@ pub(super) fn names<'a>(servers: impl IntoIterator<Item = &'a Server>) -> String
 
 impl Servers {
     /// Reads the servers from their leader, and checks that a freeze can be verified from this machine.
-    pub(super) async fn read(leader: &Client) -> Result<Self, String> {
-        let log = Log::of(leader).await?;
-        let raft = leader
-            .raft_configuration(&QueryOptions::default())
-            .await
-            .map_err(|error| format!("Error reading the servers: {error}"))?;
+    /// `token_flag` is the one to suggest if the token is refused.
+    pub(super) async fn read(leader: &Client, token_flag: &str) -> Result<Self, String> {
+        let failed = |error| match error {
+            client::Error::Unexpected { code: 403, .. } => format!(
+                "Error asking the leader: {error}\nName a management token of its cluster with {token_flag}"
+            ),
+            _ => format!("Error asking the leader: {error}"),
+        };
+        let log = Log::parse(&leader.agent_stats().await.map_err(failed)?)?;
+        let raft = leader.raft_configuration(&QueryOptions::default()).await.map_err(failed)?;
         let voters = raft.servers.iter().filter(|it| it.voter).count();
         let (leaders, followers): (Vec<_>, Vec<_>) =
             raft.servers.into_iter().partition(|it| it.leader);

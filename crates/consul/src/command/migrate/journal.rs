@@ -50,7 +50,12 @@ impl Plan {
     pub(super) fn standing(&self) -> String {
         let followers = names(&self.servers.followers);
         match self.stage {
-            Stage::Joined | Stage::Done if self.was_split => format!(
+            Stage::Done if self.was_split => format!(
+                "The old servers have left the pool, but {followers} had run beside the new ones, and may have acknowledged writes that these \
+                 lack. Kill any that still runs, and keep the raft directories of {} until you have checked that.",
+                names(self.servers.all())
+            ),
+            Stage::Joined if self.was_split => format!(
                 "The new servers are in use, but {followers} have run meanwhile, and may have acknowledged writes that the new ones lack. \
                  While they have a quorum, save their state with 'consul snapshot save', and compare it with 'consul snapshot diff -live'. Then \
                  kill all old servers, keep their raft directories, and repeat this command."

@@ -78,13 +78,7 @@ fn contacts<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<String> {
 
 /// Returns the plan, and the findings about the state and the servers.
 pub(super) async fn check(from: &Client, to: &Client) -> Result<(Plan, [Section; 2]), String> {
-    let servers = Servers::read(from).await.map_err(|error| {
-        if error.contains("403") {
-            format!("{error}\nName a management token of the old cluster with -from-token-file")
-        } else {
-            error
-        }
-    })?;
+    let servers = Servers::read(from, "-from-token-file").await?;
     let old =
         Side::read(from).await.map_err(|error| format!("Error asking the old leader: {error}"))?;
     let asking = |error| format!("Error asking the new server: {error}");

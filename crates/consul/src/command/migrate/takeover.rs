@@ -94,8 +94,11 @@ pub(in crate::command) fn takeover(parsed: &Parsed, console: &mut Console<'_>) -
 
 impl Takeover {
     async fn run(&self, flags: &TakeoverFlags, console: &mut Console<'_>) -> Result<u8, String> {
-        let _lock = (!flags.dry_run).then(|| self.journal.lock()).transpose()?;
-        let mut plan = match self.resume().await? {
+        // Resuming records what it finds, also in a dry run. Only a first dry run leaves the directory alone.
+        let uses_journal = !flags.dry_run || self.journal.load()?.is_some();
+        let _lock = uses_journal.then(|| self.journal.lock()).transpose()?;
+        let resumed = if uses_journal { self.resume().await? } else { None };
+        let mut plan = match resumed {
             Some(plan) if flags.dry_run => return Ok(if plan.was_split { INCOMPLETE } else { OK }),
             Some(plan) => plan,
             None => {

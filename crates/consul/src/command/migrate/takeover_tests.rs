@@ -214,5 +214,27 @@ fn old_servers_that_run_beside_the_new_ones_are_never_a_success() {
             printed.status == status && printed.stdout.contains("may have acknowledged writes"),
             "{printed:?}"
         );
+        assert_eq!(printed.stdout.contains("repeat this command"), status == 1, "{printed:?}");
+    }
+}
+
+#[test]
+fn a_dry_run_does_not_touch_the_plan_of_a_running_command() {
+    let scene = Scene::new(|it| it.refuses_joins = true);
+    assert_eq!(scene.takeover(&[]).status, 1);
+    scene.world.lock().unwrap().raft = raft("Candidate", 1, 10);
+    let _running = super::journal::Journal(scene.dir.path().to_owned()).lock().unwrap();
+    let printed = scene.takeover(&["-dry-run"]);
+    assert!(printed.stderr.contains("another command is using"), "{printed:?}");
+    assert!(printed.stdout.contains("The new servers have the state"), "{printed:?}");
+}
+
+#[test]
+fn only_a_refused_token_is_answered_with_its_flag() {
+    for (status, has_hint) in [(403, true), (500, false)] {
+        let leader = MockAgent::tcp(move |_| MockResponse::status(status, "not at port 8403"));
+        let from = format!("-from={}", leader.address);
+        let printed = Scene::new(|_| ()).run(&["takeover", &from, "-dry-run"]);
+        assert_eq!(printed.stderr.contains("-from-token-file"), has_hint, "{printed:?}");
     }
 }

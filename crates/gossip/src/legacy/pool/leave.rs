@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{LeavePhase, Output, Pool, TimerEvent};
+use super::{LeavePhase, Pool, TimerEvent};
 use crate::legacy::identity::Id;
 use crate::legacy::item::{Down, Item, Leave};
 use crate::queue::Subject;
@@ -13,7 +13,7 @@ use crate::queue::Subject;
 const LEAVE_TIMEOUT: Duration = crate::handle::BROADCAST_TIMEOUT;
 
 impl Pool {
-    /// Begins a graceful leave. [`Output::Left`] follows when it is done.
+    /// Begins a graceful leave.
     pub(crate) fn leave(&mut self, now: Instant) {
         if self.local.leave_phase != LeavePhase::NotLeaving {
             return;
@@ -64,10 +64,7 @@ impl Pool {
                 self.publish_local();
                 self.timers.schedule_wall(now + LEAVE_TIMEOUT, TimerEvent::Leave);
             }
-            LeavePhase::SpreadingLeft => {
-                self.local.leave_phase = LeavePhase::Finished;
-                self.outputs.push(Output::Left);
-            }
+            LeavePhase::SpreadingLeft => self.local.leave_phase = LeavePhase::Finished,
             LeavePhase::NotLeaving | LeavePhase::Finished => {}
         }
     }

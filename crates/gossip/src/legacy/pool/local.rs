@@ -7,7 +7,6 @@ use tokio::time::Instant;
 
 use super::entry::Entry;
 use super::{LeavePhase, Output, Pool, Purpose};
-use crate::event::Event;
 use crate::legacy::identity::Id;
 use crate::legacy::item::{Alive, Item, Record};
 use crate::legacy::published::PublishedMember;
@@ -21,9 +20,6 @@ impl Pool {
             return;
         }
         self.change_record(|record| record.tags = tags);
-        if let Some(member) = self.shown(self.local.identity.id) {
-            self.emit(Event::Updated(member.member()));
-        }
     }
 
     pub(super) fn local_alive(&self) -> Alive {

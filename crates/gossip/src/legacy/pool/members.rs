@@ -6,9 +6,7 @@ use tokio::time::Instant;
 
 use super::entry::{Entry, Liveness};
 use super::{LeavePhase, Output, Pool, Purpose};
-use crate::event::Event;
 use crate::legacy::identity::Id;
-use crate::member::Status;
 
 impl Pool {
     /// Returns the number of members that are not down, this one included.
@@ -68,7 +66,6 @@ impl Pool {
             return;
         };
         self.remove_from_list(entry.list_index, entry.liveness.is_down());
-        self.adjust_count(entry.status, -1);
         if let Some(timer) = self.suspicion_timers.remove(&id) {
             self.timers.cancel(timer);
         }
@@ -77,7 +74,6 @@ impl Pool {
             client.forget(&entry.record.name);
         }
         self.outputs.push(Output::RemoveMember(id));
-        self.emit(Event::Reaped(entry.published().member()));
     }
 
     /// Tries to reconnect to a random failed member, with a probability that grows with their number.
@@ -112,14 +108,5 @@ impl Pool {
         {
             entry.list_index = list_index;
         }
-    }
-
-    pub(super) fn adjust_count(&mut self, status: Status, change: isize) {
-        let counted = match status {
-            Status::Failed => &mut self.stats.failed,
-            Status::Left => &mut self.stats.left,
-            Status::Alive | Status::Leaving => return,
-        };
-        *counted = counted.saturating_add_signed(change);
     }
 }

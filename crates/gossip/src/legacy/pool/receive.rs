@@ -47,18 +47,7 @@ impl Pool {
         } else {
             self.stats.unreadable_packets += 1;
         }
-        tracing::debug!(%from, %error, "rejected a gossip packet");
-        if error == DecodeError::Key
-            && let Some(packets) = self.key_mismatch_log.record(now)
-        {
-            tracing::warn!(
-                %from,
-                packets,
-                "rejected gossip packets: the sender and this member share no encryption key; if this \
-                 datacenter has missed a key change, run `consul keyring -install=KEY` and then \
-                 `consul keyring -use=KEY` here, with the current key"
-            );
-        }
+        error.log(now, from, &mut self.key_mismatch_log);
     }
 
     /// Handles a section of a datagram. Returns the sender's coordinate if the section has it.

@@ -14,7 +14,6 @@ use super::{
     TimerEvent, is_plausible,
 };
 use crate::error::SyncError;
-use crate::event::Event;
 use crate::keyring::KeyChange;
 use crate::legacy::exchange::{
     Clocks, KeyResponse, KnownMember, Request, Response, StateDelta, StateVersion, Summary,
@@ -564,12 +563,10 @@ impl Pool {
             coordinate: None,
         };
         let shown = entry.published();
-        let (identity, incarnation, status) = (entry.identity, entry.incarnation, entry.status);
+        let (identity, incarnation) = (entry.identity, entry.incarnation);
         self.entries.insert(id, entry);
-        self.adjust_count(status, 1);
         self.core_update(now, identity, incarnation, foca::State::Down);
-        self.outputs.push(Output::PublishMember(id, shown.clone()));
-        self.emit(if left { Event::Left(shown.member()) } else { Event::Failed(shown.member()) });
+        self.outputs.push(Output::PublishMember(id, shown));
     }
 }
 

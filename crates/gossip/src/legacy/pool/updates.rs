@@ -12,7 +12,7 @@ use super::{
     CLAIM_DOUBLINGS, CLAIM_INTERVAL, CLAIM_RESET, EVENTS_REMEMBERED, Entry, LTIME_MAX,
     LTIME_STEP_MAX, LeavePhase, Liveness, MEMBERS_MAX, Output, Pool, TimerEvent, is_plausible,
 };
-use crate::event::{Event, UserEvent, event_key};
+use crate::event::{UserEvent, event_key};
 use crate::legacy::identity::{Id, Identity};
 use crate::legacy::item::{Alive, AliveVersion, Down, Item, Leave, Suspect};
 use crate::legacy::published::PublishedMember;
@@ -123,8 +123,7 @@ impl Pool {
         self.entries.insert(id, entry);
         self.recent_joins += 1;
         self.core_update(now, alive.identity, alive.incarnation, foca::State::Alive);
-        self.outputs.push(Output::PublishMember(id, shown.clone()));
-        self.emit(Event::Joined(shown.member()));
+        self.outputs.push(Output::PublishMember(id, shown));
         self.broadcast(Subject::Member(id), &Item::Alive(alive.clone()));
         if self.is_forming() {
             self.schedule_early_sync(now);
@@ -137,17 +136,9 @@ impl Pool {
         let Some(entry) = self.entries.get_mut(&id) else {
             return;
         };
-        let before = std::mem::replace(&mut entry.record, Arc::clone(&alive.record));
+        entry.record = Arc::clone(&alive.record);
         entry.record_generation = record_generation;
-        let after = &*entry.record;
-        let has_new_metadata = (&before.tags, before.protocol, before.delegate)
-            != (&after.tags, after.protocol, after.delegate);
-        let is_down = entry.liveness.is_down();
-        let shown = entry.published();
-        self.outputs.push(Output::PublishMember(id, shown.clone()));
-        if has_new_metadata && !is_down {
-            self.emit(Event::Updated(shown.member()));
-        }
+        self.outputs.push(Output::PublishMember(id, entry.published()));
         self.update_status(now, id);
     }
 
@@ -188,10 +179,7 @@ impl Pool {
         }
         self.core_update(now, identity, incarnation, foca::State::Alive);
         if has_moved && let Some(shown) = self.shown(id) {
-            self.outputs.push(Output::PublishMember(id, shown.clone()));
-            if matches!(shown.status, Status::Alive | Status::Leaving) {
-                self.emit(Event::Updated(shown.member()));
-            }
+            self.outputs.push(Output::PublishMember(id, shown));
         }
         self.update_status(now, id);
         true
@@ -224,23 +212,12 @@ impl Pool {
         let Some(entry) = self.entries.get_mut(&id) else {
             return;
         };
-        let before = std::mem::replace(&mut entry.status, status);
+        entry.status = status;
         entry.since = now;
         if let Liveness::Down { left, .. } = &mut entry.liveness {
             *left |= status == Status::Left;
         }
-        let shown = entry.published();
-        self.adjust_count(before, -1);
-        self.adjust_count(status, 1);
-        self.outputs.push(Output::PublishMember(id, shown.clone()));
-        let member = shown.member();
-        self.emit(match (before, status) {
-            (Status::Leaving, Status::Alive) => Event::Updated(member),
-            (_, Status::Alive) => Event::Joined(member),
-            (_, Status::Leaving) => Event::Leaving(member),
-            (_, Status::Left) => Event::Left(member),
-            (_, Status::Failed) => Event::Failed(member),
-        });
+        self.outputs.push(Output::PublishMember(id, entry.published()));
     }
 
     /// Handles an update that a member is suspected.
@@ -441,7 +418,7 @@ impl Pool {
         if event.name == crate::legacy::PRUNE {
             self.prune(Id::of(&String::from_utf8_lossy(&event.payload)));
         } else {
-            self.emit(Event::User(event));
+            self.outputs.push(Output::Event(event));
         }
     }
 

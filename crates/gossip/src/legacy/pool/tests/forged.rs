@@ -130,9 +130,8 @@ async fn no_packet_exhausts_a_lamport_clock() {
     assert!(clocks.event < 100 && clocks.member < 100 && clocks.query < 100, "{clocks:?}");
     let time = pool.user_event(String::from("deploy"), Bytes::new(), false);
     let outputs = pool.outputs();
-    let is_emitted = outputs
-        .iter()
-        .any(|output| matches!(output, Output::Emit(Event::User(event)) if event.ltime == time));
+    let is_emitted =
+        outputs.iter().any(|output| matches!(output, Output::Event(event) if event.ltime == time));
     assert!(is_emitted);
 }
 
@@ -146,7 +145,7 @@ async fn saved_clocks_are_trusted_up_to_a_bound() {
     pool.request_key_operation(Id::of("b"), &KeyOperation::List, 1);
     pool.outputs();
     pool.user_event(String::from("deploy"), Bytes::new(), false);
-    let is_emitted = |output: &Output| matches!(output, Output::Emit(Event::User(_)));
+    let is_emitted = |output: &Output| matches!(output, Output::Event(_));
     assert!(pool.outputs().iter().any(is_emitted));
     assert!(pool.clocks().member < LTIME_MAX);
 }
