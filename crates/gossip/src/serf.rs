@@ -20,6 +20,7 @@ mod sync;
 pub(crate) mod tags;
 #[cfg(test)]
 mod tests;
+mod verdicts;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -39,6 +40,7 @@ pub(crate) use self::queries::QueryKey;
 pub use self::receive::decode_any;
 pub(crate) use self::sync::{Join, Purpose, Vetted};
 use self::tags::Record;
+use self::verdicts::{Outdating, Verdict};
 use crate::config::{Config, Timing};
 use crate::coordinate::{Client, Coordinate};
 use crate::event::{EventKey, UserEvent};
@@ -65,8 +67,10 @@ enum Timer {
     /// The time for an ack of the ping with this number has passed.
     Ping(u32),
     Suspicion(Id),
-    /// The end of the time in which a member can refute its death at this incarnation.
-    Refutation(Id, u32),
+    /// The next check of a verdict whose subject still acks.
+    Verdict(Verdict),
+    /// The end of the time in which a member that has acked should have refuted the accusation of this incarnation.
+    Inquiry(Id, u32),
     Gossip,
     Sync,
     EarlySync,
@@ -94,6 +98,7 @@ pub(crate) struct Pool {
     pruned: VecDeque<Id>,
     /// Until when dead members must be notified.
     notify_dead_until: Instant,
+    outdating: Outdating,
     queue: BroadcastQueue,
     timers: Timers<Timer>,
     prober: Prober,
@@ -157,6 +162,7 @@ impl Pool {
                 record: Record::own(Arc::new(profile), &config.label, false),
                 address: config.advertise,
                 incarnation: 1,
+                raised: now,
                 liveness: Liveness::Alive,
                 status: Status::Alive,
                 since: now,
@@ -168,6 +174,7 @@ impl Pool {
             members: Members::default(),
             pruned: VecDeque::new(),
             notify_dead_until: now,
+            outdating: Outdating::new(now),
             queue: BroadcastQueue::default(),
             timers: Timers::new(now, timing.probe_timeout / 5),
             prober: Prober::new(rng.random()),
@@ -261,7 +268,8 @@ impl Pool {
                 Timer::Probe => self.next_probe(now),
                 Timer::Ping(sequence) => self.ping_timeout(now, sequence),
                 Timer::Suspicion(id) => self.suspicion_timeout(now, id),
-                Timer::Refutation(id, incarnation) => self.refutation_timeout(now, id, incarnation),
+                Timer::Verdict(verdict) => self.check_verdict(now, verdict),
+                Timer::Inquiry(id, incarnation) => self.inquire(now, id, incarnation),
                 Timer::Gossip => {
                     self.gossip(now);
                     self.timers.schedule_wall(

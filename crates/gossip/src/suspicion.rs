@@ -46,6 +46,11 @@ impl Suspicion {
         }
     }
 
+    /// Returns its start on the run clock.
+    pub(crate) const fn started(&self) -> Instant {
+        self.started
+    }
+
     /// Adds a confirmation. Returns whether it is new and should be broadcast.
     pub(crate) fn confirm(&mut self, witness: Id) -> bool {
         let is_news = self.suspected_by.len() <= self.confirmations_expected

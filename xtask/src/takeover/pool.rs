@@ -50,8 +50,6 @@ struct Pool {
     rng: Rng,
     /// The reports of failure about members that the reporter could reach.
     false_reports: usize,
-    /// Those between the end of a partition and the agreement after it, which are counted apart.
-    crossed_reports: usize,
 }
 
 impl Pool {
@@ -62,13 +60,7 @@ impl Pool {
         size: u8,
         rng: Rng,
     ) -> Result<Self> {
-        let mut pool = Self {
-            agents: Vec::new(),
-            logs: Vec::new(),
-            rng,
-            false_reports: 0,
-            crossed_reports: 0,
-        };
+        let mut pool = Self { agents: Vec::new(), logs: Vec::new(), rng, false_reports: 0 };
         for number in 0..2 * size {
             let (program, kind) = [(&programs.hashicorp, "theirs"), (&programs.ours, "ours")]
                 [usize::from(number % 2)];
@@ -97,10 +89,9 @@ impl Pool {
         self.agree(&[])?;
         self.false_reports += self.judge("at the end", |_, _| false)?;
         println!(
-            "{count} faults in {:.0?}; all agree on the members; {} reports of a healthy member as failed, and {} more as partitions ended",
+            "{count} faults in {:.0?}; all agree on the members; {} reports of a healthy member as failed",
             start.elapsed(),
-            self.false_reports,
-            self.crossed_reports
+            self.false_reports
         );
         ensure!(self.false_reports == 0, "healthy members were reported as failed");
         Ok(())
@@ -137,10 +128,7 @@ impl Pool {
         self.false_reports +=
             self.judge(&format!("partition of racks {cut:?} for {time:?}"), is_across)?;
         racks::set_cut(&cut, false)?;
-        // Each side's verdicts on the other now cross over, and count there until their subjects refute them.
-        let what = self.wait_until_whole("its end")?;
-        self.crossed_reports += self.judge(&what, is_across)?;
-        Ok(())
+        self.recover("its end", is_across)
     }
 
     /// Picks as many of HashiCorp's agents as of ours.
@@ -160,16 +148,10 @@ impl Pool {
 
     /// Waits until the pool is whole again, and judges the reports since the last fault.
     fn recover(&mut self, what: &str, is_true: impl Fn(usize, usize) -> bool) -> Result<()> {
-        let what = self.wait_until_whole(what)?;
+        let what = format!("{what}: whole again after {:.1?}", self.agree(&[])?);
+        sleep(REST);
         self.false_reports += self.judge(&what, is_true)?;
         Ok(())
-    }
-
-    /// Returns `what` with the time of the recovery.
-    fn wait_until_whole(&self, what: &str) -> Result<String> {
-        let recovery = self.agree(&[])?;
-        sleep(REST);
-        Ok(format!("{what}: whole again after {recovery:.1?}"))
     }
 
     /// Waits until all other agents list these as failed and the rest as alive, and returns the time for it.

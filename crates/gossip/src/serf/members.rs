@@ -33,6 +33,8 @@ pub(super) struct Entry {
     pub(super) record: Record,
     pub(super) address: SocketAddr,
     pub(super) incarnation: u32,
+    /// When its last statement to be alive arrived, on the run clock.
+    pub(super) raised: Instant,
     pub(super) liveness: Liveness,
     /// The published status. It stays for a moment after a death, in which the member can refute that.
     pub(super) status: Status,
@@ -124,6 +126,11 @@ impl Members {
 
     pub(super) fn down(&self) -> &[Id] {
         &self.down
+    }
+
+    /// Returns the number of HashiCorp's agents that are not down.
+    pub(super) const fn hashicorp(&self) -> usize {
+        self.hashicorp
     }
 
     pub(super) const fn has_hashicorp(&self) -> bool {

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::intents::LeavePhase;
 use super::message::{Accusation, Message};
 use super::state::SwimState;
+use super::verdicts::Verdict;
 use super::{Pool, Purpose, Timer};
 use crate::config::Timing;
 use crate::coordinate::Coordinate;
@@ -60,6 +61,8 @@ enum Ping {
     Indirect { requester: SocketAddr, sequence: u32, wants_nack: bool },
     /// Another member's suspicion of this incarnation.
     Suspect(Id, u32),
+    /// The statement that the member is dead.
+    Dead(Verdict),
     /// A test of the UDP path. It raises no suspicion.
     Caller(oneshot::Sender<()>),
 }
@@ -185,6 +188,13 @@ impl Pool {
         }
     }
 
+    /// Pings the subject of a verdict. Without an ack by `due` on the run clock, the verdict stands.
+    pub(super) fn ping_dead(&mut self, verdict: Verdict, due: Instant) {
+        let sequence = self.send_ping(verdict.member);
+        self.prober.pings.insert(sequence, Ping::Dead(verdict));
+        self.timers.schedule_run(due, Timer::Ping(sequence));
+    }
+
     /// Pings a member for a caller, who gets a reply if it acks.
     pub(crate) fn ping(&mut self, now: Instant, id: Id, reply: oneshot::Sender<()>) {
         if self.members.get(id).is_some() && self.prober.pings.len() < PINGS_MAX {
@@ -207,6 +217,7 @@ impl Pool {
                     self.accuse(now, id, 0, Self::handle_suspect);
                 }
             }
+            Some(Ping::Dead(verdict)) => self.publish_verdict(now, verdict),
             Some(Ping::Indirect { .. } | Ping::Caller(_)) => {}
             None => self.probe_indirectly(sequence),
         }
@@ -304,7 +315,9 @@ impl Pool {
                 self.send(requester, &[Message::Ack { sequence, coordinate: None }])
             }
             Some(Ping::Caller(reply)) => drop(reply.send(())),
-            Some(Ping::Suspect(..)) | None => {}
+            Some(Ping::Dead(verdict)) => self.defer_verdict(now, verdict),
+            Some(Ping::Suspect(id, incarnation)) => self.await_refutation(now, id, incarnation),
+            None => {}
         }
         let Some(probe) =
             self.prober.probe.as_mut().filter(|it| it.sequence == sequence && !it.is_answered)
@@ -313,7 +326,9 @@ impl Pool {
         };
         probe.is_answered = true;
         let (id, round_trip) = (probe.target, now.saturating_duration_since(probe.sent));
+        let incarnation = probe.incarnation;
         self.metrics.record_probe(round_trip);
+        self.await_refutation(now, id, incarnation);
         // Only a direct ack has a coordinate.
         let Some(((client, entry), coordinate)) =
             self.coordinates.as_mut().zip(self.members.get(id)).zip(coordinate)

@@ -66,10 +66,12 @@ impl Pool {
             }
             Message::Suspect(suspect) => {
                 self.metrics.suspect.increment(1);
+                self.correct_accuser(now, from, suspect);
                 self.handle_suspect(now, suspect);
             }
             Message::Dead(dead) => {
                 self.metrics.dead.increment(1);
+                self.correct_accuser(now, from, dead);
                 self.handle_dead(now, dead);
             }
             Message::Leave { ltime, name, prune } => {

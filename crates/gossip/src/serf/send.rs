@@ -72,6 +72,7 @@ impl Pool {
         if now < self.notify_dead_until {
             self.notify_random_dead(now);
         }
+        self.prompt_refutations();
         if self.queue.is_empty() {
             return;
         }

@@ -4,13 +4,13 @@
 
 use std::net::SocketAddr;
 
-use rand::RngExt as _;
 use tokio::time::Instant;
 
 use super::intents::LeavePhase;
 use super::members::{Entry, Liveness};
 use super::message::{Accusation, Alive, Message};
 use super::tags::Record;
+use super::verdicts::Verdict;
 use super::{Pool, Timer};
 use crate::error::SyncError;
 use crate::id::Id;
@@ -20,7 +20,7 @@ use crate::name_conflict::NameConflict;
 use crate::output::Output;
 use crate::published::PublishedMember;
 use crate::queue::Subject;
-use crate::suspicion::{Suspicion, log10_ceil};
+use crate::suspicion::Suspicion;
 
 impl Pool {
     /// Returns the record of a member that may be in this pool.
@@ -89,6 +89,7 @@ impl Pool {
                 record,
                 address,
                 incarnation,
+                raised: self.timers.run_time(now),
                 liveness: Liveness::Alive,
                 status,
                 since,
@@ -149,6 +150,9 @@ impl Pool {
         } else if was_alive {
             self.probe_suspect(now, id);
         }
+        if was_alive {
+            self.outdate_verdicts(now);
+        }
     }
 
     /// Makes this member's own statement about another, at the known incarnation or at least the given one.
@@ -196,34 +200,19 @@ impl Pool {
         };
         entry.incarnation = dead.incarnation;
         entry.liveness = if has_left { Liveness::Left } else { Liveness::Dead };
-        let (to, is_final) = (entry.address, has_left || entry.status == Status::Leaving);
+        let is_final = has_left || entry.status == Status::Leaving;
         self.members.insert(id, entry);
         self.broadcast(Subject::Member(id), &Message::Dead(dead));
         if is_final {
             return self.set_status(now, id, Status::Left);
         }
-        let timing = self.config.timing;
-        self.notify_dead_until = now + timing.gossip_to_dead;
-        let delay = timing.gossip_interval * (1 + 2 * log10_ceil(self.size()));
-        self.timers.schedule_run(
-            self.timers.run_time(now) + delay,
-            Timer::Refutation(id, dead.incarnation),
+        let notice = self.config.timing.gossip_to_dead;
+        self.notify_dead_until = now + notice;
+        let deferred_until = self.timers.run_time(now) + notice;
+        self.check_verdict(
+            now,
+            Verdict { member: id, incarnation: dead.incarnation, deferred_until },
         );
-        // A member that is alive refutes at once, so a few others notify it without delay.
-        let others = u32::try_from(self.size()).unwrap_or(u32::MAX);
-        if self.rng.random_ratio(others.min(3), others) {
-            self.notify_dead(now, id, to);
-        }
-    }
-
-    pub(super) fn refutation_timeout(&mut self, now: Instant, id: Id, incarnation: u32) {
-        if self
-            .members
-            .get(id)
-            .is_some_and(|it| it.is_down() && !it.is_gone() && it.incarnation == incarnation)
-        {
-            self.set_status(now, id, Status::Failed);
-        }
     }
 
     pub(super) fn set_status(&mut self, now: Instant, id: Id, status: Status) {

@@ -469,6 +469,7 @@ impl Pool {
             record,
             address: alive.address,
             incarnation: alive.incarnation,
+            raised: self.timers.run_time(now),
             liveness: if *state == SwimState::Left { Liveness::Left } else { Liveness::Dead },
             status: if has_left || *state == SwimState::Left {
                 Status::Left
@@ -492,10 +493,14 @@ impl Pool {
     }
 
     pub(super) fn sync_with_random_member(&mut self, now: Instant) {
-        let Some(peer) = self.members.random(1, None, &mut self.rng).pop() else { return };
-        if self.leave_phase > LeavePhase::SpreadingIntent {
-            return;
+        if let Some(peer) = self.members.random(1, None, &mut self.rng).pop() {
+            self.sync_with(now, Id::of(peer.name()));
         }
+    }
+
+    pub(super) fn sync_with(&mut self, now: Instant, id: Id) {
+        let is_staying = self.leave_phase <= LeavePhase::SpreadingIntent;
+        let Some(peer) = self.members.get(id).filter(|_| is_staying) else { return };
         let request = if peer.is_hashicorp() {
             self.state(now, false, &State::default())
         } else {
@@ -517,7 +522,7 @@ impl Pool {
         self.recent_joins > JOINS_MIN.max(self.size() / JOINS_DIVISOR)
     }
 
-    fn schedule_early_sync(&mut self, now: Instant) {
+    pub(super) fn schedule_early_sync(&mut self, now: Instant) {
         if !std::mem::replace(&mut self.early_sync_scheduled, true) {
             self.recent_joins = 0;
             let delay = EARLY_SYNC_DELAY.mul_f64(self.rng.random_range(0.5..1.5));
@@ -528,7 +533,7 @@ impl Pool {
     pub(super) fn early_sync(&mut self, now: Instant) {
         self.early_sync_scheduled = false;
         self.sync_with_random_member(now);
-        if self.is_forming() {
+        if self.is_forming() || self.outdating.is_spreading(now) {
             self.schedule_early_sync(now);
         }
     }

@@ -257,6 +257,102 @@ async fn strangers_get_no_more_than_they_send_and_choose_no_address() {
     assert_eq!(receive(&mut pool, &Message::Query(query)), []);
 }
 
+/// Lets time pass. Returns the messages that the pool sends, with their receivers.
+async fn run(pool: &mut Pool, milliseconds: u64) -> Vec<(SocketAddr, Vec<u8>)> {
+    let mut sent = Vec::new();
+    for _ in 0..milliseconds / 10 {
+        tokio::time::advance(Duration::from_millis(10)).await;
+        pool.tick(Instant::now());
+        for output in pool.outputs() {
+            if let Output::Send { to, bytes } = output {
+                sent.extend(split(&bytes).unwrap().into_iter().map(|it| (to, it.to_vec())));
+            }
+        }
+    }
+    sent
+}
+
+#[tokio::test(start_paused = true)]
+async fn acks_defer_a_verdict_for_thirty_seconds() {
+    for (acks, failed_after) in [(false, 0..1), (true, 30..32)] {
+        let mut pool = Pool::new(config(), Instant::now());
+        receive(&mut pool, &Message::Alive(alive("b", 2, 1)));
+        let dead = Message::Dead(Accusation { name: "b", incarnation: 1, from: "c" });
+        pool.handle_datagram(Instant::now(), at(3), &dead.encode("c"));
+        let began = Instant::now();
+        while pool.members.get(Id::of("b")).unwrap().status == Status::Alive {
+            assert!(began.elapsed().as_secs() < 60);
+            for (_, bytes) in run(&mut pool, 10).await.into_iter().filter(|_| acks) {
+                if let Ok(Some(Message::Ping { sequence, .. })) = Message::decode(&bytes) {
+                    receive(&mut pool, &Message::Ack { sequence, coordinate: None });
+                }
+            }
+        }
+        assert!(failed_after.contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_acks_and_does_not_refute_is_asked_for_its_state() {
+    let mut pool = Pool::new(config(), Instant::now());
+    receive(&mut pool, &Message::Alive(alive("b", 2, 1)));
+    let dead = Message::Dead(Accusation { name: "b", incarnation: 1, from: "c" });
+    let [(_, ping)] = &receive(&mut pool, &dead)[..] else { panic!() };
+    let Ok(Some(Message::Ping { sequence, .. })) = Message::decode(split(ping).unwrap()[0]) else {
+        panic!()
+    };
+    receive(&mut pool, &Message::Ack { sequence, coordinate: None });
+    tokio::time::advance(pool.timing().probe_timeout).await;
+    pool.tick(Instant::now());
+    let is_sync = |it: &Output| matches!(it, Output::Exchange { to, .. } if *to == at(2));
+    assert_eq!(pool.outputs().into_iter().filter(is_sync).count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_known_sender_of_an_outdated_accusation_is_corrected() {
+    let mut pool = Pool::new(config(), Instant::now());
+    let current = Message::Alive(alive("c", 3, 2));
+    receive(&mut pool, &current);
+    let outdated = Accusation { name: "c", incarnation: 1, from: "d" };
+    assert_eq!(receive(&mut pool, &Message::Suspect(outdated)), []);
+    receive(&mut pool, &Message::Alive(alive("b", 2, 1)));
+    for message in [Message::Suspect(outdated), Message::Dead(outdated)] {
+        assert_eq!(receive(&mut pool, &message), [(at(2), current.encode("own").into())]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_suspicions_make_the_reachable_members_raise_their_incarnations() {
+    let names = Vec::from_iter((2..=100).map(|number| format!("m{number}")));
+    for (suspected, expected) in [(4_u8, (1, 0..0)), (5, (2, 8..101)), (9, (2, 12..101))] {
+        let mut pool = Pool::new(config(), Instant::now());
+        for (name, last) in names.iter().zip(2..) {
+            receive(&mut pool, &Message::Alive(alive(name, last, 1)));
+        }
+        run(&mut pool, 10).await;
+        for (at, name) in names.iter().enumerate().take(suspected.into()) {
+            receive(&mut pool, &Message::Suspect(Accusation { name, incarnation: 1, from: "m99" }));
+            if at == 0 {
+                // This one has been prompted by another member.
+                receive(
+                    &mut pool,
+                    &Message::Alive(alive(&names[usize::from(suspected)], 2 + suspected, 2)),
+                );
+            }
+        }
+        let prompted = run(&mut pool, 450).await.into_iter().filter_map(|(to, bytes)| {
+            let Ok(Some(Message::Suspect(it))) = Message::decode(&bytes) else { return None };
+            let last: u8 = it.name[1..].parse().unwrap();
+            let is_suspected = last < 2 + suspected;
+            assert!(is_suspected || to == at(last), "others must not hear of it");
+            (!is_suspected).then_some(last)
+        });
+        let mut prompted = Vec::from_iter(prompted);
+        prompted.sort_unstable();
+        assert_eq!((pool.local.incarnation, prompted), (expected.0, Vec::from_iter(expected.1)));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn hashicorp_members_slow_the_timers() {
     let mut pool = Pool::new(Config::wan("own", at(1)), Instant::now());

@@ -219,6 +219,27 @@ fn a_pool_merges_after_a_partition() {
 }
 
 #[test]
+fn the_end_of_a_partition_fails_no_member_on_its_own_side() {
+    for (seed, seconds) in [(1, 18), (2, 24), (3, 30)] {
+        simulate(async {
+            let mut pool = Pool::of(seed, 100).await;
+            let [left, right] = [0..40, 40..100].map(|side| Vec::from_iter(side.map(address)));
+            pool.net.cut(&left, &right);
+            pool.net.cut(&right, &left);
+            sleep(Duration::from_secs(seconds)).await;
+            pool.net.heal();
+            sleep(Duration::from_secs(30)).await;
+            pool.wait_for_all(Status::Alive, Instant::now()).await;
+            let is_left = |member: &str| (0..40).any(|index| name(index) == member);
+            let mut failures = pool.failures(0..100);
+            assert!(!failures.is_empty(), "seed {seed}: the partition was too short");
+            failures.retain(|(viewer, member)| (*viewer < 40) == is_left(member));
+            assert_eq!(failures, [], "seed {seed}");
+        });
+    }
+}
+
+#[test]
 fn a_pool_recovers_from_one_way_partitions_and_lossy_links() {
     for seed in 0..5 {
         simulate(async {
