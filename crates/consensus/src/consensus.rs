@@ -584,6 +584,13 @@ impl Consensus {
         ((vote.term > 0).then_some(vote.voted_for), self.member.log.stalled_for())
     }
 
+    /// Returns the term and the index of the entry with the present voters and learners. It is far cheaper than [`Self::status`].
+    pub fn membership_id(&self) -> Option<(u64, u64)> {
+        let metrics = self.member.raft.metrics();
+        let id = *metrics.borrow_watched().membership_config.log_id();
+        id.map(|id| (id.leader_id.term, id.index))
+    }
+
     /// Returns the status and the counters of this member.
     pub fn status(&self) -> Status {
         let member = &*self.member;

@@ -122,9 +122,14 @@ pub(crate) fn parse_id(digits: &str) -> Option<NodeId> {
     is_hex.then(|| NodeId::from_str_radix(digits, 16).ok())?
 }
 
-/// The servers among the members of a pool. The list stays the same allocation until one changes, unless HashiCorp's are left out.
+/// The servers among the members of a pool.
 pub(crate) fn server_members(gossip: &Gossip) -> Arc<Vec<Member>> {
-    without_rivals(gossip, gossip.members_proven(ROLE, SERVER))
+    without_rivals(gossip, all_server_members(gossip))
+}
+
+/// Like [`server_members`], with HashiCorp's. The list stays the same allocation until one changes.
+pub(crate) fn all_server_members(gossip: &Gossip) -> Arc<Vec<Member>> {
+    gossip.members_proven(ROLE, SERVER)
 }
 
 /// Leaves out HashiCorp's servers in this datacenter, which can't be members of this cluster.

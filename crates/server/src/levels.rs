@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use consensus::{NodeId, SideFile};
@@ -46,6 +46,15 @@ type Reports = BTreeMap<NodeId, Report>;
 pub(crate) struct Levels {
     file: SideFile,
     reports: Mutex<Reports>,
+    supported: Mutex<Option<Supported>>,
+}
+
+/// A level that all servers were found to support, and what that finding depends on.
+#[derive(Debug)]
+struct Supported {
+    level: FeatureLevel,
+    members: Arc<Vec<Member>>,
+    membership: Option<(u64, u64)>,
 }
 
 impl Levels {
@@ -56,11 +65,15 @@ impl Levels {
             None
         });
         let reports = decode(&String::from_utf8_lossy(&content.unwrap_or_default()));
-        Self { file, reports: Mutex::new(reports) }
+        Self { file, reports: Mutex::new(reports), supported: Mutex::new(None) }
     }
 
     fn reports(&self) -> MutexGuard<'_, Reports> {
         self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn supported(&self) -> MutexGuard<'_, Option<Supported>> {
+        self.supported.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -69,11 +82,25 @@ impl Levels {
 /// Raft members count with their last report. Other servers in gossip count unless they have left, because the leader
 /// adds them as soon as they are alive.
 ///
-/// Every registration calls this, so it reads only the servers and copies none of their tags.
+/// Every write calls this, so a success is remembered until a server or the Raft configuration changes.
 pub(crate) fn require(local: &LocalServer, level: FeatureLevel) -> Result<(), Error> {
     if level == FeatureLevel::One {
         return Ok(());
     }
+    // These are read before the check, so that a change during it outdates the result.
+    let members = local.gossip.as_ref().map(directory::all_server_members).unwrap_or_default();
+    let membership = local.consensus.membership_id();
+    if local.levels.supported().as_ref().is_some_and(|it| {
+        it.level >= level && it.membership == membership && Arc::ptr_eq(&it.members, &members)
+    }) {
+        return Ok(());
+    }
+    check(local, level)?;
+    *local.levels.supported() = Some(Supported { level, members, membership });
+    Ok(())
+}
+
+fn check(local: &LocalServer, level: FeatureLevel) -> Result<(), Error> {
     let members = local.gossip.as_ref().map(directory::server_members).unwrap_or_default();
     let servers = started_servers(&members, &local.config.datacenter);
     let status = local.consensus.status();
