@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 use self::load::Load;
 use self::operator::{BACK_STEPS, Fault, Operator, TAKEOVER_STEPS};
-use self::site::Site;
+use self::site::{Layout, Site};
 use crate::arguments::{Arguments, UsageError};
 use crate::bench::random::Rng;
 use crate::cargo::{cargo, root, run};
@@ -54,6 +54,8 @@ pub(crate) fn takeover(mut arguments: Arguments) -> Result<()> {
     let first = arguments.number("--seed")?.unwrap_or(1);
     let jobs = u8::try_from(arguments.number("--jobs")?.unwrap_or(1).clamp(1, 16))?;
     let has_kills = arguments.switch("--kills");
+    let clients = u8::try_from(arguments.number("--clients")?.unwrap_or(2).clamp(2, 100))?;
+    let has_tls = arguments.switch("--tls");
     let programs = Programs::read(arguments)?;
     if !namespace::enter()? {
         return Ok(());
@@ -61,8 +63,9 @@ pub(crate) fn takeover(mut arguments: Arguments) -> Result<()> {
     let next = AtomicU64::new(first);
     let work = |subnet| {
         let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        let layout = Layout { subnet, clients, has_tls };
         let play = |seed| {
-            with_logs("takeover-", |folder| round(&programs, folder, subnet, seed, has_kills))
+            with_logs("takeover-", |folder| round(&programs, folder, layout, seed, has_kills))
                 .inspect_err(|error| println!("seed {seed}: FAILED: {error:#}"))
                 .ok()
         };
@@ -88,12 +91,12 @@ pub(crate) fn takeover(mut arguments: Arguments) -> Result<()> {
 fn round(
     programs: &Programs,
     folder: &Path,
-    subnet: u8,
+    layout: Layout,
     seed: u64,
     has_kills: bool,
 ) -> Result<[Duration; 2]> {
     let mut rng = Rng::new(seed);
-    let mut site = Site::start(programs, folder, subnet, 2)?;
+    let mut site = Site::start(programs, folder, layout)?;
     let load = Load::start(&site)?;
     let mut operator = Operator::new(&mut site);
     let fault = has_kills.then(|| Fault::random(&mut rng, TAKEOVER_STEPS));

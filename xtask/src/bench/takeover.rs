@@ -1,7 +1,7 @@
 //! Our servers with HashiCorp's client agents: the pause of a takeover, and the servers' costs before and after it.
 
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
@@ -17,7 +17,7 @@ use crate::takeover::Programs;
 use crate::takeover::agent::Agent;
 use crate::takeover::load::Load;
 use crate::takeover::operator::Operator;
-use crate::takeover::site::{Site, leader};
+use crate::takeover::site::{Layout, Site, leader};
 
 pub(super) const BENCHMARKS: &[Benchmark] = &[
     Benchmark {
@@ -42,8 +42,8 @@ pub(super) const BENCHMARKS: &[Benchmark] = &[
 const CLIENTS: u8 = 6;
 
 /// The requests through each client agent.
-const READS: u64 = 4_000;
-const WRITES: u64 = 1_500;
+const READS: u64 = 12_000;
+const WRITES: u64 = 3_000;
 const QUERIES: usize = 1_000;
 
 const KEYS: u64 = 100;
@@ -56,7 +56,7 @@ fn with_site<T>(
     let hashicorp = setup.hashicorp.clone().context("--original must name HashiCorp's 1.x")?;
     let programs = Programs { hashicorp, ours: setup.program.clone() };
     let folder = tempfile::tempdir_in(&setup.scratch)?;
-    work(&mut Site::start(&programs, folder.path(), 0, clients)?)
+    work(&mut Site::start(&programs, folder.path(), Layout { subnet: 0, clients, has_tls: false })?)
 }
 
 fn pause(
@@ -121,16 +121,23 @@ fn sum(servers: &[Agent], read: impl Fn(u32) -> Result<f64>) -> Result<f64> {
 }
 
 /// Returns the CPU time of all servers for a read and for a write, in microseconds.
+///
+/// What they use at rest is subtracted: it would count for more the slower a client is.
 fn costs(servers: &[Agent], clients: &[Agent]) -> Result<[f64; 2]> {
+    const REST: Duration = Duration::from_secs(5);
     let cpu = || sum(servers, |id| Ok(cpu_of(&format!("/proc/{id}/stat"))?.as_secs_f64() * 1e6));
+    let before = cpu()?;
+    sleep(REST);
+    let at_rest = (cpu()? - before) / REST.as_secs_f64();
     let cost = |method: &str, body: &[u8], count: u64| -> Result<f64> {
-        let before = cpu()?;
+        let (before, start) = (cpu()?, Instant::now());
         for client in clients {
             run(client.http(), 64, Until::Count(count), |number, out| {
                 request(out, method, &format!("/v1/kv/bench/{}", number % KEYS), body);
             })?;
         }
-        Ok((cpu()? - before) / (count as f64 * clients.len() as f64))
+        let used = cpu()? - before - at_rest * start.elapsed().as_secs_f64();
+        Ok(used / (count as f64 * clients.len() as f64))
     };
     let write = cost("PUT", &[b'x'; 64], WRITES)?;
     Ok([cost("GET", b"", READS)?, write])

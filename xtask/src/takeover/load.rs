@@ -1,4 +1,5 @@
-//! The applications at each client agent, and their checker: a writer, a worker that contends for locks, and DNS lookups.
+//! The applications at the client agents, and their checker: a writer, a worker that contends for locks, a watcher of a
+//! service, and DNS lookups.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,10 +13,13 @@ use serde_json::{Value, json};
 use super::agent::{call, items};
 use super::retry;
 use super::site::Site;
-use crate::bench::connection::once;
+use crate::bench::connection::{once, succeed};
 
 /// The pause between two steps of an application.
 const PAUSE: Duration = Duration::from_millis(50);
+
+/// The number of client agents that have applications. The others only have an instance and a session.
+const BUSY_CLIENTS_MAX: usize = 4;
 
 /// How long the applications run on before a check. Late effects, such as a sweep of the new leader, fall into it.
 const SETTLING: Duration = Duration::from_secs(5);
@@ -55,6 +59,8 @@ struct Record {
     acknowledged: Vec<String>,
     /// The time of each writer's last acknowledged write.
     last_writes: Vec<Instant>,
+    /// The port of the first instance, as each watcher has last seen it.
+    watched_ports: Vec<u64>,
     /// The worker that knows that it holds the contended lock.
     holder: Option<usize>,
     violations: BTreeSet<String>,
@@ -78,8 +84,7 @@ impl Load {
         let mut clients = Vec::new();
         for client in &site.clients {
             let address = client.http();
-            let service = json!({"Name": "web", "Check": {"TTL": "1h", "Status": "passing"}});
-            retry("a service", || call(address, "PUT", "/v1/agent/service/register", &service))?;
+            register(address, 0)?;
             let session = json!({"TTL": "300s", "LockDelay": "0s"});
             let session =
                 retry("a session", || call(address, "PUT", "/v1/session/create", &session))?;
@@ -90,18 +95,25 @@ impl Load {
         retry("the service in all catalogs", || {
             site.old.iter().try_for_each(|server| expect_instances(server.http(), clients.len()))
         })?;
-        let last_writes = vec![Instant::now(); clients.len()];
+        let (instances, busy) = (clients.len(), clients.len().min(BUSY_CLIENTS_MAX));
+        let (last_writes, watched_ports) = (vec![Instant::now(); busy], vec![0; busy]);
         let load = Self {
-            record: Arc::new(Mutex::new(Record { last_writes, ..Record::default() })),
+            record: Arc::new(Mutex::new(Record {
+                last_writes,
+                watched_ports,
+                ..Record::default()
+            })),
             clients,
         };
-        for (number, (address, session)) in load.clients.iter().cloned().enumerate() {
+        for (number, (address, session)) in load.clients.iter().take(busy).cloned().enumerate() {
             let mut keys = (0_u64..).map(move |count| format!("written/{number}/{count}"));
             load.repeat(move |record| {
                 write(record, address, number, keys.next().unwrap_or_default())
             });
             let mut worker = Worker { address, number, session, state: State::Waiting };
             load.repeat(move |record| worker.step(record));
+            let mut watcher = Watcher { address, number, instances, index: 0 };
+            load.repeat(move |record| watcher.step(record));
             load.repeat(move |record| look_up(record, address));
         }
         load.check().context("before the takeover")?;
@@ -132,6 +144,13 @@ impl Load {
             ensure!(works || !record.violations.is_empty(), "{}", record.tally);
             Ok(())
         })?;
+        let port = lock(&self.record).watched_ports[0] + 1;
+        register(self.clients[0].0, port)?;
+        retry("the watchers to see a change", || {
+            let seen = lock(&self.record).watched_ports.clone();
+            ensure!(seen.iter().all(|it| *it == port), "they see the ports {seen:?}, not {port}");
+            Ok(())
+        })?;
         let acknowledged = lock(&self.record).acknowledged.clone();
         for (address, session) in &self.clients {
             let get = |path: &str| retry(path, || call(*address, "GET", path, &Value::Null));
@@ -149,6 +168,11 @@ impl Load {
         ensure!(record.violations.is_empty(), "{:?}", record.violations);
         Ok(std::mem::take(&mut record.tally))
     }
+}
+
+fn register(address: SocketAddr, port: u64) -> Result<()> {
+    let service = json!({"Name": "web", "Port": port, "Check": {"TTL": "1h", "Status": "passing"}});
+    retry("a service", || call(address, "PUT", "/v1/agent/service/register", &service)).map(drop)
 }
 
 fn expect_instances(address: SocketAddr, count: usize) -> Result<()> {
@@ -188,6 +212,31 @@ fn look_up(record: &Mutex<Record>, address: SocketAddr) -> Result<()> {
         _ => record.tally.failed_lookups += 1,
     }
     Ok(())
+}
+
+/// Follows the healthy instances with blocking queries, which clients from Consul 1.10 on serve from a stream.
+struct Watcher {
+    address: SocketAddr,
+    number: usize,
+    instances: usize,
+    index: u64,
+}
+
+impl Watcher {
+    fn step(&mut self, record: &Mutex<Record>) -> Result<()> {
+        let path = format!("/v1/health/service/web?passing&wait=5s&index={}", self.index);
+        let response = succeed(self.address, "GET", &path, b"")?;
+        self.index = response.index;
+        let found: Value = serde_json::from_slice(&response.into_body()?)?;
+        let ports = items(&found).iter().filter_map(|it| it["Service"]["Port"].as_u64());
+        let mut record = lock(record);
+        record.watched_ports[self.number] = ports.max().unwrap_or_default();
+        if items(&found).len() != self.instances {
+            let count = items(&found).len();
+            record.violations.insert(format!("watcher {} saw {count} instances", self.number));
+        }
+        Ok(())
+    }
 }
 
 /// What a worker knows of the contended lock.

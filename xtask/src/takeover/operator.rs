@@ -9,7 +9,7 @@ use anyhow::{Result, bail, ensure};
 use super::TIMEOUT;
 use super::agent::Agent;
 use super::namespace::shell;
-use super::site::{MANAGEMENT_TOKEN, Site, leader};
+use super::site::{MANAGEMENT_TOKEN, Site, TLS_VARIABLES, leader};
 use crate::bench::random::Rng;
 
 /// How often a command is run before the operator gives up.
@@ -103,8 +103,8 @@ impl<'a, 'b> Operator<'a, 'b> {
             let old = &self.site.old[survivor];
             let mut words = vec![
                 "takeover".to_owned(),
-                format!("-from={}", old.http()),
-                format!("-http-addr={}", self.site.new[0].http()),
+                format!("-from={}", self.site.url(old)),
+                format!("-http-addr={}", self.site.url(&self.site.new[0])),
                 format!("-stop-leader=kill -9 {}", old.id()?),
             ];
             let ending = self.run(&words, Side::Old, survivor, fault.take())?;
@@ -133,7 +133,7 @@ impl<'a, 'b> Operator<'a, 'b> {
     pub(super) fn go_back(&mut self, mut fault: Option<Fault>) -> Result<()> {
         for _ in 0..ATTEMPTS_MAX {
             let survivor = self.start_all(Side::New)?;
-            let address = format!("-http-addr={}", self.site.new[survivor].http());
+            let address = format!("-http-addr={}", self.site.url(&self.site.new[survivor]));
             let ending =
                 self.run(&["back".to_owned(), address], Side::New, survivor, fault.take())?;
             if ending.code != Some(0) {
@@ -185,6 +185,7 @@ impl<'a, 'b> Operator<'a, 'b> {
         // The operator's own CONSUL_ variables must not redirect it.
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command.env("CONSUL_HTTP_TOKEN", MANAGEMENT_TOKEN).stdin(Stdio::null());
+        command.envs(TLS_VARIABLES.into_iter().filter(|_| self.site.layout.has_tls));
         let mut child = command.stderr(log.try_clone()?).stdout(log).spawn()?;
         let (start, mut is_frozen, mut origin) = (Instant::now(), false, None);
         loop {

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::agent::{Agent, call, items};
+use super::namespace::shell;
 use super::{Programs, retry};
 
 /// The token of requests to servers.
@@ -18,30 +19,50 @@ const APPLICATION_TOKEN: &str = "00000000-0000-0000-0000-00000000bbbb";
 const RULES: &str = r#"key_prefix "" { policy = "write" } key_prefix "secret/" { policy = "deny" }
     service_prefix "" { policy = "write" } node_prefix "" { policy = "write" } session_prefix "" { policy = "write" }"#;
 
+/// The variables of the operator's commands with TLS. The files are those that HashiCorp's `consul tls` writes.
+pub(super) const TLS_VARIABLES: [(&str, &str); 4] = [
+    ("CONSUL_CACERT", "consul-agent-ca.pem"),
+    ("CONSUL_CLIENT_CERT", "dc1-client-consul-0.pem"),
+    ("CONSUL_CLIENT_KEY", "dc1-client-consul-0-key.pem"),
+    ("CONSUL_TLS_SERVER_NAME", "server.dc1.consul"),
+];
+
 /// The last byte of the first address of each group of agents.
 const OLD: u8 = 11;
 const NEW: u8 = 21;
 const CLIENTS: u8 = 31;
 
+/// What varies between sites.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Layout {
+    /// The agents have addresses of 127.32.`subnet`.0/24.
+    pub(crate) subnet: u8,
+    pub(crate) clients: u8,
+    /// Whether calls between agents, and the operator's commands, need certificates.
+    pub(crate) has_tls: bool,
+}
+
 #[derive(Debug)]
 pub(crate) struct Site<'a> {
     pub(super) programs: &'a Programs,
     pub(super) folder: &'a Path,
-    subnet: u8,
+    pub(super) layout: Layout,
     pub(crate) old: Vec<Agent>,
     pub(crate) new: Vec<Agent>,
     pub(crate) clients: Vec<Agent>,
 }
 
 impl<'a> Site<'a> {
-    /// Starts all agents at addresses of 127.32.`subnet`.0/24, and waits until they work.
-    pub(crate) fn start(
-        programs: &'a Programs,
-        folder: &'a Path,
-        subnet: u8,
-        clients: u8,
-    ) -> Result<Self> {
-        let mut site = Self { programs, folder, subnet, old: vec![], new: vec![], clients: vec![] };
+    /// Starts all agents, and waits until they work.
+    pub(crate) fn start(programs: &'a Programs, folder: &'a Path, layout: Layout) -> Result<Self> {
+        let mut site = Self { programs, folder, layout, old: vec![], new: vec![], clients: vec![] };
+        if layout.has_tls {
+            let tls = format!("'{}' tls", programs.hashicorp.display());
+            shell(&format!(
+                "cd '{}'; {tls} ca create; {tls} cert create -server; {tls} cert create -client",
+                folder.display()
+            ))?;
+        }
         for number in 0..3 {
             // After the way back, only a client can lead them into the pool.
             let mut old = site.settings(MANAGEMENT_TOKEN, &[OLD, OLD + 1, OLD + 2, CLIENTS]);
@@ -62,7 +83,8 @@ impl<'a> Site<'a> {
         retry("a policy", || call(entry, "PUT", "/v1/acl/policy", &policy))?;
         let token = json!({"SecretID": APPLICATION_TOKEN, "Policies": [{"Name": "application"}]});
         retry("a token", || call(entry, "PUT", "/v1/acl/token", &token))?;
-        site.clients = site.start_clients(&programs.hashicorp, CLIENTS, clients, OLD, json!({}))?;
+        site.clients =
+            site.start_clients(&programs.hashicorp, CLIENTS, layout.clients, OLD, json!({}))?;
         Ok(site)
     }
 
@@ -93,8 +115,17 @@ impl<'a> Site<'a> {
         Ok(clients)
     }
 
+    /// Returns the address of an agent for the operator's commands.
+    pub(super) fn url(&self, agent: &Agent) -> String {
+        if self.layout.has_tls {
+            format!("https://{}:8501", agent.ip)
+        } else {
+            agent.http().to_string()
+        }
+    }
+
     fn address(&self, number: u8) -> Ipv4Addr {
-        Ipv4Addr::new(127, 32, self.subnet, number)
+        Ipv4Addr::new(127, 32, self.layout.subnet, number)
     }
 
     fn settings(&self, token: &str, contacts: &[u8]) -> Value {
@@ -106,7 +137,17 @@ impl<'a> Site<'a> {
         })
     }
 
-    fn launch(&self, program: &Path, role: &str, number: u8, settings: Value) -> Result<Agent> {
+    fn launch(&self, program: &Path, role: &str, number: u8, mut settings: Value) -> Result<Agent> {
+        if self.layout.has_tls {
+            let kind = if settings["server"] == true { "server" } else { "client" };
+            settings["ca_file"] = json!(self.folder.join("consul-agent-ca.pem"));
+            settings["cert_file"] = json!(self.folder.join(format!("dc1-{kind}-consul-0.pem")));
+            settings["key_file"] = json!(self.folder.join(format!("dc1-{kind}-consul-0-key.pem")));
+            settings["ports"] = json!({"https": 8501});
+            for name in ["verify_incoming", "verify_outgoing", "verify_server_hostname"] {
+                settings[name] = json!(true);
+            }
+        }
         let name = format!("{role}-{number}");
         let mut agent = Agent::new(program, self.folder, name, self.address(number), settings)?;
         agent.start()?;
