@@ -3,7 +3,7 @@
 use std::fmt;
 
 use gocompat::go_quoted;
-use model::{Access, Resource, Rule, Text};
+use model::{Access, Permissions, Resource, Rule, Text};
 
 /// An access to one resource, or to a tree of keys.
 #[derive(Debug)]
@@ -53,6 +53,49 @@ impl Action {
         let is_prefix = self.is_prefix || self.access == Access::List || !self.resource.is_named();
         Rule { is_prefix, ..Rule::exact(self.resource, self.name.clone(), self.access) }
     }
+}
+
+/// The most actions that one request may ask about, as in Consul.
+const QUESTIONS_MAX: usize = 64;
+
+/// Refuses a request that asks about too many actions.
+///
+/// # Errors
+/// The text for the caller.
+pub fn check_question_count(count: usize) -> Result<(), String> {
+    if count > QUESTIONS_MAX {
+        return Err(format!(
+            "Refusing to process more than {QUESTIONS_MAX} authorizations at once"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns whether permissions allow an action, in the words of `/v1/internal/acl/authorize`.
+///
+/// # Errors
+/// The text for the caller, if the resource or the access is unknown.
+pub fn is_allowed(
+    permissions: &Permissions,
+    resource: &Text,
+    segment: &Text,
+    access: &Text,
+) -> Result<bool, String> {
+    let name = resource.to_str_lossy();
+    // Consul's web interface asks for it. Without a service mesh there are no intentions.
+    if name == "intention" {
+        return Ok(false);
+    }
+    let resource = Resource::parse(&name)
+        .ok_or_else(|| format!("Invalid ACL resource requested: {name:?}"))?;
+    let segment = if resource.is_named() { segment.as_bytes() } else { b"" };
+    let action = Action::new(resource, &access.to_str_lossy().to_lowercase(), segment.into())
+        .ok_or_else(|| format!("Invalid access level for {name} resource: {access}"))?;
+    Ok(if action.is_prefix {
+        permissions.allows_prefix(resource, segment, action.access)
+    } else {
+        permissions.allows(resource, segment, action.access)
+    })
 }
 
 impl fmt::Display for Action {

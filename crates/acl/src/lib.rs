@@ -18,7 +18,7 @@ mod sources;
 pub mod templates;
 mod verdict;
 
-pub use action::Action;
+pub use action::{Action, check_question_count, is_allowed};
 pub use compile::{InvalidPolicy, compile, with_accessor};
 pub use denial_log::DenialLog;
 pub use matching::{MatchingRules, Question};

@@ -97,6 +97,7 @@ macro_rules! converted {
 }
 
 pub mod acl;
+pub mod acl_authorize;
 pub mod acl_legacy;
 pub mod acl_login;
 pub mod catalog;

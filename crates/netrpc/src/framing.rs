@@ -144,18 +144,18 @@ impl CallHeader {
     }
 
     /// Returns the header and the body of the response to this request.
-    pub fn respond(&self, result: Result<Vec<u8>, String>) -> [Bytes; 2] {
+    pub fn respond(&self, result: Result<Vec<u8>, String>) -> [Vec<u8>; 2] {
         let (body, error) = match result {
-            Ok(body) => (body.into(), String::new()),
+            Ok(body) => (body, String::new()),
             // An empty text would mean success.
-            Err(error) if error.is_empty() => (EMPTY_BODY, "unknown error".to_owned()),
-            Err(error) => (EMPTY_BODY, error),
+            Err(error) if error.is_empty() => (EMPTY_BODY.to_vec(), "unknown error".to_owned()),
+            Err(error) => (EMPTY_BODY.to_vec(), error),
         };
         let mut out = Vec::with_capacity(64 + error.len());
         let mut encoder = Encoder::new(&mut out);
         encoder.map_len(3).raw(b"Error").raw(error.as_bytes()).raw(b"Seq").uint(self.sequence);
         encoder.raw(b"ServiceMethod").raw(self.method.as_bytes());
-        [out.into(), body]
+        [out, body]
     }
 }
 

@@ -4,6 +4,7 @@
 //! `Methods::start`.
 
 mod acl;
+mod acl_authorize;
 mod acl_legacy;
 mod acl_login;
 mod call;
@@ -163,6 +164,8 @@ impl Methods {
             "Operator.AutopilotGetConfiguration" => call.run(body, operator::autopilot),
             "Operator.AutopilotSetConfiguration" => call.run(body, operator::set_autopilot),
             "Operator.ServerHealth" => call.run(body, operator::server_health),
+            "Operator.AutopilotState" => call.run(body, operator::autopilot_state),
+            "Operator.Usage" => call.run(body, operator::usage),
             SIGN => call.run(body, trust::sign_first),
             "ConnectCA.Sign" => call.run(body, trust::sign),
             "ConnectCA.Roots" => call.run(body, trust::roots),
@@ -192,6 +195,7 @@ impl Methods {
             "RoleBatchRead" => call.run(body, acl::role_batch),
             "RoleResolve" => call.run(body, acl::resolve_roles),
             "ReplicationStatus" => call.run(body, acl::replication_status),
+            "Authorize" => call.run(body, acl_authorize::authorize),
             "AuthMethodSet" => call.run(body, acl_login::set_method),
             "AuthMethodDelete" => call.run(body, acl_login::delete_method),
             "AuthMethodRead" => call.run(body, acl_login::method),

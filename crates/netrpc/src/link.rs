@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::yamux::{Event, Session, Side};
 
 /// The size of one read. It bounds the calls that start in one step of the event loop.
-const READ_SIZE: usize = 16 << 10;
+pub(crate) const READ_SIZE: usize = 16 << 10;
 
 /// The size of one write.
 const BATCH_SIZE: usize = 64 << 10;
@@ -53,19 +53,19 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Link<T> {
         }
     }
 
-    /// Reads once, and passes the events to `handle`. Returns whether bytes have arrived.
+    /// Reads once, and passes the events to `handle`. Returns the number of bytes.
     pub(crate) fn read(
         &mut self,
         cx: &mut Context<'_>,
         mut handle: impl FnMut(&mut Session, Event<'_>) -> Result<(), String>,
-    ) -> Result<bool, String> {
+    ) -> Result<usize, String> {
         if self.session.control_len() >= CONTROL_MAX {
-            return Ok(false);
+            return Ok(0);
         }
         let mut space = [MaybeUninit::uninit(); READ_SIZE];
         let mut buffer = ReadBuf::uninit(&mut space);
         let Poll::Ready(result) = Pin::new(&mut self.io).poll_read(cx, &mut buffer) else {
-            return Ok(false);
+            return Ok(0);
         };
         result.map_err(|error| format!("reading: {error}"))?;
         let mut input = buffer.filled();
@@ -76,7 +76,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Link<T> {
         while let Some(event) = self.session.receive(&mut input).map_err(|it| it.to_string())? {
             handle(&mut self.session, event)?;
         }
-        Ok(true)
+        Ok(buffer.filled().len())
     }
 
     /// Writes once. Returns whether bytes were written.
@@ -112,6 +112,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Link<T> {
             (self.batch, self.written) = (Vec::new(), 0);
         }
         Poll::Ready(Ok(true))
+    }
+
+    pub(crate) fn socket(&mut self) -> &mut T {
+        &mut self.io
     }
 
     /// Returns when bytes last arrived.

@@ -1,6 +1,7 @@
 //! The server side of the connections of HashiCorp's agents.
 
 mod multiplexed;
+mod pacing;
 mod sequential;
 mod snapshots;
 #[cfg(test)]
@@ -106,7 +107,7 @@ struct Calls {
 
 impl Calls {
     /// Returns the future of a call, which yields the header and the body of the response.
-    fn start(&self, header: CallHeader, body: Bytes) -> impl Future<Output = [Bytes; 2]> + use<> {
+    fn start(&self, header: CallHeader, body: Bytes) -> impl Future<Output = [Vec<u8>; 2]> + use<> {
         REQUESTS.increment(1);
         let is_urgent = matches!(&*header.method, "Session.Renew" | "Session.Apply");
         let admitted = self

@@ -111,8 +111,9 @@ pub struct Session {
     writable: VecDeque<StreamId>,
     /// The number of streams that have output.
     backlog: usize,
-    /// Encoded frames without data. They go first.
+    /// Encoded frames without data, or with a short message. They go first.
     control: Vec<u8>,
+    control_has_data: bool,
     /// The received part of the next header.
     header: [u8; HEADER_SIZE],
     header_len: usize,
@@ -132,6 +133,7 @@ impl Session {
             writable: VecDeque::new(),
             backlog: 0,
             control: Vec::new(),
+            control_has_data: false,
             header: [0; HEADER_SIZE],
             header_len: 0,
             frame: None,
@@ -293,6 +295,25 @@ impl Session {
         }
     }
 
+    /// Queues the parts of a message. While little waits, a short one becomes a frame at once, which spares the stream's queue.
+    pub fn send_parts(&mut self, id: StreamId, parts: [Vec<u8>; 2]) {
+        let size = parts.iter().map(Vec::len).sum::<usize>();
+        if self.control.len() + size <= FRAME_MAX
+            && let Ok(length) = u32::try_from(size)
+            && let Some(stream) = self.streams.get_mut(&id)
+            && (stream.state, stream.is_closed) == (State::Open, false)
+            && stream.output.is_empty()
+            && length <= stream.send_window
+        {
+            stream.send_window -= length;
+            self.push_control(Kind::Data, 0, id, length);
+            parts.iter().for_each(|part| self.control.extend_from_slice(part));
+            self.control_has_data = true;
+        } else {
+            parts.into_iter().for_each(|part| self.send(id, part.into()));
+        }
+    }
+
     /// Closes a stream, and discards its output. No event of it follows.
     pub fn close(&mut self, id: StreamId) {
         match self.streams.get_mut(&id) {
@@ -330,7 +351,7 @@ impl Session {
         self.backlog
     }
 
-    /// Returns the size of the queued frames without data. Most of them answer frames of the peer.
+    /// Returns the size of the frames that are encoded already. Most of them answer frames of the peer.
     pub fn control_len(&self) -> usize {
         self.control.len()
     }
@@ -354,7 +375,7 @@ impl Session {
         {
             self.push_data(id, &mut batch);
         }
-        let has_data = batch.len() > control_len;
+        let has_data = std::mem::take(&mut self.control_has_data) || batch.len() > control_len;
         (batch, has_data)
     }
 

@@ -30,6 +30,7 @@ mod pool;
 
 mod dialer;
 
+mod muting;
 mod outbound;
 
 mod listener;

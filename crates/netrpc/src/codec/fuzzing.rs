@@ -3,9 +3,9 @@
 use model::{AutopilotConfig, Text, UserEvent};
 
 use super::{
-    DatacenterRequest, DecodeError, Empty, QueryOptions, Value, WriteRequest, acl, acl_legacy,
-    acl_login, catalog, coordinate, decode, encode, event, health, kv, operator, query, session,
-    trust, txn,
+    DatacenterRequest, DecodeError, Empty, QueryOptions, Value, WriteRequest, acl, acl_authorize,
+    acl_legacy, acl_login, catalog, coordinate, decode, encode, event, health, kv, operator, query,
+    session, trust, txn,
 };
 
 /// Decodes a body, and encodes it again.
@@ -61,6 +61,9 @@ methods! {
     "Operator.AutopilotGetConfiguration": QueryOptions => AutopilotConfig,
     "Operator.AutopilotSetConfiguration": operator::AutopilotSetRequest => bool,
     "Operator.ServerHealth": QueryOptions => operator::ClusterHealth,
+    "Operator.AutopilotState": QueryOptions => operator::AutopilotState,
+    "Operator.Usage": operator::UsageRequest => operator::UsageReport,
+    "ACL.Authorize": acl_authorize::AuthorizeRequest => Vec<acl_authorize::Action>,
     "AutoEncrypt.Sign": trust::SignRequest => trust::SignedResponse,
     "ACL.BootstrapTokens": acl::BootstrapRequest => acl::Token,
     "ACL.TokenSet" | "ACL.TokenClone": acl::TokenSetRequest => acl::Token,

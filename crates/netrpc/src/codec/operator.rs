@@ -1,8 +1,9 @@
 //! Raft, autopilot and gossip keys: the methods of `Operator`, and `Internal.KeyringOperation`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::{AutopilotConfig, Error, KeyringPool, KeyringVerb, Text};
+use model::{AutopilotConfig, Error, KeyringPool, KeyringVerb, Text, TextMap};
 use rpc::Meta;
 
 use super::{QueryOptions, Time, WriteRequest, non_empty};
@@ -59,6 +60,52 @@ records! {
         healthy: bool = "Healthy",
         stable_since: Time = "StableSince",
         ..server: RaftServer,
+    }
+
+    /// The response of `Operator.AutopilotState`. Servers are named by their ids.
+    AutopilotState {
+        healthy: bool = "Healthy",
+        failure_tolerance: usize = "FailureTolerance",
+        servers: BTreeMap<Text, ServerState> = "Servers",
+        leader: Text = "Leader",
+        voters: Vec<Text> = "Voters",
+    }
+
+    /// A server in it. Each of the three parts has some of the fields of [`ServerHealth`].
+    ServerState {
+        server: StateServer = "Server",
+        role: Text = "State",
+        stats: ServerHealth = "Stats",
+        health: ServerHealth = "Health",
+    }
+
+    /// What such a server is.
+    StateServer {
+        status: String = "NodeStatus",
+        kind: Text = "NodeType",
+        is_leader: bool = "IsLeader",
+        meta: TextMap = "Meta",
+        ..health: ServerHealth,
+    }
+
+    /// The request of `Operator.Usage`.
+    UsageRequest {
+        is_global: bool = "Global",
+        ..options: QueryOptions,
+    }
+
+    /// Its response, by datacenter.
+    UsageReport {
+        usage: BTreeMap<Text, Usage> = "Usage",
+        ..meta: Meta,
+    }
+
+    /// The size of a catalog.
+    Usage {
+        nodes: usize = "Nodes",
+        services: usize = "Services",
+        instances: usize = "ServiceInstances",
+        billable: usize = "BillableServiceInstances",
     }
 
     /// The request of `Internal.KeyringOperation`. A forwarded one is for the LAN pool of the receiver.
@@ -145,6 +192,42 @@ impl From<ServerHealth> for model::ServerHealth {
             meta: Default::default(),
             server: RaftServer { node: it.name, ..it.server }.into(),
         }
+    }
+}
+
+impl From<model::ClusterHealth> for AutopilotState {
+    fn from(cluster: model::ClusterHealth) -> Self {
+        let (healthy, failure_tolerance) = (cluster.is_healthy(), cluster.failure_tolerance());
+        let mut state = Self { healthy, failure_tolerance, ..Self::default() };
+        for server in cluster.servers {
+            let (status, meta) = (server.serf_status.clone(), server.meta.clone());
+            let health = ServerHealth::from(server);
+            let RaftServer { leader, voter, .. } = health.server;
+            let id = Text::from(health.server.id.as_str());
+            if leader {
+                state.leader = id.clone();
+            }
+            state.voters.extend(voter.then(|| id.clone()));
+            let role = match (leader, voter) {
+                (true, _) => "leader",
+                (false, true) => "voter",
+                (false, false) => "non-voter",
+            };
+            let kind = "voter".into();
+            let server =
+                StateServer { status, kind, is_leader: leader, meta, health: health.clone() };
+            state.servers.insert(
+                id,
+                ServerState { server, role: role.into(), stats: health.clone(), health },
+            );
+        }
+        state
+    }
+}
+
+impl From<model::Usage> for Usage {
+    fn from(model::Usage { nodes, services, instances, servers }: model::Usage) -> Self {
+        Self { nodes, services, instances, billable: instances.saturating_sub(servers) }
     }
 }
 

@@ -57,7 +57,7 @@ pub trait Value: Sized {
 
 /// Encodes a body.
 pub fn encode(value: &impl Value) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(256);
+    let mut bytes = Vec::with_capacity(512);
     value.encode(&mut Encoder::new(&mut bytes));
     bytes
 }

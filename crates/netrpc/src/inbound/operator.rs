@@ -1,15 +1,17 @@
 //! The methods of `Status` and `Operator`, and `Internal.KeyringOperation`.
 
+use std::collections::BTreeMap;
+
 use model::{
-    AutopilotSet, BehaviorChange, Command, CommandResponse, Error, KeyringVerb, Operation,
-    OperationResponse, Peers, RaftServer,
+    AutopilotSet, BehaviorChange, CatalogUsage, Command, CommandResponse, Error, KeyringVerb,
+    Operation, OperationResponse, Peers, RaftServer,
 };
-use rpc::{Meta, OperateOptions};
+use rpc::{Meta, OperateOptions, WithMeta};
 
 use super::call::{Call, Reply, unexpected};
 use crate::codec::operator::{
-    AutopilotSetRequest, ClusterHealth, KeyringRequest, KeyringResponses, RaftConfiguration,
-    RemovePeerRequest,
+    AutopilotSetRequest, AutopilotState, ClusterHealth, KeyringRequest, KeyringResponses,
+    RaftConfiguration, RemovePeerRequest, UsageReport, UsageRequest,
 };
 use crate::codec::{Empty, QueryOptions, encode, non_empty};
 
@@ -64,16 +66,45 @@ pub(super) async fn set_autopilot(call: Call<'_>, request: AutopilotSetRequest) 
     Ok(encode(&(call.write(command, request.options).await? == CommandResponse::Applied(true))))
 }
 
-pub(super) async fn server_health(call: Call<'_>, options: QueryOptions) -> Reply {
+async fn read_health(call: Call<'_>, options: QueryOptions) -> Result<model::ClusterHealth, Error> {
     let options = OperateOptions { stale: false, ..(&options).into() };
     let response = call.operate(Operation::AutopilotHealth, options).await?;
     let OperationResponse::AutopilotHealth(mut health) = response else { return Err(unexpected()) };
     health.servers.iter_mut().for_each(|it| apply_behavior(call, &mut it.server));
+    Ok(health)
+}
+
+pub(super) async fn server_health(call: Call<'_>, options: QueryOptions) -> Reply {
+    let health = read_health(call, options).await?;
     Ok(encode(&ClusterHealth {
         healthy: health.is_healthy(),
         failure_tolerance: health.failure_tolerance(),
         servers: health.servers.into_iter().map(Into::into).collect(),
     }))
+}
+
+pub(super) async fn autopilot_state(call: Call<'_>, options: QueryOptions) -> Reply {
+    Ok(encode(&AutopilotState::from(read_health(call, options).await?)))
+}
+
+pub(super) async fn usage(call: Call<'_>, request: UsageRequest) -> Reply {
+    let UsageRequest { is_global, options } = request;
+    let WithMeta { response, meta } = call.read(CatalogUsage, &options).await?;
+    let mut usage = BTreeMap::from([(call.datacenter(&options.datacenter), response.into())]);
+    let mut others = if is_global {
+        call.cluster().datacenters().await?.unwrap_or_default()
+    } else {
+        Vec::new()
+    };
+    others.retain(|name| !usage.contains_key(name));
+    for datacenter in others {
+        let options = QueryOptions { datacenter, index: 0, ..options.clone() };
+        // As HashiCorp's servers do, it leaves out a datacenter that doesn't answer.
+        if let Ok(found) = call.read(CatalogUsage, &options).await {
+            usage.insert(options.datacenter, found.response.into());
+        }
+    }
+    Ok(encode(&UsageReport { usage, meta }))
 }
 
 pub(super) async fn keyring(call: Call<'_>, request: KeyringRequest) -> Reply {

@@ -116,7 +116,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
     ) -> Result<bool, String> {
         // First, so that no call is sent on a connection that the server has closed.
         let mut has_progress =
-            self.link.read(cx, |session, event| self.calls.handle(session, event))?;
+            self.link.read(cx, |session, event| self.calls.handle(session, event))? > 0;
         if has_progress {
             let now = Some(self.link.last_received());
             *self.last_received.lock().unwrap_or_else(PoisonError::into_inner) = now;

@@ -4,18 +4,19 @@
 //! Writes continue, because each holds a permit that all members share.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::StreamExt as _;
-use futures::future::{AbortHandle, Abortable, Aborted, BoxFuture};
+use futures::future::{AbortHandle, Abortable, BoxFuture};
 use futures::stream::FuturesUnordered;
 use model::Error;
 use rpc::Reservation;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::{Instant, Interval, MissedTickBehavior};
+use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
 
+use super::pacing::Pacer;
 use super::{Calls, FIRST_REQUEST_TIMEOUT, IDLE_TIMEOUT, REQUEST_MAX};
 use crate::framing::{CallHeader, Splitter};
 use crate::link::{self, Link};
@@ -42,14 +43,32 @@ const ROUND_CALLS_MAX: usize = 16;
 /// The number of received calls that wait for their start, from which nothing more is read.
 const RECEIVED_MAX: usize = 64;
 
-type Running = BoxFuture<'static, (StreamId, Result<[Bytes; 2], Aborted>)>;
+/// A call, which yields its stream and the parts of its response.
+type Call = BoxFuture<'static, (StreamId, [Vec<u8>; 2])>;
+
+type Running = Abortable<Call>;
+
+/// A call that was not polled yet.
+struct Received {
+    id: StreamId,
+    call: Call,
+    is_read: bool,
+}
+
+/// The stream of a connection.
+pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin {
+    /// Starts or ends a time in which arriving data needn't wake the event loop.
+    fn set_paused(&mut self, is_paused: bool) -> Result<(), String>;
+}
+
+impl Socket for rpc::MaybeTlsStream {
+    fn set_paused(&mut self, is_paused: bool) -> Result<(), String> {
+        self.set_muted(is_paused).map_err(|error| format!("pacing: {error}"))
+    }
+}
 
 /// Serves a connection until it ends, and returns the reason. `received` is its first byte.
-pub(super) async fn serve(
-    io: impl AsyncRead + AsyncWrite + Unpin,
-    received: Option<u8>,
-    calls: Calls,
-) -> String {
+pub(super) async fn serve(io: impl Socket, received: Option<u8>, calls: Calls) -> String {
     let mut link = Link::new(io, Side::Server);
     if let Err(error) = link.session.receive(&mut received.as_slice()) {
         return error.to_string();
@@ -69,6 +88,8 @@ pub(super) async fn serve(
         streams,
         reads: FuturesUnordered::new(),
         others: FuturesUnordered::new(),
+        pacer: Pacer::new(Instant::now()),
+        pause: None,
         tick,
         idle_until: Instant::now() + FIRST_REQUEST_TIMEOUT,
     };
@@ -80,6 +101,9 @@ struct Connection<T> {
     streams: Streams,
     reads: FuturesUnordered<Running>,
     others: FuturesUnordered<Running>,
+    pacer: Pacer,
+    /// The wait for the next read.
+    pause: Option<Pin<Box<Sleep>>>,
     tick: Interval,
     /// When the connection is closed, if it has no call by then.
     idle_until: Instant,
@@ -92,19 +116,17 @@ struct Streams {
     /// The bytes in `partial`.
     partial_size: usize,
     reservation: Reservation,
-    /// The calls that were not polled yet, and whether each only reads.
-    received: VecDeque<(Running, bool)>,
+    received: VecDeque<Received>,
     running: BTreeMap<StreamId, AbortHandle>,
 }
 
-impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
+impl<T: Socket> Connection<T> {
     /// Reads, runs calls and writes. Returns whether there was progress.
     fn round(&mut self, cx: &mut Context<'_>) -> Result<bool, String> {
-        let mut has_progress = self.streams.received.len() < RECEIVED_MAX
-            && self.link.read(cx, |session, event| self.streams.handle(session, event))?;
+        let mut has_progress = self.read(cx)?;
         for _ in 0..ROUND_CALLS_MAX {
-            let Some((call, is_read)) = self.streams.received.pop_front() else { break };
-            (if is_read { &self.reads } else { &self.others }).push(call);
+            let Some(received) = self.streams.received.pop_front() else { break };
+            self.start(received, cx);
             has_progress = true;
         }
         if self.reads.len() + self.others.len() > FUTURES_MAX {
@@ -118,6 +140,43 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         Ok(has_progress)
     }
 
+    /// Reads once, if it is time for that. Returns whether bytes have arrived.
+    fn read(&mut self, cx: &mut Context<'_>) -> Result<bool, String> {
+        if self.pause.take_if(|pause| pause.as_mut().poll(cx).is_ready()).is_some() {
+            self.link.socket().set_paused(false)?;
+        }
+        let waiting = self.streams.received.len();
+        if self.pause.is_some() || waiting >= RECEIVED_MAX {
+            return Ok(false);
+        }
+        let size = self.link.read(cx, |session, event| self.streams.handle(session, event))?;
+        let calls =
+            u32::try_from(self.streams.received.len().saturating_sub(waiting)).unwrap_or(u32::MAX);
+        // After a full read, more is waiting already.
+        if calls > 0
+            && let Some(until) = self.pacer.record(Instant::now(), calls)
+            && size < link::READ_SIZE
+        {
+            self.link.socket().set_paused(true)?;
+            self.pause = Some(Box::pin(tokio::time::sleep_until(until)));
+        }
+        Ok(size > 0)
+    }
+
+    /// Starts a call. Most reads are complete at once, and then need no place among the running ones.
+    fn start(&mut self, Received { id, mut call, is_read }: Received, cx: &mut Context<'_>) {
+        if is_read
+            && self.link.session.backlog() < BACKLOG_MAX
+            && let Poll::Ready((_, response)) = call.as_mut().poll(cx)
+        {
+            self.idle_until = self.link.last_received() + IDLE_TIMEOUT;
+            return self.link.session.send_parts(id, response);
+        }
+        let (handle, registration) = AbortHandle::new_pair();
+        self.streams.running.insert(id, handle);
+        (if is_read { &self.reads } else { &self.others }).push(Abortable::new(call, registration));
+    }
+
     fn poll_calls(&mut self, cx: &mut Context<'_>) -> bool {
         let session = &mut self.link.session;
         let mut has_progress = false;
@@ -127,11 +186,11 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                 if session.backlog() >= backlog_max {
                     break;
                 }
-                let Poll::Ready(Some((id, response))) = calls.poll_next_unpin(cx) else { break };
+                let Poll::Ready(Some(outcome)) = calls.poll_next_unpin(cx) else { break };
                 has_progress = true;
-                if let Ok(response) = response {
+                if let Ok((id, response)) = outcome {
                     self.streams.running.remove(&id);
-                    response.into_iter().for_each(|part| session.send(id, part));
+                    session.send_parts(id, response);
                 }
             }
         }
@@ -179,6 +238,7 @@ impl Streams {
 
     fn cancel(&mut self, id: StreamId) {
         self.take_partial(id);
+        self.received.retain(|it| it.id != id);
         if let Some(call) = self.running.remove(&id) {
             call.abort();
         }
@@ -191,7 +251,8 @@ impl Streams {
         mut data: &[u8],
     ) -> Result<(), String> {
         const EARLY: &str = "a request arrived before the response to the last one";
-        if self.running.contains_key(&id) || session.has_output(id) {
+        let is_received = self.received.iter().any(|it| it.id == id);
+        if is_received || self.running.contains_key(&id) || session.has_output(id) {
             return Err(EARLY.to_owned());
         }
         let mut splitter =
@@ -208,15 +269,12 @@ impl Streams {
         if session.backlog() >= REFUSING_BACKLOG {
             let error = Error::Busy("the caller does not read its responses".to_owned());
             let response = header.respond(Err(crate::codec::error_text(&error)));
-            response.into_iter().for_each(|part| session.send(id, part));
+            session.send_parts(id, response);
             return Ok(());
         }
         let is_read = is_read(&header.method);
-        let (handle, registration) = AbortHandle::new_pair();
-        let call = Abortable::new(self.calls.start(header, body), registration);
-        self.running.insert(id, handle);
-        let call = futures::FutureExt::map(call, move |response| (id, response));
-        self.received.push_back((Box::pin(call), is_read));
+        let call = futures::FutureExt::map(self.calls.start(header, body), move |it| (id, it));
+        self.received.push_back(Received { id, call: Box::pin(call), is_read });
         Ok(())
     }
 }

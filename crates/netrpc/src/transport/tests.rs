@@ -33,6 +33,12 @@ struct Port {
     _task: JoinSet<()>,
 }
 
+impl multiplexed::Socket for tokio::io::DuplexStream {
+    fn set_paused(&mut self, _: bool) -> Result<(), String> {
+        Ok(())
+    }
+}
+
 fn raw(bytes: &[u8]) -> Bytes {
     let mut out = Vec::new();
     Encoder::new(&mut out).raw(bytes);

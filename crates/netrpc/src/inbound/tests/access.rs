@@ -44,6 +44,47 @@ async fn a_token_resolves_only_what_it_links() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_token_learns_which_actions_it_may_take() {
+    let subject = Subject::start(config()).await;
+    let secret = subject.token("p", "key_prefix \"a/\" { policy = \"read\" }").await;
+    let action = |segment, access| json!({"Resource": "key", "Segment": segment, "Access": access});
+    let ask = |token, actions: Vec<Json>| {
+        subject.call_as(token, "ACL.Authorize", json!({"Datacenter": "dc1", "Requests": actions}))
+    };
+    let actions = vec![action("a/1", "read"), action("a/1", "write"), action("b", "read")];
+    let answers = ask(&secret, actions.clone()).await.unwrap();
+    assert_eq!(column(&answers, "/Allow"), json!([true, false, false]));
+    assert_eq!(column(&answers, "/Segment"), json!(["a/1", "a/1", "b"]));
+    for (token, actions, error) in [
+        ("unknown", actions, "ACL not found"),
+        (&secret, vec![action("a", "eat")], "Invalid access level for key resource: eat"),
+        (&secret, vec![action("a", "read"); 65], "more than 64 authorizations"),
+    ] {
+        assert!(ask(token, actions).await.unwrap_err().contains(error), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn operators_see_the_state_of_autopilot_and_the_usage() {
+    let subject = Subject::start(config()).await;
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    let state = subject.call("Operator.AutopilotState", json!({})).await;
+    assert_eq!(state["Voters"], json!([state["Leader"]]));
+    let server = &state["Servers"][state["Leader"].as_str().unwrap()];
+    assert_eq!([&server["State"], &server["Server"]["Name"]], ["leader", "s1"]);
+    assert!(server["Stats"]["LastIndex"].as_u64() > Some(0), "{server}");
+
+    let service = json!({"Node": "n", "Address": "10.0.0.1", "Service": {"Service": "web"}});
+    subject.call("Catalog.Register", service).await;
+    let usage = subject.call("Operator.Usage", json!({"Global": true})).await;
+    assert_eq!(usage["Usage"]["dc1"]["BillableServiceInstances"], 1);
+    for method in ["Operator.AutopilotState", "Operator.Usage"] {
+        let error = subject.call_as("", method, json!({})).await.unwrap_err();
+        assert!(error.starts_with("Permission denied"), "{method}: {error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn agents_before_1_4_get_parsed_rules() {
     let subject = Subject::start(config()).await;
     let secret = subject.token("p", "key_prefix \"a/\" { policy = \"write\" } node_prefix \"n\" { policy = \"read\" } keyring = \"read\"").await;
