@@ -51,6 +51,11 @@ impl Suspicion {
         self.started
     }
 
+    /// Whether more than one member suspects it.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.suspected_by.len() > 1
+    }
+
     /// Adds a confirmation. Returns whether it is new and should be broadcast.
     pub(crate) fn confirm(&mut self, witness: Id) -> bool {
         let is_news = self.suspected_by.len() <= self.confirmations_expected

@@ -150,7 +150,7 @@ impl Pool {
         } else if was_alive {
             self.probe_suspect(now, id);
         }
-        if was_alive {
+        if !was_alive {
             self.outdate_verdicts(now);
         }
     }

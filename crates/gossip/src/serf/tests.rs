@@ -331,7 +331,9 @@ async fn many_suspicions_make_the_reachable_members_raise_their_incarnations() {
         }
         run(&mut pool, 10).await;
         for (at, name) in names.iter().enumerate().take(suspected.into()) {
-            receive(&mut pool, &Message::Suspect(Accusation { name, incarnation: 1, from: "m99" }));
+            for from in ["m98", "m99"] {
+                receive(&mut pool, &Message::Suspect(Accusation { name, incarnation: 1, from }));
+            }
             if at == 0 {
                 // This one has been prompted by another member.
                 receive(

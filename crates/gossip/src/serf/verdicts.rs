@@ -19,12 +19,12 @@ use crate::member::Status;
 use crate::rate_limit::RateLimit;
 use crate::suspicion::log10_ceil;
 
-/// A partition is assumed when one member in so many is suspected. If they have really failed, the statements about them
+/// A partition is assumed when one member in so many is suspected by two others. If they have really failed, the statements about them
 /// are about a fifth of those that the assumption adds.
 const PARTITION_SHARE: usize = 20;
 
-/// The least time between two such assumptions, so that a pool under strain is not strained further.
-const OUTDATING_INTERVAL: Duration = Duration::from_secs(30);
+/// The time with fewer suspicions before the next such assumption, so that a pool under strain is not strained further.
+const CALM: Duration = Duration::from_secs(30);
 
 /// How long state exchanges help to spread the raised incarnations. Much gossip is lost to the other side.
 const SPREADING_TIME: Duration = Duration::from_secs(10);
@@ -48,6 +48,8 @@ pub(super) struct Verdict {
 #[derive(Debug)]
 pub(super) struct Outdating {
     began: Option<Instant>,
+    /// When the suspicions last looked like a partition.
+    last_alarm: Option<Instant>,
     /// HashiCorp's agents that are still to be prompted, with the incarnation that the other side knows.
     waiting: Vec<(Id, u32)>,
     inquiries: RateLimit,
@@ -57,6 +59,7 @@ impl Outdating {
     pub(super) const fn new(now: Instant) -> Self {
         Self {
             began: None,
+            last_alarm: None,
             waiting: Vec::new(),
             inquiries: RateLimit::new(INQUIRY_INTERVAL, 1, now),
         }
@@ -108,16 +111,18 @@ impl Pool {
     ///
     /// After a partition every member has to refute them anyway, so this only does it earlier.
     pub(super) fn outdate_verdicts(&mut self, now: Instant) {
-        let is_recent = self.outdating.began.is_some_and(|began| now < began + OUTDATING_INTERVAL);
-        if !self.members.has_hashicorp() || is_recent {
+        if !self.members.has_hashicorp() {
             return;
         }
         let starts = Vec::from_iter(self.members.iter().filter_map(|(_, it)| match &it.liveness {
-            Liveness::Suspect(suspected) => Some(suspected.0.started()),
+            Liveness::Suspect(it) => it.0.is_confirmed().then(|| it.0.started()),
             Liveness::Alive | Liveness::Dead | Liveness::Left => None,
         }));
         let is_partition = starts.len() >= self.size().div_ceil(PARTITION_SHARE).max(2);
         let Some(began) = starts.into_iter().min().filter(|_| is_partition) else { return };
+        if self.outdating.last_alarm.replace(now).is_some_and(|last| now < last + CALM) {
+            return;
+        }
         self.outdating.began = Some(now);
         self.schedule_early_sync(now);
         self.announce(0);
