@@ -111,6 +111,7 @@ pub(crate) struct Pool {
     /// Number of members that joined since the last early sync. Many of them mean that the pool is forming.
     recent_joins: usize,
     early_sync_scheduled: bool,
+    early_syncs_until: Instant,
     unknown_replies: RateLimit,
     unknown_syncs: RateLimit,
     logs: Logs,
@@ -185,6 +186,7 @@ impl Pool {
             coordinates: config.coordinates.then(|| Client::new(rng.random())),
             recent_joins: 0,
             early_sync_scheduled: false,
+            early_syncs_until: now,
             unknown_replies: RateLimit::new(UNKNOWN_REPLY_INTERVAL, UNKNOWN_REPLY_BURST, now),
             unknown_syncs: RateLimit::new(Duration::from_secs(5), 1, now),
             logs: Logs {

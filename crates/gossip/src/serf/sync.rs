@@ -31,6 +31,9 @@ use crate::queue::Subject;
 /// Average interval of exchanges while the pool is forming.
 const EARLY_SYNC_DELAY: Duration = Duration::from_secs(1);
 
+/// How long early syncs continue in a pool with HashiCorp's agents.
+const SPREADING_TIME: Duration = Duration::from_secs(10);
+
 /// The pool is forming if more than this many members, or more than this fraction of it, joined since the last early exchange.
 const JOINS_MIN: usize = 4;
 const JOINS_DIVISOR: usize = 32;
@@ -514,15 +517,25 @@ impl Pool {
     pub(super) fn count_join(&mut self, now: Instant) {
         self.recent_joins += 1;
         if self.is_forming() {
-            self.schedule_early_sync(now);
+            self.spread_by_syncs(now);
         }
+    }
+
+    /// Starts early syncs, because many statements are about, and gossip will miss some members.
+    ///
+    /// HashiCorp's agents make none of their own, so with them in the pool ours continue for a while.
+    pub(super) fn spread_by_syncs(&mut self, now: Instant) {
+        if self.members.has_hashicorp() {
+            self.early_syncs_until = now + SPREADING_TIME;
+        }
+        self.schedule_early_sync(now);
     }
 
     fn is_forming(&self) -> bool {
         self.recent_joins > JOINS_MIN.max(self.size() / JOINS_DIVISOR)
     }
 
-    pub(super) fn schedule_early_sync(&mut self, now: Instant) {
+    fn schedule_early_sync(&mut self, now: Instant) {
         if !std::mem::replace(&mut self.early_sync_scheduled, true) {
             self.recent_joins = 0;
             let delay = EARLY_SYNC_DELAY.mul_f64(self.rng.random_range(0.5..1.5));
@@ -533,7 +546,7 @@ impl Pool {
     pub(super) fn early_sync(&mut self, now: Instant) {
         self.early_sync_scheduled = false;
         self.sync_with_random_member(now);
-        if self.is_forming() || self.outdating.is_spreading(now) {
+        if self.is_forming() || now < self.early_syncs_until {
             self.schedule_early_sync(now);
         }
     }

@@ -26,9 +26,6 @@ const PARTITION_SHARE: usize = 20;
 /// The time with fewer suspicions before the next such assumption, so that a pool under strain is not strained further.
 const CALM: Duration = Duration::from_secs(30);
 
-/// How long state exchanges help to spread the raised incarnations. Much gossip is lost to the other side.
-const SPREADING_TIME: Duration = Duration::from_secs(10);
-
 /// The least time between two state exchanges with members that don't refute.
 const INQUIRY_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -47,7 +44,6 @@ pub(super) struct Verdict {
 /// The raising of incarnations during a partition.
 #[derive(Debug)]
 pub(super) struct Outdating {
-    began: Option<Instant>,
     /// When the suspicions last looked like a partition.
     last_alarm: Option<Instant>,
     /// HashiCorp's agents that are still to be prompted, with the incarnation that the other side knows.
@@ -58,15 +54,10 @@ pub(super) struct Outdating {
 impl Outdating {
     pub(super) const fn new(now: Instant) -> Self {
         Self {
-            began: None,
             last_alarm: None,
             waiting: Vec::new(),
             inquiries: RateLimit::new(INQUIRY_INTERVAL, 1, now),
         }
-    }
-
-    pub(super) fn is_spreading(&self, now: Instant) -> bool {
-        self.began.is_some_and(|began| now < began + SPREADING_TIME)
     }
 }
 
@@ -123,8 +114,7 @@ impl Pool {
         if self.outdating.last_alarm.replace(now).is_some_and(|last| now < last + CALM) {
             return;
         }
-        self.outdating.began = Some(now);
-        self.schedule_early_sync(now);
+        self.spread_by_syncs(now);
         self.announce(0);
         // Another of our members may have prompted some already.
         let waiting = self.members.iter().filter(|(_, it)| it.is_hashicorp() && it.raised < began);
