@@ -161,6 +161,9 @@ pub struct Report {
     /// A server's journal of history; `None` before release 0.4.0, and until the server has the cluster's state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<History>,
+    /// A server's `acl.default_policy`, or `off` without ACLs; `None` before release 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_policy: Option<String>,
 }
 
 /// What a server has of history.

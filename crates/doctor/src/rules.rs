@@ -43,6 +43,7 @@ pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
         findings.extend(host::check(&report.node, &report.host, report.raft.is_some()));
     }
     findings.extend(security::check(&facts.security));
+    findings.extend(security::default_policies(facts));
     findings.extend(workload::catalog(&facts.catalog));
     findings.extend(lanes::check(&facts.lanes));
     findings.extend(workload::load(&facts.load));

@@ -86,7 +86,7 @@ impl Connection {
             Expected::Roots { .. } => tls::connect_unverified(socket).await,
         };
         let (mut stream, chain) = handshake.map_err(|error| {
-            unavailable(format!("{error}; only the server port of a cluster with -init or auto_encrypt.allow_tls issues certificates"))
+            unavailable(format!("{error}; only the server port of a cluster with -init or auto_encrypt.allow_tls issues certificates, and HashiCorp's servers issue none to this program"))
         })?;
         let roots: Roots =
             within(STEP_TIMEOUT, receive(&mut stream, RESPONSE_MAX)).await.map_err(unavailable)?;

@@ -40,6 +40,8 @@ pub(crate) struct Reporter {
     pool_settings: PoolSettings,
     consensus: Option<Consensus>,
     journal: Option<server::Journal>,
+    /// A server's default policy, as in its report.
+    default_policy: Option<String>,
     tls: Tls,
     /// The TLS settings as of the last reload.
     tls_config: Mutex<tls::Config>,
@@ -73,6 +75,8 @@ impl Reporter {
         server: Option<&server::Server>,
         election_timeout: Duration,
     ) -> Arc<Self> {
+        let acl = &settings.acl.server;
+        let policy = if acl.datacenter.is_empty() { "off" } else { acl.default_policy.as_str() };
         Arc::new(Self {
             node: settings.node.name.clone(),
             datacenter: settings.node.datacenter.clone(),
@@ -83,6 +87,7 @@ impl Reporter {
             pool_settings: PoolSettings::new(settings),
             consensus: server.map(|it| it.consensus().clone()),
             journal: server.map(|it| it.journal().clone()),
+            default_policy: server.map(|_| policy.to_owned()),
             tls: tls.clone(),
             tls_config: Mutex::new(settings.tls.clone()),
             permits: Semaphore::new(REPORTS_MAX),
@@ -245,6 +250,7 @@ impl Reporter {
         let (pings, probes) =
             servers.into_iter().flatten().partition(|it| it.port == Port::GossipUdp);
         Report {
+            default_policy: self.default_policy.clone(),
             history: self.history(),
             node: self.node.clone(),
             collected_ms: (began, now_ms()),

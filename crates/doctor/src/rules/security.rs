@@ -1,8 +1,10 @@
-//! Rules about what is unencrypted or open. That may be intended, so they only inform.
+//! Rules about what is unencrypted or open. That may be intended, so most of them only inform.
+
+use std::collections::BTreeMap;
 
 use crate::Finding;
-use crate::Severity::Info;
-use crate::facts::{Security, SecurityGap};
+use crate::Severity::{Info, Warning};
+use crate::facts::{Agent, Security, SecurityGap};
 
 pub(super) fn check(facts: &Security) -> Vec<Finding> {
     let mut findings = Vec::from_iter(facts.gaps.iter().map(|gap| {
@@ -28,6 +30,25 @@ pub(super) fn check(facts: &Security) -> Vec<Finding> {
         );
     }
     findings
+}
+
+/// Each server judges the stale reads that it answers, so the most permissive one counts.
+pub(super) fn default_policies(facts: &Agent) -> Option<Finding> {
+    let mut servers = BTreeMap::<_, Vec<_>>::new();
+    for report in facts.reports() {
+        if let Some(policy) = &report.default_policy {
+            servers.entry(policy).or_default().push(&report.node);
+        }
+    }
+    let groups =
+        servers.iter().map(|(policy, names)| format!("{policy} on {}", super::list(names)));
+    let message =
+        format!("the servers' default policies differ: {}", Vec::from_iter(groups).join("; "));
+    (servers.len() > 1).then(|| {
+        Warning
+            .finding("acl", message)
+            .remedy("Give all servers the same acl.enabled and acl.default_policy")
+    })
 }
 
 fn describe(gap: SecurityGap) -> (&'static str, &'static str) {

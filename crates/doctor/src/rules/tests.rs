@@ -395,3 +395,14 @@ fn a_sample_of_client_agents_is_named_as_one() {
     own.clients = Some(Clients { alive: 9, probes: own.probes.clone() });
     assert_eq!(network::ports(&facts)[0].message, "the servers probed 2 of 9 client agents");
 }
+
+#[test]
+fn servers_must_agree_on_the_default_policy() {
+    let mut facts = healthy();
+    report(&mut facts, 0).default_policy = Some("deny".into());
+    report(&mut facts, 1).default_policy = Some("deny".into());
+    assert_eq!(security::default_policies(&facts), None);
+    report(&mut facts, 2).default_policy = Some("allow".into());
+    let first = &diagnose_agent(&facts)[0];
+    assert_eq!(first.message, "the servers' default policies differ: allow on s2; deny on s0, s1");
+}

@@ -45,7 +45,9 @@ pub(super) fn section(report: Report) -> Section {
             "Area" => (&mut section.missing, "there are no network areas"),
             "Autopilot" => (&mut section.changes, "the new cluster keeps its own settings"),
             "ConnectCA" => {
-                (&mut section.changes, "only servers with auto_encrypt take the authority")
+                let effect = "moves only to servers with auto_encrypt.allow_tls";
+                section.changes.push(format!("{} {effect}", records(usage)));
+                continue;
             }
             // Consul creates the others by itself, even if nothing uses the mesh.
             _ => (&mut section.changes, "internal data that is not needed here"),

@@ -208,6 +208,16 @@ impl Servers {
         has_written || !self.running().await.is_empty()
     }
 
+    /// Returns the error of [`Self::check_frozen`] as soon as there is one.
+    pub(super) async fn until_thawed(&self) -> String {
+        loop {
+            if let Err(running) = self.check_frozen().await {
+                return running;
+            }
+            sleep(10 * POLL_INTERVAL).await;
+        }
+    }
+
     pub(super) async fn check_frozen(&self) -> Result<(), String> {
         match &self.running().await[..] {
             [] => Ok(()),

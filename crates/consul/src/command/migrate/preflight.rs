@@ -95,6 +95,18 @@ pub(super) async fn check(from: &Client, to: &Client) -> Result<(Plan, [Section;
     to.snapshot_save(&QueryOptions::default()).await.map_err(asking)?;
 
     let mut section = compare(&old, &new);
+    // The other new servers can't be asked from here, so the doctor compares them with this one.
+    match to.agent_doctor::<Vec<doctor::Finding>>().await {
+        Ok(findings) => {
+            let differences = findings.into_iter().filter(|it| it.check == "acl");
+            section
+                .missing
+                .extend(differences.map(|it| format!("on the new side, {}", it.message)));
+        }
+        Err(error) => section
+            .changes
+            .push(format!("the new servers were not compared with each other: {error}")),
+    }
     if voters <= servers.followers.len() {
         section
             .changes
@@ -161,7 +173,8 @@ fn compare(old: &Side, new: &Side) -> Section {
         (
             shared.is_some(),
             format!(
-                "both sides have a member {}; the new servers need names of their own, and join only each other",
+                "both sides have a member {}; the new servers need names of their own, and join only each other. \
+                 If it is left from an earlier attempt, remove it with 'consul force-leave -prune' on the old side",
                 shared.map_or("", |it| &it.name)
             ),
         ),

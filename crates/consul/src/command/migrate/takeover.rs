@@ -22,8 +22,8 @@ use crate::flags::{Parsed, Syntax, flags};
 const LAST: &str = "last.snap";
 const FIRST: &str = "first.snap";
 
-/// How long the old servers may be listed as alive after the join.
-const RETIREMENT_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long the old servers may be listed as alive after the join. A WAN pool may suspect a member for three minutes.
+const RETIREMENT_TIMEOUT: Duration = Duration::from_secs(300);
 
 flags! {
     /// Flags of `migrate takeover`.
@@ -142,21 +142,44 @@ impl Takeover {
         if plan.stage == Stage::Joined {
             console.println("The new servers are in use.");
             stop_leader(&flags.stop_leader, console).await;
-            if let Some(first) = first {
-                freeze::receive(first, &mut self.journal.open(FIRST)?).await?;
-                status = self.compare(console)?;
-            } else {
-                console.eprintln("Warning: the states can't be compared any more, since the command was interrupted");
-            }
-            console.println("Waiting until the old servers are gone...");
-            self.join(&plan.wan, true).await?;
-            let retired = self.retire(&plan).await;
-            plan.was_split |= plan.servers.check_frozen().await.is_err();
+            let finished = tokio::select! {
+                biased;
+                running = plan.servers.until_thawed() => Err(running),
+                finished = self.finish(&plan, first, console) => {
+                    plan.servers.check_frozen().await.map(|()| finished)
+                }
+            };
+            plan.was_split |= finished.is_err();
+            let finished = finished.flatten();
             self.journal
-                .advance(&mut plan, if retired.is_ok() { Stage::Done } else { Stage::Joined })?;
-            retired?;
+                .advance(&mut plan, if finished.is_ok() { Stage::Done } else { Stage::Joined })?;
+            status = finished?;
         }
         Ok(if plan.was_split { INCOMPLETE } else { status })
+    }
+
+    /// Compares the states, if the first one of the new servers is there, and removes the old servers. Returns the exit status.
+    async fn finish(
+        &self,
+        plan: &Plan,
+        first: Option<client::SnapshotDownload>,
+        console: &mut Console<'_>,
+    ) -> Result<u8, String> {
+        let mut status = OK;
+        if let Some(first) = first {
+            freeze::receive(first, &mut self.journal.open(FIRST)?).await?;
+            status = self.compare(console)?;
+        } else {
+            console.eprintln(
+                "Warning: the states can't be compared any more, since the command was interrupted",
+            );
+        }
+        console.println("Waiting until the old servers are gone...");
+        if !plan.wan.is_empty() {
+            console.println("The WAN pool takes a minute or two to notice that. Meanwhile, some requests from other datacenters fail.");
+        }
+        self.join(&plan.wan, true).await?;
+        self.retire(plan).await.map(|()| status)
     }
 
     /// Returns the takeover to go on with. One whose old servers have resumed is void, unless the new ones are in use.

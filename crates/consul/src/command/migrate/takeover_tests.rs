@@ -23,6 +23,9 @@ struct World {
     new_policy: &'static str,
     refuses_joins: bool,
     is_joined: bool,
+    /// Whether the follower starts again at the join. The old leader then stays alive.
+    restarts: bool,
+    new_findings: Value,
 }
 
 fn raft(state: &str, peers: u8, committed: u8) -> Value {
@@ -31,7 +34,7 @@ fn raft(state: &str, peers: u8, committed: u8) -> Value {
 
 impl World {
     fn answer(&mut self, node: &str, line: &str) -> MockResponse {
-        if self.plan.exists() && self.follower.take().is_some() {
+        if self.plan.exists() && !self.is_joined && self.follower.take().is_some() {
             self.raft = self.raft_after_kill.clone();
         }
         let member = |name: &str, tags: &Value, status: u8| json!({"Name": name, "Addr": "127.0.0.1", "Port": 1, "Tags": tags, "Status": status});
@@ -46,6 +49,11 @@ impl World {
             ]}),
             "GET /v1/agent/members" if line.contains("wan") => json!([]),
             "GET /v1/agent/members" if node == "old" => json!([member("old", &old, 1)]),
+            "GET /v1/agent/doctor" => self.new_findings.clone(),
+            "GET /v1/agent/members" if self.is_joined && self.restarts => {
+                self.follower.get_or_insert_with(|| TcpListener::bind(&self.address).unwrap());
+                json!([member("old", &old, 1)])
+            }
             "GET /v1/agent/members" if self.is_joined => json!([member("old", &old, 4)]),
             "GET /v1/agent/members" => json!([{"Name": "new", "Tags": self.new_tags, "Status": 1}]),
             "GET /v1/snapshot" => {
@@ -93,6 +101,8 @@ impl Scene {
             new_policy: "deny",
             refuses_joins: false,
             is_joined: false,
+            restarts: false,
+            new_findings: json!([]),
         };
         change(&mut world);
         let world = Arc::new(Mutex::new(world));
@@ -156,7 +166,12 @@ fn a_takeover_restores_before_it_joins_and_leaves_a_way_back() {
 
 #[test]
 fn nothing_moves_without_a_verified_freeze() {
-    let cases: [(Change, u8, &str); 6] = [
+    let cases: [(Change, u8, &str); 7] = [
+        (
+            |it| it.new_findings = json!([{"Severity": "warning", "Check": "acl", "Message": "they differ", "Remedy": ""}]),
+            2,
+            "on the new side, they differ",
+        ),
         (|it| it.new_policy = "allow", 2, "deny on the old servers, and allow on the new"),
         (|it| it.raft = raft("Follower", 1, 9), 1, "is not the leader"),
         (|it| it.follower = None, 1, "no connection to follower"),
@@ -216,6 +231,13 @@ fn old_servers_that_run_beside_the_new_ones_are_never_a_success() {
         );
         assert_eq!(printed.stdout.contains("repeat this command"), status == 1, "{printed:?}");
     }
+}
+
+#[test]
+fn a_follower_that_restarts_ends_the_wait_for_the_old_servers() {
+    let printed = Scene::new(|it| it.restarts = true).takeover(&[]);
+    assert!(printed.status == 1 && printed.stderr.contains("run again: follower"), "{printed:?}");
+    assert!(printed.stdout.contains("may have acknowledged writes"), "{printed:?}");
 }
 
 #[test]
