@@ -71,7 +71,7 @@ async fn operators_see_the_state_of_autopilot_and_the_usage() {
     let state = subject.call("Operator.AutopilotState", json!({})).await;
     assert_eq!(state["Voters"], json!([state["Leader"]]));
     let server = &state["Servers"][state["Leader"].as_str().unwrap()];
-    assert_eq!([&server["State"], &server["Server"]["Name"]], ["leader", "s1"]);
+    assert_eq!([&server["State"], &server["Server"]["ID"]], [&json!("leader"), &state["Leader"]]);
     assert!(server["Stats"]["LastIndex"].as_u64() > Some(0), "{server}");
 
     let service = json!({"Node": "n", "Address": "10.0.0.1", "Service": {"Service": "web"}});
