@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{
-    Check, Command, DeregisterTarget, Deregistration, Error, Node, NodeServices, Registration,
-    RestoreMode, RestorePart, SERF_HEALTH, Section, Service, Text,
+    Check, Command, DeregisterTarget, Deregistration, Error, HealthNode, Node, NodeServices,
+    Registration, RestoreMode, RestorePart, SERF_HEALTH, Section, Service, Text,
 };
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use rpc::{RestoreOptions, SaveOptions, WriteOptions};
+use rpc::{ReadOptions, RestoreOptions, SaveOptions, WriteOptions};
 use tokio::time::sleep;
 
 use crate::clients::{chunks, stream};
-use crate::world::{CallOutcome, TIMEOUT, World};
+use crate::world::{CallOutcome, ServerHandle, TIMEOUT, World};
 
 /// The node address in external registrations. No agent has it.
 const ADDRESS: &str = "10.9.9.9";
@@ -50,11 +50,28 @@ impl ExternalWriter {
             let Some(handle) = self.world.any(draw) else {
                 continue;
             };
-            let command = self.command();
+            let wrong_status = if draw % 3 == 0 { self.wrong_status(&handle).await } else { None };
+            let command = wrong_status.unwrap_or_else(|| self.command());
             self.world.record("external", || format!("{command:?}"));
             let call = handle.cluster.write(command, WriteOptions::default());
             self.world.call(&handle, TIMEOUT, call).await;
         }
+    }
+
+    /// Returns the registration of a check as the catalog has it, but with another status.
+    async fn wrong_status(&mut self, handle: &ServerHandle) -> Option<Command> {
+        let node = self.nodes[self.rng.random_range(0..self.nodes.len())].clone();
+        let read = handle.cluster.read(HealthNode { node: node.clone() }, ReadOptions::default());
+        let CallOutcome::Answer(found) = self.world.call(handle, TIMEOUT, read).await else {
+            return None;
+        };
+        let check = found.response.iter().find(|check| check.check_id != SERF_HEALTH)?;
+        let status = Text::from(if check.is_critical() { "passing" } else { "critical" });
+        Some(Command::Register(Box::new(Registration {
+            node: Node { name: node, address: Text::from(ADDRESS), ..Node::default() },
+            checks: vec![Check { status, ..Check::clone(check) }],
+            ..Default::default()
+        })))
     }
 
     fn command(&mut self) -> Command {
