@@ -24,6 +24,7 @@ mod system {
     const MUTED_BYTES: usize = 32 << 10;
 
     // Neither nix, socket2 nor rustix has this option. The macro is nix's way to add one.
+    // It expands to an unsafe call of `setsockopt`, which the workspace's lint doesn't see.
     sockopt_impl!(LowWaterMark, SetOnly, libc::SOL_SOCKET, libc::SO_RCVLOWAT, usize);
 
     /// Since Linux 4.18, lowering the mark signals the data that has arrived (`tcp_set_rcvlowat` in `net/ipv4/tcp.c`).
