@@ -8,7 +8,8 @@ use consul::console::Console;
 use serde_json::{Value, json};
 
 use crate::dns_client::{A, query_udp};
-use crate::process::{Agent, free_ports};
+use crate::ports::free_ports;
+use crate::process::Agent;
 
 pub(crate) const ROOT: &str = "11111111-2222-4333-8444-555555555555";
 

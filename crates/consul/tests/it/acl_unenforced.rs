@@ -4,7 +4,8 @@ use serde_json::{Value, json};
 
 use crate::acl_commands::{ROOT, acl, acl_json, start};
 use crate::dns_client::{A, query_udp};
-use crate::process::{Agent, free_ports};
+use crate::ports::free_ports;
+use crate::process::Agent;
 
 const ACCESSOR: &str = "6a1253d2-1785-44fd-91c2-f8e78c745511";
 const SECRET: &str = "22222222-2222-4333-8444-555555555555";

@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use crate::acl_commands::{ROOT, acl, acl_json, start};
-use crate::process::{Agent, free_ports};
+use crate::ports::free_ports;
+use crate::process::Agent;
 
 const APP: &str = r#"key_prefix "app/" { policy = "write" } key_prefix "app/ro/" { policy = "read" }
     key "app/pw" { policy = "write" } operator = "read""#;

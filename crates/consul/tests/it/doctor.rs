@@ -16,7 +16,8 @@ use std::time::{Duration, Instant};
 use tempfile::tempdir;
 use testkit::{Authority, Validity};
 
-use crate::process::{Agent, TIMEOUT, free_ports};
+use crate::ports::free_ports;
+use crate::process::{Agent, TIMEOUT};
 
 fn doctor(flags: &[&str]) -> (i32, String) {
     let has_settings = flags.iter().any(|it| it.starts_with("-hcl") || it.starts_with("-config"));

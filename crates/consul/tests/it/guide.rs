@@ -14,7 +14,8 @@ use std::time::Instant;
 use manual::Item;
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::process::{TIMEOUT, free_ports};
+use crate::ports::free_ports;
+use crate::process::TIMEOUT;
 
 /// How to run a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::acl_commands::{self, ROOT};
-use crate::process::{Agent, TIMEOUT, free_ports};
+use crate::ports::free_ports;
+use crate::process::{Agent, TIMEOUT};
 
 fn command(agent: &Agent, line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_consul"));

@@ -9,7 +9,8 @@ use std::process::Command;
 use testkit::Authority;
 
 use crate::dns_client::{A, query_udp};
-use crate::process::{Agent, free_ports};
+use crate::ports::free_ports;
+use crate::process::Agent;
 
 const TOKEN: &str = "11111111-2222-4333-8444-555555555555";
 

@@ -22,6 +22,7 @@ mod installation;
 mod lock;
 mod notify;
 mod operator;
+mod ports;
 mod process;
 mod programs;
 mod queries;

@@ -1,13 +1,14 @@
 //! Runs the built program as a process on free ports.
 
 use std::fs::File;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use testkit::http::{Client, Response};
+
+use crate::ports::free_ports;
 
 /// Timeout for everything that an agent does, on a machine that is busy with other tests.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -335,22 +336,4 @@ impl Drop for Agent {
     fn drop(&mut self) {
         self.end();
     }
-}
-
-/// Returns ports that are currently free for TCP and UDP.
-///
-/// They are below the range from which the kernel serves other tests' connections, and each process begins elsewhere.
-pub(crate) fn free_ports<const N: usize>() -> [u16; N] {
-    const FIRST: u32 = 10_000;
-    const COUNT: u32 = 22_000;
-    static TRIED: AtomicU32 = AtomicU32::new(0);
-    let next = || {
-        let offset = std::process::id() % COUNT * 101 + TRIED.fetch_add(1, Ordering::Relaxed);
-        u16::try_from(FIRST + offset % COUNT).expect("the range has valid ports")
-    };
-    let is_free = |port: &u16| {
-        let address = (Ipv4Addr::LOCALHOST, *port);
-        TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
-    };
-    [(); N].map(|()| (0..COUNT).map(|_| next()).find(is_free).expect("a free port"))
 }

@@ -7,7 +7,8 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::dns_client::{self, query_tcp, query_udp};
-use crate::process::{Agent, free_ports};
+use crate::ports::free_ports;
+use crate::process::Agent;
 
 /// Writes a configuration file and starts a server with it.
 fn start(dir: &Path, configuration: &Value, flags: &[&str]) -> Agent {

@@ -7,7 +7,8 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal};
 
-use crate::process::{Agent, free_ports};
+use crate::ports::free_ports;
+use crate::process::Agent;
 
 /// Runs an agent that exits by itself; returns its exit status, and its output followed by its errors.
 fn ends(flags: &[&str], configuration: &Path, text: &str) -> (Option<i32>, String) {
