@@ -398,7 +398,7 @@ impl Pool {
     }
 
     fn remove(&mut self, id: Id) {
-        if let Some((entry, client)) = self.members.take(id).zip(self.coordinates.as_mut()) {
+        if let Some((entry, client)) = self.take_member(id).zip(self.coordinates.as_mut()) {
             client.forget(entry.name());
         }
         self.publish(id);

@@ -105,10 +105,11 @@ impl Pool {
     }
 
     /// Takes a member out of the table, and ends its suspicion.
-    fn take_member(&mut self, id: Id) -> Option<Entry> {
+    pub(super) fn take_member(&mut self, id: Id) -> Option<Entry> {
         let entry = self.members.take(id)?;
         if let Liveness::Suspect(suspected) = &entry.liveness {
             self.timers.cancel(suspected.1);
+            self.outdating.note_suspicion(id, None);
         }
         Some(entry)
     }
@@ -137,6 +138,7 @@ impl Pool {
             _ => Suspicion::new(&timing, size, stretch, from, run_time),
         };
         let timer = self.timers.schedule_run(suspicion.deadline(), Timer::Suspicion(id));
+        self.outdating.note_suspicion(id, Some(&suspicion));
         if let Liveness::Suspect(before) =
             std::mem::replace(&mut entry.liveness, Liveness::Suspect(Box::new((suspicion, timer))))
         {

@@ -3,6 +3,7 @@
 //! This member checks a verdict before it publishes it. HashiCorp's agents believe one at once, unless they know a higher
 //! incarnation. So with them in the pool, each side raises its incarnations while the partition lasts.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -10,14 +11,13 @@ use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use tokio::time::Instant;
 
-use super::members::Liveness;
 use super::message::{Accusation, Message};
 use super::state::SwimState;
 use super::{Pool, Timer};
 use crate::id::Id;
 use crate::member::Status;
 use crate::rate_limit::RateLimit;
-use crate::suspicion::log10_ceil;
+use crate::suspicion::{Suspicion, log10_ceil};
 
 /// A partition is assumed when one member in so many is suspected by two others. If they have really failed, the statements about them
 /// are about a fifth of those that the assumption adds.
@@ -44,6 +44,8 @@ pub(super) struct Verdict {
 /// The raising of incarnations during a partition.
 #[derive(Debug)]
 pub(super) struct Outdating {
+    /// The members that several others suspect, and since when.
+    confirmed: BTreeMap<Id, Instant>,
     /// When the suspicions last looked like a partition.
     last_alarm: Option<Instant>,
     /// HashiCorp's agents that are still to be prompted, with the incarnation that the other side knows.
@@ -54,10 +56,19 @@ pub(super) struct Outdating {
 impl Outdating {
     pub(super) const fn new(now: Instant) -> Self {
         Self {
+            confirmed: BTreeMap::new(),
             last_alarm: None,
             waiting: Vec::new(),
             inquiries: RateLimit::new(INQUIRY_INTERVAL, 1, now),
         }
+    }
+
+    /// Records the current suspicion of a member, or its end.
+    pub(super) fn note_suspicion(&mut self, id: Id, suspicion: Option<&Suspicion>) {
+        match suspicion.filter(|it| it.is_confirmed()) {
+            Some(suspicion) => self.confirmed.insert(id, suspicion.started()),
+            None => self.confirmed.remove(&id),
+        };
     }
 }
 
@@ -102,18 +113,14 @@ impl Pool {
     ///
     /// After a partition every member has to refute them anyway, so this only does it earlier.
     pub(super) fn outdate_verdicts(&mut self, now: Instant) {
-        if !self.members.has_hashicorp() {
+        let partition_min = self.size().div_ceil(PARTITION_SHARE).max(2);
+        if !self.members.has_hashicorp()
+            || self.outdating.confirmed.len() < partition_min
+            || self.outdating.last_alarm.replace(now).is_some_and(|last| now < last + CALM)
+        {
             return;
         }
-        let starts = Vec::from_iter(self.members.iter().filter_map(|(_, it)| match &it.liveness {
-            Liveness::Suspect(it) => it.0.is_confirmed().then(|| it.0.started()),
-            Liveness::Alive | Liveness::Dead | Liveness::Left => None,
-        }));
-        let is_partition = starts.len() >= self.size().div_ceil(PARTITION_SHARE).max(2);
-        let Some(began) = starts.into_iter().min().filter(|_| is_partition) else { return };
-        if self.outdating.last_alarm.replace(now).is_some_and(|last| now < last + CALM) {
-            return;
-        }
+        let Some(&began) = self.outdating.confirmed.values().min() else { return };
         self.spread_by_syncs(now);
         self.announce(0);
         // Another of our members may have prompted some already.
