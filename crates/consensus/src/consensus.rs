@@ -508,7 +508,7 @@ impl Consensus {
         }
         // After its removal from the voters a leader steps down without waiting for its lease to end.
         let membership = metrics.membership_config.membership();
-        if !membership.voter_ids().any(|voter| voter == member.id) {
+        if !is_voter(membership, member.id) {
             return false;
         }
         let Some(acked) = metrics.last_quorum_acked else {
@@ -818,7 +818,12 @@ pub(crate) fn barrier_error(error: RaftError<Types, LinearizableReadError<Types>
 }
 
 fn is_sole_voter(membership: &Membership, id: NodeId) -> bool {
-    membership.voter_ids().eq([id])
+    is_voter(membership, id) && membership.get_joint_config().iter().flatten().all(|it| *it == id)
+}
+
+/// Every read asks this, and the library's `voter_ids` would build a set.
+fn is_voter(membership: &Membership, id: NodeId) -> bool {
+    membership.get_joint_config().iter().any(|voters| voters.contains(&id))
 }
 
 fn start_error(disk: &dyn Disk, fatal: &Fatal<Types>) -> StartError {
