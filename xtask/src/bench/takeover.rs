@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use serde_json::json;
 
 use super::connection::{Pool, request, succeed};
@@ -37,9 +37,11 @@ pub(super) const BENCHMARKS: &[Benchmark] = &[
     },
 ];
 
-/// The client agents of each program. Each calls a server of its choice, and a follower forwards, so one would be a matter
-/// of luck.
+/// The client agents of each program.
 const CLIENTS: u8 = 6;
+
+/// The passes over all clients until both routes must have occurred. HashiCorp's pick a new server every two to three minutes.
+const PASSES_MAX: usize = 20;
 
 /// The requests through each client agent.
 const READS: u64 = 12_000;
@@ -93,22 +95,30 @@ fn their_clients(setup: &Setup) -> Result<Vec<Measure>> {
     with_site(setup, CLIENTS, |site| {
         // Memory comes first, since a process keeps what an earlier load has freed.
         let old_memory = query_memory(&site.old, &site.clients)?;
-        let old = costs(&site.old, &site.clients)?;
+        let old = costs_by_route(&site.old, &site.clients, || Ok(()))?;
         Operator::new(site).take_over(None)?;
         let memory = query_memory(&site.new, &site.clients)?;
-        let new = costs(&site.new, &site.clients)?;
-        let own = costs(&site.new, &site.start_our_clients(CLIENTS)?)?;
+        let own_clients = site.start_our_clients(CLIENTS)?;
+        let own = mean(&samples(&site.new, &own_clients)?);
+        drop(own_clients);
+        // After a takeover all clients call the same server, until they pick another.
+        let new = costs_by_route(&site.new, &site.clients, || {
+            succeed(site.new[0].http(), "POST", "/v1/operator/raft/transfer-leader", b"").map(drop)
+        })?;
         let mut rows = Vec::new();
-        for (at, name) in ["GET", "PUT"].into_iter().enumerate() {
-            let (old, new, own) = (old[at], new[at], own[at]);
-            let costs = [
-                Measure::info("CPU of our servers", "µs", new),
-                Measure::info("CPU of HashiCorp's servers", "µs", old),
-                Measure::info("CPU of our servers through our clients", "µs", own),
-                Measure::at_most("against HashiCorp's servers", "×", new / old, 0.25),
-                Measure::at_most("against our clients", "×", new / own, 1.5),
-            ];
-            rows.extend(costs.map(|row| row.prefixed(name)));
+        for (at, method) in ["GET", "PUT"].into_iter().enumerate() {
+            let own = own[at];
+            rows.push(Measure::info("our servers through our clients", "µs", own).prefixed(method));
+            for (route, name) in ["at the leader", "at a follower"].into_iter().enumerate() {
+                let (old, new) = (old[route][at], new[route][at]);
+                let costs = [
+                    Measure::info("our servers", "µs", new),
+                    Measure::info("HashiCorp's servers", "µs", old),
+                    Measure::at_most("against HashiCorp's servers", "×", new / old, 0.25),
+                    Measure::at_most("against our clients", "×", new / own, 1.5),
+                ];
+                rows.extend(costs.map(|row| row.prefixed(&format!("{method} {name}"))));
+            }
         }
         rows.push(Measure::at_most("blocking query: memory of our servers", "kB", memory, 6.0));
         rows.push(Measure::info("blocking query: memory of HashiCorp's", "kB", old_memory));
@@ -120,27 +130,66 @@ fn sum(servers: &[Agent], read: impl Fn(u32) -> Result<f64>) -> Result<f64> {
     servers.iter().map(|server| read(server.id()?)).sum()
 }
 
-/// Returns the CPU time of all servers for a read and for a write, in microseconds.
-///
-/// What they use at rest is subtracted: it would count for more the slower a client is.
-fn costs(servers: &[Agent], clients: &[Agent]) -> Result<[f64; 2]> {
-    const REST: Duration = Duration::from_secs(5);
-    let cpu = || sum(servers, |id| Ok(cpu_of(&format!("/proc/{id}/stat"))?.as_secs_f64() * 1e6));
-    let before = cpu()?;
-    sleep(REST);
-    let at_rest = (cpu()? - before) / REST.as_secs_f64();
-    let cost = |method: &str, body: &[u8], count: u64| -> Result<f64> {
-        let (before, start) = (cpu()?, Instant::now());
-        for client in clients {
-            run(client.http(), 64, Until::Count(count), |number, out| {
-                request(out, method, &format!("/v1/kv/bench/{}", number % KEYS), body);
-            })?;
+/// The CPU time of all servers for a read and for a write, in microseconds.
+type Cost = [f64; 2];
+
+/// The cost of one client's requests.
+struct Sample {
+    cost: Cost,
+    /// Whether the client has called a follower.
+    is_forwarded: bool,
+}
+
+fn mean(samples: &[Sample]) -> Cost {
+    [0, 1].map(|at| samples.iter().map(|it| it.cost[at]).sum::<f64>() / samples.len() as f64)
+}
+
+/// Returns the costs of clients that call the leader, and of those that call a follower. `change` runs between two passes.
+fn costs_by_route(
+    servers: &[Agent],
+    clients: &[Agent],
+    change: impl Fn() -> Result<()>,
+) -> Result<[Cost; 2]> {
+    let mut routes = [Vec::new(), Vec::new()];
+    for _ in 0..PASSES_MAX {
+        for sample in samples(servers, clients)? {
+            routes[usize::from(sample.is_forwarded)].push(sample);
         }
-        let used = cpu()? - before - at_rest * start.elapsed().as_secs_f64();
-        Ok(used / (count as f64 * clients.len() as f64))
+        if routes.iter().all(|it| !it.is_empty()) {
+            return Ok(routes.map(|it| mean(&it)));
+        }
+        change()?;
+    }
+    bail!("in {PASSES_MAX} passes, all clients have taken the same route")
+}
+
+/// Loads one client after another.
+///
+/// What the servers use at rest is subtracted: it would count for more the slower a client is.
+fn samples(servers: &[Agent], clients: &[Agent]) -> Result<Vec<Sample>> {
+    const REST: Duration = Duration::from_secs(5);
+    let leader = leader(servers)?;
+    let cpu =
+        |servers| sum(servers, |id| Ok(cpu_of(&format!("/proc/{id}/stat"))?.as_secs_f64() * 1e6));
+    let before = cpu(servers)?;
+    sleep(REST);
+    let at_rest = (cpu(servers)? - before) / REST.as_secs_f64();
+    let cost = |client: &Agent, method: &str, body: &[u8], count: u64| -> Result<f64> {
+        let (before, start) = (cpu(servers)?, Instant::now());
+        run(client.http(), 64, Until::Count(count), |number, out| {
+            request(out, method, &format!("/v1/kv/bench/{}", number % KEYS), body);
+        })?;
+        Ok((cpu(servers)? - before - at_rest * start.elapsed().as_secs_f64()) / count as f64)
     };
-    let write = cost("PUT", &[b'x'; 64], WRITES)?;
-    Ok([cost("GET", b"", READS)?, write])
+    let sample = |client| {
+        let write = cost(client, "PUT", &[b'x'; 64], WRITES)?;
+        let before = cpu(&servers[leader..=leader])?;
+        let read = cost(client, "GET", b"", READS)?;
+        let at_leader = (cpu(&servers[leader..=leader])? - before) / READS as f64;
+        // A follower that forwards reads does more than half of the work, and otherwise none.
+        Ok(Sample { cost: [read, write], is_forwarded: at_leader < 0.75 * read })
+    };
+    clients.iter().map(sample).collect()
 }
 
 /// Returns the growth of all servers for each blocking query that a client holds, in kilobytes.
