@@ -11,10 +11,9 @@ fn split(bytes: &[u8], piece: usize) -> Vec<Vec<u8>> {
             let Ok(message) = splitter.push(&mut input) else { return messages };
             assert!(splitter.buffered() <= 1024);
             if let Some(message) = message {
-                if let Ok((header, body)) = CallHeader::split(&message) {
-                    let response = header.respond(Ok(body.to_vec())).concat();
-                    let (again, same) =
-                        CallHeader::split(&response.into()).expect("it is a header");
+                if let Ok((header, body)) = CallHeader::split(message.clone()) {
+                    let response = header.clone().respond(Ok(body.to_vec())).into_bytes();
+                    let (again, same) = CallHeader::split(response.into()).expect("it is a header");
                     assert_eq!(
                         (again.method, again.sequence, same),
                         (header.method, header.sequence, body)

@@ -1,7 +1,8 @@
 //! The messages of a call: a header and a body, two MessagePack values without a length.
 
-use bytes::Bytes;
-use wire::msgpack::{DecodeError, DecodeErrorKind, Decoder, Encoder, Shape};
+use bytes::{Buf as _, Bytes};
+use model::Text;
+use wire::msgpack::{DecodeError, DecodeErrorKind, Decoder, Encoder};
 
 /// The longest name of a method. Responses and logs repeat it.
 const METHOD_MAX: usize = 128;
@@ -71,35 +72,22 @@ impl Splitter {
     fn scan(&mut self) -> Result<(), DecodeError> {
         let start = self.scanned;
         let mut decoder = Decoder::new(&self.buffer[start..]);
-        while self.missing > 0 {
-            match step(&mut decoder) {
-                Ok(children) => self.missing = (self.missing - 1).saturating_add(children),
-                Err(error) if error.problem == DecodeErrorKind::Eof => break,
-                Err(error) => return Err(DecodeError { offset: start + error.offset, ..error }),
+        let outcome = decoder.skip_values(&mut self.missing);
+        self.scanned += decoder.position();
+        match outcome {
+            Err(error) if error.problem != DecodeErrorKind::Eof => {
+                Err(DecodeError { offset: start + error.offset, ..error })
             }
-            self.scanned = start + decoder.position();
+            Ok(()) | Err(_) => Ok(()),
         }
-        Ok(())
     }
-}
-
-/// Skips a scalar or the start of a container. Returns the number of values in it.
-fn step(decoder: &mut Decoder<'_>) -> Result<u64, DecodeError> {
-    if !matches!(decoder.peek(), Some(0x80..=0x9f | 0xdc..=0xdf)) {
-        return decoder.skip().map(|()| 0);
-    }
-    Ok(match decoder.shape()? {
-        Some(Shape::Map(pairs)) => 2 * u64::from(pairs),
-        Some(Shape::Array(values)) => values.into(),
-        None => 0,
-    })
 }
 
 /// The header of a request or response.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CallHeader {
     /// The method, such as `KVS.Get`.
-    pub method: String,
+    pub method: Text,
     /// The number that the response repeats.
     pub sequence: u64,
     /// The error of a response; empty if there is none.
@@ -114,9 +102,9 @@ impl CallHeader {
     ///
     /// # Errors
     /// If the message doesn't start with a header.
-    pub fn split(message: &Bytes) -> Result<(Self, Bytes), FramingError> {
+    pub fn split(mut message: Bytes) -> Result<(Self, Bytes), FramingError> {
         let mut header = Self::default();
-        let mut decoder = Decoder::new(message);
+        let mut decoder = Decoder::new(&message);
         decoder.fields(&["ServiceMethod", "Seq", "Error"], |decoder, field| {
             match field {
                 0 => {
@@ -124,14 +112,15 @@ impl CallHeader {
                     if name.len() > METHOD_MAX || !name.iter().all(u8::is_ascii_graphic) {
                         return Err(FramingError::Method);
                     }
-                    header.method = String::from_utf8_lossy(name).into_owned();
+                    header.method = name.into();
                 }
                 1 => header.sequence = decoder.uint()?,
                 _ => header.error = String::from_utf8_lossy(decoder.bytes()?).into_owned(),
             }
             Ok(())
         })?;
-        Ok((header, message.slice(decoder.position()..)))
+        message.advance(decoder.position());
+        Ok((header, message))
     }
 
     /// Encodes the header of a request.
@@ -143,19 +132,41 @@ impl CallHeader {
         out.into()
     }
 
-    /// Returns the header and the body of the response to this request.
-    pub fn respond(&self, result: Result<Vec<u8>, String>) -> [Vec<u8>; 2] {
+    /// Returns the response to this request, from the encoded body or the text of an error.
+    pub fn respond(self, result: Result<Vec<u8>, String>) -> Response {
         let (body, error) = match result {
             Ok(body) => (body, String::new()),
             // An empty text would mean success.
             Err(error) if error.is_empty() => (EMPTY_BODY.to_vec(), "unknown error".to_owned()),
             Err(error) => (EMPTY_BODY.to_vec(), error),
         };
-        let mut out = Vec::with_capacity(64 + error.len());
-        let mut encoder = Encoder::new(&mut out);
-        encoder.map_len(3).raw(b"Error").raw(error.as_bytes()).raw(b"Seq").uint(self.sequence);
-        encoder.raw(b"ServiceMethod").raw(self.method.as_bytes());
-        [out, body]
+        Response { header: Self { error, ..self }, body }
+    }
+
+    /// Appends it as the header of a response.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let mut encoder = Encoder::new(out);
+        encoder.map_len(3).raw(b"Error").raw(self.error.as_bytes()).raw(b"Seq").uint(self.sequence);
+        encoder.raw(b"ServiceMethod").raw(&self.method);
+    }
+}
+
+/// The response to a call.
+#[derive(Debug)]
+pub struct Response {
+    /// Its header.
+    pub header: CallHeader,
+    /// Its encoded body.
+    pub body: Vec<u8>,
+}
+
+impl Response {
+    /// Returns the whole message.
+    pub fn into_bytes(mut self) -> Vec<u8> {
+        let mut header = Vec::new();
+        self.header.encode(&mut header);
+        self.body.splice(..0, header);
+        self.body
     }
 }
 

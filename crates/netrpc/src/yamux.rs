@@ -114,6 +114,8 @@ pub struct Session {
     /// Encoded frames without data, or with a short message. They go first.
     control: Vec<u8>,
     control_has_data: bool,
+    /// The size of the last such frames with a message, from which the next buffer gets its capacity.
+    last_control_len: usize,
     /// The received part of the next header.
     header: [u8; HEADER_SIZE],
     header_len: usize,
@@ -134,6 +136,7 @@ impl Session {
             backlog: 0,
             control: Vec::new(),
             control_has_data: false,
+            last_control_len: 0,
             header: [0; HEADER_SIZE],
             header_len: 0,
             frame: None,
@@ -295,10 +298,17 @@ impl Session {
         }
     }
 
-    /// Queues the parts of a message. While little waits, a short one becomes a frame at once, which spares the stream's queue.
-    pub fn send_parts(&mut self, id: StreamId, parts: [Vec<u8>; 2]) {
-        let size = parts.iter().map(Vec::len).sum::<usize>();
-        if self.control.len() + size <= FRAME_MAX
+    /// Queues a message whose start `head` appends. While little waits, a short one becomes a frame at once, which spares
+    /// the stream's queue.
+    pub fn send_message(&mut self, id: StreamId, head: impl FnOnce(&mut Vec<u8>), body: Vec<u8>) {
+        let frame = self.control.len();
+        if frame == 0 {
+            self.control.reserve(self.last_control_len);
+        }
+        self.control.extend([0; HEADER_SIZE]);
+        head(&mut self.control);
+        let size = self.control.len() - frame - HEADER_SIZE + body.len();
+        if frame + size <= FRAME_MAX
             && let Ok(length) = u32::try_from(size)
             && let Some(stream) = self.streams.get_mut(&id)
             && (stream.state, stream.is_closed) == (State::Open, false)
@@ -306,11 +316,15 @@ impl Session {
             && length <= stream.send_window
         {
             stream.send_window -= length;
-            self.push_control(Kind::Data, 0, id, length);
-            parts.iter().for_each(|part| self.control.extend_from_slice(part));
+            let header = Header { kind: Kind::Data, flags: 0, stream: id, length };
+            self.control[frame..][..HEADER_SIZE].copy_from_slice(&header.encode());
+            self.control.extend_from_slice(&body);
             self.control_has_data = true;
         } else {
-            parts.into_iter().for_each(|part| self.send(id, part.into()));
+            let head = self.control.split_off(frame + HEADER_SIZE);
+            self.control.truncate(frame);
+            self.send(id, head.into());
+            self.send(id, body.into());
         }
     }
 
@@ -370,6 +384,9 @@ impl Session {
         }
         let mut batch = std::mem::take(&mut self.control);
         let control_len = batch.len();
+        if self.control_has_data {
+            self.last_control_len = control_len.min(FRAME_MAX);
+        }
         while batch.len() < control_len + size
             && let Some(id) = self.writable.pop_front()
         {

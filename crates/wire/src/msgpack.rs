@@ -26,10 +26,20 @@ struct Head {
 
 impl Head {
     /// Parses the start of `bytes`; `None` for an unassigned marker. `Err` holds the number of bytes that are needed.
+    #[inline]
     fn read(bytes: &[u8]) -> Result<Option<Self>, usize> {
-        let Some(&marker) = bytes.first() else {
-            return Err(1);
-        };
+        let short = |payload, children| Ok(Some(Self { size: 1, payload, children }));
+        match *bytes.first().ok_or(1_usize)? {
+            marker @ 0xa0..=0xbf => short(usize::from(marker & 0x1f), 0),
+            0x00..=0x7f | 0xc0 | 0xc2 | 0xc3 | 0xe0..=0xff => short(0, 0),
+            marker @ 0x80..=0x8f => short(0, 2 * u64::from(marker & 0x0f)),
+            marker @ 0x90..=0x9f => short(0, u64::from(marker & 0x0f)),
+            marker => Self::read_long(marker, bytes),
+        }
+    }
+
+    /// Parses the head of a value whose marker holds neither the value nor its length.
+    fn read_long(marker: u8, bytes: &[u8]) -> Result<Option<Self>, usize> {
         let width = match marker {
             0xc4 | 0xc7 | 0xd9 => 1,
             0xc5 | 0xc8 | 0xda | 0xdc | 0xde => 2,
@@ -44,10 +54,6 @@ impl Head {
         // usize has at least 32 bits wherever this runs.
         let claimed = length as usize;
         let (payload, children) = match marker {
-            0x80..=0x8f => (0, 2 * u64::from(marker & 0x0f)),
-            0x90..=0x9f => (0, u64::from(marker & 0x0f)),
-            0xa0..=0xbf => (usize::from(marker & 0x1f), 0),
-            0xc1 => return Ok(None),
             0xc4..=0xc6 | 0xd9..=0xdb => (claimed, 0),
             // an extension carries a byte for its kind before its bytes
             0xc7..=0xc9 => (claimed.saturating_add(1), 0),
@@ -58,7 +64,7 @@ impl Head {
             0xd4..=0xd8 => (1 + (1 << (marker - 0xd4)), 0),
             0xdc | 0xdd => (0, u64::from(length)),
             0xde | 0xdf => (0, 2 * u64::from(length)),
-            0x00..=0x7f | 0xc0 | 0xc2 | 0xc3 | 0xe0..=0xff => (0, 0),
+            _ => return Ok(None),
         };
         Ok(Some(Self { size, payload, children }))
     }

@@ -96,8 +96,8 @@ pub(crate) fn differences(path: &str, theirs: &Json, ours: &Json, ignored: &[&st
 
 /// Returns the method and the body of a recorded message.
 pub(crate) fn body(call: &Recording, field: &str) -> (String, bytes::Bytes) {
-    let (header, body) = CallHeader::split(&call.bytes(field).into()).unwrap();
-    (header.method, body)
+    let (header, body) = CallHeader::split(call.bytes(field).into()).unwrap();
+    (header.method.to_string(), body)
 }
 
 #[test]

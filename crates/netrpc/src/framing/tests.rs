@@ -26,11 +26,11 @@ fn finds_the_ends_of_all_recorded_messages() {
 fn responds_with_the_recorded_bytes() {
     for call in recordings::read("calls") {
         let answered = Bytes::from(call.bytes("answered"));
-        let (request, _) = CallHeader::split(&call.bytes("asked").into()).unwrap();
-        let (response, body) = CallHeader::split(&answered).unwrap();
+        let (request, _) = CallHeader::split(call.bytes("asked").into()).unwrap();
+        let (response, body) = CallHeader::split(answered.clone()).unwrap();
         let result =
             if response.error.is_empty() { Ok(body.to_vec()) } else { Err(response.error) };
-        assert_eq!(request.respond(result).concat(), answered, "{}", request.method);
+        assert_eq!(request.respond(result).into_bytes(), answered, "{}", response.method);
     }
 }
 
@@ -53,8 +53,8 @@ fn deep_nesting_needs_no_stack() {
 #[test]
 fn rejects_what_is_no_header() {
     assert!(matches!(split_all(&[0x91, 0xc1], 1, 100), Err(FramingError::Invalid(_))));
-    assert!(CallHeader::split(&Bytes::from_static(&[1, 0x80])).is_err());
+    assert!(CallHeader::split(Bytes::from_static(&[1, 0x80])).is_err());
     for method in ["KVS.Get\n", &"a".repeat(129)] {
-        assert_eq!(CallHeader::split(&CallHeader::request(method, 1)), Err(FramingError::Method));
+        assert_eq!(CallHeader::split(CallHeader::request(method, 1)), Err(FramingError::Method));
     }
 }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use model::{
     BehaviorVersion, Command, CommandResponse, Error, Operation, OperationResponse, Text, TypedRead,
 };
@@ -31,22 +30,6 @@ pub(super) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    /// Returns the future that decodes a request and passes it to `method`. It has the size of that method alone.
-    pub(super) fn run<Q, F>(
-        self,
-        body: Bytes,
-        method: impl FnOnce(Self, Q) -> F + Send + 'a,
-    ) -> BoxFuture<'a, Reply>
-    where
-        Q: Value + Send + 'static,
-        F: Future<Output = Reply> + Send + 'a,
-    {
-        Box::pin(async move {
-            let request = decode_request(body).await?;
-            method(self, request).await
-        })
-    }
-
     pub(super) fn cluster(self) -> &'a Cluster {
         &self.methods.cluster
     }
@@ -104,7 +87,8 @@ impl<'a> Call<'a> {
     }
 }
 
-async fn decode_request<Q: Value + Send + 'static>(body: Bytes) -> Result<Q, Error> {
+/// Decodes a request; off the event loop if it is long.
+pub(super) async fn decode_request<Q: Value + Send + 'static>(body: Bytes) -> Result<Q, Error> {
     let is_long = body.len() > INLINE_BYTES_MAX;
     let work = move || decode(&body).map_err(|it| Error::Invalid(format!("invalid request: {it}")));
     if is_long { Box::pin(scheduler::offload(Priority::Normal, work)).await } else { work() }

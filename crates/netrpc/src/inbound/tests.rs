@@ -39,7 +39,7 @@ fn config() -> Config {
 }
 
 struct Subject {
-    methods: Methods,
+    methods: Arc<Methods>,
     cluster: Cluster,
     _server: Option<Server>,
 }
@@ -47,7 +47,7 @@ struct Subject {
 impl Subject {
     fn fake(cluster: &FakeCluster, config: Config) -> Self {
         let cluster = cluster.cluster();
-        Self { methods: Methods::new(cluster.clone(), config), cluster, _server: None }
+        Self { methods: Arc::new(Methods::new(cluster.clone(), config)), cluster, _server: None }
     }
 
     /// Starts a server with ACLs that deny by default.
@@ -100,12 +100,16 @@ impl Subject {
         let server = started.await.unwrap();
         server.wait_for_leader(Duration::from_secs(60)).await.unwrap();
         let cluster = server.cluster();
-        Self { methods: Methods::new(cluster.clone(), config), cluster, _server: Some(server) }
+        Self {
+            methods: Arc::new(Methods::new(cluster.clone(), config)),
+            cluster,
+            _server: Some(server),
+        }
     }
 
     async fn call_as(&self, token: &str, method: &str, mut request: Json) -> Result<Json, String> {
         request["Token"] = token.into();
-        let response = self.methods.call(method, from_json(&request).into(), &CALLER).await?;
+        let response = self.methods.call(method, from_json(&request).into(), CALLER).await?;
         Ok(to_json(&response))
     }
 
@@ -167,7 +171,7 @@ async fn methods_of_the_mesh_and_calls_without_a_certificate_are_refused() {
     );
     let caller = Caller { is_insecure: true, ..CALLER };
     for method in ["KVS.Get", "Status.Ping", "ConnectCA.Sign"] {
-        let error = subject.methods.call(method, from_json(&json!({})).into(), &caller).await;
+        let error = subject.methods.call(method, from_json(&json!({})).into(), caller).await;
         assert_eq!(error.unwrap_err(), format!("rpc: can't find method {method}"));
     }
     assert!(cluster.take_requests().is_empty());
@@ -218,7 +222,6 @@ async fn a_blocking_query_waits_for_a_change_or_the_capped_time() {
 #[test]
 fn the_futures_of_blocking_queries_are_small() {
     let subject = Subject::fake(&FakeCluster::new(), config());
-    let call = super::Call { methods: &subject.methods, behavior: BehaviorVersion::V1_22 };
     for method in [
         "KVS.Get",
         "KVS.List",
@@ -226,7 +229,7 @@ fn the_futures_of_blocking_queries_are_small() {
         "Catalog.ListServices",
         "Health.ChecksInState",
     ] {
-        let size = size_of_val(&*Methods::start(call, method, Default::default()).unwrap());
+        let size = size_of_val(&*subject.methods.call(method, Default::default(), CALLER));
         assert!(size <= 1536, "{method}: {size}");
     }
 }

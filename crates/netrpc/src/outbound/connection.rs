@@ -202,7 +202,7 @@ impl Calls {
         let Some(message) = call.response.push(&mut data).map_err(|it| invalid(&it))? else {
             return Ok(());
         };
-        let (header, body) = CallHeader::split(&message).map_err(|it| invalid(&it))?;
+        let (header, body) = CallHeader::split(message).map_err(|it| invalid(&it))?;
         if header.sequence != call.sequence || !data.is_empty() {
             return Err(invalid(&"it belongs to another call"));
         }

@@ -47,7 +47,7 @@ async fn ask(dialer: &Dialer, stream: TcpStream) -> Result<Vec<String>, String> 
     reader::write(&mut stream, &request).await?;
     let splitter = Splitter::new(CallHeader::VALUES, RESPONSE_MAX);
     let message = Reader::new(stream, &[]).message(splitter, None).await?;
-    let (header, body) = CallHeader::split(&message).map_err(|error| error.to_string())?;
+    let (header, body) = CallHeader::split(message).map_err(|error| error.to_string())?;
     if !header.error.is_empty() {
         return Err(header.error);
     }

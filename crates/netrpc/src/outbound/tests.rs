@@ -29,8 +29,11 @@ type Step = (String, Result<Vec<u8>, String>);
 fn recorded(release: &str, name: &str) -> Step {
     let calls = recordings::read_release(release, "calls");
     let call = calls.iter().find(|it| it.name() == name).unwrap();
-    let (header, body) = CallHeader::split(&call.bytes("answered").into()).unwrap();
-    (header.method, if header.error.is_empty() { Ok(body.to_vec()) } else { Err(header.error) })
+    let (header, body) = CallHeader::split(call.bytes("answered").into()).unwrap();
+    (
+        header.method.to_string(),
+        if header.error.is_empty() { Ok(body.to_vec()) } else { Err(header.error) },
+    )
 }
 
 fn answer(method: &str, body: &impl codec::Value) -> Step {

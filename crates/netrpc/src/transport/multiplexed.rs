@@ -8,17 +8,20 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::StreamExt as _;
-use futures::future::{AbortHandle, Abortable, BoxFuture};
+use futures::future::{AbortHandle, Abortable};
 use futures::stream::FuturesUnordered;
 use model::Error;
 use rpc::Reservation;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
 
+use super::call::Call;
 use super::pacing::Pacer;
 use super::{Calls, FIRST_REQUEST_TIMEOUT, IDLE_TIMEOUT, REQUEST_MAX};
-use crate::framing::{CallHeader, Splitter};
+use crate::framing::{CallHeader, Response, Splitter};
+use crate::inbound::Kind;
 use crate::link::{self, Link};
 use crate::yamux::{Event, Session, Side, StreamId};
 
@@ -43,16 +46,29 @@ const ROUND_CALLS_MAX: usize = 16;
 /// The number of received calls that wait for their start, from which nothing more is read.
 const RECEIVED_MAX: usize = 64;
 
-/// A call, which yields its stream and the parts of its response.
-type Call = BoxFuture<'static, (StreamId, [Vec<u8>; 2])>;
+/// The size of short responses from which they are written although more follow.
+const GATHERED_MAX: usize = 16 << 10;
 
-type Running = Abortable<Call>;
+/// A call that didn't finish at once.
+struct Running {
+    id: StreamId,
+    call: Abortable<Call>,
+}
 
-/// A call that was not polled yet.
+impl Future for Running {
+    /// `None` if it was cancelled.
+    type Output = Option<(StreamId, Response)>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.call).poll(cx).map(|outcome| Some((self.id, outcome.ok()?)))
+    }
+}
+
+/// A call that was not started yet.
 struct Received {
     id: StreamId,
-    call: Call,
-    is_read: bool,
+    header: CallHeader,
+    body: Bytes,
 }
 
 /// The stream of a connection.
@@ -133,7 +149,11 @@ impl<T: Socket> Connection<T> {
             return Err("too many cancelled calls".to_owned());
         }
         has_progress |= self.poll_calls(cx);
-        has_progress |= self.link.write(cx)?;
+        // Each write costs a system call and wakes the peer, so short responses gather while more of them follow.
+        let session = &self.link.session;
+        if !has_progress || session.backlog() > 0 || session.control_len() >= GATHERED_MAX {
+            has_progress |= self.link.write(cx)?;
+        }
         while self.tick.poll_tick(cx).is_ready() {
             self.check_deadlines()?;
         }
@@ -164,17 +184,20 @@ impl<T: Socket> Connection<T> {
     }
 
     /// Starts a call. Most reads are complete at once, and then need no place among the running ones.
-    fn start(&mut self, Received { id, mut call, is_read }: Received, cx: &mut Context<'_>) {
+    fn start(&mut self, Received { id, header, body }: Received, cx: &mut Context<'_>) {
+        let mut call = self.streams.calls.start(header, body);
+        let is_read = call.kind == Some(Kind::Read);
         if is_read
             && self.link.session.backlog() < BACKLOG_MAX
-            && let Poll::Ready((_, response)) = call.as_mut().poll(cx)
+            && let Poll::Ready(response) = Pin::new(&mut call).poll(cx)
         {
             self.idle_until = self.link.last_received() + IDLE_TIMEOUT;
-            return self.link.session.send_parts(id, response);
+            return send(&mut self.link.session, id, response);
         }
         let (handle, registration) = AbortHandle::new_pair();
         self.streams.running.insert(id, handle);
-        (if is_read { &self.reads } else { &self.others }).push(Abortable::new(call, registration));
+        (if is_read { &self.reads } else { &self.others })
+            .push(Running { id, call: Abortable::new(call, registration) });
     }
 
     fn poll_calls(&mut self, cx: &mut Context<'_>) -> bool {
@@ -188,9 +211,9 @@ impl<T: Socket> Connection<T> {
                 }
                 let Poll::Ready(Some(outcome)) = calls.poll_next_unpin(cx) else { break };
                 has_progress = true;
-                if let Ok((id, response)) = outcome {
+                if let Some((id, response)) = outcome {
                     self.streams.running.remove(&id);
-                    session.send_parts(id, response);
+                    send(session, id, response);
                 }
             }
         }
@@ -265,24 +288,18 @@ impl Streams {
         if !data.is_empty() {
             return Err(EARLY.to_owned());
         }
-        let (header, body) = CallHeader::split(&message).map_err(|it| it.to_string())?;
+        let (header, body) = CallHeader::split(message).map_err(|it| it.to_string())?;
         if session.backlog() >= REFUSING_BACKLOG {
             let error = Error::Busy("the caller does not read its responses".to_owned());
             let response = header.respond(Err(crate::codec::error_text(&error)));
-            session.send_parts(id, response);
+            send(session, id, response);
             return Ok(());
         }
-        let is_read = is_read(&header.method);
-        let call = futures::FutureExt::map(self.calls.start(header, body), move |it| (id, it));
-        self.received.push_back(Received { id, call: Box::pin(call), is_read });
+        self.received.push_back(Received { id, header, body });
         Ok(())
     }
 }
 
-/// Returns whether a method only reads, so that it may wait while responses are not taken.
-fn is_read(method: &str) -> bool {
-    const WORDS: [&str; 9] =
-        ["Get", "List", "Read", "Node", "Checks", "Dump", "Resolve", "Execute", "Roots"];
-    let name = method.split_once('.').map_or(method, |(_, name)| name);
-    WORDS.iter().any(|word| name.contains(word))
+fn send(session: &mut Session, id: StreamId, Response { header, body }: Response) {
+    session.send_message(id, |out| header.encode(out), body);
 }

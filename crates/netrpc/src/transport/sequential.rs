@@ -28,16 +28,13 @@ async fn run(io: impl AsyncRead + AsyncWrite, calls: &Calls) -> Result<Infallibl
         let message = input.message(splitter, Some(calls.admission.reserve_partial()));
         let message = timeout(patience, message).await.map_err(|_| "idle for too long")??;
         let (header, body) =
-            CallHeader::split(&message).map_err(|error| format!("invalid data: {error}"))?;
-        drop(message);
+            CallHeader::split(message).map_err(|error| format!("invalid data: {error}"))?;
         let response = tokio::select! {
             biased;
             response = calls.start(header, body) => response,
             () = input.closed() => return Err("closed by the peer".to_owned()),
         };
-        for part in response {
-            reader::write(&mut output, &part).await?;
-        }
+        reader::write(&mut output, &response.into_bytes()).await?;
         if calls.caller.is_insecure {
             // Each attempt takes a turn of the listener.
             return Err("its only call is answered".to_owned());

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use wire::msgpack::Encoder;
 
 use super::*;
-use crate::framing::{EMPTY_BODY, Splitter};
+use crate::framing::{CallHeader, EMPTY_BODY, Splitter};
 use crate::outbound::{Pool, snapshots};
 use crate::reader::Reader;
 use crate::yamux::{Event, Session, Side};
@@ -52,6 +52,7 @@ impl Port {
         let (held, wakes) = (Arc::clone(&is_held), waiting.clone());
         let dispatch: Dispatch = Arc::new(move |method, body, caller| {
             let wake = (method == "Test.Wait").then(|| wakes.subscribe());
+            let method = method.to_owned();
             Box::pin(async move {
                 if let Some(mut wake) = wake {
                     wake.changed().await.unwrap();
@@ -143,8 +144,9 @@ async fn answers_the_recorded_first_calls() {
         stream.read_exact(&mut frames).await.unwrap();
         assert_eq!(frames[..20], recording.bytes("answered")[..20]);
         let message = Reader::new(stream, &[]).message(Splitter::new(2, 999), None).await.unwrap();
-        let (request, _) = CallHeader::split(&asked[25..].to_vec().into()).unwrap();
-        assert_eq!(message, request.respond(Err(format!("no {}", request.method))).concat());
+        let (request, _) = CallHeader::split(asked[25..].to_vec().into()).unwrap();
+        let error = format!("no {}", request.method);
+        assert_eq!(message, request.respond(Err(error)).into_bytes());
     }
 }
 
@@ -225,6 +227,18 @@ async fn calls_share_the_limits_of_the_listener() {
     assert!(matches!(long, Err(CallError::OutcomeUnknown(_))), "{long:?}");
 }
 
+fn calls(dispatch: Dispatch) -> Calls {
+    let caller = Caller { address: [127, 0, 0, 1].into(), is_insecure: false };
+    Calls { dispatch, caller, admission: Admission::new(&ListenerConfig::default()) }
+}
+
+/// Returns the frame of yamux that opens a stream with a call.
+fn first_frame(id: u32, method: &str) -> Vec<u8> {
+    let call = [CallHeader::request(method, 1), EMPTY_BODY].concat();
+    let length = u32::try_from(call.len()).unwrap().to_be_bytes();
+    [&[0, 0, 0, 1][..], &id.to_be_bytes(), &length, &call].concat()
+}
+
 /// Sends these calls over yamux and never reads. Returns the reason for the end, its time, and the number of calls that have run.
 async fn without_reading(methods: &[&str]) -> (String, u64, usize) {
     let count = Arc::new(AtomicUsize::new(0));
@@ -236,18 +250,13 @@ async fn without_reading(methods: &[&str]) -> (String, u64, usize) {
             Ok(raw(&[0; 100 << 10]).to_vec())
         })
     });
-    let caller = Caller { address: [127, 0, 0, 1].into(), is_insecure: false };
-    let calls = Calls { dispatch, caller, admission: Admission::new(&ListenerConfig::default()) };
     let ((mut near, far), started) = (tokio::io::duplex(64), Instant::now());
     let send = async {
         for (id, method) in (1_u32..).step_by(2).zip(methods) {
-            let call = [CallHeader::request(method, 1), EMPTY_BODY].concat();
-            let length = u32::try_from(call.len()).unwrap().to_be_bytes();
-            let frame = [&[0, 0, 0, 1][..], &id.to_be_bytes(), &length, &call].concat();
-            near.write_all(&frame).await.unwrap();
+            near.write_all(&first_frame(id, method)).await.unwrap();
         }
     };
-    let (reason, ()) = tokio::join!(multiplexed::serve(far, None, calls), send);
+    let (reason, ()) = tokio::join!(multiplexed::serve(far, None, calls(dispatch)), send);
     (reason, started.elapsed().as_secs(), count.load(Ordering::SeqCst))
 }
 
@@ -259,6 +268,43 @@ async fn a_peer_that_does_not_read_holds_few_responses_for_a_short_time() {
     assert_eq!(without_reading(&reads_then_writes).await, (reason.clone(), 30, 32 + 10));
     let (ended, _, count) = without_reading(&["Txn.Apply"; 1000]).await;
     assert!(ended == reason && (256..300).contains(&count), "{ended} after {count}");
+}
+
+/// Sends `count` reads, `burst` of them each millisecond. Returns the number of pieces in which their responses arrive.
+async fn pieces_of_responses(count: u32, burst: u32) -> u32 {
+    let dispatch: Dispatch = Arc::new(|_, body, _| Box::pin(std::future::ready(Ok(body.to_vec()))));
+    let (near, far) = tokio::io::duplex(1 << 20);
+    let (mut input, mut output) = tokio::io::split(near);
+    let send = async {
+        for number in 0..count {
+            output.write_all(&first_frame(2 * number + 1, "KVS.Get")).await.unwrap();
+            if (number + 1) % burst == 0 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        }
+    };
+    let receive = async {
+        let (mut received, mut pieces, mut responses) = (vec![0; 1 << 20], 0, 0);
+        while responses < count as usize {
+            let size = input.read(&mut received).await.unwrap();
+            responses += received[..size].windows(7).filter(|it| it == b"KVS.Get").count();
+            pieces += 1;
+        }
+        pieces
+    };
+    tokio::select! {
+        biased;
+        ((), pieces) = futures::future::join(send, receive) => pieces,
+        reason = multiplexed::serve(far, None, calls(dispatch)) => panic!("{reason}"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_busy_connection_is_answered_in_batches() {
+    assert_eq!(pieces_of_responses(1_000, 1).await, 1_000);
+    // A second of bursts, of which those between two reads get one write.
+    let pieces = pieces_of_responses(20_000, 20).await;
+    assert!((300..600).contains(&pieces), "{pieces}");
 }
 
 #[tokio::test]

@@ -58,6 +58,23 @@ fn data_waits_for_the_window_without_blocking_other_streams() {
 }
 
 #[test]
+fn messages_arrive_in_order_whether_or_not_they_fit_a_frame() {
+    let (mut client, mut server, mut seen) = pair();
+    let id = client.open().unwrap();
+    transfer(&mut client, &mut server, 1000, &mut seen);
+    let mut sent = Vec::new();
+    for (byte, size) in (1..).zip([0, 10, FRAME_MAX - 100, 200, 10, 2 * FRAME_MAX, 0]) {
+        server.send_message(id, |out| out.extend(b"head"), vec![byte; size]);
+        sent.extend([&b"head"[..], &vec![byte; size]].concat());
+    }
+    transfer(&mut server, &mut client, 1000, &mut seen);
+    assert!(seen.data[&id] == sent);
+    // Nothing is left of a message for a stream that has ended.
+    server.send_message(id + 2, |out| out.extend(b"head"), vec![0; 10]);
+    assert!(server.next_batch(1).0.is_empty());
+}
+
+#[test]
 fn streams_open_as_earlier_ones_are_acknowledged() {
     let (mut client, mut server, mut seen) = pair();
     for _ in 0..200 {

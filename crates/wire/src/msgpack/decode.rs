@@ -96,6 +96,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Returns the first byte of the next value, which tells its type; `None` at the end.
+    #[inline]
     pub fn peek(&self) -> Option<u8> {
         self.bytes.get(self.at).copied()
     }
@@ -106,6 +107,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Decodes a nil if it is the next value, and returns whether it was. For callers that distinguish nil from a zero value.
+    #[inline]
     pub fn nil(&mut self) -> bool {
         let nil = self.peek() == Some(0xc0);
         if nil {
@@ -178,6 +180,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Decodes a string or bytes of the old "raw" family; nil is empty.
+    #[inline]
     pub fn raw(&mut self) -> Result<&'a [u8], DecodeError> {
         self.blob("a string", false)
     }
@@ -185,6 +188,7 @@ impl<'a> Decoder<'a> {
     /// Decodes bytes, also of the newer `bin` family; nil is empty.
     ///
     /// The original accepts that family only for byte slices, that is, for the values of keys.
+    #[inline]
     pub fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         self.blob("bytes", true)
     }
@@ -218,6 +222,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Decodes a bool; nil is false.
+    #[inline]
     pub fn bool(&mut self) -> Result<bool, DecodeError> {
         let start = self.at;
         let value = match self.bytes.get(start) {
@@ -232,12 +237,19 @@ impl<'a> Decoder<'a> {
 
     /// Skips one value of any type. Not recursive, so nesting can't overflow the stack.
     pub fn skip(&mut self) -> Result<(), DecodeError> {
-        let mut pending = 1_u64;
-        while pending > 0 {
+        self.skip_values(&mut 1)
+    }
+
+    /// Skips `pending` values and all that are nested in them.
+    ///
+    /// After an error the decoder is at the scalar, or start of a container, that has failed, and `pending` counts the
+    /// values from there on. So another decoder can resume when more bytes have arrived.
+    pub fn skip_values(&mut self, pending: &mut u64) -> Result<(), DecodeError> {
+        while *pending > 0 {
             let (start, head) = self.head("a value")?;
-            self.at = start + head.size;
-            self.take(start, head.payload)?;
-            pending = (pending - 1).saturating_add(head.children);
+            let size = head.size.saturating_add(head.payload);
+            self.take(start, size)?;
+            *pending = (*pending - 1).saturating_add(head.children);
         }
         Ok(())
     }
@@ -257,7 +269,19 @@ impl<'a> Decoder<'a> {
         Ok(Some((start, shape)))
     }
 
+    /// Only the short form is inlined, which the names of all fields have.
+    #[inline]
     fn blob(&mut self, expected: &'static str, binary: bool) -> Result<&'a [u8], DecodeError> {
+        if let Some((marker @ 0xa0..=0xbf, rest)) = self.bytes[self.at..].split_first()
+            && let Some(bytes) = rest.get(..usize::from(marker & 0x1f))
+        {
+            self.at += 1 + bytes.len();
+            return Ok(bytes);
+        }
+        self.any_blob(expected, binary)
+    }
+
+    fn any_blob(&mut self, expected: &'static str, binary: bool) -> Result<&'a [u8], DecodeError> {
         if self.nil() {
             return Ok(&[]);
         }
@@ -305,6 +329,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Parses the head of the next value without taking it. Returns its offset and the head.
+    #[inline]
     fn head(&self, expected: &'static str) -> Result<(usize, Head), DecodeError> {
         let start = self.at;
         match Head::read(&self.bytes[start..]) {

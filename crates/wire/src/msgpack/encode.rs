@@ -16,32 +16,30 @@ impl<'a> Encoder<'a> {
     }
 
     /// Writes the start of a map with `len` pairs.
+    #[inline]
     pub fn map_len(&mut self, len: usize) -> &mut Self {
         self.container(len, 0x80, 0xde, 0xdf)
     }
 
     /// Writes the start of an array with `len` values.
+    #[inline]
     pub fn array_len(&mut self, len: usize) -> &mut Self {
         self.container(len, 0x90, 0xdc, 0xdd)
     }
 
     /// Writes a string or bytes.
+    #[inline]
     pub fn raw(&mut self, bytes: &[u8]) -> &mut Self {
-        match length(bytes.len()) {
-            len @ 0..=31 => self.out.push(0xa0 | low_byte(len)),
-            len => {
-                if let Ok(len) = u16::try_from(len) {
-                    self.marked(0xda, len.to_be_bytes());
-                } else {
-                    self.marked(0xdb, len.to_be_bytes());
-                }
-            }
+        match u8::try_from(bytes.len()) {
+            Ok(len @ 0..=31) => self.out.push(0xa0 | len),
+            Ok(_) | Err(_) => self.long_raw_len(bytes.len()),
         }
         self.out.extend_from_slice(bytes);
         self
     }
 
     /// Writes an unsigned integer in its shortest form.
+    #[inline]
     pub fn uint(&mut self, value: u64) -> &mut Self {
         if let Ok(byte) = u8::try_from(value) {
             if byte < 0x80 {
@@ -87,17 +85,27 @@ impl<'a> Encoder<'a> {
     }
 
     /// Writes a bool.
+    #[inline]
     pub fn bool(&mut self, value: bool) -> &mut Self {
         self.out.push(if value { 0xc3 } else { 0xc2 });
         self
     }
 
     /// Writes nil, for an absent pointer, list, map or value.
+    #[inline]
     pub fn nil(&mut self) -> &mut Self {
         self.out.push(0xc0);
         self
     }
 
+    fn long_raw_len(&mut self, len: usize) {
+        match u16::try_from(len) {
+            Ok(len) => self.marked(0xda, len.to_be_bytes()),
+            Err(_) => self.marked(0xdb, length(len).to_be_bytes()),
+        }
+    }
+
+    #[inline]
     fn container(&mut self, len: usize, fixed: u8, short: u8, long: u8) -> &mut Self {
         match length(len) {
             len @ 0..=15 => self.out.push(fixed | low_byte(len)),
