@@ -1,4 +1,4 @@
-//! Intervals, and the limits that keep a forged packet from doing lasting damage.
+//! Intervals, and the limits that bound the damage of forged packets.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ pub(crate) const MEMBERS_MAX: usize = 65_536;
 pub(crate) const LTIME_MAX: u64 = 1 << 62;
 
 /// How far a received Lamport time may be ahead of the local clock, so that no packet can exhaust the clock.
-/// The pool that this member asks to join is exempt.
+/// A pool whose address this member was given is exempt.
 pub(crate) const LTIME_STEP_MAX: u64 = 1 << 32;
 
 /// How far a received incarnation may be ahead of the known one, so that no packet can exhaust the

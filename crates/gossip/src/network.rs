@@ -14,8 +14,12 @@ use crate::keyring::{KeyChange, KeyChangeResult};
 use crate::legacy::RequestFilter;
 use crate::member_file::{PendingWrite, WriteResult};
 
-/// The maximum size of a datagram that is sent or accepted, in bytes.
+/// The maximum size of a datagram that is sent, in bytes.
 pub const DATAGRAM_SIZE_MAX: usize = 1400;
+
+/// The same for one that is accepted. memberlist aims at 1,400 too, but doesn't count a checksum and the first length
+/// (`sendMsg` and `rawSendMsgPacket` in its `net.go`).
+pub(crate) const RECEIVED_SIZE_MAX: usize = 2048;
 
 /// The maximum size of a request or response over a connection, in bytes: enough for 30,000 members with full
 /// tags.

@@ -20,7 +20,7 @@ use crate::keyring::{KeyChange, KeyChangeResult};
 use crate::legacy::{self, RequestFilter};
 use crate::member_file::{PendingWrite, WriteResult};
 use crate::metrics::Metrics;
-use crate::network::{DATAGRAM_SIZE_MAX, EXCHANGE_SIZE_MAX, Incoming, Network, NetworkFuture};
+use crate::network::{EXCHANGE_SIZE_MAX, Incoming, Network, NetworkFuture, RECEIVED_SIZE_MAX};
 use crate::serf::Framing;
 
 /// Maximum number of requests queued for the member's task. Further connections wait.
@@ -132,7 +132,7 @@ impl Network for Sockets {
     fn receive(&self) -> NetworkFuture<'_, Incoming> {
         Box::pin(async move {
             // One byte more than the limit, so that a longer datagram is recognized instead of truncated.
-            let mut buffer = [0; DATAGRAM_SIZE_MAX + 1];
+            let mut buffer = [0; RECEIVED_SIZE_MAX + 1];
             let mut requests = self.requests.lock().await;
             loop {
                 tokio::select! {
@@ -149,7 +149,7 @@ impl Network for Sockets {
     }
 
     fn try_receive(&self) -> Option<Incoming> {
-        let mut buffer = [0; DATAGRAM_SIZE_MAX + 1];
+        let mut buffer = [0; RECEIVED_SIZE_MAX + 1];
         if let Ok(received) = self.udp.try_recv_from(&mut buffer) {
             return Some(self.datagram(&buffer, received));
         }

@@ -13,7 +13,7 @@ use super::message::kind;
 use crate::config::Config;
 use crate::error::DecodeError;
 use crate::keyring::{Keyring, SEAL_BYTES};
-use crate::network::{DATAGRAM_SIZE_MAX, EXCHANGE_SIZE_MAX};
+use crate::network::{DATAGRAM_SIZE_MAX, EXCHANGE_SIZE_MAX, RECEIVED_SIZE_MAX};
 
 /// The version of encryption without padding. Consul has never sent the other one.
 const SEALED: u8 = 1;
@@ -81,7 +81,7 @@ impl Envelope {
         &self,
         bytes: &'a [u8],
     ) -> Result<Cow<'a, [u8]>, DecodeError> {
-        if bytes.len() > DATAGRAM_SIZE_MAX {
+        if bytes.len() > RECEIVED_SIZE_MAX {
             return Err(DecodeError::Long);
         }
         // An indirect ping has the same first byte as an encrypted datagram, and then a map of a few keys.

@@ -96,8 +96,8 @@ pub(super) struct Members {
     entries: BTreeMap<Id, (Entry, usize)>,
     active: Vec<Id>,
     down: Vec<Id>,
-    /// The members that are not down, by address.
-    by_address: BTreeMap<SocketAddr, Id>,
+    /// The number of members that are not down at each address. One that has restarted under another name shares it.
+    by_address: BTreeMap<SocketAddr, usize>,
     /// The number of HashiCorp's agents among those.
     hashicorp: usize,
 }
@@ -148,7 +148,7 @@ impl Members {
         list.push(id);
         let index = list.len() - 1;
         if !entry.is_down() {
-            self.by_address.insert(entry.address, id);
+            *self.by_address.entry(entry.address).or_default() += 1;
             self.hashicorp += usize::from(entry.is_hashicorp());
         }
         self.entries.insert(id, (entry, index));
@@ -163,9 +163,8 @@ impl Members {
         }
         if !entry.is_down() {
             self.hashicorp -= usize::from(entry.is_hashicorp());
-            // A member that has restarted under another name shares its address.
-            if self.by_address.get(&entry.address) == Some(&id) {
-                self.by_address.remove(&entry.address);
+            if let Some(others @ 1..) = self.by_address.remove(&entry.address).map(|it| it - 1) {
+                self.by_address.insert(entry.address, others);
             }
         }
         Some(entry)

@@ -226,8 +226,9 @@ impl Pool {
             },
             Purpose::Join(join) => {
                 self.introduce(&state);
-                // The caller named this address, so its clocks are accepted however far they are ahead.
-                self.merge(now, &state, LTIME_MAX, join.replay_events);
+                // The clocks at an address that a caller has named are accepted however far they are ahead.
+                let step = if join.caller.is_some() { LTIME_MAX } else { LTIME_STEP_MAX };
+                self.merge(now, &state, step, join.replay_events);
                 if self.leave_phase == LeavePhase::NotLeaving {
                     self.announce_join();
                 }
@@ -438,7 +439,8 @@ impl Pool {
                 self.announce(incarnation);
             }
             SwimState::Left => self.handle_dead(now, Accusation { name, incarnation, from: name }),
-            SwimState::Dead if entry.is_down() => {
+            // A verdict that is still being checked is tied to its incarnation.
+            SwimState::Dead if entry.is_gone() => {
                 self.members.get_mut(id).into_iter().for_each(|it| it.incarnation = incarnation)
             }
             SwimState::Suspect | SwimState::Dead

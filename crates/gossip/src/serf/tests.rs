@@ -293,6 +293,49 @@ async fn acks_defer_a_verdict_for_thirty_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_verdict_survives_the_news_of_a_later_death() {
+    let mut pool = Pool::new(config(), Instant::now());
+    receive(&mut pool, &Message::Alive(alive("b", 2, 5)));
+    receive(&mut pool, &Message::Dead(Accusation { name: "b", incarnation: 5, from: "c" }));
+    let nodes = vec![Node { alive: alive("b", 2, 6), state: SwimState::Dead, age: None }];
+    let state = State { nodes, ..State::default() }.encode();
+    pool.handle_response(Instant::now(), at(3), Purpose::Sync, Ok(state.into()));
+    run(&mut pool, 5_000).await;
+    assert_eq!(pool.members.get(Id::of("b")).unwrap().status, Status::Failed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_pool_that_a_caller_has_named_may_be_far_ahead() {
+    for (caller, is_accepted) in [(Some(1), true), (None, false)] {
+        let mut pool = Pool::new(config(), Instant::now());
+        let clocks = Some(Clocks { events: 1 << 60, ..Clocks::default() });
+        let state = State { clocks, ..State::default() }.encode();
+        let purpose = Purpose::Join(Join { to: at(2), caller, replay_events: false });
+        pool.handle_response(Instant::now(), at(2), purpose, Ok(state.into()));
+        assert_eq!(pool.clocks.events > 1 << 59, is_accepted);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_address_stays_known_while_one_of_its_names_is_alive() {
+    let mut pool = Pool::new(config(), Instant::now());
+    for name in ["new", "old"] {
+        receive(&mut pool, &Message::Alive(alive(name, 2, 1)));
+    }
+    for (name, is_known) in [("old", true), ("new", false)] {
+        receive(&mut pool, &Message::Dead(Accusation { name, incarnation: 1, from: "c" }));
+        assert_eq!(pool.members.is_at(at(2)), is_known);
+    }
+}
+
+#[test]
+fn a_full_datagram_of_memberlist_may_exceed_ours() {
+    let length =
+        |size| Envelope::new(&config()).unwrap_datagram(&vec![kind::PING; size]).map(|it| it.len());
+    assert_eq!([length(1407), length(2049)], [Ok(1407), Err(DecodeError::Long)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_member_that_acks_and_does_not_refute_is_asked_for_its_state() {
     let mut pool = Pool::new(config(), Instant::now());
     receive(&mut pool, &Message::Alive(alive("b", 2, 1)));
