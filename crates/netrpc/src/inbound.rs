@@ -104,7 +104,7 @@ impl Methods {
             return refusal(error_text(&Error::AclsDisabled));
         }
         let behavior = (self.config.behavior_of)(caller.address);
-        methods::start(Arc::clone(self), behavior, method, body).unwrap_or_else(unknown)
+        methods::start(Arc::clone(self), caller, behavior, method, body).unwrap_or_else(unknown)
     }
 }
 

@@ -52,8 +52,11 @@ pub(crate) fn handler_with(
 ) -> HashicorpHandler {
     Arc::new(move |connection| {
         let HashicorpConnection { stream, protocol, received, address, admission } = connection;
-        let caller = Caller { address, is_insecure: protocol == HashicorpProtocol::InsecureCalls };
-        let calls = |admission| Calls { dispatch: Arc::clone(&dispatch), caller, admission };
+        let calls = |admission| Calls {
+            dispatch: Arc::clone(&dispatch),
+            caller: Caller::new(address, protocol == HashicorpProtocol::InsecureCalls),
+            admission,
+        };
         let state = |admission| StateAccess {
             cluster: cluster.clone(),
             is_held: Arc::clone(&is_held),
@@ -67,7 +70,7 @@ pub(crate) fn handler_with(
                 Box::pin(multiplexed::serve(stream, received, calls(admission)))
             }
             HashicorpProtocol::Snapshot => {
-                Box::pin(snapshots::serve(stream, received, caller, state(admission)))
+                Box::pin(snapshots::serve(stream, received, address, state(admission)))
             }
             HashicorpProtocol::Grpc => Box::pin(crate::streaming::serve(stream, state(admission))),
         }

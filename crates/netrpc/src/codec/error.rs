@@ -5,16 +5,23 @@ use model::Error;
 /// The part after which current agents repeat a call at another server.
 const RETRY_ELSEWHERE: &str = "rate limit exceeded, try again later or against a different server";
 
+/// The most bytes of a text. One may quote the request, and takes memory until the caller reads it.
+const TEXT_MAX: usize = 4 << 10;
+
 /// Returns the text of an error for one of HashiCorp's agents.
 ///
 /// Agents repeat even a write after `No cluster leader` and after the text of the rate limit. So only errors after which
 /// nothing was changed have these.
 pub fn error_text(error: &Error) -> String {
-    match error.kind() {
+    let mut text = match error.kind() {
         Error::Busy(cause) | Error::Overloaded { cause, .. } => {
             format!("{RETRY_ELSEWHERE}: {cause}")
         }
         // Without the prefixes of forwarding servers, since some releases compare whole texts.
         error => error.to_string(),
+    };
+    if text.len() > TEXT_MAX {
+        text = format!("{}...", &text[..text.floor_char_boundary(TEXT_MAX)]);
     }
+    text
 }

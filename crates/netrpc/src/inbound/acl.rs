@@ -12,7 +12,7 @@ use model::{
 };
 use rpc::{Meta, WithMeta};
 
-use super::call::{Call, Reply, respond, unexpected};
+use super::call::{Call, Reply, unexpected};
 use crate::codec::acl::{
     BootstrapRequest, Policies, Policy, PolicyBatchRequest, PolicyRequest, PolicyResponse,
     PolicySetRequest, ReplicationStatus, Role, RoleBatchRequest, RoleListRequest, RoleRequest,
@@ -207,21 +207,22 @@ pub(super) async fn tokens(call: Call<'_>, request: TokenListRequest) -> Reply {
             && (service.is_empty()
                 || privileges.service_identities.iter().any(|it| it.name == service))
     };
-    token_reply(response, meta, is_wanted).await
+    token_reply(call, response, meta, is_wanted).await
 }
 
 pub(super) async fn token_batch(call: Call<'_>, request: TokenBatchRequest) -> Reply {
     let WithMeta { response, meta } = read_complete(call, TokenList, request.options).await?;
     let ids = BTreeSet::from_iter(request.ids);
-    token_reply(response, meta, move |token| ids.contains(&token.details.accessor)).await
+    token_reply(call, response, meta, move |token| ids.contains(&token.details.accessor)).await
 }
 
 async fn token_reply(
+    call: Call<'_>,
     mut rows: Vec<Arc<model::Token>>,
     meta: Meta,
     is_wanted: impl Fn(&model::Token) -> bool + Send + 'static,
 ) -> Reply {
-    respond(rows.len(), move || {
+    call.respond(rows.len(), move || {
         rows.retain(|row| is_wanted(row));
         let redacted = rows.iter().any(|row| is_redacted(row));
         Tokens { tokens: rows.iter().map(|row| Token::from(&**row)).collect(), redacted, meta }
@@ -259,7 +260,7 @@ pub(super) async fn policies(call: Call<'_>, options: QueryOptions) -> Reply {
         }
         policy
     };
-    respond(policy_weight(&response), move || Policies {
+    call.respond(policy_weight(&response), move || Policies {
         policies: response.iter().map(stub).collect(),
         meta,
     })
@@ -271,11 +272,16 @@ fn policy_weight(rows: &[Arc<AclPolicy>]) -> usize {
     rows.iter().map(|row| 1 + row.rules.len() / 1024).sum()
 }
 
-async fn policy_reply(mut rows: Vec<Arc<AclPolicy>>, ids: Vec<Uuid>, meta: Meta) -> Reply {
+async fn policy_reply(
+    call: Call<'_>,
+    mut rows: Vec<Arc<AclPolicy>>,
+    ids: Vec<Uuid>,
+    meta: Meta,
+) -> Reply {
     let ids = BTreeSet::from_iter(ids);
     rows.retain(|row| ids.contains(&row.id));
     let weight = policy_weight(&rows);
-    respond(weight, move || Policies {
+    call.respond(weight, move || Policies {
         policies: rows.iter().map(|row| (&**row).into()).collect(),
         meta,
     })
@@ -284,7 +290,7 @@ async fn policy_reply(mut rows: Vec<Arc<AclPolicy>>, ids: Vec<Uuid>, meta: Meta)
 
 pub(super) async fn policy_batch(call: Call<'_>, request: PolicyBatchRequest) -> Reply {
     let WithMeta { response, meta } = read_complete(call, PolicyList, request.options).await?;
-    policy_reply(response, request.ids, meta).await
+    policy_reply(call, response, request.ids, meta).await
 }
 
 /// Reads what the token of the request links.
@@ -311,7 +317,7 @@ async fn linked(
 pub(super) async fn resolve_policies(call: Call<'_>, request: PolicyBatchRequest) -> Reply {
     let ids = |found: &LinkedObjects| found.policies.iter().map(|it| it.id).collect();
     let (found, meta) = linked(call, request.options, &request.ids, ids).await?;
-    policy_reply(found.policies, request.ids, meta).await
+    policy_reply(call, found.policies, request.ids, meta).await
 }
 
 pub(super) async fn set_role(call: Call<'_>, request: RoleSetRequest) -> Reply {
@@ -330,11 +336,12 @@ pub(super) async fn role(call: Call<'_>, RoleRequest { id, name, options }: Role
 }
 
 async fn role_reply(
+    call: Call<'_>,
     rows: Vec<Arc<model::AclRole>>,
     meta: Meta,
     is_wanted: impl Fn(&model::AclRole) -> bool + Send + 'static,
 ) -> Reply {
-    respond(rows.len(), move || {
+    call.respond(rows.len(), move || {
         let rows = rows.iter().filter(|row| is_wanted(row));
         Roles { roles: rows.map(|row| (&**row).into()).collect(), meta }
     })
@@ -346,20 +353,20 @@ pub(super) async fn roles(
     RoleListRequest { policy, options }: RoleListRequest,
 ) -> Reply {
     let WithMeta { response, meta } = read_complete(call, RoleList, options).await?;
-    role_reply(response, meta, move |role| links(&role.privileges.policies, policy)).await
+    role_reply(call, response, meta, move |role| links(&role.privileges.policies, policy)).await
 }
 
 pub(super) async fn role_batch(call: Call<'_>, request: RoleBatchRequest) -> Reply {
     let WithMeta { response, meta } = read_complete(call, RoleList, request.options).await?;
     let ids = BTreeSet::from_iter(request.ids);
-    role_reply(response, meta, move |role| ids.contains(&role.id)).await
+    role_reply(call, response, meta, move |role| ids.contains(&role.id)).await
 }
 
 pub(super) async fn resolve_roles(call: Call<'_>, request: RoleBatchRequest) -> Reply {
     let ids = |found: &LinkedObjects| found.roles.iter().map(|it| it.id).collect();
     let (found, meta) = linked(call, request.options, &request.ids, ids).await?;
     let ids = BTreeSet::from_iter(request.ids);
-    role_reply(found.roles, meta, move |role| ids.contains(&role.id)).await
+    role_reply(call, found.roles, meta, move |role| ids.contains(&role.id)).await
 }
 
 pub(super) async fn replication_status(call: Call<'_>, options: WriteRequest) -> Reply {

@@ -7,7 +7,7 @@ use model::{
 use rpc::{OperateOptions, WithMeta};
 
 use super::acl::read_complete;
-use super::call::{Call, Reply, id_reply, respond, unexpected};
+use super::call::{Call, Reply, id_reply, unexpected};
 use crate::codec::acl_legacy::{
     AclIdRequest, AclRequest, Acls, EventRule, NameRule, NodeRule, PrefixRule, ResolvedPolicy,
     Rules,
@@ -34,7 +34,7 @@ pub(super) async fn get(call: Call<'_>, request: AclIdRequest) -> Reply {
 pub(super) async fn list(call: Call<'_>, options: QueryOptions) -> Reply {
     let options = QueryOptions { datacenter: call.config().acl_datacenter.clone(), ..options };
     let WithMeta { response: mut tokens, meta } = read_complete(call, AclList, options).await?;
-    respond(tokens.len(), move || {
+    call.respond(tokens.len(), move || {
         // A secondary datacenter would copy these without their limits.
         tokens.retain(|token| token.rules != RULES_ELSEWHERE);
         Acls { tokens, meta }
@@ -57,7 +57,7 @@ pub(super) async fn resolve(call: Call<'_>, request: AclIdRequest) -> Reply {
         Grant::Rules(policy) => ("allow", rules(&policy)),
         Grant::PartlyEnforced(_) => return Err(unexpected()),
     };
-    respond(rules.keys.len() / 8, move || ResolvedPolicy::new(parent, rules, ttl)).await
+    call.respond(rules.keys.len() / 8, move || ResolvedPolicy::new(parent, rules, ttl)).await
 }
 
 fn rules(policy: &Policy) -> Rules {

@@ -7,7 +7,7 @@ use model::{
 use rpc::WithMeta;
 
 use super::acl::{delete, write};
-use super::call::{Call, Reply, respond, unexpected};
+use super::call::{Call, Reply, unexpected};
 use crate::codec::acl::Token;
 use crate::codec::acl_login::{
     LoginRequest, Method, MethodRequest, MethodResponse, MethodSetRequest, Methods, Rule,
@@ -38,7 +38,7 @@ pub(super) async fn method(
 
 pub(super) async fn methods(call: Call<'_>, options: QueryOptions) -> Reply {
     let WithMeta { response, meta } = call.read(AuthMethodList, &options).await?;
-    respond(response.len(), move || {
+    call.respond(response.len(), move || {
         let stubs =
             response.iter().map(|row| Method { config: Default::default(), ..(&**row).into() });
         Methods { methods: stubs.collect(), meta }
@@ -65,7 +65,7 @@ pub(super) async fn rule(call: Call<'_>, RuleRequest { id, options }: RuleReques
 pub(super) async fn rules(call: Call<'_>, request: RuleListRequest) -> Reply {
     let WithMeta { response, meta } =
         call.read(BindingRuleList(request.method), &request.options).await?;
-    respond(response.len(), move || Rules {
+    call.respond(response.len(), move || Rules {
         rules: response.iter().map(|row| (&**row).into()).collect(),
         meta,
     })

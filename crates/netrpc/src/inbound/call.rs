@@ -7,9 +7,10 @@ use model::{
     BehaviorVersion, Command, CommandResponse, Error, Operation, OperationResponse, Text, TypedRead,
 };
 use rpc::{Cluster, OperateOptions, ReadOptions, WithMeta, WriteOptions};
-use scheduler::Priority;
+use scheduler::{Priority, backlog};
 
 use super::{Config, Methods};
+use crate::Caller;
 use crate::codec::{QueryOptions, Value, WriteRequest, decode, encode};
 
 /// The longest request that is decoded on the event loop, in bytes.
@@ -25,6 +26,7 @@ pub(super) type Reply = Result<Vec<u8>, Error>;
 #[derive(Clone, Copy)]
 pub(super) struct Call<'a> {
     pub(super) methods: &'a Methods,
+    pub(super) caller: &'a Caller,
     /// The behaviour that the caller expects.
     pub(super) behavior: BehaviorVersion,
 }
@@ -85,6 +87,25 @@ impl<'a> Call<'a> {
     ) -> impl Future<Output = Result<OperationResponse, Error>> {
         self.cluster().operate(operation, options.into())
     }
+
+    /// Makes and encodes a response of about this many rows; off the event loop if they are many.
+    pub(super) async fn respond<R: Value>(
+        self,
+        rows: usize,
+        response: impl FnOnce() -> R + Send + 'static,
+    ) -> Reply {
+        let work = move || encode(&response());
+        if rows <= INLINE_ROWS_MAX {
+            return Ok(work());
+        }
+        // The rows are shared with the state, and their encoding is not. So they wait while the connection takes nothing.
+        let encoding = async {
+            let _rows = backlog::hold(rows);
+            let _permit = self.caller.room.enter().await;
+            scheduler::offload(Priority::Low, work).await
+        };
+        Ok(Box::pin(encoding).await)
+    }
 }
 
 /// Decodes a request; off the event loop if it is long.
@@ -92,18 +113,6 @@ pub(super) async fn decode_request<Q: Value + Send + 'static>(body: Bytes) -> Re
     let is_long = body.len() > INLINE_BYTES_MAX;
     let work = move || decode(&body).map_err(|it| Error::Invalid(format!("invalid request: {it}")));
     if is_long { Box::pin(scheduler::offload(Priority::Normal, work)).await } else { work() }
-}
-
-/// Makes and encodes a response of about this many rows; off the event loop if they are many.
-pub(super) async fn respond<R: Value>(
-    rows: usize,
-    response: impl FnOnce() -> R + Send + 'static,
-) -> Reply {
-    let work = move || encode(&response());
-    if rows <= INLINE_ROWS_MAX {
-        return Ok(work());
-    }
-    Ok(Box::pin(scheduler::offload(Priority::Low, work)).await)
 }
 
 /// Encodes the response to a write that returns an id, or nothing.

@@ -12,7 +12,7 @@ use model::{
 };
 use rpc::WithMeta;
 
-use super::call::{Call, Reply, refuse_peer, respond};
+use super::call::{Call, Reply, refuse_peer};
 use super::selection::Selection;
 use crate::codec::catalog::{
     DeregisterRequest, Node, NodeDump, NodeInfo, NodeRequest, NodeServiceList, NodeServices, Nodes,
@@ -55,7 +55,7 @@ pub(super) async fn nodes(call: Call<'_>, request: DatacenterRequest) -> Reply {
     let WithMeta { response, meta } = call.read_selected(CatalogNodes, selection, &options).await?;
     let rows = call.sort(response, |node| &node.name, &source, &options).await;
     let datacenter = call.datacenter(&options.datacenter);
-    respond(rows.len(), move || Nodes {
+    call.respond(rows.len(), move || Nodes {
         nodes: rows.iter().map(|node| Node::new(node, &datacenter)).collect(),
         meta,
     })
@@ -78,8 +78,11 @@ pub(super) async fn services(call: Call<'_>, request: DatacenterRequest) -> Repl
         (ServiceTags::from(matched.rows), meta)
     };
     // A name with its tags is far smaller than a row.
-    respond(rows.len() / 8, move || Services { services: rows.iter().cloned().collect(), meta })
-        .await
+    call.respond(rows.len() / 8, move || Services {
+        services: rows.iter().cloned().collect(),
+        meta,
+    })
+    .await
 }
 
 /// Returns the tag that the servers' read selects by, and the tests for the other criteria.
@@ -121,7 +124,7 @@ pub(super) async fn service(call: Call<'_>, request: ServiceRequest) -> Reply {
     };
     let rows = call.sort(response, |row| &row.node.name, &request.source, options).await;
     let datacenter = call.datacenter(&options.datacenter);
-    respond(rows.len(), move || ServiceNodes {
+    call.respond(rows.len(), move || ServiceNodes {
         instances: rows.iter().map(|row| ServiceNode::new(row, &datacenter)).collect(),
         meta,
     })
@@ -178,13 +181,13 @@ async fn read_node(call: Call<'_>, request: NodeRequest) -> Result<NodeServiceLi
 
 pub(super) async fn node_service_list(call: Call<'_>, request: NodeRequest) -> Reply {
     let list = read_node(call, request).await?;
-    respond(list.found.services.as_ref().map_or(0, Vec::len), move || list).await
+    call.respond(list.found.services.as_ref().map_or(0, Vec::len), move || list).await
 }
 
 pub(super) async fn node_services(call: Call<'_>, request: NodeRequest) -> Reply {
     let NodeServiceList { found, meta } = read_node(call, request).await?;
     let services = found.services.unwrap_or_default();
-    respond(services.len(), move || {
+    call.respond(services.len(), move || {
         let services = services.into_iter().map(|it| (it.id.clone(), it)).collect();
         NodeServices { found: found.node.map(|node| ServicesById { node, services }), meta }
     })
@@ -224,7 +227,7 @@ async fn dump(call: Call<'_>, request: NodeSummaries, options: &QueryOptions) ->
         checks: with_tags(checks, &services),
         node: Node::new(&node, &datacenter),
     };
-    respond(size, move || NodeDump { nodes: rows.into_iter().map(info).collect(), meta }).await
+    call.respond(size, move || NodeDump { nodes: rows.into_iter().map(info).collect(), meta }).await
 }
 
 /// Returns the checks of a node, each with the tags of its service.

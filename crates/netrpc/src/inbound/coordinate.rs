@@ -3,7 +3,7 @@
 use model::{CoordinateLookup, CoordinateNodes, DatacenterCoordinates, Operation};
 use rpc::WithMeta;
 
-use super::call::{Call, Reply, respond};
+use super::call::{Call, Reply};
 use crate::codec::catalog::NodeRequest;
 use crate::codec::coordinate::{CoordinateUpdate, Coordinates, DatacenterMap};
 use crate::codec::{Empty, QueryOptions, encode};
@@ -26,7 +26,7 @@ pub(super) async fn datacenters(call: Call<'_>, _: Empty) -> Reply {
 
 pub(super) async fn nodes(call: Call<'_>, options: QueryOptions) -> Reply {
     let WithMeta { response, meta } = call.read(CoordinateNodes, &options).await?;
-    respond(response.len(), move || Coordinates { coordinates: response, meta }).await
+    call.respond(response.len(), move || Coordinates { coordinates: response, meta }).await
 }
 
 pub(super) async fn node(call: Call<'_>, request: NodeRequest) -> Reply {

@@ -9,7 +9,7 @@ use model::{
 };
 use rpc::WithMeta;
 
-use super::call::{Call, Reply, refuse_peer, respond};
+use super::call::{Call, Reply, refuse_peer};
 use super::catalog::{instance, instance_selection, read_summaries};
 use crate::codec::catalog::{NodeRequest, ServiceDumpRequest, ServiceRequest};
 use crate::codec::health::{CheckServiceNode, HealthChecks, Instances, StateRequest};
@@ -29,7 +29,7 @@ pub(super) async fn service(call: Call<'_>, request: ServiceRequest) -> Reply {
     let WithMeta { response, meta } = call.read_selected(read, selection, options).await?;
     let rows = call.sort(response, |row| &row.node.name, &request.source, options).await;
     let datacenter = call.datacenter(&options.datacenter);
-    respond(rows.len(), move || Instances { instances: shown(&rows, &datacenter), meta }).await
+    call.respond(rows.len(), move || Instances { instances: shown(&rows, &datacenter), meta }).await
 }
 
 pub(super) fn shown(rows: &[Arc<Instance>], datacenter: &Text) -> Vec<CheckServiceNode> {
@@ -81,7 +81,7 @@ async fn read(
     let selection = call.selection(filter::catalog::check, options).await?;
     let WithMeta { response, meta } = call.read_selected(request, selection, options).await?;
     let checks = call.sort(response, |check| &check.node, source, options).await;
-    respond(checks.len(), move || HealthChecks { checks, meta }).await
+    call.respond(checks.len(), move || HealthChecks { checks, meta }).await
 }
 
 pub(super) async fn service_dump(call: Call<'_>, request: ServiceDumpRequest) -> Reply {
@@ -91,7 +91,7 @@ pub(super) async fn service_dump(call: Call<'_>, request: ServiceDumpRequest) ->
     }
     let (rows, size, meta) = read_summaries(call, NodeSummaries::All, &request.options).await?;
     let datacenter = call.datacenter(&request.options.datacenter);
-    respond(size, move || {
+    call.respond(size, move || {
         let rows = Vec::from_iter(rows.iter().flat_map(instances_of));
         Instances { instances: shown(&rows, &datacenter), meta }
     })

@@ -14,6 +14,7 @@ use super::{
     CallResult, Methods, acl, acl_authorize, acl_legacy, acl_login, catalog, coordinate, event,
     health, kv, operator, query, session, trust, txn,
 };
+use crate::Caller;
 use crate::codec::error_text;
 
 /// The only method for callers without a certificate.
@@ -24,7 +25,7 @@ pub(super) const SIGN: &str = "AutoEncrypt.Sign";
 pub(crate) enum Kind {
     /// It changes nothing, so it may wait while the caller takes no responses.
     Read,
-    /// It may change something.
+    /// It may change something, and is never suspended: it holds locks that other writes wait for.
     Write,
     /// A write that keeps or releases locks, and may use the listener's reserve.
     Session,
@@ -43,6 +44,7 @@ macro_rules! methods {
         /// Returns the future of a call, which has the size of its method alone; `None` if that is not in the table.
         pub(super) fn start(
             methods: Arc<Methods>,
+            caller: Caller,
             behavior: BehaviorVersion,
             method: &str,
             body: Bytes,
@@ -50,7 +52,7 @@ macro_rules! methods {
             match method {
                 $($name => Some(Box::pin(async move {
                     let request = decode_request(body).await.map_err(|it| error_text(&it))?;
-                    let reply = $function(Call { methods: &methods, behavior }, request).await;
+                    let reply = $function(Call { methods: &methods, caller: &caller, behavior }, request).await;
                     reply.map_err(|it| error_text(&it))
                 })),)*
                 _ => None,

@@ -7,7 +7,7 @@ use model::{
 };
 use rpc::WithMeta;
 
-use super::call::{Call, Reply, id_reply, respond, unexpected};
+use super::call::{Call, Reply, id_reply, unexpected};
 use super::health::shown;
 use crate::codec::query::{
     Dns, ExecuteRemoteRequest, ExecuteRequest, ExecuteResponse, ExplainResponse, Queries,
@@ -36,7 +36,7 @@ pub(super) async fn get(call: Call<'_>, QueryIdRequest { id, options }: QueryIdR
 pub(super) async fn list(call: Call<'_>, options: QueryOptions) -> Reply {
     let selection = call.selection(filter::query::query, &options).await?;
     let WithMeta { response, meta } = call.read_selected(QueryList, selection, &options).await?;
-    respond(response.len(), move || Queries { queries: response, meta }).await
+    call.respond(response.len(), move || Queries { queries: response, meta }).await
 }
 
 pub(super) async fn explain(call: Call<'_>, request: ExecuteRequest) -> Reply {
@@ -97,7 +97,7 @@ async fn run(
         call.read(request, &QueryOptions { index: 0, ..options }).await?;
     let QueryResult { service, dns_ttl, datacenter, failovers, instances } = response?;
     let QueryInstances::Full(rows) = instances else { return Err(unexpected()) };
-    respond(rows.len(), move || {
+    call.respond(rows.len(), move || {
         let (instances, dns) = (shown(&rows, &datacenter), Dns { ttl: dns_ttl });
         ExecuteResponse { service, instances, dns, datacenter, failovers, meta }
     })

@@ -8,7 +8,7 @@ use model::{
 };
 use rpc::{Meta, OperateOptions, WithMeta};
 
-use super::call::{Call, Reply, id_reply, respond, unexpected};
+use super::call::{Call, Reply, id_reply, unexpected};
 use crate::codec::catalog::NodeRequest;
 use crate::codec::session::{Session, SessionIdRequest, SessionRequest, Sessions};
 use crate::codec::{QueryOptions, non_empty};
@@ -73,7 +73,7 @@ async fn read(
 
 async fn reply(call: Call<'_>, rows: Vec<Arc<model::Session>>, meta: Meta) -> Reply {
     let behavior = call.behavior;
-    respond(rows.len(), move || Sessions {
+    call.respond(rows.len(), move || Sessions {
         sessions: non_empty(rows.iter().map(|row| Session::new(row, behavior)).collect()),
         meta,
     })

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use model::{BehaviorVersion, DefaultPolicy, Error};
 use rpc::Cluster;
 use serde_json::{Value as Json, json};
@@ -24,7 +25,10 @@ use crate::codec::tests::{from_json, to_json};
 const ROOT: &str = "00000000-0000-0000-0000-00000000aaaa";
 
 const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-const CALLER: Caller = Caller { address: HERE, is_insecure: false };
+
+fn caller() -> Caller {
+    Caller::new(HERE, false)
+}
 
 fn config() -> Config {
     Config {
@@ -109,7 +113,7 @@ impl Subject {
 
     async fn call_as(&self, token: &str, method: &str, mut request: Json) -> Result<Json, String> {
         request["Token"] = token.into();
-        let response = self.methods.call(method, from_json(&request).into(), CALLER).await?;
+        let response = self.methods.call(method, from_json(&request).into(), caller()).await?;
         Ok(to_json(&response))
     }
 
@@ -169,9 +173,10 @@ async fn methods_of_the_mesh_and_calls_without_a_certificate_are_refused() {
             .unwrap_err()
             .contains("no service mesh")
     );
-    let caller = Caller { is_insecure: true, ..CALLER };
+    let caller = Caller::new(HERE, true);
     for method in ["KVS.Get", "Status.Ping", "ConnectCA.Sign"] {
-        let error = subject.methods.call(method, from_json(&json!({})).into(), caller).await;
+        let error =
+            subject.methods.call(method, from_json(&json!({})).into(), caller.clone()).await;
         assert_eq!(error.unwrap_err(), format!("rpc: can't find method {method}"));
     }
     assert!(cluster.take_requests().is_empty());
@@ -219,6 +224,43 @@ async fn a_blocking_query_waits_for_a_change_or_the_capped_time() {
     assert_eq!(tokio::join!(query, set("2")).0["Entries"][0]["Value"], "2");
 }
 
+#[tokio::test]
+async fn long_responses_wait_while_their_connection_takes_none() {
+    let subject = Subject::start(config()).await;
+    let entry = json!({"Key": "long", "Value": "x".repeat(400 << 10)});
+    subject.call("KVS.Apply", json!({"Op": "set", "DirEnt": entry})).await;
+    let operations = [
+        json!({"KV": {"Verb": "set", "DirEnt": {"Key": "short"}}}),
+        json!({"KV": {"Verb": "get", "DirEnt": {"Key": "long"}}}),
+    ];
+    let request = from_json(&json!({"Token": ROOT, "Ops": operations}));
+    let stalled = caller();
+    stalled.room.set_full(true);
+    let mut waiting = ["KVS.List", "Txn.Apply"]
+        .map(|method| subject.methods.call(method, request.clone().into(), stalled.clone()));
+    // The write has its effect all the same, and other connections are served.
+    while subject.call("KVS.List", json!({})).await["Entries"].as_array().unwrap().len() < 2 {
+        assert!(waiting.iter_mut().all(|call| call.now_or_never().is_none()));
+    }
+    for call in &mut waiting {
+        assert!(tokio::time::timeout(Duration::from_millis(50), call).await.is_err());
+    }
+    stalled.room.set_full(false);
+    for response in futures::future::join_all(waiting).await {
+        assert!(response.unwrap().len() > 400 << 10);
+    }
+}
+
+#[tokio::test]
+async fn errors_quote_only_the_start_of_a_long_request() {
+    let subject = Subject::fake(&FakeCluster::new(), config());
+    let verb = "\u{1f}é".repeat(10_000);
+    let error = subject.call_as(ROOT, "KVS.Apply", json!({"Op": verb})).await.unwrap_err();
+    assert!(error.starts_with("unknown KV verb") && error.len() < 5_000, "{}", error.len());
+    let response = subject.call("Txn.Apply", json!({"Ops": [{"KV": {"Verb": verb}}]})).await;
+    assert!((4_000..5_000).contains(&response["Errors"][0]["What"].as_str().unwrap().len()));
+}
+
 #[test]
 fn the_futures_of_blocking_queries_are_small() {
     let subject = Subject::fake(&FakeCluster::new(), config());
@@ -229,7 +271,7 @@ fn the_futures_of_blocking_queries_are_small() {
         "Catalog.ListServices",
         "Health.ChecksInState",
     ] {
-        let size = size_of_val(&*subject.methods.call(method, Default::default(), CALLER));
+        let size = size_of_val(&*subject.methods.call(method, Default::default(), caller()));
         assert!(size <= 1536, "{method}: {size}");
     }
 }

@@ -6,8 +6,9 @@ use model::{
 };
 use rpc::{Meta, WithMeta};
 
-use super::call::{Call, Reply, respond, unexpected};
+use super::call::{Call, Reply, unexpected};
 use super::kv::weight;
+use crate::codec::error_text;
 use crate::codec::txn::{Op, Row, TxnRequest, TxnResponse};
 use crate::codec::{QueryOptions, WriteRequest, non_empty};
 
@@ -24,7 +25,7 @@ pub(super) async fn apply(call: Call<'_>, TxnRequest { ops, options }: TxnReques
             }
         }
     };
-    reply(outcome, Meta::default(), datacenter).await
+    reply(call, outcome, Meta::default(), datacenter).await
 }
 
 pub(super) async fn read(call: Call<'_>, TxnRequest { ops, options }: TxnRequest) -> Reply {
@@ -40,7 +41,7 @@ pub(super) async fn read(call: Call<'_>, TxnRequest { ops, options }: TxnRequest
             (response, meta)
         }
     };
-    reply(outcome, meta, call.datacenter(&options.datacenter)).await
+    reply(call, outcome, meta, call.datacenter(&options.datacenter)).await
 }
 
 /// Returns the operations, or the errors of those that are invalid.
@@ -55,7 +56,7 @@ fn convert(call: Call<'_>, ops: Vec<Op>) -> Result<Result<Vec<TxnOp>, Vec<TxnErr
     for (op_index, op) in ops.into_iter().enumerate() {
         match convert_op(call, op) {
             Ok(op) => converted.push(op),
-            Err(error) => errors.push(TxnError { op_index, what: error.to_string() }),
+            Err(error) => errors.push(TxnError { op_index, what: error_text(&error) }),
         }
     }
     Ok(if errors.is_empty() { Ok(converted) } else { Err(errors) })
@@ -91,11 +92,11 @@ fn widen(TxnOutcome { results, errors }: TxnOutcome) -> CatalogTxnOutcome {
     TxnOutcome { results: results.into_iter().map(TxnRow::Kv).collect(), errors }
 }
 
-async fn reply(outcome: CatalogTxnOutcome, meta: Meta, datacenter: Text) -> Reply {
+async fn reply(call: Call<'_>, outcome: CatalogTxnOutcome, meta: Meta, datacenter: Text) -> Reply {
     let TxnOutcome { results, errors } = outcome;
     let size = |row: &TxnRow| if let TxnRow::Kv(it) = row { weight(&it.entry) } else { 0 };
     let rows = results.len() + results.iter().take(1024).map(size).sum::<usize>();
-    respond(rows, move || TxnResponse {
+    call.respond(rows, move || TxnResponse {
         results: (errors.is_empty())
             .then(|| results.into_iter().map(|row| Row::new(row, &datacenter)).collect()),
         errors: non_empty(errors.into_iter().map(Into::into).collect()),

@@ -42,7 +42,7 @@ impl Calls {
         let method = str::from_utf8(&header.method).unwrap_or_default();
         let kind = inbound::kind(method);
         let (permit, result) = match self.admission.admit(body.len(), kind == Some(Kind::Session)) {
-            Ok(permit) => (Some(permit), (self.dispatch)(method, body, self.caller)),
+            Ok(permit) => (Some(permit), (self.dispatch)(method, body, self.caller.clone())),
             Err(error) => (None, inbound::refusal(error_text(&error))),
         };
         Call { kind, header, source: Source::Address(self.caller.address), result, _permit: permit }

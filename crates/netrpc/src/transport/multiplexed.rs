@@ -31,7 +31,7 @@ const TICK: Duration = Duration::from_secs(5);
 /// Agents ping every 30 s. One that is silent for so long is gone.
 const READ_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The number of unsent responses at which reads are suspended.
+/// The number of unsent responses at which reads are suspended, and no long response is encoded.
 const BACKLOG_MAX: usize = 32;
 
 /// The number of unsent responses at which further calls are refused.
@@ -154,6 +154,7 @@ impl<T: Socket> Connection<T> {
         if !has_progress || session.backlog() > 0 || session.control_len() >= GATHERED_MAX {
             has_progress |= self.link.write(cx)?;
         }
+        self.streams.calls.caller.room.set_full(self.link.session.backlog() >= BACKLOG_MAX);
         while self.tick.poll_tick(cx).is_ready() {
             self.check_deadlines()?;
         }

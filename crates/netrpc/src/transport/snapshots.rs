@@ -1,5 +1,6 @@
 //! A connection that saves or restores one snapshot.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use model::Error;
@@ -8,7 +9,6 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
 
 use super::{FIRST_REQUEST_TIMEOUT, StateAccess};
-use crate::Caller;
 use crate::codec::error_text;
 use crate::reader::{self, Reader};
 use crate::snapshot::{self, RESTORE, SAVE, SnapshotRequest};
@@ -20,7 +20,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn serve(
     io: impl AsyncRead + AsyncWrite,
     received: Option<u8>,
-    caller: Caller,
+    caller: IpAddr,
     state: StateAccess,
 ) -> String {
     let (input, mut output) = tokio::io::split(io);
@@ -39,7 +39,7 @@ pub(super) async fn serve(
 async fn run(
     input: &mut Reader<impl AsyncRead + Unpin>,
     output: &mut (impl AsyncWrite + Unpin),
-    caller: Caller,
+    caller: IpAddr,
     state: &StateAccess,
 ) -> Result<(), String> {
     let message = input.message(snapshot::splitter(), Some(state.admission.reserve_partial()));
@@ -72,7 +72,7 @@ async fn run(
 async fn execute(
     request: SnapshotRequest,
     input: &mut Reader<impl AsyncRead + Unpin>,
-    caller: Caller,
+    caller: IpAddr,
     state: &StateAccess,
 ) -> Result<Option<SnapshotStream>, Error> {
     let SnapshotRequest { datacenter, token, stale, operation } = request;
@@ -80,7 +80,7 @@ async fn execute(
         SAVE => state.cluster.save(SaveOptions { token, datacenter, stale }).await.map(Some),
         RESTORE if stale => Err(Error::invalid("stale not allowed for restore")),
         RESTORE => {
-            let source = Some(Source::Address(caller.address));
+            let source = Some(Source::Address(caller));
             let options = RestoreOptions { token, datacenter, source, ..RestoreOptions::default() };
             let (sender, archive) = rpc::byte_stream();
             let upload = async {

@@ -228,7 +228,7 @@ async fn calls_share_the_limits_of_the_listener() {
 }
 
 fn calls(dispatch: Dispatch) -> Calls {
-    let caller = Caller { address: [127, 0, 0, 1].into(), is_insecure: false };
+    let caller = Caller::new([127, 0, 0, 1].into(), false);
     Calls { dispatch, caller, admission: Admission::new(&ListenerConfig::default()) }
 }
 
@@ -243,9 +243,13 @@ fn first_frame(id: u32, method: &str) -> Vec<u8> {
 async fn without_reading(methods: &[&str]) -> (String, u64, usize) {
     let count = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&count);
-    let dispatch: Dispatch = Arc::new(move |_, _, _| {
-        let counted = Arc::clone(&counted);
+    let dispatch: Dispatch = Arc::new(move |method, _, caller| {
+        let (counted, is_long) = (Arc::clone(&counted), method == "Test.Long");
         Box::pin(async move {
+            if is_long {
+                let _permit = caller.room.enter().await;
+                tokio::task::yield_now().await;
+            }
             counted.fetch_add(1, Ordering::SeqCst);
             Ok(raw(&[0; 100 << 10]).to_vec())
         })
@@ -268,6 +272,8 @@ async fn a_peer_that_does_not_read_holds_few_responses_for_a_short_time() {
     assert_eq!(without_reading(&reads_then_writes).await, (reason.clone(), 30, 32 + 10));
     let (ended, _, count) = without_reading(&["Txn.Apply"; 1000]).await;
     assert!(ended == reason && (256..300).contains(&count), "{ended} after {count}");
+    let (ended, _, count) = without_reading(&["Test.Long"; 200]).await;
+    assert!(ended == reason && (32..=40).contains(&count), "{ended} after {count}");
 }
 
 /// Sends `count` reads, `burst` of them each millisecond. Returns the number of pieces in which their responses arrive.

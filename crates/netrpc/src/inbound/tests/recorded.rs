@@ -61,7 +61,7 @@ impl Replay {
         let call = self.recording(name);
         let (method, request) = body(call, "asked");
         let result =
-            self.subject.methods.call(&method, self.with_our_ids(&request).into(), CALLER).await;
+            self.subject.methods.call(&method, self.with_our_ids(&request).into(), caller()).await;
         match (call.0["error"].as_str().unwrap(), result) {
             ("", Ok(ours)) => {
                 (to_json(&self.with_our_ids(&body(call, "answered").1)), to_json(&ours))
