@@ -247,6 +247,7 @@ async fn an_oversized_record_is_reported() {
     let error = server.restore(&generation(1, 1, 4 << 20)).await.unwrap_err();
     let text = error.to_string();
     assert!(text.contains("record 1, type KVS") && text.contains("3145728"), "{text}");
+    assert!(text.contains("for the key \""), "{text}");
     assert!(server.read(key("was-here")).await.response.is_some());
 }
 

@@ -12,6 +12,9 @@ pub enum InvalidRecord {
     /// The record doesn't fit into a log entry. Values of the original have at most 512 KiB.
     #[error("record of {0} bytes exceeds the limit of {RESTORE_RECORD_MAX}")]
     TooLarge(usize),
+    /// The same for the record of a key, which the operator can delete at the source.
+    #[error("record of {0} bytes for the key {1:?} exceeds the limit of {RESTORE_RECORD_MAX}")]
+    KeyTooLarge(usize, String),
     /// The object can't be decoded.
     #[error("failed decoding: {0}")]
     Decode(#[from] DecodeError),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 
-use model::{Index, RESTORE_CHUNK_MAX, RESTORE_RECORD_MAX, RestorePart};
+use model::{Index, KvParts, RESTORE_CHUNK_MAX, RESTORE_RECORD_MAX, RestorePart};
 use protocol::FeatureLevel;
 use protocol::{Feature, Leveled as _};
 use sha2::{Digest, Sha256};
@@ -136,7 +136,7 @@ pub fn verify_each(
             continue;
         };
         if len > RESTORE_RECORD_MAX {
-            return Err(refused(&record, InvalidRecord::TooLarge(len)));
+            return Err(too_large(&record, len));
         }
         let validated = rules.validate(record.kind, record.bytes);
         let validated = validated.map_err(|refusal| refused(&record, refusal))?;
@@ -146,7 +146,7 @@ pub fn verify_each(
         };
         let len = 1 + object.len();
         if len > RESTORE_RECORD_MAX {
-            return Err(refused(&record, InvalidRecord::TooLarge(len)));
+            return Err(too_large(&record, len));
         }
         each(record.kind, object)?;
         verified.note_feature(kind, &validated);
@@ -210,6 +210,19 @@ pub(super) fn refused(record: &Record<'_>, refusal: InvalidRecord) -> StateError
     let position =
         RecordPosition { number: record.number, kind: record.kind, offset: record.offset };
     StateError::Invalid { error: refusal, position }
+}
+
+fn too_large(record: &Record<'_>, len: usize) -> StateError {
+    /// The bytes of a key that are shown.
+    const SHOWN_MAX: usize = 512;
+    let error = match super::kv::decode(record.bytes) {
+        Ok(KvParts { key, .. }) if record.kind == RecordKind::Kvs.byte() => {
+            let shown = String::from_utf8_lossy(&key[..key.len().min(SHOWN_MAX)]);
+            InvalidRecord::KeyTooLarge(len, shown.into_owned())
+        }
+        Ok(_) | Err(_) => InvalidRecord::TooLarge(len),
+    };
+    refused(record, error)
 }
 
 /// Decides where a new chunk starts. A chunk contains as many whole records as fit, or a single larger one.

@@ -10,7 +10,7 @@ use client::Client;
 use crc_fast::{CrcAlgorithm, Digest};
 use wire::archive::{self, Configuration, Meta, Suffrage};
 
-use super::freeze::{Server, Servers, names};
+use super::freeze::{Server, Servers, check_rights, names};
 use super::journal::{DIR, Journal, Stage};
 use crate::command::snapshot::{convert, printable};
 use crate::command::{http, usage_error};
@@ -115,11 +115,7 @@ async fn freeze(
 ) -> Result<(File, String), String> {
     let (mut servers, mut file) =
         (Servers::read(leader, "-token-file").await?, journal.open("back.snap")?);
-    // A token without the rights fails here, before any server stops.
-    leader
-        .snapshot_save(&client::QueryOptions::default())
-        .await
-        .map_err(|error| format!("Error saving a snapshot: {error}"))?;
+    check_rights(leader, "the leader", "-token-file").await?;
     servers.freeze(leader, console).await?;
     servers.save(leader, &mut file).await?;
     Ok((file, printable(&servers.leader.name)))

@@ -94,16 +94,30 @@ pub(super) fn names<'a>(servers: impl IntoIterator<Item = &'a Server>) -> String
     )
 }
 
+/// Returns the message for an error of `server`. `token_flag` is the one to suggest if the token is refused.
+pub(super) fn refusal(error: &client::Error, server: &str, token_flag: &str) -> String {
+    match error {
+        client::Error::Unexpected { code: 403, .. } => format!(
+            "Error asking {server}: {error}\nName a management token of its cluster with {token_flag}"
+        ),
+        _ => format!("Error asking {server}: {error}"),
+    }
+}
+
+/// Checks that the token may save and restore snapshots, so that a narrow one fails before any server stops.
+pub(super) async fn check_rights(
+    client: &Client,
+    server: &str,
+    token_flag: &str,
+) -> Result<(), String> {
+    let saved = client.snapshot_save(&QueryOptions::default()).await;
+    saved.map(drop).map_err(|error| refusal(&error, server, token_flag))
+}
+
 impl Servers {
     /// Reads the servers from their leader, and checks that a freeze can be verified from this machine.
-    /// `token_flag` is the one to suggest if the token is refused.
     pub(super) async fn read(leader: &Client, token_flag: &str) -> Result<Self, String> {
-        let failed = |error| match error {
-            client::Error::Unexpected { code: 403, .. } => format!(
-                "Error asking the leader: {error}\nName a management token of its cluster with {token_flag}"
-            ),
-            _ => format!("Error asking the leader: {error}"),
-        };
+        let failed = |error| refusal(&error, "the leader", token_flag);
         let log = Log::parse(&leader.agent_stats().await.map_err(failed)?)?;
         let raft = leader.raft_configuration(&QueryOptions::default()).await.map_err(failed)?;
         let voters = raft.servers.iter().filter(|it| it.voter).count();
@@ -188,7 +202,11 @@ impl Servers {
         while Instant::now() < end {
             let before = Log::of(leader).await?;
             if before.applied >= before.committed {
-                download(leader, Consistency::Stale, file).await?;
+                let stale =
+                    QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
+                let saved = leader.snapshot_save(&stale).await;
+                receive(saved.map_err(|error| format!("Error saving a snapshot: {error}"))?, file)
+                    .await?;
                 if Log::of(leader).await?.committed == before.committed {
                     self.saved = before.committed;
                     return self.check_frozen().await;
@@ -229,16 +247,6 @@ impl Servers {
 }
 
 /// Replaces the content of `file` with a snapshot, and rewinds it.
-pub(super) async fn download(
-    client: &Client,
-    consistency: Consistency,
-    file: &mut File,
-) -> Result<(), String> {
-    let download =
-        client.snapshot_save(&QueryOptions { consistency, ..QueryOptions::default() }).await;
-    receive(download.map_err(|error| format!("Error saving a snapshot: {error}"))?, file).await
-}
-
 pub(super) async fn receive(
     mut download: client::SnapshotDownload,
     file: &mut File,

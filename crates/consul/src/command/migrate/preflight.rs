@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use client::{Client, Consistency, Member, QueryOptions};
+use client::{Client, Member, QueryOptions};
 
 use super::freeze::{self, Servers, names};
 use super::journal::{Plan, Stage};
@@ -91,8 +91,7 @@ pub(super) async fn check(from: &Client, to: &Client) -> Result<(Plan, [Section;
         .iter()
         .filter(|it| it.voter)
         .count();
-    // This needs the rights of a restore.
-    to.snapshot_save(&QueryOptions::default()).await.map_err(asking)?;
+    freeze::check_rights(to, "the new server", "-token-file").await?;
 
     let mut section = compare(&old, &new);
     // The other new servers can't be asked from here, so the doctor compares them with this one.
@@ -115,8 +114,17 @@ pub(super) async fn check(from: &Client, to: &Client) -> Result<(Plan, [Section;
     let mut file = tempfile::tempfile()
         .map_err(|error| format!("Error creating a temporary file: {error}"))?;
     let began = Instant::now();
-    freeze::download(from, Consistency::Leader, &mut file).await?;
+    let saved = from.snapshot_save(&QueryOptions::default()).await;
+    let saved = saved.map_err(|it| freeze::refusal(&it, "the old leader", "-from-token-file"))?;
+    freeze::receive(saved, &mut file).await?;
     let report = backup::inspect(&file, &backup::Options::default()).map_err(cluster::failed)?;
+    // Unlike the losses of a restore, this can't be accepted.
+    if report.fault.is_some() {
+        section.missing.push(
+            "the state can't be restored; delete or correct that record in the old cluster"
+                .to_owned(),
+        );
+    }
     // The inspection has loaded the state as a restore would.
     let pause = began.elapsed() + SWITCH_TIME;
     section.changes.push(format!(

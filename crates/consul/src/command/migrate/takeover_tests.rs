@@ -26,6 +26,10 @@ struct World {
     /// Whether the follower starts again at the join. The old leader then stays alive.
     restarts: bool,
     new_findings: Value,
+    /// The fixture with the state of both sides.
+    snapshot: &'static str,
+    /// The side whose token may not save snapshots.
+    narrow: &'static str,
 }
 
 fn raft(state: &str, peers: u8, committed: u8) -> Value {
@@ -56,13 +60,13 @@ impl World {
             }
             "GET /v1/agent/members" if self.is_joined => json!([member("old", &old, 4)]),
             "GET /v1/agent/members" => json!([{"Name": "new", "Tags": self.new_tags, "Status": 1}]),
+            "GET /v1/snapshot" if node == self.narrow => {
+                return MockResponse::status(403, "Permission denied");
+            }
             "GET /v1/snapshot" => {
+                let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures/snapshots");
                 return MockResponse::ok(
-                    fs::read(concat!(
-                        env!("CARGO_MANIFEST_DIR"),
-                        "/../../fixtures/snapshots/full-0.7.1.snap"
-                    ))
-                    .unwrap(),
+                    fs::read(format!("{folder}/{}.snap", self.snapshot)).unwrap(),
                 );
             }
             join if join.contains("/join/") && self.refuses_joins => {
@@ -103,6 +107,8 @@ impl Scene {
             is_joined: false,
             restarts: false,
             new_findings: json!([]),
+            snapshot: "full-0.7.1",
+            narrow: "",
         };
         change(&mut world);
         let world = Arc::new(Mutex::new(world));
@@ -166,12 +172,14 @@ fn a_takeover_restores_before_it_joins_and_leaves_a_way_back() {
 
 #[test]
 fn nothing_moves_without_a_verified_freeze() {
-    let cases: [(Change, u8, &str); 7] = [
+    let cases: [(Change, u8, &str); 9] = [
         (
             |it| it.new_findings = json!([{"Severity": "warning", "Check": "acl", "Message": "they differ", "Remedy": ""}]),
             2,
             "on the new side, they differ",
         ),
+        (|it| it.narrow = "old", 1, "management token of its cluster with -from-token-file"),
+        (|it| it.narrow = "new", 1, "management token of its cluster with -token-file"),
         (|it| it.new_policy = "allow", 2, "deny on the old servers, and allow on the new"),
         (|it| it.raft = raft("Follower", 1, 9), 1, "is not the leader"),
         (|it| it.follower = None, 1, "no connection to follower"),
@@ -188,6 +196,19 @@ fn nothing_moves_without_a_verified_freeze() {
             "{printed:?}"
         );
         assert_eq!(scene.changes(), [""; 0]);
+    }
+}
+
+#[test]
+fn losses_can_be_accepted_but_not_a_state_that_cannot_be_restored() {
+    for (snapshot, status) in [("from-1.7.3", 0), ("edge/crash-unknown-type-99", 2)] {
+        let scene = Scene::new(|it| it.snapshot = snapshot);
+        let printed = scene.takeover(&[]);
+        assert_eq!(printed.status, 2, "{printed:?}");
+        assert_eq!(printed.stderr.contains("-accept-losses"), status == 0, "{printed:?}");
+        let printed = scene.takeover(&["-accept-losses"]);
+        assert_eq!(printed.status, status, "{printed:?}");
+        assert_eq!(printed.stdout.contains("Now kill"), status == 0, "{printed:?}");
     }
 }
 
