@@ -80,7 +80,7 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
             "" => {
                 http::interruptible(freeze(client, &journal, console)).await.map_err(|error| {
                     format!(
-                        "{error}\nStart the servers that you have stopped: then all is as before."
+                        "{error}\nIf you have stopped servers, start them: then all is as before."
                     )
                 })?
             }

@@ -46,6 +46,15 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    /// Whether a member is one of the old servers, or of the clients to join.
+    pub(super) fn is_old(&self, member: &client::Member) -> bool {
+        let is_contact = |contact: &std::net::SocketAddr| {
+            member.addr.parse() == Ok(contact.ip()) && member.port == contact.port()
+        };
+        self.servers.all().any(|old| old.name == member.name)
+            || self.lan.iter().flat_map(|it| it.parse()).any(|it| is_contact(&it))
+    }
+
     /// Says where things stand, and how to go on or back.
     pub(super) fn standing(&self) -> String {
         let followers = names(&self.servers.followers);

@@ -94,6 +94,10 @@ pub(super) async fn check(from: &Client, to: &Client) -> Result<(Plan, [Section;
     freeze::check_rights(to, "the new server", "-token-file").await?;
 
     let mut section = compare(&old, &new);
+    section.missing.extend(lacking_rights(from, &old, &new).await);
+    for server in new.members.iter().filter(|it| it.status != ALIVE) {
+        section.changes.push(format!("{} on the new side doesn't run", server.name));
+    }
     // The other new servers can't be asked from here, so the doctor compares them with this one.
     match to.agent_doctor::<Vec<doctor::Finding>>().await {
         Ok(findings) => {
@@ -159,6 +163,29 @@ pub(super) async fn check(from: &Client, to: &Client) -> Result<(Plan, [Section;
     Ok((plan, [cluster::section(report), section]))
 }
 
+/// Returns a finding if the old token, which the new servers know after the restore, may not join the pools and tidy them.
+///
+/// Releases without this endpoint, and clusters without ACLs, answer with an error and give no finding.
+async fn lacking_rights(from: &Client, old: &Side, new: &Side) -> Option<String> {
+    let needs =
+        [("agent", &*new.node, "write"), ("node", &old.node, "read"), ("operator", "", "write")];
+    let actions = needs.map(|(resource, segment, access)| {
+        serde_json::json!({"Resource": resource, "Segment": segment, "Access": access})
+    });
+    let (path, options) = (("/v1/internal/acl/authorize", ""), client::WriteOptions::default());
+    let answers =
+        from.send_json(client::Method::POST, path, Some(&actions.into()), &options).await.ok()?;
+    let denied = needs.iter().zip(answers.as_array()?).filter(|(_, it)| it["Allow"] == false);
+    let denied =
+        Vec::from_iter(denied.map(|((resource, _, access), _)| format!("{resource}:{access}")));
+    (!denied.is_empty()).then(|| {
+        format!(
+            "the old cluster's token lacks {}, which it needs after the restore; name a management token with -from-token-file",
+            denied.join(" and ")
+        )
+    })
+}
+
 /// Compares the settings that the two sides must share.
 fn compare(old: &Side, new: &Side) -> Section {
     let is_on = |side: &Side, tag: &str| side.tag(tag).map(|it| it != "0");
@@ -179,7 +206,7 @@ fn compare(old: &Side, new: &Side) -> Section {
             format!("the new servers are in datacenter {}", new.datacenter),
         ),
         (
-            shared.is_some(),
+            shared.is_some() && new.tag("role") == Some("consul") && new.tag("raft_vsn").is_none(),
             format!(
                 "both sides have a member {}; the new servers need names of their own, and join only each other. \
                  If it is left from an earlier attempt, remove it with 'consul force-leave -prune' on the old side",

@@ -194,13 +194,32 @@ impl Takeover {
             return self.journal.advance(&mut plan, Stage::Joined).and(Err(running));
         }
         let client = if plan.stage == Stage::Saved { self.either().await } else { &self.restored };
-        if plan.stage >= Stage::Joined
-            || !plan.servers.have_resumed(&self.old).await
-            || self.has_joined(client, &plan).await?
-        {
+        if plan.stage >= Stage::Joined || self.has_joined(client, &plan).await? {
             return Ok(Some(plan));
         }
-        self.journal.advance(&mut plan, Stage::Checked).map(|()| None)
+        if plan.servers.have_resumed(&self.old).await {
+            return self.journal.advance(&mut plan, Stage::Checked).map(|()| None);
+        }
+        if plan.stage == Stage::Restored {
+            // A leader that hears no client expires their sessions and removes their nodes, so the state is restored again.
+            self.check_unused(&plan).await?;
+            plan.stage = Stage::Saved;
+        }
+        Ok(Some(plan))
+    }
+
+    /// Checks that no new server has met an old agent. One that has just restarted lists too few members to tell.
+    async fn check_unused(&self, plan: &Plan) -> Result<(), String> {
+        let asking = |error| format!("Error asking the new server: {error}");
+        let raft = self.restored.raft_configuration(&QueryOptions::default()).await;
+        let members = self.restored.agent_members(false).await.map_err(asking)?;
+        let is_listed = |name: &str| members.iter().any(|it| it.name == name);
+        if raft.map_err(asking)?.servers.iter().all(|it| is_listed(&it.node))
+            && !members.iter().any(|it| plan.is_old(it))
+        {
+            return Ok(());
+        }
+        Err("Error: the new server is still learning its members; start those that are down, and wait a moment".to_owned())
     }
 
     /// Returns the client whose token the new server knows. A restore may have ended after the command.
@@ -213,11 +232,7 @@ impl Takeover {
             .agent_members(false)
             .await
             .map_err(|error| format!("Error asking the new server: {error}"))?;
-        let is_old = |it: &client::Member| {
-            plan.servers.all().any(|old| old.name == it.name)
-                || plan.lan.contains(&format!("{}:{}", it.addr, it.port))
-        };
-        Ok(members.iter().any(is_old))
+        Ok(members.iter().any(|it| plan.is_old(it)))
     }
 
     async fn restore(&self, plan: &Plan, console: &mut Console<'_>) -> Result<(), String> {

@@ -30,6 +30,10 @@ struct World {
     snapshot: &'static str,
     /// The side whose token may not save snapshots.
     narrow: &'static str,
+    /// Whether the old token may join.
+    may_join: bool,
+    /// Whether the new server has restarted, and lists only itself.
+    is_alone: bool,
 }
 
 fn raft(state: &str, peers: u8, committed: u8) -> Value {
@@ -47,6 +51,11 @@ impl World {
             "GET /v1/agent/self" => {
                 json!({"Config": {"NodeName": node, "Datacenter": "dc1", "ACLDefaultPolicy": if node == "old" { "deny" } else { self.new_policy }}, "Stats": {"raft": self.raft}})
             }
+            "POST /v1/internal/acl/authorize" => json!([{"Allow": self.may_join}, {"Allow": true}]),
+            "GET /v1/operator/raft/configuration" if node == "new" => {
+                let server = |name| json!({"Node": name, "Voter": true});
+                json!({"Servers": [server("new"), server("peer")]})
+            }
             "GET /v1/operator/raft/configuration" => json!({"Servers": [
                 {"ID": IDS[0], "Node": "old", "Address": "127.0.0.1:1", "Leader": true, "Voter": true},
                 {"ID": IDS[1], "Node": "follower", "Address": self.address, "Voter": true},
@@ -59,7 +68,10 @@ impl World {
                 json!([member("old", &old, 1)])
             }
             "GET /v1/agent/members" if self.is_joined => json!([member("old", &old, 4)]),
-            "GET /v1/agent/members" => json!([{"Name": "new", "Tags": self.new_tags, "Status": 1}]),
+            "GET /v1/agent/members" if self.is_alone => json!([{"Name": "new", "Status": 1}]),
+            "GET /v1/agent/members" => {
+                json!([{"Name": "new", "Tags": self.new_tags, "Status": 1}, {"Name": "peer", "Status": 4}])
+            }
             "GET /v1/snapshot" if node == self.narrow => {
                 return MockResponse::status(403, "Permission denied");
             }
@@ -109,6 +121,8 @@ impl Scene {
             new_findings: json!([]),
             snapshot: "full-0.7.1",
             narrow: "",
+            may_join: true,
+            is_alone: false,
         };
         change(&mut world);
         let world = Arc::new(Mutex::new(world));
@@ -147,6 +161,7 @@ fn a_takeover_restores_before_it_joins_and_leaves_a_way_back() {
     let scene = Scene::new(|_| ());
     let printed = scene.takeover(&["-dry-run"]);
     assert!(printed.status == 0 && printed.stdout.contains("writes will pause"), "{printed:?}");
+    assert!(printed.stdout.contains("peer on the new side doesn't run"), "{printed:?}");
     assert_eq!((scene.changes(), scene.dir.path().read_dir().unwrap().count()), (vec![], 0));
 
     let stopped = scene.dir.path().join("stopped");
@@ -172,7 +187,8 @@ fn a_takeover_restores_before_it_joins_and_leaves_a_way_back() {
 
 #[test]
 fn nothing_moves_without_a_verified_freeze() {
-    let cases: [(Change, u8, &str); 9] = [
+    let cases: [(Change, u8, &str); 10] = [
+        (|it| it.may_join = false, 2, "token lacks agent:write, which"),
         (
             |it| it.new_findings = json!([{"Severity": "warning", "Check": "acl", "Message": "they differ", "Remedy": ""}]),
             2,
@@ -228,8 +244,24 @@ fn a_repetition_goes_on_unless_the_old_servers_have_written_since() {
         drop(world);
         let printed = scene.takeover(&[]);
         assert!(printed.stdout.contains(expected), "{printed:?}");
-        assert_eq!(scene.changes().iter().filter(|it| *it == "snapshot").count(), 1);
+        // Going on restores again, since sessions have expired meanwhile.
+        let restores = scene.changes().iter().filter(|it| *it == "snapshot").count();
+        assert_eq!(restores, if committed == 9 { 2 } else { 1 });
         assert_eq!(scene.world.lock().unwrap().is_joined, committed == 9);
+    }
+}
+
+#[test]
+fn a_repetition_never_restores_over_servers_that_may_be_in_use() {
+    let cases: [(Change, u8); 2] = [(|it| it.is_joined = true, 0), (|it| it.is_alone = true, 1)];
+    for (change, status) in cases {
+        let scene = Scene::new(|it| it.refuses_joins = true);
+        assert_eq!(scene.takeover(&[]).status, 1);
+        change(&mut scene.world.lock().unwrap());
+        let printed = scene.takeover(&[]);
+        assert_eq!(printed.status, status, "{printed:?}");
+        assert_eq!(printed.stderr.contains("still learning"), status == 1, "{printed:?}");
+        assert_eq!(scene.changes().iter().filter(|it| *it == "snapshot").count(), 1);
     }
 }
 
