@@ -68,6 +68,11 @@ impl Side {
     }
 }
 
+/// Whether a member is a server (`consul`) or a client (`node`).
+pub(super) fn has_role(member: &Member, role: &str) -> bool {
+    member.tags.get("role").is_some_and(|it| it == role)
+}
+
 fn contacts<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<String> {
     let alive = members.filter(|it| it.status == ALIVE);
     let addresses = alive.filter_map(|it| {
@@ -136,7 +141,7 @@ pub(super) async fn check(from: &Client, to: &Client) -> Result<(Plan, [Section;
         pause.as_secs_f64().ceil()
     ));
 
-    let is_client = |it: &&Member| it.tags.get("role").is_none_or(|role| role != "consul");
+    let is_client = |it: &&Member| !has_role(it, "consul");
     // A client stays, and passes the news on. The leader is the last resort.
     let mut lan = contacts(old.members.iter().filter(is_client));
     lan.extend(contacts(old.members.iter().filter(|it| it.name == old.node)));

@@ -208,11 +208,18 @@ impl Takeover {
         Ok(Some(plan))
     }
 
-    /// Checks that no new server has met an old agent. One that has just restarted lists too few members to tell.
+    /// Checks that no agent can have used the new servers. One that has just restarted lists too few members to tell.
     async fn check_unused(&self, plan: &Plan) -> Result<(), String> {
         let asking = |error| format!("Error asking the new server: {error}");
         let raft = self.restored.raft_configuration(&QueryOptions::default()).await;
         let members = self.restored.agent_members(false).await.map_err(asking)?;
+        // The members of the plan may have been replaced since a join that it doesn't record.
+        if let Some(agent) = members.iter().find(|it| preflight::has_role(it, "node")) {
+            return Err(format!(
+                "Error: the new servers have the client {}, so another restore could undo its writes. If it has made none, stop it, and remove it with 'consul force-leave -prune'",
+                printable(&agent.name)
+            ));
+        }
         let is_listed = |name: &str| members.iter().any(|it| it.name == name);
         if raft.map_err(asking)?.servers.iter().all(|it| is_listed(&it.node))
             && !members.iter().any(|it| plan.is_old(it))

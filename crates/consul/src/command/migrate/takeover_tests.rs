@@ -34,6 +34,8 @@ struct World {
     may_join: bool,
     /// Whether the new server has restarted, and lists only itself.
     is_alone: bool,
+    /// The role of the other member of the new side.
+    peer_role: &'static str,
 }
 
 fn raft(state: &str, peers: u8, committed: u8) -> Value {
@@ -70,7 +72,7 @@ impl World {
             "GET /v1/agent/members" if self.is_joined => json!([member("old", &old, 4)]),
             "GET /v1/agent/members" if self.is_alone => json!([{"Name": "new", "Status": 1}]),
             "GET /v1/agent/members" => {
-                json!([{"Name": "new", "Tags": self.new_tags, "Status": 1}, {"Name": "peer", "Status": 4}])
+                json!([{"Name": "new", "Tags": self.new_tags, "Status": 1}, {"Name": "peer", "Tags": {"role": self.peer_role}, "Status": 4}])
             }
             "GET /v1/snapshot" if node == self.narrow => {
                 return MockResponse::status(403, "Permission denied");
@@ -123,6 +125,7 @@ impl Scene {
             narrow: "",
             may_join: true,
             is_alone: false,
+            peer_role: "consul",
         };
         change(&mut world);
         let world = Arc::new(Mutex::new(world));
@@ -253,14 +256,19 @@ fn a_repetition_goes_on_unless_the_old_servers_have_written_since() {
 
 #[test]
 fn a_repetition_never_restores_over_servers_that_may_be_in_use() {
-    let cases: [(Change, u8); 2] = [(|it| it.is_joined = true, 0), (|it| it.is_alone = true, 1)];
-    for (change, status) in cases {
+    let cases: [(Change, u8, &str); 3] = [
+        (|it| it.is_joined = true, 0, "can't be compared"),
+        (|it| it.is_alone = true, 1, "still learning"),
+        (|it| it.peer_role = "node", 1, "have the client peer"),
+    ];
+    for (change, status, expected) in cases {
         let scene = Scene::new(|it| it.refuses_joins = true);
         assert_eq!(scene.takeover(&[]).status, 1);
         change(&mut scene.world.lock().unwrap());
         let printed = scene.takeover(&[]);
         assert_eq!(printed.status, status, "{printed:?}");
-        assert_eq!(printed.stderr.contains("still learning"), status == 1, "{printed:?}");
+        assert!(printed.stderr.contains(expected), "{printed:?}");
+        assert_eq!(printed.stderr.contains("Error"), status == 1, "{printed:?}");
         assert_eq!(scene.changes().iter().filter(|it| *it == "snapshot").count(), 1);
     }
 }
