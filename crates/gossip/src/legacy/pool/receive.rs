@@ -11,10 +11,15 @@ use crate::legacy::fields::DecodeError;
 use crate::legacy::item::Item;
 use crate::legacy::packet;
 use crate::legacy::packet::Section;
+use crate::network::DATAGRAM_SIZE_MAX;
 
 impl Pool {
     /// Handles a received datagram.
     pub(crate) fn handle_datagram(&mut self, now: Instant, from: SocketAddr, bytes: &Bytes) {
+        // The socket also passes on memberlist's longer ones.
+        if bytes.len() > DATAGRAM_SIZE_MAX {
+            return self.reject_packet(now, from, DecodeError::Long);
+        }
         let content = match self.envelope.unwrap(bytes) {
             Ok(content) => content,
             Err(error) => return self.reject_packet(now, from, error),

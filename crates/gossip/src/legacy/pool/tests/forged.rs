@@ -34,6 +34,17 @@ fn sent(pool: &mut Pool) -> Vec<(SocketAddr, Bytes)> {
     sent.into_iter().map(|(to, bytes)| (to, pool.envelope.unwrap(&bytes).unwrap())).collect()
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_datagram_above_the_limit_is_rejected() {
+    let now = Instant::now();
+    for (length, rejected) in [(1300, 0), (1500, 1)] {
+        let mut pool = pool("a", 1, now);
+        let ping = core(alive(1, 0, 1).identity, pool.local.identity, Message::Ping(1));
+        deliver(&mut pool, now, address(2), &ping.repeat(length / ping.len()));
+        assert_eq!(pool.stats.unreadable_packets, rejected, "{length}");
+    }
+}
+
 const LAST: u32 = u32::MAX;
 
 #[tokio::test(start_paused = true)]
