@@ -237,6 +237,10 @@ impl Engines {
             }
             Output::Event(_) if self.is_released => (!is_serf).then_some(output),
             Output::Event(event) => {
+                if !is_serf {
+                    // Once upgraded, the sender ignores events from before its saved clock.
+                    self.serf.witness_event(event.ltime);
+                }
                 self.is_first_copy(&event, is_serf).then_some(Output::Event(event))
             }
             // A released agent closes a connection that it can't read.
@@ -276,9 +280,9 @@ impl Engines {
             (None, Some(known)) => self.unbridged.insert(id, (known.member.address, true)),
             _ => self.unbridged.remove(&id),
         };
-        // A released agent can force a member to leave only in its format, which will be forgotten.
-        if let Some(known) =
-            known.filter(|it| it.member.status == Status::Left && !self.released.is_empty())
+        // A released agent can leave, or force a member to, only in its format, which will be forgotten.
+        let has_released = |it: &legacy::Known| it.is_released || !self.released.is_empty();
+        if let Some(known) = known.filter(|it| it.member.status == Status::Left && has_released(it))
             && in_serf
                 .is_some_and(|it| it.status == Status::Failed && it.since < known.member.since)
         {

@@ -119,3 +119,35 @@ fn a_mixed_pool_shares_events_keys_and_departures() {
         });
     }
 }
+
+#[test]
+fn the_only_released_member_stays_left() {
+    for seed in 0..5 {
+        simulate(async {
+            let mut pool = form(seed, |_| false).await;
+            replace(&mut pool, 0, true).await;
+            sleep(Duration::from_secs(60)).await;
+            pool.members[0].leave().await;
+            pool.net.kill(address(0));
+            sleep(Duration::from_secs(180)).await;
+            for observer in 1..SIZE {
+                assert_eq!(pool.status(observer, 0), Some(Status::Left), "seed {seed}");
+            }
+        });
+    }
+}
+
+#[test]
+fn an_event_is_later_than_those_of_released_members() {
+    simulate(async {
+        let mut pool = form(0, |index| index == 0).await;
+        sleep(Duration::from_secs(5)).await;
+        for (sender, name) in [(0, "old"), (0, "old"), (0, "old"), (3, "new")] {
+            pool.members[sender].user_event(name, Bytes::new(), false).await.unwrap();
+            sleep(Duration::from_secs(1)).await;
+        }
+        let time = |event| if let Event::User(it) = event { Some(it.ltime) } else { None };
+        let times = Vec::from_iter(pool.take_events(3).into_iter().filter_map(time));
+        assert!(times.len() == 4 && times.is_sorted_by(|a, b| a < b), "{times:?}");
+    });
+}
