@@ -7,7 +7,7 @@ use rpc::Meta;
 
 use super::QueryOptions;
 use super::catalog::{Node, NodeService};
-use super::health::registered_check;
+use super::health::{HealthCheck, registered_check};
 use super::kv::DirEntry;
 
 records! {
@@ -34,20 +34,38 @@ records! {
     /// An operation on a node.
     NodeOp {
         verb: Text = "Verb",
-        node: Node = "Node",
+        node: PeerNode = "Node",
     }
 
     /// An operation on a service.
     ServiceOp {
         verb: Text = "Verb",
         node: Text = "Node",
-        service: NodeService = "Service",
+        service: PeerService = "Service",
     }
 
     /// An operation on a check.
     CheckOp {
         verb: Text = "Verb",
-        check: Check = "Check",
+        check: PeerCheck = "Check",
+    }
+
+    /// The node of an operation, with the peer that it belongs to.
+    PeerNode {
+        peer: Text = "PeerName",
+        ..row: Node,
+    }
+
+    /// The service of an operation, with the peer that it belongs to.
+    PeerService {
+        peer: Text = "PeerName",
+        ..row: NodeService,
+    }
+
+    /// The check of an operation, with the peer that it belongs to.
+    PeerCheck {
+        peer: Text = "PeerName",
+        ..row: HealthCheck,
     }
 
     /// The response. That of a write has no metadata.
@@ -72,6 +90,15 @@ records! {
     }
 }
 
+impl Op {
+    /// Returns the peers that its rows name; empty ones stand for this cluster.
+    pub fn peers(&self) -> impl Iterator<Item = &Text> {
+        (self.node.iter().map(|op| &op.node.peer))
+            .chain(self.service.iter().map(|op| &op.service.peer))
+            .chain(self.check.iter().map(|op| &op.check.peer))
+    }
+}
+
 impl From<&TxnOp> for Op {
     fn from(op: &TxnOp) -> Self {
         let (verb, row) = match op {
@@ -88,18 +115,20 @@ impl From<&TxnOp> for Op {
             CatalogVerb::Delete => ("delete".into(), 0),
             CatalogVerb::DeleteCas(index) => ("delete-cas".into(), index),
         };
-        let mut op = Self::default();
+        let (mut op, peer) = (Self::default(), Text::default());
         match &**row {
             CatalogRow::Node(node) => {
-                let node = Node { modify_index, ..Node::new(node, &Text::default()) };
+                let row = Node { modify_index, ..Node::new(node, &Text::default()) };
+                let node = PeerNode { peer, row };
                 op.node = Some(Box::new(NodeOp { verb, node }));
             }
             CatalogRow::Service(node, service) => {
-                let service = NodeService { modify_index, ..service.into() };
+                let service =
+                    PeerService { peer, row: NodeService { modify_index, ..service.into() } };
                 op.service = Some(Box::new(ServiceOp { verb, node: node.clone(), service }));
             }
             CatalogRow::Check(check) => {
-                let check = Check { modify_index, ..check.clone() };
+                let check = PeerCheck { peer, row: HealthCheck { modify_index, ..check.into() } };
                 op.check = Some(Box::new(CheckOp { verb, check }));
             }
         }
@@ -114,15 +143,20 @@ impl TryFrom<Op> for TxnOp {
         let (kind, verb, index, row) = match op {
             Op { kv: Some(op), .. } => return op.entry.into_op(&op.verb).map(Self::Kv),
             Op { node: Some(op), .. } => {
-                ("Node", op.verb, op.node.modify_index, CatalogRow::Node(op.node.into()))
+                ("Node", op.verb, op.node.row.modify_index, CatalogRow::Node(op.node.row.into()))
             }
             Op { service: Some(op), .. } => {
-                let index = op.service.modify_index;
-                ("Service", op.verb, index, CatalogRow::Service(op.node, op.service.registered()?))
+                let index = op.service.row.modify_index;
+                (
+                    "Service",
+                    op.verb,
+                    index,
+                    CatalogRow::Service(op.node, op.service.row.registered()?),
+                )
             }
             Op { check: Some(op), .. } => {
-                let index = op.check.modify_index;
-                ("Check", op.verb, index, CatalogRow::Check(registered_check(op.check)))
+                let index = op.check.row.modify_index;
+                ("Check", op.verb, index, CatalogRow::Check(registered_check(op.check.row.into())))
             }
             _ => return Err(Error::invalid("expected an operation on KV, Node, Service or Check")),
         };

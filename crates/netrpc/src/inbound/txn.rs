@@ -6,7 +6,7 @@ use model::{
 };
 use rpc::{Meta, WithMeta};
 
-use super::call::{Call, Reply, unexpected};
+use super::call::{Call, Reply, refuse_peer, unexpected};
 use super::kv::weight;
 use crate::codec::error_text;
 use crate::codec::txn::{Op, Row, TxnRequest, TxnResponse};
@@ -63,6 +63,7 @@ fn convert(call: Call<'_>, ops: Vec<Op>) -> Result<Result<Vec<TxnOp>, Vec<TxnErr
 }
 
 fn convert_op(call: Call<'_>, op: Op) -> Result<TxnOp, Error> {
+    op.peers().try_for_each(refuse_peer)?;
     let mut op = TxnOp::try_from(op)?;
     let TxnOp::Catalog(verb, row) = &mut op else { return Ok(op) };
     let has = |change| call.behavior.has(change);

@@ -60,6 +60,21 @@ async fn a_request_for_other_instances_never_gets_the_ordinary_ones() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_transaction_on_the_rows_of_a_peer_changes_none_of_ours() {
+    let subject = with_instances().await;
+    let instances = || subject.call("Health.ServiceNodes", json!({"ServiceName": "web"}));
+    let before = instances().await;
+    let ops = json!([
+        {"Check": {"Verb": "delete", "Check": {"Node": "a", "CheckID": "c", "PeerName": "east"}}},
+        {"Service": {"Verb": "delete", "Node": "a", "Service": {"ID": "web", "PeerName": "east"}}},
+        {"Node": {"Verb": "delete", "Node": {"Node": "a", "PeerName": "east"}}},
+    ]);
+    let errors = &subject.call("Txn.Apply", json!({"Ops": ops})).await["Errors"];
+    assert_eq!(column(errors, "/What"), json!(vec!["these servers have no cluster peering"; 3]));
+    assert_eq!(instances().await, before);
+}
+
+#[tokio::test(start_paused = true)]
 async fn instances_are_sorted_by_distance() {
     let subject = with_instances().await;
     for (node, x) in [("a", 0.0), ("b", 0.5), ("c", 0.6)] {
