@@ -71,7 +71,7 @@
 //! ```
 
 pub mod acl;
-pub mod caller_behavior;
+pub mod callers;
 pub mod checks;
 pub mod coordinates;
 pub mod definition;

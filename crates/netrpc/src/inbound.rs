@@ -59,6 +59,8 @@ pub struct Config {
     pub is_held: IsHeld,
     /// Returns the behaviour that the agent at an address expects. Most requests don't tell the release of their sender.
     pub behavior_of: Arc<dyn Fn(IpAddr) -> BehaviorVersion + Send + Sync>,
+    /// Returns the datacenter of the agent at an address, unless that is in doubt.
+    pub datacenter_of: Arc<dyn Fn(IpAddr) -> Option<Text> + Send + Sync>,
 }
 
 impl fmt::Debug for Config {

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use agent::SharedToken;
-use agent::caller_behavior::CallerBehavior;
+use agent::callers::Callers;
 use config::Settings;
 use gossip::Gossip;
+use model::Text;
 use rpc::{Cluster, Dialer, HashicorpHandler, Pool, PoolConfig, ServerAddress};
 use tls::Tls;
 use tokio::runtime::Handle;
@@ -15,18 +16,20 @@ pub(super) fn handler(
     settings: &Settings,
     tls: &Tls,
     cluster: Cluster,
-    behavior: CallerBehavior,
+    callers: Callers,
     is_held: netrpc::IsHeld,
 ) -> HashicorpHandler {
     let api::Config { wait_default, wait_max, .. } = settings.api.limits.api_config();
+    let (known, own) = (callers.clone(), Text::from(settings.node.datacenter.as_str()));
     let config = netrpc::inbound::Config {
-        datacenter: settings.node.datacenter.as_str().into(),
+        datacenter: own.clone(),
         acl_datacenter: settings.acl.server.datacenter.as_str().into(),
         wait_default,
         wait_max,
         auto_encrypt: settings.identity.allows_auto_encrypt.then(|| tls.clone()),
         is_held,
-        behavior_of: Arc::new(move |address| behavior.of(address)),
+        behavior_of: Arc::new(move |address| callers.behavior_of(address)),
+        datacenter_of: Arc::new(move |address| known.datacenter_of(address, &own)),
     };
     netrpc::handler(cluster, config)
 }

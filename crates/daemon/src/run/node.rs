@@ -157,10 +157,10 @@ impl Node {
             let counted = Arc::new(CountingHandler(server.serve(), Arc::clone(&reporter), tracer));
             let held = Arc::clone(&guards);
             let is_held = Arc::new(move || held.is_held());
-            let behavior = agent::caller_behavior::CallerBehavior::default();
-            let track = |pool: &Gossip| spawn_until(&stopped, behavior.clone().track(pool.clone()));
+            let callers = agent::callers::Callers::default();
+            let track = |pool: &Gossip| spawn_until(&stopped, callers.clone().track(pool.clone()));
             tasks.extend(wan.iter().chain([&gossip]).map(track));
-            let theirs = hashicorp::handler(settings, tls, server.cluster(), behavior, is_held);
+            let theirs = hashicorp::handler(settings, tls, server.cluster(), callers, is_held);
             let serving =
                 listener.with_hashicorp(theirs).serve(counted, Some(tls.clone()), until(&stopped));
             tasks.push(workers.spawn(serving));

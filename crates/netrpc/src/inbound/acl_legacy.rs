@@ -2,10 +2,11 @@
 
 use model::{
     Access, AclInfo, AclList, Command, Error, Grant, Operation, OperationResponse, Policy,
-    RULES_ELSEWHERE, Resource, Text, TokenId,
+    RULES_ELSEWHERE, ResolvedToken, Resource, Text, TokenId,
 };
 use rpc::{OperateOptions, WithMeta};
 
+use super::Config;
 use super::acl::read_complete;
 use super::call::{Call, Reply, id_reply, unexpected};
 use crate::codec::acl_legacy::{
@@ -43,12 +44,8 @@ pub(super) async fn list(call: Call<'_>, options: QueryOptions) -> Reply {
 }
 
 pub(super) async fn resolve(call: Call<'_>, request: AclIdRequest) -> Reply {
-    let options = OperateOptions { token: request.id, ..OperateOptions::default() };
-    let OperationResponse::Policy(token) = call.operate(Operation::ResolveToken, options).await?
-    else {
-        return Err(unexpected());
-    };
-    let ttl = token.ttl;
+    let token = resolve_for_caller(call, request.id).await?;
+    let ttl = token.expires_in.map_or(token.ttl, |rest| rest.min(token.ttl));
     let (parent, rules) = match token.grant.without_reports() {
         Grant::Disabled => return Err(Error::AclsDisabled),
         Grant::Unknown => return Err(Error::AclNotFound),
@@ -60,9 +57,34 @@ pub(super) async fn resolve(call: Call<'_>, request: AclIdRequest) -> Reply {
     call.respond(rules.keys.len() / 8, move || ResolvedPolicy::new(parent, rules, ttl)).await
 }
 
+/// Resolves a token for the caller's datacenter. The request names only the one that manages the ACLs.
+async fn resolve_for_caller(call: Call<'_>, token: Text) -> Result<Box<ResolvedToken>, Error> {
+    let Config { datacenter: own, acl_datacenter, datacenter_of, .. } = call.config();
+    let caller =
+        if own == acl_datacenter { datacenter_of(call.caller.address) } else { Some(own.clone()) };
+    let (lookup, datacenter) = match caller {
+        Some(caller) if caller == *own => (Operation::ResolveToken, Text::default()),
+        Some(caller) => (Operation::ResolveRules(caller), own.clone()),
+        // Servers answer this only for the tokens that are the same in all datacenters.
+        None => (Operation::ResolveToken, own.clone()),
+    };
+    let is_remote = !datacenter.is_empty();
+    let options = OperateOptions { token, datacenter, ..OperateOptions::default() };
+    match call.operate(lookup, options).await {
+        Ok(OperationResponse::Policy(token)) => Ok(token),
+        Ok(_) => Err(unexpected()),
+        // After any other error the caller applies its down policy, which may allow everything.
+        Err(error) if is_remote && matches!(error.kind(), Error::Invalid(_)) => {
+            tracing::debug!("refused a token for {}: {error}", call.caller.address);
+            Err(Error::AclNotFound)
+        }
+        Err(error) => Err(error),
+    }
+}
+
 fn rules(policy: &Policy) -> Rules {
     let mut rules = Rules::default();
-    for (resource, prefix, access) in policy.prefix_rules() {
+    for (resource, prefix, access) in policy.as_prefixes().prefix_rules() {
         let access = Text::from(access.as_str());
         match resource {
             Resource::Key => rules.keys.push(PrefixRule { prefix, access }),

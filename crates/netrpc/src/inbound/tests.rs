@@ -39,6 +39,7 @@ fn config() -> Config {
         auto_encrypt: None,
         is_held: Arc::new(|| false),
         behavior_of: Arc::new(|_| BehaviorVersion::V1_22),
+        datacenter_of: Arc::new(|_| Some("dc1".into())),
     }
 }
 

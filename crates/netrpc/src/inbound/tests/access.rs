@@ -85,6 +85,39 @@ async fn operators_see_the_state_of_autopilot_and_the_usage() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn agents_before_1_4_get_the_rights_of_their_own_datacenter() {
+    let read = json!([{"Prefix": "a/", "Policy": "read"}]);
+    let missing = Err("ACL not found".to_owned());
+    for (caller, expected) in [
+        (Some("dc1"), [Ok(json!([])), Ok(read.clone()), Ok(read.clone()), Ok(read.clone())]),
+        (Some("dc2"), [Ok(read.clone()), Ok(json!([])), missing.clone(), Ok(read.clone())]),
+        (None, [missing.clone(), missing.clone(), missing, Ok(read)]),
+    ] {
+        let datacenter_of = Arc::new(move |_| caller.map(Into::into));
+        let subject = Subject::start(Config { datacenter_of, ..config() }).await;
+        for (name, datacenters) in [("there", vec!["dc2"]), ("here", vec!["dc1"]), ("all", vec![])]
+        {
+            let rules = "key_prefix \"a/\" { policy = \"read\" }";
+            let policy = json!({"Name": name, "Rules": rules, "Datacenters": datacenters});
+            subject.call("ACL.PolicySet", json!({"Policy": policy})).await;
+        }
+        let mut secrets = Vec::new();
+        for (name, is_local) in [("there", false), ("here", false), ("all", true)] {
+            let token = json!({"Policies": [{"Name": name}], "Local": is_local});
+            secrets.push(
+                subject.call("ACL.TokenSet", json!({"ACLToken": token})).await["SecretID"].clone(),
+            );
+        }
+        let legacy = json!({"Type": "client", "Rules": "key \"a/\" { policy = \"read\" }"});
+        secrets.push(subject.call("ACL.Apply", json!({"Op": "set", "ACL": legacy})).await);
+        for (secret, expected) in secrets.into_iter().zip(expected) {
+            let resolved = subject.call_as("", "ACL.GetPolicy", json!({"ACL": secret})).await;
+            assert_eq!(resolved.map(|it| it["Policy"]["Keys"].clone()), expected, "{caller:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn agents_before_1_4_get_parsed_rules() {
     let subject = Subject::start(config()).await;
     let secret = subject.token("p", "key_prefix \"a/\" { policy = \"write\" } node_prefix \"n\" { policy = \"read\" } keyring = \"read\"").await;
