@@ -83,11 +83,18 @@ fn contacts<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<String> {
 
 /// Returns the plan, and the findings about the state and the servers.
 pub(super) async fn check(from: &Client, to: &Client) -> Result<(Plan, [Section; 2]), String> {
+    let asking = |error| format!("Error asking the new server: {error}");
+    let new = Side::read(to).await.map_err(asking)?;
+    // All further findings would be about the wrong agent.
+    if new.tag("role") == Some("node") {
+        return Err("Error: -http-addr names a client agent; name a new server".to_owned());
+    }
+    if new.tag("raft_vsn").is_some() {
+        return Err("Error: -http-addr names one of HashiCorp's servers; name a new one there, and the old leader with -from".to_owned());
+    }
     let servers = Servers::read(from, "-from-token-file").await?;
     let old =
         Side::read(from).await.map_err(|error| format!("Error asking the old leader: {error}"))?;
-    let asking = |error| format!("Error asking the new server: {error}");
-    let new = Side::read(to).await.map_err(asking)?;
     let voters = to
         .raft_configuration(&QueryOptions::default())
         .await
@@ -199,19 +206,11 @@ fn compare(old: &Side, new: &Side) -> Section {
     let mut section = Section::default();
     for (is_fault, fault) in [
         (
-            new.tag("role") != Some("consul"),
-            "-http-addr names a client agent; name a new server".to_owned(),
-        ),
-        (
-            new.tag("raft_vsn").is_some(),
-            "-http-addr names one of HashiCorp's servers; name a new one".to_owned(),
-        ),
-        (
             old.datacenter != new.datacenter,
             format!("the new servers are in datacenter {}", new.datacenter),
         ),
         (
-            shared.is_some() && new.tag("role") == Some("consul") && new.tag("raft_vsn").is_none(),
+            shared.is_some(),
             format!(
                 "both sides have a member {}; the new servers need names of their own, and join only each other. \
                  If it is left from an earlier attempt, remove it with 'consul force-leave -prune' on the old side",

@@ -190,7 +190,7 @@ fn a_takeover_restores_before_it_joins_and_leaves_a_way_back() {
 
 #[test]
 fn nothing_moves_without_a_verified_freeze() {
-    let cases: [(Change, u8, &str); 10] = [
+    let cases: [(Change, u8, &str); 11] = [
         (|it| it.may_join = false, 2, "token lacks agent:write, which"),
         (
             |it| it.new_findings = json!([{"Severity": "warning", "Check": "acl", "Message": "they differ", "Remedy": ""}]),
@@ -202,7 +202,8 @@ fn nothing_moves_without_a_verified_freeze() {
         (|it| it.new_policy = "allow", 2, "deny on the old servers, and allow on the new"),
         (|it| it.raft = raft("Follower", 1, 9), 1, "is not the leader"),
         (|it| it.follower = None, 1, "no connection to follower"),
-        (|it| it.new_tags["raft_vsn"] = "3".into(), 2, "names one of HashiCorp's servers"),
+        (|it| it.new_tags["raft_vsn"] = "3".into(), 1, "names one of HashiCorp's servers"),
+        (|it| it.new_tags["role"] = "node".into(), 1, "names a client agent"),
         (|it| it.raft_after_kill = raft("Follower", 1, 9), 1, "has lost its leadership"),
         (|it| it.raft_after_kill = raft("Leader", 0, 9), 1, "have left gracefully"),
     ];
