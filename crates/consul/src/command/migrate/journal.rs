@@ -9,6 +9,7 @@ use platform::file::{Readers, replace};
 use serde::{Deserialize, Serialize};
 
 use super::freeze::{Servers, names};
+use crate::command::snapshot::printable;
 use crate::flags::{Flag, Parsed, flags};
 
 flags! {
@@ -39,6 +40,8 @@ pub(super) struct Plan {
     /// Whether old followers were seen running while the new servers were in use.
     pub(super) was_split: bool,
     pub(super) datacenter: String,
+    /// The datacenter that manages the ACLs, if it is another.
+    pub(super) primary: Option<String>,
     pub(super) servers: Servers,
     /// The gossip addresses to join, in the order of the attempts.
     pub(super) lan: Vec<String>,
@@ -58,7 +61,7 @@ impl Plan {
     /// Says where things stand, and how to go on or back.
     pub(super) fn standing(&self) -> String {
         let followers = names(&self.servers.followers);
-        match self.stage {
+        let standing = match self.stage {
             Stage::Done if self.was_split => format!(
                 "The old servers have left the pool, but {followers} had run beside the new ones, and may have acknowledged writes that these \
                  lack. Kill any that still runs, and keep the raft directories of {} until you have checked that.",
@@ -82,6 +85,13 @@ impl Plan {
                 "The takeover is complete. Move the raft directories of {} away, and let every agent's retry_join reach the new servers before it restarts.",
                 names(self.servers.all())
             ),
+        };
+        match self.primary.as_deref().filter(|_| self.stage == Stage::Done) {
+            Some(primary) => format!(
+                "{standing}\nNow restart the new servers, one at a time, with primary_datacenter = \"{}\". Until then, tokens that are revoked there stay valid here.",
+                printable(primary)
+            ),
+            None => standing,
         }
     }
 }

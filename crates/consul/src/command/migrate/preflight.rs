@@ -9,6 +9,7 @@ use client::{Client, Member, QueryOptions};
 use super::freeze::{self, Servers, names};
 use super::journal::{Plan, Stage};
 use super::{Section, cluster};
+use crate::command::snapshot::printable;
 
 /// The statuses of a member that runs.
 pub(super) const ALIVE: u8 = 1;
@@ -28,6 +29,8 @@ struct Side {
     is_encrypted: bool,
     /// `allow` or `deny`, if the agent tells.
     default_policy: Option<String>,
+    /// The datacenter that manages its ACLs; empty if it names none.
+    acl_datacenter: String,
     /// The gossip keys of the LAN pool; `None` if a member hasn't answered, which fails the whole list.
     keys: Option<BTreeSet<String>>,
 }
@@ -49,6 +52,10 @@ impl Side {
             [&own["Config"], &own["DebugConfig"], &own["DebugConfig"]["ACLResolverSettings"]];
         let default_policy =
             places.into_iter().find_map(|it| it["ACLDefaultPolicy"].as_str()).map(str::to_owned);
+        let named =
+            places.into_iter().flat_map(|it| [&it["ACLDatacenter"], &it["PrimaryDatacenter"]]);
+        let acl_datacenter = named.filter_map(serde_json::Value::as_str).find(|it| !it.is_empty());
+        let acl_datacenter = acl_datacenter.unwrap_or_default().to_owned();
         let pools = if is_encrypted { client.keyring().await.ok() } else { Some(Vec::new()) };
         let own =
             pools.map(|all| all.into_iter().filter(|it| !it.wan && it.datacenter == datacenter));
@@ -59,8 +66,15 @@ impl Side {
             datacenter,
             is_encrypted,
             default_policy,
+            acl_datacenter,
             keys,
         })
+    }
+
+    /// Returns the other datacenter from which it takes its tokens.
+    fn primary(&self) -> Option<&str> {
+        let is_secondary = !["", &*self.datacenter].contains(&&*self.acl_datacenter);
+        (is_secondary && self.tag("acls") != Some("0")).then_some(&*self.acl_datacenter)
     }
 
     fn tag(&self, name: &str) -> Option<&str> {
@@ -84,7 +98,18 @@ fn contacts<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<String> {
 /// Returns the plan, and the findings about the state and the servers.
 pub(super) async fn check(from: &Client, to: &Client) -> Result<(Plan, [Section; 2]), String> {
     let asking = |error| format!("Error asking the new server: {error}");
-    let new = Side::read(to).await.map_err(asking)?;
+    let new = match Side::read(to).await {
+        Ok(new) => new,
+        Err(error) => {
+            let old = Side::read(from).await.ok().filter(|old| old.primary().is_some());
+            let hint = old.map(|old| format!(
+                "\nThe new servers of a secondary datacenter can't ask the primary about tokens yet. Start them with primary_datacenter = \"{}\" \
+                 and an acl.tokens.initial_management, use that token, and name the old one with -from-token-file",
+                printable(&old.datacenter)
+            ));
+            return Err(asking(error) + &hint.unwrap_or_default());
+        }
+    };
     // All further findings would be about the wrong agent.
     if new.tag("role") == Some("node") {
         return Err("Error: -http-addr names a client agent; name a new server".to_owned());
@@ -107,6 +132,17 @@ pub(super) async fn check(from: &Client, to: &Client) -> Result<(Plan, [Section;
 
     let mut section = compare(&old, &new);
     section.missing.extend(lacking_rights(from, &old, &new).await);
+    let primary = old.primary().map(str::to_owned);
+    if let Some(primary) = &primary {
+        section.changes.push(format!(
+            "changes of tokens in {primary} arrive only after a restart of the new servers with that primary_datacenter"
+        ));
+        if !has_replicated_tokens(from).await {
+            section.missing.push(format!(
+                "the old servers have no copy of the tokens of {primary}; give them a replication token and acl.enable_token_replication first"
+            ));
+        }
+    }
     for server in new.members.iter().filter(|it| it.status != ALIVE) {
         section.changes.push(format!("{} on the new side doesn't run", server.name));
     }
@@ -168,11 +204,21 @@ pub(super) async fn check(from: &Client, to: &Client) -> Result<(Plan, [Section;
         stage: Stage::Checked,
         was_split: false,
         datacenter: old.datacenter,
+        primary,
         servers,
         lan,
         wan,
     };
     Ok((plan, [cluster::section(report), section]))
+}
+
+/// Whether the leader of a secondary datacenter has copied the tokens. Before Consul 1.4 there is nothing else to copy.
+async fn has_replicated_tokens(from: &Client) -> bool {
+    let status = from.document("/v1/acl/replication", &[]).await.unwrap_or_default();
+    let status: serde_json::Value = serde_json::from_slice(&status).unwrap_or_default();
+    let is_legacy = status["ReplicationType"].as_str().is_none_or(|it| it == "legacy");
+    let index = &status[if is_legacy { "ReplicatedIndex" } else { "ReplicatedTokenIndex" }];
+    status["Running"] == true && index.as_u64().is_some_and(|it| it > 0)
 }
 
 /// Returns a finding if the old token, which the new servers know after the restore, may not join the pools and tidy them.

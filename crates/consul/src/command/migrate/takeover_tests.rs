@@ -20,6 +20,7 @@ struct World {
     /// The leader's statistics from the kill on.
     raft_after_kill: Value,
     new_tags: Value,
+    /// Empty if the new server can resolve no token.
     new_policy: &'static str,
     refuses_joins: bool,
     is_joined: bool,
@@ -36,6 +37,9 @@ struct World {
     is_alone: bool,
     /// The role of the other member of the new side.
     peer_role: &'static str,
+    /// The old side's primary datacenter, and the state of its replication.
+    primary: &'static str,
+    replication: Value,
 }
 
 fn raft(state: &str, peers: u8, committed: u8) -> Value {
@@ -50,8 +54,12 @@ impl World {
         let member = |name: &str, tags: &Value, status: u8| json!({"Name": name, "Addr": "127.0.0.1", "Port": 1, "Tags": tags, "Status": status});
         let old = json!({"role": "consul", "raft_vsn": "3"});
         let body = match line.split('?').next().unwrap() {
+            "GET /v1/agent/self" if node == "new" && self.new_policy.is_empty() => {
+                return MockResponse::status(403, "Permission denied");
+            }
+            "GET /v1/acl/replication" => self.replication.clone(),
             "GET /v1/agent/self" => {
-                json!({"Config": {"NodeName": node, "Datacenter": "dc1", "ACLDefaultPolicy": if node == "old" { "deny" } else { self.new_policy }}, "Stats": {"raft": self.raft}})
+                json!({"Config": {"NodeName": node, "Datacenter": "dc1", "PrimaryDatacenter": self.primary, "ACLDefaultPolicy": if node == "old" { "deny" } else { self.new_policy }}, "Stats": {"raft": self.raft}})
             }
             "POST /v1/internal/acl/authorize" => json!([{"Allow": self.may_join}, {"Allow": true}]),
             "GET /v1/operator/raft/configuration" if node == "new" => {
@@ -126,6 +134,8 @@ impl Scene {
             may_join: true,
             is_alone: false,
             peer_role: "consul",
+            primary: "dc1",
+            replication: Value::Null,
         };
         change(&mut world);
         let world = Arc::new(Mutex::new(world));
@@ -216,6 +226,34 @@ fn nothing_moves_without_a_verified_freeze() {
             "{printed:?}"
         );
         assert_eq!(scene.changes(), [""; 0]);
+    }
+}
+
+#[test]
+fn a_secondary_datacenter_needs_a_copy_of_the_tokens_and_a_restart() {
+    let current = |kind, tokens| json!({"Running": true, "ReplicationType": kind, "ReplicatedIndex": 7, "ReplicatedTokenIndex": tokens});
+    for (replication, status) in [
+        (current("tokens", 7), 0),
+        (current("legacy", 0), 0),
+        (json!({"Running": true, "ReplicatedIndex": 7}), 0),
+        (current("tokens", 0), 2),
+        (current("policies", 0), 2),
+        (json!({"Running": false}), 2),
+    ] {
+        let scene = Scene::new(|it| (it.primary, it.replication) = ("dc0", replication));
+        let printed = scene.takeover(&[]);
+        let expected = if status == 0 {
+            "one at a time, with primary_datacenter = \"dc0\""
+        } else {
+            "no copy of the tokens"
+        };
+        assert!(printed.status == status && printed.stdout.contains(expected), "{printed:?}");
+        assert_eq!(scene.changes().is_empty(), status != 0);
+    }
+    for primary in ["dc0", "dc1"] {
+        let printed = Scene::new(|it| (it.primary, it.new_policy) = (primary, "")).takeover(&[]);
+        let has_hint = printed.stderr.contains("Start them with primary_datacenter = \"dc1\"");
+        assert_eq!((printed.status, has_hint), (1, primary == "dc0"), "{printed:?}");
     }
 }
 
