@@ -1,8 +1,9 @@
-//! Conversion for a current Consul: the rules of legacy tokens become policies.
+//! Conversion for a current Consul: the rules of legacy tokens and of templates become policies.
 
 use std::collections::BTreeMap;
 
 use acl::legacy;
+use acl::templates::{Template, to_hcl};
 use model::{
     ANONYMOUS, AclLink, AclPolicy, AclToken, Index, Privileges, Registration, Text, TokenKind,
     Uuid, node_meta, parse_uuid,
@@ -57,7 +58,7 @@ impl Catalog {
 
 /// Writes the tokens, policies and roles of `view`.
 pub(super) fn write_acls(view: &View, out: &mut Vec<u8>, losses: &mut Losses) {
-    let mut created = BTreeMap::new();
+    let mut created = NewPolicies::default();
     for mut token in view.acl_tokens() {
         if token.privileges().is_none() {
             let Ok(privileges) = privileges(&token, &mut created) else {
@@ -67,13 +68,20 @@ pub(super) fn write_acls(view: &View, out: &mut Vec<u8>, losses: &mut Losses) {
             token.details.get_or_insert_default().privileges = privileges;
             (token.kind, token.rules) = (TokenKind::Privileged, Text::default());
         }
+        if let Some(details) = &mut token.details {
+            created.replace_templates(&mut details.privileges, token.create_index, losses);
+        }
         Record::Acl(token).encode(out);
     }
     let definitions = view.acl_definitions();
-    for policy in definitions.all_policies().cloned().chain(created.into_values()) {
+    let mut roles = Vec::from_iter(definitions.all_roles().cloned());
+    for role in &mut roles {
+        created.replace_templates(&mut role.privileges, role.create_index, losses);
+    }
+    for policy in definitions.all_policies().cloned().chain(created.0.into_values()) {
         Record::AclPolicy(AclPolicy { enforce: None, ..policy }).encode(out);
     }
-    definitions.all_roles().for_each(|role| Record::AclRole(role.clone()).encode(out));
+    roles.into_iter().for_each(|role| Record::AclRole(role).encode(out));
     definitions.all_auth_methods().for_each(|it| Record::AuthMethod(it.clone()).encode(out));
     definitions.all_binding_rules().for_each(|it| Record::BindingRule(it.clone()).encode(out));
     let issued = view.tokens().filter(|token| token.id != ANONYMOUS);
@@ -82,10 +90,57 @@ pub(super) fn write_acls(view: &View, out: &mut Vec<u8>, losses: &mut Losses) {
     }
 }
 
-/// Returns the privileges that replace the type and rules of a legacy token. Equal rules share a policy in `created`.
+/// The policies that the conversion adds, by their rules and datacenters.
+#[derive(Default)]
+struct NewPolicies(BTreeMap<(Text, Vec<Text>), AclPolicy>);
+
+impl NewPolicies {
+    /// Returns a link to the policy with these rules. A new one gets a name that begins with `prefix`.
+    fn link(
+        &mut self,
+        (prefix, description): (&str, &str),
+        rules: Text,
+        datacenters: Vec<Text>,
+        index: Index,
+    ) -> AclLink {
+        let policy = self.0.entry((rules.clone(), datacenters.clone())).or_insert_with(|| {
+            let id = Uuid::from_u128(rand::random());
+            AclPolicy {
+                id,
+                name: format!("{prefix}-{id}").into(),
+                description: description.into(),
+                rules,
+                datacenters,
+                create_index: index,
+                modify_index: index,
+                enforce: None,
+            }
+        });
+        AclLink { id: policy.id, name: policy.name.clone() }
+    }
+
+    /// Replaces the known templates, which Consul ignores before 1.17, and some of them later too.
+    fn replace_templates(
+        &mut self,
+        privileges: &mut Privileges,
+        index: Index,
+        losses: &mut Losses,
+    ) {
+        privileges.templates.retain(|it| {
+            let Some(template) = Template::find(&it.template) else { return true };
+            let rules = to_hcl(template.rules(&it.name)).into();
+            let origin = ("templated", &*format!("Rules of {}", template.name));
+            privileges.policies.push(self.link(origin, rules, it.datacenters.clone(), index));
+            losses.count("templated policies (they become policies)");
+            false
+        });
+    }
+}
+
+/// Returns the privileges that replace the type and rules of a legacy token.
 fn privileges(
     token: &AclToken,
-    created: &mut BTreeMap<Text, AclPolicy>,
+    created: &mut NewPolicies,
 ) -> Result<Privileges, legacy::RulesError> {
     if token.kind == TokenKind::Management {
         return Ok(Privileges::management());
@@ -95,20 +150,8 @@ fn privileges(
     if rules.is_empty() {
         return Ok(Privileges::default());
     }
-    let policy = created.entry(rules.clone()).or_insert_with(|| {
-        let id = Uuid::from_u128(rand::random());
-        AclPolicy {
-            id,
-            name: format!("legacy-{id}").into(),
-            description: "Rules of a legacy token".into(),
-            rules,
-            datacenters: Vec::new(),
-            create_index: token.create_index,
-            modify_index: token.modify_index,
-            enforce: None,
-        }
-    });
-    let link = AclLink { id: policy.id, name: policy.name.clone() };
+    let link =
+        created.link(("legacy", "Rules of a legacy token"), rules, Vec::new(), token.create_index);
     Ok(Privileges { policies: vec![link], ..Privileges::default() })
 }
 

@@ -127,6 +127,45 @@ fn legacy_rules_become_policies_and_bootstrap_stays_closed() {
 }
 
 #[test]
+fn templates_become_policies_with_the_same_rules() {
+    let template = |template: &str, name: &str, datacenters: &[&str]| model::TemplatedPolicy {
+        id: Text::default(),
+        template: template.into(),
+        name: name.into(),
+        datacenters: datacenters.iter().map(|it| (*it).into()).collect(),
+    };
+    let unknown = template("builtin/api-gateway", "edge", &[]);
+    let templates = vec![
+        template("builtin/dns", "", &[]),
+        template("builtin/node", "n1", &["dc2"]),
+        unknown.clone(),
+    ];
+    let privileges = model::Privileges { templates, ..Default::default() };
+    let mut token =
+        AclToken { id: "t".into(), kind: model::TokenKind::Privileged, ..AclToken::default() };
+    token.details.get_or_insert_default().accessor = Uuid::from_u128(300);
+    token.details.get_or_insert_default().privileges = privileges.clone();
+    let role = model::AclRole {
+        id: Uuid::from_u128(301),
+        name: "r".into(),
+        privileges,
+        ..Default::default()
+    };
+    let archive = archive_of(&[Record::Acl(token), Record::AclRole(role)]);
+    let (_, view, losses) = converted(&archive, Release::Current);
+    assert_eq!(losses, ["templated policies (they become policies): 4"]);
+    let privileges = view.token(b"t").unwrap().privileges().unwrap();
+    assert_eq!(*privileges, view.acl_definitions().all_roles().next().unwrap().privileges);
+    assert_eq!(privileges.templates, [unknown]);
+    let rules = |datacenter: &str| {
+        let policies = view.rule_sources(privileges, &datacenter.into()).policies;
+        String::from_iter(policies.values().map(|it| it.rules.to_string()))
+    };
+    assert_eq!(rules("dc1"), acl::templates::Template::DNS.text());
+    assert!(rules("dc2").contains("node \"n1\" {\n\tpolicy = \"write\""), "{}", rules("dc2"));
+}
+
+#[test]
 fn nodes_get_their_datacenter_and_unique_ids() {
     let id = "aaaaaaaa-0000-0000-0000-000000000001";
     let nodes = [("a", id), ("a", id), ("b", id), ("c", "x"), ("d", "")].map(|(name, id)| {
