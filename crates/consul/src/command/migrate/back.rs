@@ -10,8 +10,8 @@ use client::Client;
 use crc_fast::{CrcAlgorithm, Digest};
 use wire::archive::{self, Configuration, Meta, Suffrage};
 
-use super::freeze::{Server, Servers, check_rights, names};
-use super::journal::{DIR, Journal, Stage};
+use super::freeze::{Server, Servers, check_rights, names, refusal};
+use super::journal::{DIR, Journal, Plan, Stage};
 use crate::command::snapshot::{convert, printable};
 use crate::command::{http, usage_error};
 use crate::console::Console;
@@ -62,7 +62,8 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
     http::with_client(parsed, console, async |client, console| {
         let plan = journal.load()?;
         let planned = Vec::from_iter(plan.iter().flat_map(|it| it.servers.all().cloned()));
-        let servers = if named.is_empty() { planned } else { named };
+        let is_planned = named.is_empty();
+        let servers = if is_planned { planned } else { named };
         if servers.is_empty() {
             return Err(journal.failed(
                 "there is no takeover; name its directory with -dir, or the servers with -server",
@@ -76,9 +77,20 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
             None => convert::datacenter(client, parsed).await?,
         };
         let _lock = journal.lock()?;
+        let raft = journal.0.join("raft");
         let (file, last) = match &*snapshot {
             "" => {
-                http::interruptible(freeze(client, &journal, console)).await.map_err(|error| {
+                if let Some(plan) = &plan {
+                    let asked = client.agent_node_and_datacenter().await;
+                    let (_, own) = asked.map_err(|it| refusal(&it, "the leader", "-token-file"))?;
+                    journal.check_datacenter(plan, &own)?;
+                }
+                let ours = Servers::read(client, "-token-file").await;
+                let ours = ours.map_err(|error| with_earlier_run(error, &raft))?;
+                if let Some(plan) = plan.as_ref().filter(|_| is_planned) {
+                    check_successors(&journal, plan, &ours)?;
+                }
+                http::interruptible(freeze(client, ours, &journal, console)).await.map_err(|error| {
                     format!(
                         "{error}\nIf you have stopped servers, start them: then all is as before."
                     )
@@ -91,7 +103,6 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
         };
         let (converted, losses) = convert::convert(file, backup::Release::Current, &datacenter)?;
         losses.iter().for_each(|line| console.println(line));
-        let raft = journal.0.join("raft");
         write_raft(&raft, converted, &servers).map_err(|it| journal.failed(it))?;
         if let Some(mut plan) = plan {
             // The next takeover begins afresh.
@@ -107,14 +118,37 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
     })
 }
 
+/// Checks that these servers have made the takeover, and not those of another cluster with the same datacenter name.
+fn check_successors(journal: &Journal, plan: &Plan, ours: &Servers) -> Result<(), String> {
+    if plan.successors.is_empty() || ours.all().any(|it| plan.successors.contains(&it.id)) {
+        return Ok(());
+    }
+    let error =
+        journal.is_for_another(plan, format_args!("none of {} has made it", names(ours.all())));
+    Err(format!(
+        "{error}. If all new servers have been replaced since, name the old ones with -server"
+    ))
+}
+
+/// Adds to an error that the servers may be frozen because the command has succeeded before.
+fn with_earlier_run(error: String, raft: &Path) -> String {
+    if !raft.exists() {
+        return error;
+    }
+    format!(
+        "{error}\nAn earlier run has written {}. If none of the killed servers has run since, go on with that.",
+        raft.display()
+    )
+}
+
 /// Returns the last snapshot of our servers, and the name of their leader.
 async fn freeze(
     leader: &Client,
+    mut servers: Servers,
     journal: &Journal,
     console: &mut Console<'_>,
 ) -> Result<(File, String), String> {
-    let (mut servers, mut file) =
-        (Servers::read(leader, "-token-file").await?, journal.open("back.snap")?);
+    let mut file = journal.open("back.snap")?;
     check_rights(leader, "the leader", "-token-file").await?;
     servers.freeze(leader, console).await?;
     servers.save(leader, &mut file).await?;

@@ -104,6 +104,12 @@ pub(super) fn refusal(error: &client::Error, server: &str, token_flag: &str) -> 
     }
 }
 
+/// Returns the Raft ids of a cluster's servers.
+pub(super) async fn ids(server: &Client) -> Result<Vec<String>, client::Error> {
+    let raft = server.raft_configuration(&QueryOptions::default()).await?;
+    Ok(raft.servers.into_iter().map(|it| it.id).collect())
+}
+
 /// Checks that the token may save and restore snapshots, so that a narrow one fails before any server stops.
 pub(super) async fn check_rights(
     client: &Client,
@@ -131,9 +137,10 @@ impl Servers {
             }))
         });
         let Some(own) = leaders.first().filter(|_| log.is_leader) else {
+            let name = leaders.first().map_or("the leader", |it| &it.name);
             return Err(format!(
                 "Error: that server is not the leader; name the HTTP address of {}",
-                names(&leaders)
+                printable(name)
             ));
         };
         if voters < 2 {

@@ -42,7 +42,11 @@ pub(super) struct Plan {
     pub(super) datacenter: String,
     /// The datacenter that manages the ACLs, if it is another.
     pub(super) primary: Option<String>,
+    /// The value of `-from`.
+    pub(super) from: String,
     pub(super) servers: Servers,
+    /// The Raft ids of the new servers, once the takeover is complete.
+    pub(super) successors: Vec<String>,
     /// The gossip addresses to join, in the order of the attempts.
     pub(super) lan: Vec<String>,
     pub(super) wan: Vec<String>,
@@ -106,6 +110,23 @@ impl Journal {
 
     pub(super) fn failed(&self, error: impl std::fmt::Display) -> String {
         format!("Error in {}: {error}", self.0.display())
+    }
+
+    /// Returns the error for a command about another cluster than that of `plan`.
+    pub(super) fn is_for_another(&self, plan: &Plan, why: impl std::fmt::Display) -> String {
+        let (datacenter, servers) = (printable(&plan.datacenter), names(plan.servers.all()));
+        self.failed(format_args!(
+            "this is the takeover of {datacenter} from {servers}, but {why}. Each datacenter needs a -dir of its own"
+        ))
+    }
+
+    /// Checks that a server of ours is in the datacenter of `plan`.
+    pub(super) fn check_datacenter(&self, plan: &Plan, datacenter: &str) -> Result<(), String> {
+        if datacenter == plan.datacenter {
+            return Ok(());
+        }
+        Err(self
+            .is_for_another(plan, format_args!("the new servers are in {}", printable(datacenter))))
     }
 
     /// Creates the directory, and keeps a second command out of it while the result lives.

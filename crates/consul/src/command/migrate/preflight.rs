@@ -95,20 +95,33 @@ fn contacts<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<String> {
     addresses.take(CONTACTS_MAX).collect()
 }
 
+/// Returns the message for the first error of the new server.
+async fn explain(error: &client::Error, from: &Client, to: &Client) -> String {
+    if matches!(error, client::Error::Unexpected { code: 403, .. }) {
+        if to.status_leader().await.is_ok_and(|it| it.is_empty()) {
+            return "Error: the new servers have no leader; start as many as bootstrap_expect says, and let them join each other".to_owned();
+        }
+        if let Some(old) = Side::read(from).await.ok().filter(|old| old.primary().is_some()) {
+            return format!(
+                "Error asking the new server: {error}\nThe new servers of a secondary datacenter can't ask the primary about tokens yet. Start them with \
+                 primary_datacenter = \"{}\" and an acl.tokens.initial_management, use that token, and name the old one with -from-token-file",
+                printable(&old.datacenter)
+            );
+        }
+    }
+    freeze::refusal(error, "the new server", "-token-file")
+}
+
 /// Returns the plan, and the findings about the state and the servers.
-pub(super) async fn check(from: &Client, to: &Client) -> Result<(Plan, [Section; 2]), String> {
+pub(super) async fn check(
+    address: &str,
+    from: &Client,
+    to: &Client,
+) -> Result<(Plan, [Section; 2]), String> {
     let asking = |error| format!("Error asking the new server: {error}");
     let new = match Side::read(to).await {
         Ok(new) => new,
-        Err(error) => {
-            let old = Side::read(from).await.ok().filter(|old| old.primary().is_some());
-            let hint = old.map(|old| format!(
-                "\nThe new servers of a secondary datacenter can't ask the primary about tokens yet. Start them with primary_datacenter = \"{}\" \
-                 and an acl.tokens.initial_management, use that token, and name the old one with -from-token-file",
-                printable(&old.datacenter)
-            ));
-            return Err(asking(error) + &hint.unwrap_or_default());
-        }
+        Err(error) => return Err(explain(&error, from, to).await),
     };
     // All further findings would be about the wrong agent.
     if new.tag("role") == Some("node") {
@@ -205,7 +218,9 @@ pub(super) async fn check(from: &Client, to: &Client) -> Result<(Plan, [Section;
         was_split: false,
         datacenter: old.datacenter,
         primary,
+        from: address.to_owned(),
         servers,
+        successors: Vec::new(),
         lan,
         wan,
     };

@@ -84,15 +84,38 @@ pub(in crate::command) fn takeover(parsed: &Parsed, console: &mut Console<'_>) -
         }
         [Err(why), ..] | [_, Err(why), _] | [.., Err(why)] => return http::fail(console, why),
     };
-    let outcome = http::block_on(http::interruptible(takeover.run(&flags, console)));
+    let mut is_foreign = false;
+    let outcome = http::block_on(http::interruptible(async {
+        takeover.check_journal(&flags.from).await.inspect_err(|_| is_foreign = true)?;
+        takeover.run(&flags, console).await
+    }));
     let status = outcome.unwrap_or_else(|why| http::fail(console, why));
-    if let Ok(Some(plan)) = takeover.journal.load() {
+    if !is_foreign && let Ok(Some(plan)) = takeover.journal.load() {
         console.println(plan.standing());
     }
     status
 }
 
 impl Takeover {
+    /// Checks that the directory isn't that of other clusters. A new server that doesn't answer fails the next step.
+    async fn check_journal(&self, from: &str) -> Result<(), String> {
+        let Some(plan) = self.journal.load()? else { return Ok(()) };
+        if let Ok((_, datacenter)) = self.either().await.agent_node_and_datacenter().await {
+            self.journal.check_datacenter(&plan, &datacenter)?;
+        }
+        if plan.stage == Stage::Checked || from == plan.from {
+            return Ok(());
+        }
+        // The old servers may have resumed with another leader. Names alone recur in other clusters.
+        let ids = freeze::ids(&self.old).await.unwrap_or_default();
+        if plan.servers.all().any(|old| ids.contains(&old.id)) {
+            return Ok(());
+        }
+        Err(self
+            .journal
+            .is_for_another(&plan, format_args!("it began with -from={}", printable(&plan.from))))
+    }
+
     async fn run(&self, flags: &TakeoverFlags, console: &mut Console<'_>) -> Result<u8, String> {
         // Resuming records what it finds, also in a dry run. Only a first dry run leaves the directory alone.
         let uses_journal = !flags.dry_run || self.journal.load()?.is_some();
@@ -100,9 +123,16 @@ impl Takeover {
         let resumed = if uses_journal { self.resume().await? } else { None };
         let mut plan = match resumed {
             Some(plan) if flags.dry_run => return Ok(if plan.was_split { INCOMPLETE } else { OK }),
-            Some(plan) => plan,
+            Some(plan) => {
+                console.println(format_args!(
+                    "Going on with the takeover of {}.",
+                    printable(&plan.datacenter)
+                ));
+                plan
+            }
             None => {
-                let (mut plan, sections) = preflight::check(&self.old, &self.new).await?;
+                let (mut plan, sections) =
+                    preflight::check(&flags.from, &self.old, &self.new).await?;
                 print(&sections, console);
                 let [state, servers] = sections.map(|it| it.missing.is_empty());
                 if !servers || !(state || flags.accept_losses) {
@@ -151,6 +181,9 @@ impl Takeover {
             };
             plan.was_split |= finished.is_err();
             let finished = finished.flatten();
+            if finished.is_ok() {
+                plan.successors = freeze::ids(&self.restored).await.unwrap_or_default();
+            }
             self.journal
                 .advance(&mut plan, if finished.is_ok() { Stage::Done } else { Stage::Joined })?;
             status = finished?;

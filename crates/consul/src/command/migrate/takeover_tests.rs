@@ -40,6 +40,10 @@ struct World {
     /// The old side's primary datacenter, and the state of its replication.
     primary: &'static str,
     replication: Value,
+    datacenter: &'static str,
+    /// The Raft ids of the new servers, and their leader's address.
+    new_ids: [&'static str; 2],
+    new_leader: &'static str,
 }
 
 fn raft(state: &str, peers: u8, committed: u8) -> Value {
@@ -57,14 +61,15 @@ impl World {
             "GET /v1/agent/self" if node == "new" && self.new_policy.is_empty() => {
                 return MockResponse::status(403, "Permission denied");
             }
+            "GET /v1/status/leader" => json!(self.new_leader),
             "GET /v1/acl/replication" => self.replication.clone(),
             "GET /v1/agent/self" => {
-                json!({"Config": {"NodeName": node, "Datacenter": "dc1", "PrimaryDatacenter": self.primary, "ACLDefaultPolicy": if node == "old" { "deny" } else { self.new_policy }}, "Stats": {"raft": self.raft}})
+                json!({"Config": {"NodeName": node, "Datacenter": self.datacenter, "PrimaryDatacenter": self.primary, "ACLDefaultPolicy": if node == "old" { "deny" } else { self.new_policy }}, "Stats": {"raft": self.raft}})
             }
             "POST /v1/internal/acl/authorize" => json!([{"Allow": self.may_join}, {"Allow": true}]),
             "GET /v1/operator/raft/configuration" if node == "new" => {
-                let server = |name| json!({"Node": name, "Voter": true});
-                json!({"Servers": [server("new"), server("peer")]})
+                let server = |name, id| json!({"ID": id, "Node": name, "Address": self.address, "Leader": name == "new", "Voter": true});
+                json!({"Servers": [server("new", self.new_ids[0]), server("peer", self.new_ids[1])]})
             }
             "GET /v1/operator/raft/configuration" => json!({"Servers": [
                 {"ID": IDS[0], "Node": "old", "Address": "127.0.0.1:1", "Leader": true, "Voter": true},
@@ -136,6 +141,9 @@ impl Scene {
             peer_role: "consul",
             primary: "dc1",
             replication: Value::Null,
+            datacenter: "dc1",
+            new_ids: ["a", "b"],
+            new_leader: "127.0.0.1:2",
         };
         change(&mut world);
         let world = Arc::new(Mutex::new(world));
@@ -338,6 +346,58 @@ fn a_follower_that_restarts_ends_the_wait_for_the_old_servers() {
     let printed = Scene::new(|it| it.restarts = true).takeover(&[]);
     assert!(printed.status == 1 && printed.stderr.contains("run again: follower"), "{printed:?}");
     assert!(printed.stdout.contains("may have acknowledged writes"), "{printed:?}");
+}
+
+#[test]
+fn the_directory_of_another_cluster_is_refused_and_left_alone() {
+    let scene = Scene::new(|_| ());
+    assert_eq!(scene.takeover(&[]).status, 0);
+    let (plan, address) = {
+        let world = scene.world.lock().unwrap();
+        (world.plan.clone(), world.address.clone())
+    };
+    let before = fs::read(&plan).unwrap();
+    let is_refused = |printed: Output, why: &str| {
+        assert!(printed.status == 1 && printed.stdout.is_empty(), "{printed:?}");
+        assert!(printed.stderr.contains(why) && printed.stderr.contains("-dir"), "{printed:?}");
+        assert_eq!(fs::read(&plan).unwrap(), before);
+    };
+    let other =
+        MockAgent::tcp(|_| MockResponse::ok(r#"{"Servers": [{"ID": "c", "Node": "old"}]}"#));
+    is_refused(
+        scene.run(&["takeover", &format!("-from={}", other.address)]),
+        "it began with -from=",
+    );
+    // Another spelling of the address names the same servers.
+    let printed = scene.run(&["takeover", &format!("-from=http://{}", scene.old.address)]);
+    assert!(printed.status == 0 && printed.stdout.contains("is complete"), "{printed:?}");
+
+    let _peer = TcpListener::bind(address).unwrap();
+    scene.world.lock().unwrap().new_ids = ["c", "d"];
+    is_refused(scene.run(&["back"]), "has made it");
+    scene.world.lock().unwrap().datacenter = "dc2";
+    for printed in [scene.takeover(&[]), scene.takeover(&["-dry-run"]), scene.run(&["back"])] {
+        is_refused(printed, "the new servers are in dc2");
+    }
+}
+
+#[test]
+fn a_repeated_way_back_points_to_what_is_written() {
+    let scene = Scene::new(|_| ());
+    assert_eq!(scene.takeover(&[]).status, 0);
+    let snapshot = format!("-snapshot={}/last.snap", scene.dir.path().display());
+    assert!(!scene.run(&["back"]).stderr.contains("An earlier run"));
+    assert_eq!(scene.run(&["back", &snapshot]).status, 0);
+    let printed = scene.run(&["back"]);
+    assert!(printed.status == 1 && printed.stderr.contains("An earlier run"), "{printed:?}");
+}
+
+#[test]
+fn a_refusal_by_the_new_server_names_its_cause() {
+    for (leader, expected) in [("", "have no leader"), ("127.0.0.1:2", "with -token-file")] {
+        let printed = Scene::new(|it| (it.new_policy, it.new_leader) = ("", leader)).takeover(&[]);
+        assert!(printed.status == 1 && printed.stderr.contains(expected), "{printed:?}");
+    }
 }
 
 #[test]
