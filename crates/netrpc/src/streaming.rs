@@ -15,6 +15,7 @@ use bytes::Bytes;
 use h2::server::{Builder, SendResponse};
 use h2::{Ping, PingPong, RecvStream};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -33,7 +34,10 @@ const STREAMS_MAX: u32 = 16_384;
 const REQUEST_MAX: u32 = 8 << 10;
 
 /// The bytes of a stream that wait for the socket.
-const SEND_BUFFER_SIZE: usize = 64 << 10;
+const SEND_BUFFER_SIZE: usize = 8 << 10;
+
+/// The streams of a connection that hold encoded events at a time. The others wait with their rows, which they share.
+const SENDERS_MAX: usize = 8;
 
 /// The time between two pings, and that in which the peer must answer one.
 const PING_INTERVAL: Duration = Duration::from_secs(45);
@@ -52,13 +56,13 @@ pub(crate) async fn serve(io: impl AsyncRead + AsyncWrite + Unpin, state: StateA
     };
     let pings = connection.ping_pong().expect("nothing else takes the pings");
     let mut silence = std::pin::pin!(until_silent(pings));
-    let state = Arc::new(state);
+    let (state, turns) = (Arc::new(state), Arc::new(Semaphore::new(SENDERS_MAX)));
     let mut streams = JoinSet::new();
     loop {
         tokio::select! {
             accepted = connection.accept() => match accepted {
                 Some(Ok((request, response))) => {
-                    let stream = serve_stream(request, response, Arc::clone(&state));
+                    let stream = serve_stream(request, response, Arc::clone(&state), Arc::clone(&turns));
                     streams.spawn(scheduler::profile::label("rpc", stream));
                 }
                 Some(Err(error)) => return error.to_string(),
@@ -89,11 +93,12 @@ fn serve_stream(
     request: http::Request<RecvStream>,
     response: SendResponse<Bytes>,
     state: Arc<StateAccess>,
+    turns: Arc<Semaphore>,
 ) -> impl Future<Output = ()> {
     let is_subscribe = request.uri().path() == SUBSCRIBE;
     let body = request.into_body();
     async move {
-        let Some(mut responder) = Responder::new(response) else { return };
+        let Some(mut responder) = Responder::new(response, turns) else { return };
         let status = if is_subscribe {
             let Err(status) = subscribe(body, &mut responder, &state).await;
             status

@@ -2,12 +2,14 @@
 
 use std::fmt::{Display, Write as _};
 use std::future::poll_fn;
+use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
 use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
 use http::{HeaderMap, HeaderValue};
 use model::Error;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use crate::link::WRITE_TIMEOUT;
@@ -101,44 +103,58 @@ pub(super) fn append(out: &mut Vec<u8>, encode: impl FnOnce(&mut Vec<u8>)) {
 }
 
 /// The sending half of a stream.
-pub(super) struct Responder(SendStream<Bytes>);
+pub(super) struct Responder {
+    stream: SendStream<Bytes>,
+    /// Limits the streams of the connection that hold encoded messages.
+    turns: Arc<Semaphore>,
+}
 
 impl Responder {
     /// Sends the headers; `None` if the stream has ended.
-    pub(super) fn new(mut response: SendResponse<Bytes>) -> Option<Self> {
+    pub(super) fn new(mut response: SendResponse<Bytes>, turns: Arc<Semaphore>) -> Option<Self> {
         let mut head = http::Response::new(());
         head.headers_mut().insert("content-type", HeaderValue::from_static("application/grpc"));
-        response.send_response(head, false).ok().map(Self)
+        response.send_response(head, false).ok().map(|stream| Self { stream, turns })
+    }
+
+    /// Waits for the right to encode messages, which is to be held until they are sent.
+    pub(super) async fn turn(&mut self) -> Result<OwnedSemaphorePermit, Status> {
+        tokio::select! {
+            biased;
+            Ok(turn) = Arc::clone(&self.turns).acquire_owned() => Ok(turn),
+            status = self.cancelled() => Err(status),
+        }
     }
 
     /// Sends encoded messages as the client takes them.
     pub(super) async fn send(&mut self, messages: Vec<u8>) -> Result<(), Status> {
         let mut rest = Bytes::from(messages);
         while !rest.is_empty() {
-            self.0.reserve_capacity(rest.len());
-            if self.0.capacity() == 0 {
-                let granted = timeout(WRITE_TIMEOUT, poll_fn(|cx| self.0.poll_capacity(cx))).await;
+            self.stream.reserve_capacity(rest.len());
+            if self.stream.capacity() == 0 {
+                let granted =
+                    timeout(WRITE_TIMEOUT, poll_fn(|cx| self.stream.poll_capacity(cx))).await;
                 let stalled = || Status::new(Code::Cancelled, "the client does not read");
                 granted.ok().flatten().ok_or_else(stalled)??;
             }
-            let count = self.0.capacity().min(rest.len());
-            self.0.send_data(rest.split_to(count), false)?;
+            let count = self.stream.capacity().min(rest.len());
+            self.stream.send_data(rest.split_to(count), false)?;
         }
         Ok(())
     }
 
     /// Completes when the client has cancelled the stream.
     pub(super) async fn cancelled(&mut self) -> Status {
-        let _ = poll_fn(|cx| self.0.poll_reset(cx)).await;
+        let _ = poll_fn(|cx| self.stream.poll_reset(cx)).await;
         Status::new(Code::Cancelled, "cancelled by the client")
     }
 
     pub(super) fn finish(mut self, status: &Status) {
         if status.code == Code::Cancelled {
             // A message may be incomplete.
-            self.0.send_reset(h2::Reason::CANCEL);
+            self.stream.send_reset(h2::Reason::CANCEL);
         } else {
-            let _ = self.0.send_trailers(status.trailers());
+            let _ = self.stream.send_trailers(status.trailers());
         }
     }
 }

@@ -53,6 +53,7 @@ pub(super) async fn run(
     loop {
         let current;
         (current, index) = read(request, index, responder, state).await?;
+        let _turn = Box::pin(responder.turn()).await?;
         let (old, new) = without_common_ends(&sent, &current);
         let (old, new, events) = (old.to_vec(), new.to_vec(), events(index));
         sent = current;
@@ -112,7 +113,7 @@ async fn send_snapshot(
     instances: &[Arc<Instance>],
     responder: &mut Responder,
 ) -> Result<(), Status> {
-    let mut out = Vec::new();
+    let (mut turn, mut out) = (responder.turn().await?, Vec::new());
     if replaces_another {
         events.new_snapshot_follows(&mut out);
     }
@@ -120,7 +121,9 @@ async fn send_snapshot(
         events.register(instance, &mut out);
         if out.len() >= CHUNK_SIZE {
             responder.send(std::mem::take(&mut out)).await?;
+            drop(turn);
             tokio::task::yield_now().await;
+            turn = responder.turn().await?;
         }
     }
     events.end_of_snapshot(&mut out);

@@ -213,6 +213,35 @@ async fn a_client_with_an_index_gets_a_new_snapshot_of_any_size() {
     assert_eq!(stream.next().await, "7 end");
 }
 
+#[tokio::test(start_paused = true)]
+async fn streams_that_are_not_read_hold_a_limited_number_of_batches() {
+    let mut peer = Peer::connect(false).await;
+    let mut streams = Vec::new();
+    for _ in 0..=SENDERS_MAX {
+        let mut stream = peer.subscribe(0).await;
+        peer.answer(0, 7, &[]).await;
+        assert_eq!(stream.next().await, "7 end");
+        streams.push((stream, peer.reads.recv().await.unwrap().1));
+    }
+    let answer = |reply: oneshot::Sender<ReadResult>, rows| {
+        let meta = Meta { index: 7 + u64::from(!Vec::is_empty(&rows)), ..Meta::default() };
+        reply.send(Ok(WithMeta { response: ReadResponse::HealthService(rows), meta })).unwrap();
+    };
+    let (_last, last_reply) = streams.pop().unwrap();
+    let large = instance("x".repeat(1 << 20), 1);
+    let mut stalled = Vec::new();
+    for (stream, reply) in streams {
+        answer(reply, vec![large.clone()]);
+        stalled.push(stream);
+    }
+    sleep(Duration::from_secs(1)).await;
+    // With a turn, it would find no change and read again.
+    answer(last_reply, Vec::new());
+    assert!(timeout(Duration::from_secs(1), peer.reads.recv()).await.is_err());
+    stalled.pop();
+    peer.answer(7, 7, &[]).await;
+}
+
 #[tokio::test]
 async fn resets_a_client_whose_list_cannot_be_continued() {
     let (a, huge) = (instance("a", 1), instance("x".repeat(5 << 20), 1));
