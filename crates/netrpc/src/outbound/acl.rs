@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::{
-    ANONYMOUS, AclLink, AclOp, AclToken, AclWritten, CommandResponse, Login, OwnToken,
-    ReadResponse, Text, Uuid,
+    ANONYMOUS, AclLink, AclOp, AclPolicy, AclRole, AclToken, AclWritten, BindingRule,
+    CommandResponse, Error, Login, OwnToken, ReadResponse, Text, Uuid,
 };
 use rpc::{CallError, WithMeta};
 
+use super::errors;
 use super::server::{Read, ReadResult, Reading, Server};
 use crate::codec::acl::{
     BootstrapRequest, Policies, Policy, PolicyRequest, PolicyResponse, PolicySetRequest, Role,
@@ -202,6 +203,15 @@ pub(super) async fn write(
             token.details.accessor = source;
             let request = TokenSetRequest { token: (&token).into(), create: false, options };
             set_token(server, "ACL.TokenClone", request).await?
+        }
+        // Their calls for a new object are those for an update, and would replace the one with this id.
+        AclOp::PolicyCreate(AclPolicy { id, .. })
+        | AclOp::RoleCreate(AclRole { id, .. })
+        | AclOp::BindingRuleCreate(BindingRule { id, .. })
+            if !id.is_nil() =>
+        {
+            let text = "Cannot specify the ID when creating a new policy or role";
+            return Err(errors::failed(Error::invalid(text)));
         }
         AclOp::PolicyCreate(policy) | AclOp::PolicyUpdate(policy) => {
             if !policy.is_enforced() {

@@ -97,12 +97,13 @@ pub(super) async fn objects(read: &Read<'_>) -> ReadResult {
         _ => errors::without_verdict(error),
     })?;
     let has = |wanted: fn(&AclObject) -> bool| objects.iter().any(wanted);
-    if !has(|it| matches!(it, AclObject::Token(token) if token.id == ANONYMOUS)) {
-        return Err(incomplete("its anonymous token"));
-    }
+    // This comes first, since the secret of the anonymous token is hidden too.
     if has(|it| matches!(it, AclObject::Token(token) if token.id == HIDDEN || token.id.is_empty()))
     {
         return Err(denied());
+    }
+    if !has(|it| matches!(it, AclObject::Token(token) if token.id == ANONYMOUS)) {
+        return Err(incomplete("its anonymous token"));
     }
     Ok(WithMeta { response: ReadResponse::AclObjects(objects), meta: Meta::default() })
 }

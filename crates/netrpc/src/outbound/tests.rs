@@ -336,6 +336,36 @@ async fn a_policy_of_another_datacenter_is_never_dropped() {
 }
 
 #[tokio::test]
+async fn a_token_that_changes_during_its_lookup_is_read_again() {
+    let allow = policy(10, r#"key_prefix "" { policy = "write" }"#, &[]);
+    let [before, after] = [11, 12].map(|id| policy(id, r#"key "a" { policy = "deny" }"#, &[]));
+    let read = |other| token_read(token(5, "secret", &[&allow, other]));
+    let denied = || refusal("ACL.PolicyResolve", "Permission denied");
+    let start =
+        || vec![read(&before), denied(), policies("ACL.PolicyResolve", &[&allow]), denied()];
+    let peer = Scripted::start().await;
+    let rest = vec![read(&after), read(&after), policies("ACL.PolicyResolve", &[&allow, &after])];
+    assert_eq!(access(peer.resolve("", [start(), rest].concat()).await, "a"), Access::Deny);
+    // Without a change, the denied policy is one of another datacenter.
+    let script = [start(), vec![read(&before)]].concat();
+    assert_eq!(access(peer.resolve("", script).await, "a"), Access::Write);
+
+    let mut with_role = token(5, "secret", &[]);
+    with_role.row.details.privileges.roles = vec![AclLink::by_id(Uuid::from_u128(20))];
+    let attempt = [token_read(with_role), refusal("ACL.RoleResolve", "Permission denied")];
+    let result = peer.resolve("", [&attempt[..]; 3].concat()).await;
+    assert!(matches!(result, Err(Error::Invalid(_))), "{result:?}");
+}
+
+#[tokio::test]
+async fn a_new_policy_with_an_id_replaces_none() {
+    let create = model::Command::Acl(Box::new(model::AclOp::PolicyCreate(policy(10, "", &[]))));
+    let request = Request::Write(create, rpc::WriteOptions::default());
+    let error = Scripted::start().await.run(request, vec![]).await.unwrap_err();
+    assert!(error.to_string().contains("Cannot specify the ID"), "{error}");
+}
+
+#[tokio::test]
 async fn the_version_tells_a_rebuilt_primary_from_the_same() {
     let peer = Scripted::start().await;
     let version = async |created_ms| -> AclVersion {
@@ -394,7 +424,7 @@ async fn the_objects_of_a_replica_are_complete_or_an_error() {
         ),
         (vec![list(&both), batch(&both), missing("ACL.RoleList")], Err("ACL.RoleList")),
         (
-            then_the_rest(vec![list(&both), batch(&[&anonymous, &hidden])]),
+            then_the_rest(vec![list(&both), batch(&[&token(2, "<hidden>", &[]), &hidden])]),
             Err("lacks write access"),
         ),
         (vec![refusal("ACL.TokenList", "Permission denied")], Err("lacks write access")),

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use acl::RuleSources;
 use model::{
     ANONYMOUS, AclPolicy, AclRole, AclToken, DefaultPolicy, Error, Grant, LinkedObjects,
-    Privileges, ReadResponse, ResolvedToken, Text, TokenDetails, TokenKind, Uuid,
+    ReadResponse, ResolvedToken, Text, TokenDetails, TokenKind, Uuid,
 };
 use rpc::{CallError, Meta, WithMeta};
 use scheduler::Priority;
@@ -19,6 +19,9 @@ use crate::codec::acl::{
     Policies, PolicyBatchRequest, RoleBatchRequest, Roles, Token, TokenResponse,
 };
 use crate::codec::acl_legacy::{AclIdRequest, Acls};
+
+/// How often a token that changes during its lookup is read.
+const ATTEMPTS_MAX: usize = 3;
 
 type RolesById = BTreeMap<Uuid, Arc<AclRole>>;
 type PoliciesById = BTreeMap<Uuid, Arc<AclPolicy>>;
@@ -74,26 +77,21 @@ pub(super) async fn resolve(
     let resolved = |grant, expires_in| {
         Ok(ResolvedToken { grant, ttl: server.shared.config.token_ttl, expires_in })
     };
-    let token = match read(server, &lookup.options.token, &lookup.options).await {
-        Ok((Some(token), _)) if !(token.is_local() && lookup.is_foreign) => token,
-        Ok(_) => return resolved(Grant::Unknown, None),
+    let Linked { token, roles, policies, .. } = match lookup.run().await {
+        Ok(linked) => linked,
         Err(error) => {
             return match errors::kind(&error) {
                 Some(Error::AclsDisabled) => resolved(Grant::Disabled, None),
                 Some(Error::AclNotFound) => resolved(Grant::Unknown, None),
-                _ => Err(errors::without_verdict(error)),
+                _ => Err(error),
             };
         }
     };
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let expires_in = token.expires_ms().map(|ms| Duration::from_millis(ms).saturating_sub(now));
-    let sources = match lookup.sources(&token, &datacenter).await {
-        // It was deleted meanwhile.
-        Err(error) if errors::kind(&error) == Some(&Error::AclNotFound) => {
-            return resolved(Grant::Unknown, None);
-        }
-        sources => sources?,
-    };
+    let sources = token.privileges().map_or_else(RuleSources::default, |privileges| {
+        RuleSources::collect(privileges, &datacenter, |id| roles.get(&id), |id| policies.get(&id))
+    });
     let default_policy = server.shared.config.default_policy;
     let compile = move || compile(&token, &sources, default_policy);
     let grant = scheduler::offload(Priority::Normal, compile).await;
@@ -103,12 +101,8 @@ pub(super) async fn resolve(
 /// Reads the roles and policies of a token, for an agent of another datacenter.
 pub(super) async fn links(request: &Read<'_>, secret: Text) -> ReadResult {
     let options = QueryOptions { token: secret, index: 0, ..request.options.clone() };
-    let lookup = Lookup::new(request.server, options, true);
-    let (token, index) = read(lookup.server, &lookup.options.token, &lookup.options).await?;
-    let token = token.filter(|it| !it.is_local());
-    let token = token.ok_or_else(|| errors::failed(Error::AclNotFound))?;
-    let (roles, policies) =
-        lookup.linked(token.privileges().unwrap_or(&Privileges::default())).await?;
+    let Linked { index, roles, policies, .. } =
+        Lookup::new(request.server, options, true).run().await?;
     let found = LinkedObjects {
         roles: roles.into_values().collect(),
         policies: policies.into_values().collect(),
@@ -134,6 +128,15 @@ fn compile(
     Ok(permissions.policy().cloned().map_or(Grant::Everything, Grant::Rules))
 }
 
+/// A token with what it links.
+struct Linked {
+    token: AclToken,
+    /// The index of all tokens.
+    index: u64,
+    roles: RolesById,
+    policies: PoliciesById,
+}
+
 /// The calls that a token makes for its own roles and policies.
 struct Lookup<'a> {
     server: &'a Server,
@@ -151,38 +154,57 @@ impl<'a> Lookup<'a> {
         Self { server, options, is_foreign }
     }
 
-    async fn sources(&self, token: &AclToken, datacenter: &Text) -> Result<RuleSources, CallError> {
-        let Some(privileges) = token.privileges() else { return Ok(RuleSources::default()) };
-        let (roles, policies) = self.linked(privileges).await?;
-        Ok(RuleSources::collect(
-            privileges,
-            datacenter,
-            |id| roles.get(&id),
-            |id| policies.get(&id),
-        ))
+    /// Fails with [`Error::AclNotFound`] if the token doesn't exist, or isn't valid where it is used.
+    async fn run(&self) -> Result<Linked, CallError> {
+        for _ in 0..ATTEMPTS_MAX {
+            if let Some(linked) = self.attempt().await? {
+                return Ok(linked);
+            }
+        }
+        Err(errors::failed(Error::invalid("the token or its roles keep changing")))
     }
 
-    async fn linked(
-        &self,
-        privileges: &Privileges,
-    ) -> Result<(RolesById, PoliciesById), CallError> {
-        let roles = self.roles(privileges.roles.iter().map(|link| link.id).collect()).await?;
-        let of_roles = roles.values().flat_map(|role| &role.privileges.policies);
-        let ids = privileges.policies.iter().chain(of_roles).map(|link| link.id);
+    /// Returns `None` if the links have changed between two calls. The server denies a call that names an outdated one.
+    async fn attempt(&self) -> Result<Option<Linked>, CallError> {
+        let (token, index) = self.token().await?;
+        let Some(roles) = self.roles(&token).await? else { return Ok(None) };
+        let privileges =
+            token.privileges().into_iter().chain(roles.values().map(|it| &it.privileges));
+        let ids = privileges.flat_map(|it| &it.policies).map(|link| link.id);
         let ids = Vec::from_iter(BTreeSet::from_iter(ids));
-        let policies =
-            if self.is_foreign { self.all_policies(ids).await } else { self.policies(ids).await }?;
-        Ok((roles, policies))
+        let policies = if self.is_foreign {
+            self.all_policies(ids).await?
+        } else if let Some(policies) = self.resolve(ids.clone()).await? {
+            policies
+        } else {
+            let policies = self.applying_policies(ids).await?;
+            // Otherwise a policy that denies something may be missing, and its replacement too.
+            if self.token().await?.0 != token || self.roles(&token).await?.as_ref() != Some(&roles)
+            {
+                return Ok(None);
+            }
+            policies
+        };
+        Ok(Some(Linked { token, index, roles, policies }))
     }
 
-    async fn roles(&self, ids: Vec<Uuid>) -> Result<RolesById, CallError> {
+    async fn token(&self) -> Result<(AclToken, u64), CallError> {
+        let found = read(self.server, &self.options.token, &self.options).await;
+        let (token, index) = found.map_err(errors::without_verdict)?;
+        let token = token.filter(|it| !(it.is_local() && self.is_foreign));
+        Ok((token.ok_or_else(|| errors::failed(Error::AclNotFound))?, index))
+    }
+
+    /// Reads the roles of a token; `None` if that is denied.
+    async fn roles(&self, token: &AclToken) -> Result<Option<RolesById>, CallError> {
+        let links = token.privileges().into_iter().flat_map(|it| &it.roles);
+        let ids = Vec::from_iter(links.map(|link| link.id));
         if ids.is_empty() {
-            return Ok(BTreeMap::new());
+            return Ok(Some(BTreeMap::new()));
         }
         let request = RoleBatchRequest { ids, options: self.options.clone() };
-        let found = self.server.call::<Roles>("ACL.RoleResolve", &request).await;
-        let roles = found.map_err(errors::without_verdict)?.roles.into_iter();
-        Ok(roles.map(|role| (role.row.id, Arc::new(role.row))).collect())
+        let found = unless_denied(self.server.call::<Roles>("ACL.RoleResolve", &request).await)?;
+        Ok(found.map(|it| it.roles.into_iter().map(|it| (it.row.id, Arc::new(it.row))).collect()))
     }
 
     /// Makes one call for policies; `None` if it is denied.
@@ -197,15 +219,9 @@ impl<'a> Lookup<'a> {
         }
         let request =
             PolicyBatchRequest { ids, options: QueryOptions { token, ..self.options.clone() } };
-        match self.server.call::<Policies>(method, &request).await {
-            Ok(it) => {
-                Ok(Some(it.policies.into_iter().map(|it| (it.row.id, Arc::new(it.row))).collect()))
-            }
-            Err(error) => match errors::kind(&error) {
-                Some(Error::PermissionDenied | Error::PermissionDeniedBecause(_)) => Ok(None),
-                _ => Err(errors::without_verdict(error)),
-            },
-        }
+        let found = unless_denied(self.server.call::<Policies>(method, &request).await)?;
+        Ok(found
+            .map(|it| it.policies.into_iter().map(|it| (it.row.id, Arc::new(it.row))).collect()))
     }
 
     async fn resolve(&self, ids: Vec<Uuid>) -> Result<Option<PoliciesById>, CallError> {
@@ -213,10 +229,7 @@ impl<'a> Lookup<'a> {
     }
 
     /// Returns the policies that apply in the server's datacenter. It denies a call that names another policy of a role.
-    async fn policies(&self, ids: Vec<Uuid>) -> Result<PoliciesById, CallError> {
-        if let Some(policies) = self.resolve(ids.clone()).await? {
-            return Ok(policies);
-        }
+    async fn applying_policies(&self, ids: Vec<Uuid>) -> Result<PoliciesById, CallError> {
         let mut policies = BTreeMap::new();
         for id in ids {
             policies.extend(self.resolve(vec![id]).await?.unwrap_or_default());
@@ -241,4 +254,11 @@ impl<'a> Lookup<'a> {
             ))
         })
     }
+}
+
+fn unless_denied<T>(result: Result<T, CallError>) -> Result<Option<T>, CallError> {
+    result.map(Some).or_else(|error| match errors::kind(&error) {
+        Some(Error::PermissionDenied | Error::PermissionDeniedBecause(_)) => Ok(None),
+        _ => Err(errors::without_verdict(error)),
+    })
 }
