@@ -69,7 +69,12 @@ pub(super) fn write_acls(view: &View, out: &mut Vec<u8>, losses: &mut Losses) {
             (token.kind, token.rules) = (TokenKind::Privileged, Text::default());
         }
         if let Some(details) = &mut token.details {
+            let templates = details.privileges.templates.clone();
             created.replace_templates(&mut details.privileges, token.create_index, losses);
+            // In a secondary datacenter, replication deletes the new policies, and doesn't restore a local token.
+            if details.is_local {
+                details.privileges.templates = templates;
+            }
         }
         Record::Acl(token).encode(out);
     }

@@ -151,12 +151,17 @@ fn templates_become_policies_with_the_same_rules() {
         privileges,
         ..Default::default()
     };
-    let archive = archive_of(&[Record::Acl(token), Record::AclRole(role)]);
+    let mut local = AclToken { id: "local".into(), ..token.clone() };
+    let details = local.details.get_or_insert_default();
+    (details.accessor, details.is_local) = (Uuid::from_u128(302), true);
+    let archive = archive_of(&[Record::Acl(token), Record::Acl(local), Record::AclRole(role)]);
     let (_, view, losses) = converted(&archive, Release::Current);
-    assert_eq!(losses, ["templated policies (they become policies): 4"]);
+    assert_eq!(losses, ["templated policies (they become policies): 6"]);
     let privileges = view.token(b"t").unwrap().privileges().unwrap();
     assert_eq!(*privileges, view.acl_definitions().all_roles().next().unwrap().privileges);
     assert_eq!(privileges.templates, [unknown]);
+    let local = view.token(b"local").unwrap().privileges().unwrap();
+    assert_eq!((&local.policies, local.templates.len()), (&privileges.policies, 3));
     let rules = |datacenter: &str| {
         let policies = view.rule_sources(privileges, &datacenter.into()).policies;
         String::from_iter(policies.values().map(|it| it.rules.to_string()))
