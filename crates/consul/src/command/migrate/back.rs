@@ -11,7 +11,7 @@ use crc_fast::{CrcAlgorithm, Digest};
 use wire::archive::{self, Configuration, Meta, Suffrage};
 
 use super::freeze::{Server, Servers, check_rights, names, refusal};
-use super::journal::{DIR, Journal, Plan, Stage};
+use super::journal::{DIR, Journal, Stage};
 use crate::command::snapshot::{convert, printable};
 use crate::command::{http, usage_error};
 use crate::console::Console;
@@ -72,9 +72,16 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
         if servers.iter().any(|it| it.id == it.address) {
             return Err("Error: the servers have no node ids, as in Consul 0.7.1; use 'consul snapshot save -for=0.7.1'".to_owned());
         }
+        let named = convert::datacenter(client, parsed).await;
         let datacenter = match &plan {
-            Some(plan) => plan.datacenter.clone(),
-            None => convert::datacenter(client, parsed).await?,
+            Some(plan) => {
+                // With -snapshot, no agent needs to run.
+                if let Ok(named) = &named {
+                    journal.check_datacenter(plan, named)?;
+                }
+                plan.datacenter.clone()
+            }
+            None => named?,
         };
         let _lock = journal.lock()?;
         let raft = journal.0.join("raft");
@@ -88,7 +95,10 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
                 let ours = Servers::read(client, "-token-file").await;
                 let ours = ours.map_err(|error| with_earlier_run(error, &raft))?;
                 if let Some(plan) = plan.as_ref().filter(|_| is_planned) {
-                    check_successors(&journal, plan, &ours)?;
+                    let ids = Vec::from_iter(ours.all().map(|it| it.id.clone()));
+                    journal.check_successors(plan, &ids).map_err(|error| {
+                        format!("{error}. If all have been replaced since, name the old ones with -server")
+                    })?;
                 }
                 http::interruptible(freeze(client, ours, &journal, console)).await.map_err(|error| {
                     format!(
@@ -116,18 +126,6 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
         ));
         Ok(())
     })
-}
-
-/// Checks that these servers have made the takeover, and not those of another cluster with the same datacenter name.
-fn check_successors(journal: &Journal, plan: &Plan, ours: &Servers) -> Result<(), String> {
-    if plan.successors.is_empty() || ours.all().any(|it| plan.successors.contains(&it.id)) {
-        return Ok(());
-    }
-    let error =
-        journal.is_for_another(plan, format_args!("none of {} has made it", names(ours.all())));
-    Err(format!(
-        "{error}. If all new servers have been replaced since, name the old ones with -server"
-    ))
 }
 
 /// Adds to an error that the servers may be frozen because the command has succeeded before.

@@ -129,6 +129,14 @@ impl Journal {
             .is_for_another(plan, format_args!("the new servers are in {}", printable(datacenter))))
     }
 
+    /// Checks that one of the servers with these ids has made the takeover. Another cluster may have the same datacenter name.
+    pub(super) fn check_successors(&self, plan: &Plan, ids: &[String]) -> Result<(), String> {
+        if plan.successors.is_empty() || ids.iter().any(|it| plan.successors.contains(it)) {
+            return Ok(());
+        }
+        Err(self.is_for_another(plan, "none of these new servers has made it"))
+    }
+
     /// Creates the directory, and keeps a second command out of it while the result lives.
     pub(super) fn lock(&self) -> Result<File, String> {
         DirBuilder::new()

@@ -97,11 +97,17 @@ pub(in crate::command) fn takeover(parsed: &Parsed, console: &mut Console<'_>) -
 }
 
 impl Takeover {
-    /// Checks that the directory isn't that of other clusters. A new server that doesn't answer fails the next step.
+    /// Checks that the directory isn't that of other clusters. Before the end, a new server that doesn't answer fails the next step.
     async fn check_journal(&self, from: &str) -> Result<(), String> {
         let Some(plan) = self.journal.load()? else { return Ok(()) };
-        if let Ok((_, datacenter)) = self.either().await.agent_node_and_datacenter().await {
+        let new = self.either().await;
+        if let Ok((_, datacenter)) = new.agent_node_and_datacenter().await {
             self.journal.check_datacenter(&plan, &datacenter)?;
+        }
+        if plan.stage == Stage::Done {
+            let ids = freeze::ids(new).await;
+            let ids = ids.map_err(|it| freeze::refusal(&it, "the new server", "-token-file"))?;
+            self.journal.check_successors(&plan, &ids)?;
         }
         if plan.stage == Stage::Checked || from == plan.from {
             return Ok(());

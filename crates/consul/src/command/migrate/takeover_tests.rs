@@ -375,6 +375,8 @@ fn the_directory_of_another_cluster_is_refused_and_left_alone() {
     let _peer = TcpListener::bind(address).unwrap();
     scene.world.lock().unwrap().new_ids = ["c", "d"];
     is_refused(scene.run(&["back"]), "has made it");
+    is_refused(scene.takeover(&[]), "has made it");
+    is_refused(scene.run(&["back", "-snapshot=other.snap", "-datacenter=dc3"]), "are in dc3");
     scene.world.lock().unwrap().datacenter = "dc2";
     for printed in [scene.takeover(&[]), scene.takeover(&["-dry-run"]), scene.run(&["back"])] {
         is_refused(printed, "the new servers are in dc2");
