@@ -11,7 +11,7 @@ use crc_fast::{CrcAlgorithm, Digest};
 use wire::archive::{self, Configuration, Meta, Suffrage};
 
 use super::freeze::{Server, Servers, check_rights, names, refusal};
-use super::journal::{DIR, Journal, Stage};
+use super::journal::{DIR, Journal, Plan, Stage};
 use crate::command::snapshot::{convert, printable};
 use crate::command::{http, usage_error};
 use crate::console::Console;
@@ -93,7 +93,7 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
                     journal.check_datacenter(plan, &own)?;
                 }
                 let ours = Servers::read(client, "-token-file").await;
-                let ours = ours.map_err(|error| with_earlier_run(error, &raft))?;
+                let ours = ours.map_err(|error| with_earlier_run(error, &raft, plan.as_ref()))?;
                 if let Some(plan) = plan.as_ref().filter(|_| is_planned) {
                     let ids = Vec::from_iter(ours.all().map(|it| it.id.clone()));
                     journal.check_successors(plan, &ids).map_err(|error| {
@@ -129,8 +129,9 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
 }
 
 /// Adds to an error that the servers may be frozen because the command has succeeded before.
-fn with_earlier_run(error: String, raft: &Path) -> String {
-    if !raft.exists() {
+fn with_earlier_run(error: String, raft: &Path, plan: Option<&Plan>) -> String {
+    // After another takeover, it has an outdated state.
+    if !raft.exists() || plan.is_some_and(|it| it.stage > Stage::Checked) {
         return error;
     }
     format!(

@@ -392,6 +392,10 @@ fn a_repeated_way_back_points_to_what_is_written() {
     assert_eq!(scene.run(&["back", &snapshot]).status, 0);
     let printed = scene.run(&["back"]);
     assert!(printed.status == 1 && printed.stderr.contains("An earlier run"), "{printed:?}");
+    let plan = scene.dir.path().join("plan.json");
+    fs::write(&plan, fs::read_to_string(&plan).unwrap().replace("Checked", "Done")).unwrap();
+    let printed = scene.run(&["back"]);
+    assert!(printed.status == 1 && !printed.stderr.contains("An earlier run"), "{printed:?}");
 }
 
 #[test]
