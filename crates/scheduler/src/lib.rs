@@ -12,7 +12,10 @@ pub mod grid;
 mod offload;
 mod pool;
 pub mod profile;
+mod spawned;
 
 pub use offload::{
     DropInBackground, Priority, drop_in_background, enable_threads, is_offloaded, offload,
+    offload_in_turn,
 };
+pub use spawned::spawned;

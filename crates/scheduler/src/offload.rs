@@ -3,12 +3,14 @@
 use std::cell::Cell;
 use std::ops::{Deref, DerefMut};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::pool::Pool;
 use crate::profile::RequestLabel;
+use crate::spawned;
 
 /// With a nice value of 10, a thread gets a tenth of a contended core: it yields to the event loop, and still makes
 /// progress on a busy machine. The second thread keeps one very long job from delaying all others.
@@ -62,12 +64,25 @@ pub async fn offload<T: Send + 'static>(
     result.unwrap_or_else(|panic| resume_unwind(panic))
 }
 
+/// Like [`offload`] at low priority, once the work has one of the `permits`. Its turn comes even while the caller is suspended.
+pub async fn offload_in_turn<T: Send + 'static>(
+    permits: &Arc<Semaphore>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    let turn = Arc::clone(permits).acquire_owned();
+    spawned(async move {
+        let permit = turn.await;
+        offload(Priority::Low, move || (work(), permit).0).await
+    })
+    .await
+}
+
 fn submit<T: Send + 'static>(
     pool: &'static Pool,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> oneshot::Receiver<std::thread::Result<T>> {
     let (sender, receiver) = oneshot::channel();
-    let label = RequestLabel::for_offload();
+    let label = RequestLabel::continued(";offloaded");
     pool.submit(Box::new(move || {
         let _scope = label.and_then(|it| it.enter());
         if !sender.is_closed() {

@@ -129,11 +129,11 @@ impl RequestLabel {
         Self { name, origin: recording::count_request(origin) }
     }
 
-    /// Returns the label with which another thread continues this thread's work.
-    pub(crate) fn for_offload() -> Option<Box<Self>> {
+    /// Returns the label with which another thread or task continues this thread's work, with further frames.
+    pub(crate) fn continued(frames: &str) -> Option<Box<Self>> {
         is_recording().then(|| {
             THREAD.with_borrow(|Thread { stack, origin, .. }| {
-                let name = format!("{stack};offloaded").trim_start_matches(';').to_owned();
+                let name = format!("{stack}{frames}").trim_start_matches(';').to_owned();
                 Box::new(Self { name, origin: origin.clone() })
             })
         })

@@ -30,7 +30,12 @@ pub(crate) struct ReadExecutor {
     /// One filter expression runs at a time, so that other long reads don't queue behind expensive ones.
     filter_permits: Arc<Semaphore>,
     longest_permits: Arc<Semaphore>,
-    /// Since when such reads have waited for the backlog.
+    backlog: Arc<BacklogWait>,
+}
+
+/// The wait of the longest reads for the backlog.
+#[derive(Default)]
+struct BacklogWait {
     full_since: Mutex<Option<Instant>>,
 }
 
@@ -63,7 +68,7 @@ impl ReadExecutor {
             longest_inline: AtomicUsize::new(0),
             filter_permits: Arc::new(Semaphore::new(1)),
             longest_permits: Arc::new(Semaphore::new(LONGEST_READS_MAX)),
-            full_since: Mutex::default(),
+            backlog: Arc::default(),
         }
     }
 
@@ -117,17 +122,29 @@ impl ReadExecutor {
             }
         }
         let permits = if is_filter { &self.filter_permits } else { &self.longest_permits };
-        let permit = Arc::clone(permits).acquire_owned().await;
-        self.await_backlog().await?;
-        let work = move || {
-            let _permit = permit;
-            attempt.run(&request, &mut WatchSet::disabled(), &RowBudget::unlimited())
-        };
-        Ok(scheduler::offload(Priority::Low, work).await)
+        let (turn, wait) = (Arc::clone(permits).acquire_owned(), Arc::clone(&self.backlog));
+        let in_turn = scheduler::spawned(async move {
+            let permit = turn.await;
+            wait.until_short().await?;
+            let work = move || {
+                let (_permit, budget) = (permit, RowBudget::unlimited());
+                let found = attempt.run(&request, &mut WatchSet::disabled(), &budget);
+                let rows = match &found {
+                    Some(Outcome::Ready { found, .. }) => model::Filter::row_count(&found.response),
+                    _ => 0,
+                };
+                // The rows count until the caller, which may be suspended, takes them.
+                (found, backlog::hold(rows))
+            };
+            Ok(scheduler::offload(Priority::Low, work).await)
+        });
+        in_turn.await.map(|(found, _rows)| found)
     }
+}
 
+impl BacklogWait {
     /// Waits while too many rows are held. Once that has lasted for the timeout, reads fail at once.
-    async fn await_backlog(&self) -> Result<(), Error> {
+    async fn until_short(&self) -> Result<(), Error> {
         let full_since = || self.full_since.lock().unwrap_or_else(PoisonError::into_inner);
         let waited = full_since().get_or_insert_with(Instant::now).elapsed();
         if timeout(BACKLOG_TIMEOUT.saturating_sub(waited), backlog::until_short()).await.is_err() {
@@ -176,18 +193,44 @@ impl Attempt {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
+    async fn a_suspended_read_does_not_stall_the_others() {
+        let store = store::Store::new();
+        let executor = ReadExecutor::new(store.reader(), 1);
+        let read = || {
+            let attempt = Attempt {
+                view: store.reader().view(),
+                times: None,
+                permissions: Permissions::unlimited(),
+                after: 0,
+                started: Instant::now(),
+            };
+            let request = ReadRequest::MatchingServices(Default::default());
+            Box::pin(executor.run_in_background(request, attempt))
+        };
+        let (running, mut suspended) = (executor.filter_permits.acquire().await, read());
+        assert!((&mut suspended).now_or_never().is_none());
+        drop(running);
+        for read in [read(), suspended] {
+            let outcome = timeout(Duration::from_secs(1), read).await;
+            assert!(matches!(outcome, Ok(Ok(Some(Outcome::Ready { .. })))));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn long_reads_fail_while_slow_clients_hold_too_many_rows() {
-        let executor = ReadExecutor::new(store::Store::new().reader(), 1);
+        let wait = BacklogWait::default();
         let (held, started) = (backlog::hold(backlog::ROWS_MAX), Instant::now());
         // Only the first one waits.
         for _ in 0..2 {
-            assert!(matches!(executor.await_backlog().await, Err(Error::Busy(_))));
+            assert!(matches!(wait.until_short().await, Err(Error::Busy(_))));
             assert_eq!(started.elapsed(), BACKLOG_TIMEOUT);
         }
         drop(held);
-        assert_eq!(executor.await_backlog().await, Ok(()));
+        assert_eq!(wait.until_short().await, Ok(()));
     }
 }

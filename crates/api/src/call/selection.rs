@@ -11,7 +11,6 @@ use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use http_server::Response;
 use model::{Error, Instance, Node, Text, TextMap, TypedRead};
 use rpc::{ReadOptions, WithMeta};
-use scheduler::Priority;
 
 use crate::call::Call;
 use crate::error::bad_request;
@@ -214,12 +213,7 @@ async fn in_background<T: Send + 'static>(
     api: &Api,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
-    let permit = Arc::clone(&api.filter_permits).acquire_owned().await;
-    scheduler::offload(Priority::Low, move || {
-        let _permit = permit;
-        work()
-    })
-    .await
+    scheduler::offload_in_turn(&api.filter_permits, work).await
 }
 
 fn invalid(error: filter::Error) -> Response {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use filter::{Budget, Predicate, Schema};
 use model::{Error, Text, TypedRead};
 use rpc::WithMeta;
-use scheduler::Priority;
 
 use super::call::Call;
 use crate::codec::{QueryOptions, Source};
@@ -90,8 +89,7 @@ impl Call<'_> {
         self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        let permit = Arc::clone(&self.methods.filter_permits).acquire_owned().await;
-        scheduler::offload(Priority::Low, move || (work(), permit).0).await
+        scheduler::offload_in_turn(&self.methods.filter_permits, work).await
     }
 }
 

@@ -35,7 +35,7 @@ fn time_counts_for_the_innermost_label_and_follows_work_to_other_threads() {
         spin(2);
         let _inner = request("a").enter();
         spin(40);
-        RequestLabel::for_offload().unwrap()
+        RequestLabel::continued(";offloaded").unwrap()
     };
     let later = Recording::start().unwrap();
     let work = move || {

@@ -82,15 +82,11 @@ impl Lookup {
         permits: Option<&Arc<Semaphore>>,
         work: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> T {
-        let permit = match permits {
-            Some(permits) => Arc::clone(permits).acquire_owned().await.ok(),
-            None => None,
-        };
-        let work = move || {
-            let _permit = permit;
-            work(&self)
-        };
-        scheduler::offload(Priority::Low, work).await
+        let work = move || work(&self);
+        match permits {
+            Some(permits) => scheduler::offload_in_turn(permits, work).await,
+            None => scheduler::offload(Priority::Low, work).await,
+        }
     }
 
     /// Returns a copy for the event loop, if a read that continues at this cursor needs no file.
