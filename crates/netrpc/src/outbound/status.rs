@@ -1,10 +1,11 @@
-//! One call of `Status.Peers`, on a connection of its own.
+//! The call `Status.Peers`, on a connection of its own.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use rpc::{Dialer, HashicorpProtocol};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use wire::msgpack::{DecodeError, Decoder};
 
 use crate::framing::{CallHeader, EMPTY_BODY, Splitter};
@@ -12,6 +13,9 @@ use crate::reader::{self, Reader};
 
 /// The largest response.
 const RESPONSE_MAX: usize = 64 << 10;
+
+/// The time for a process that has closed one socket on its way out to close the others.
+const EXIT_TIME: Duration = Duration::from_millis(100);
 
 /// Why a server's peers are unknown.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -27,8 +31,19 @@ pub enum PeersError {
 /// Returns the `ip:port` of the Raft peers that a HashiCorp server of the dialer's datacenter knows. It needs no token and no leader.
 ///
 /// # Errors
-/// If the server doesn't answer within the dialer's timeout, or answers with an error.
+/// If the server twice gives no answer within the dialer's timeout, or an error.
 pub async fn peers(dialer: &Dialer, address: SocketAddr) -> Result<Vec<String>, PeersError> {
+    match attempt(dialer, address).await {
+        // The port of a process that was just killed accepts a connection, and then resets it.
+        Err(PeersError::Unanswered(_)) => {
+            sleep(EXIT_TIME).await;
+            attempt(dialer, address).await
+        }
+        result => result,
+    }
+}
+
+async fn attempt(dialer: &Dialer, address: SocketAddr) -> Result<Vec<String>, PeersError> {
     let deadline = Instant::now() + dialer.timeout;
     let Ok(Ok(stream)) = timeout_at(deadline, TcpStream::connect(address)).await else {
         return Err(PeersError::Unreachable);

@@ -349,6 +349,9 @@ async fn the_rules_of_tls_apply() {
     closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let stopped = crate::peers(&dialer(None), closed.local_addr().unwrap()).await;
     assert_eq!(stopped, Err(crate::PeersError::Unreachable));
+    let (address, dying) = (closed.local_addr().unwrap(), closed.listen(1).unwrap());
+    tokio::spawn(async move { dying.accept().await.map(drop) });
+    assert_eq!(crate::peers(&dialer(None), address).await, Err(crate::PeersError::Unreachable));
     assert!(pool(None).call(&port.server, "Test.Echo", EMPTY_BODY).await.is_err());
     let long = raw(&vec![7; 1 << 20]);
     assert!(pool(tls).call(&port.server, "Test.Echo", long.clone()).await == Ok(Ok(long)));
