@@ -6,6 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, Seek as _};
 use std::path::Path;
 
+use backup::Release;
 use client::Client;
 use crc_fast::{CrcAlgorithm, Digest};
 use wire::archive::{self, Configuration, Meta, Suffrage};
@@ -20,8 +21,11 @@ use crate::flags::{Parsed, Syntax, flags};
 flags! {
     /// Flags of `migrate back`.
     struct BackFlags {
-        /// One of HashiCorp's servers, with the content of its file node-id and its RPC address. [default: those of the takeover]
+        /// One of HashiCorp's servers, with the content of its file node-id and its RPC address. With -for, the address alone names
+        /// one that has no id in Raft, as in 0.7.1. [default: those of the takeover]
         server: Vec<String> as "id@host:port",
+        /// The release of HashiCorp's servers, 0.7.1 or current. [default: 0.7.1 if they have no ids in Raft]
+        for_: String as "release",
         /// Use this snapshot of ours, and freeze nothing.
         snapshot: String as "file",
     }
@@ -32,31 +36,19 @@ pub(in crate::command) const BACK: Syntax = Syntax {
     arguments: "",
     summary: "Prepare HashiCorp's servers for the way back",
     about: "Ask you to kill all of our servers but the leader, which -http-addr names, save its state, and write it as the directory \
-            'raft' below -dir. HashiCorp's servers start from copies of it, so that their agents never see an empty state. This works for \
-            a current Consul, and not for 0.7.1.",
+            'raft' below -dir. HashiCorp's servers start from copies of it, so that their agents never see an empty state.",
     example: "consul migrate back\n\
               consul migrate back -snapshot=backup.snap -server=$(cat /opt/consul/node-id)@10.0.0.1:8300",
     flags: &[BackFlags::TABLE, DIR, http::DATACENTER, http::AGENT],
 };
 
 pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let BackFlags { server, snapshot } = BackFlags::read(parsed);
-    let named = server.iter().map(|text| {
-        let (id, address) = text.split_once('@')?;
-        let is_valid = model::parse_uuid(id.as_bytes()).is_some()
-            && address.parse::<std::net::SocketAddr>().is_ok();
-        is_valid.then(|| Server {
-            name: id.to_owned(),
-            id: id.to_owned(),
-            address: address.to_owned(),
-        })
-    });
-    let Some(named) = named.collect::<Option<Vec<_>>>() else {
-        return usage_error(
-            console,
-            &BACK,
-            "-server must be a node id, '@', an IP address and a port",
-        );
+    let BackFlags { server, for_, snapshot } = BackFlags::read(parsed);
+    let named =
+        server.iter().map(|it| parse_server(it, !for_.is_empty())).collect::<Result<Vec<_>, _>>();
+    let (named, release) = match (named, convert::parse_release(&for_)) {
+        (Ok(named), Ok(release)) => (named, release),
+        (Err(error), _) | (_, Err(error)) => return usage_error(console, &BACK, &error),
     };
     let journal = Journal::of(parsed);
     http::with_client(parsed, console, async |client, console| {
@@ -69,9 +61,10 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
                 "there is no takeover; name its directory with -dir, or the servers with -server",
             ));
         }
-        if servers.iter().any(|it| it.id == it.address) {
-            return Err("Error: the servers have no node ids, as in Consul 0.7.1; use 'consul snapshot save -for=0.7.1'".to_owned());
-        }
+        // Below Raft protocol 3, the id of a server is its address.
+        let lack_ids = servers.iter().all(|it| it.id == it.address);
+        let release =
+            release.unwrap_or(if lack_ids { Release::Original } else { Release::Current });
         let named = convert::datacenter(client, parsed).await;
         let datacenter = match &plan {
             Some(plan) => {
@@ -95,8 +88,8 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
                 let ours = Servers::read(client, "-token-file").await;
                 let ours = ours.map_err(|error| with_earlier_run(error, &raft, plan.as_ref()))?;
                 if let Some(plan) = plan.as_ref().filter(|_| is_planned) {
-                    let ids = Vec::from_iter(ours.all().map(|it| it.id.clone()));
-                    journal.check_successors(plan, &ids).map_err(|error| {
+                    let peers = Vec::from_iter(ours.all().cloned());
+                    journal.check_successors(plan, &peers).map_err(|error| {
                         format!("{error}. If all have been replaced since, name the old ones with -server")
                     })?;
                 }
@@ -106,12 +99,16 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
                     )
                 })?
             }
-            path => (
-                File::open(path).map_err(|error| format!("Error opening {path}: {error}"))?,
-                "all of our servers".to_owned(),
-            ),
+            path => {
+                let file =
+                    File::open(path).map_err(|error| format!("Error opening {path}: {error}"))?;
+                if let Some(plan) = plan.as_ref().filter(|_| is_planned) {
+                    check_origin(&file, plan).map_err(|why| format!("Error: {path} {why}"))?;
+                }
+                (file, "all of our servers".to_owned())
+            }
         };
-        let (converted, losses) = convert::convert(file, backup::Release::Current, &datacenter)?;
+        let (converted, losses) = convert::convert(file, release, &datacenter)?;
         losses.iter().for_each(|line| console.println(line));
         write_raft(&raft, converted, &servers).map_err(|it| journal.failed(it))?;
         if let Some(mut plan) = plan {
@@ -119,13 +116,43 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
             journal.advance(&mut plan, Stage::Checked)?;
         }
         console.println(format_args!(
-            "Wrote {}. For each of {}, replace 'raft' in its data directory with a copy, owned by its user. Then kill {last}, and start them without bootstrap_expect.\n\
+            "Wrote {} for {}. For each of {}, replace 'raft' in its data directory with a copy, owned by its user. Then kill {last}, and start them without bootstrap_expect.\n\
              Until then, starting our servers undoes everything.",
             raft.display(),
+            if release == Release::Original { "Consul 0.7.1" } else { "a current Consul" },
             names(&servers)
         ));
         Ok(())
     })
+}
+
+/// Parses a value of `-server`. Without a named release, a forgotten id would silently select 0.7.1.
+fn parse_server(text: &str, may_lack_id: bool) -> Result<Server, String> {
+    let (id, address) = text.split_once('@').unwrap_or((text, text));
+    let is_id = (may_lack_id && id == address) || model::parse_uuid(id.as_bytes()).is_some();
+    if !is_id || address.parse::<std::net::SocketAddr>().is_err() {
+        return Err(
+            "-server must be a node id, '@', an IP address and a port; for 0.7.1, add -for"
+                .to_owned(),
+        );
+    }
+    Ok(Server { name: id.to_owned(), id: id.to_owned(), address: address.to_owned() })
+}
+
+/// Checks that the servers before or after the takeover have saved a snapshot. It names no datacenter, and ours no node ids.
+fn check_origin(snapshot: &File, plan: &Plan) -> Result<(), String> {
+    let archive = archive::unpack(snapshot, &mut io::sink());
+    let savers = archive.map_err(|it| format!("can't be read: {it}"))?.meta.configuration.servers;
+    let known = Vec::from_iter(plan.servers.all().chain(&plan.successors).map(|it| &it.address));
+    let is_unknown = savers.is_empty() || plan.successors.is_empty();
+    if is_unknown || savers.iter().any(|it| known.contains(&&it.address)) {
+        return Ok(());
+    }
+    Err(format!(
+        "was saved by the servers at {}, and none of them took part in the takeover of {}. If they have replaced those since, name the old ones with -server",
+        printable(&Vec::from_iter(savers.into_iter().map(|it| it.address)).join(", ")),
+        printable(&plan.datacenter)
+    ))
 }
 
 /// Adds to an error that the servers may be frozen because the command has succeeded before.

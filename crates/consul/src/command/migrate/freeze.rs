@@ -38,6 +38,12 @@ pub(super) struct Server {
     pub(super) address: String,
 }
 
+impl From<client::RaftServer> for Server {
+    fn from(peer: client::RaftServer) -> Self {
+        Self { name: peer.node, id: peer.id, address: peer.address }
+    }
+}
+
 impl Server {
     async fn runs(&self) -> bool {
         matches!(timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.address)).await, Ok(Ok(_)))
@@ -104,10 +110,10 @@ pub(super) fn refusal(error: &client::Error, server: &str, token_flag: &str) -> 
     }
 }
 
-/// Returns the Raft ids of a cluster's servers.
-pub(super) async fn ids(server: &Client) -> Result<Vec<String>, client::Error> {
+/// Returns the servers in a cluster's Raft configuration.
+pub(super) async fn peers(server: &Client) -> Result<Vec<Server>, client::Error> {
     let raft = server.raft_configuration(&QueryOptions::default()).await?;
-    Ok(raft.servers.into_iter().map(|it| it.id).collect())
+    Ok(raft.servers.into_iter().map(Server::from).collect())
 }
 
 /// Checks that the token may save and restore snapshots, so that a narrow one fails before any server stops.
@@ -129,13 +135,8 @@ impl Servers {
         let voters = raft.servers.iter().filter(|it| it.voter).count();
         let (leaders, followers): (Vec<_>, Vec<_>) =
             raft.servers.into_iter().partition(|it| it.leader);
-        let [leaders, followers] = [leaders, followers].map(|list| {
-            Vec::from_iter(list.into_iter().map(|it| Server {
-                name: it.node,
-                id: it.id,
-                address: it.address,
-            }))
-        });
+        let [leaders, followers] =
+            [leaders, followers].map(|list| Vec::from_iter(list.into_iter().map(Server::from)));
         let Some(own) = leaders.first().filter(|_| log.is_leader) else {
             let name = leaders.first().map_or("the leader", |it| &it.name);
             return Err(format!(

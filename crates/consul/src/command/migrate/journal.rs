@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use platform::file::{Readers, replace};
 use serde::{Deserialize, Serialize};
 
-use super::freeze::{Servers, names};
+use super::freeze::{Server, Servers, names};
 use crate::command::snapshot::printable;
 use crate::flags::{Flag, Parsed, flags};
 
@@ -45,8 +45,8 @@ pub(super) struct Plan {
     /// The value of `-from`.
     pub(super) from: String,
     pub(super) servers: Servers,
-    /// The Raft ids of the new servers, once the takeover is complete.
-    pub(super) successors: Vec<String>,
+    /// The new servers, once the takeover is complete.
+    pub(super) successors: Vec<Server>,
     /// The gossip addresses to join, in the order of the attempts.
     pub(super) lan: Vec<String>,
     pub(super) wan: Vec<String>,
@@ -129,9 +129,10 @@ impl Journal {
             .is_for_another(plan, format_args!("the new servers are in {}", printable(datacenter))))
     }
 
-    /// Checks that one of the servers with these ids has made the takeover. Another cluster may have the same datacenter name.
-    pub(super) fn check_successors(&self, plan: &Plan, ids: &[String]) -> Result<(), String> {
-        if plan.successors.is_empty() || ids.iter().any(|it| plan.successors.contains(it)) {
+    /// Checks that one of these servers has made the takeover. Another cluster may have the same datacenter name.
+    pub(super) fn check_successors(&self, plan: &Plan, servers: &[Server]) -> Result<(), String> {
+        let is_listed = |successor: &Server| servers.iter().any(|it| it.id == successor.id);
+        if plan.successors.is_empty() || plan.successors.iter().any(is_listed) {
             return Ok(());
         }
         Err(self.is_for_another(plan, "none of these new servers has made it"))

@@ -15,6 +15,9 @@ use crate::command::snapshot::printable;
 pub(super) const ALIVE: u8 = 1;
 pub(super) const LEAVING: u8 = 2;
 
+/// The status of a member that has stopped without leaving.
+const FAILED: u8 = 4;
+
 /// The most addresses that are tried in each pool.
 const CONTACTS_MAX: usize = 8;
 
@@ -156,8 +159,11 @@ pub(super) async fn check(
             ));
         }
     }
-    for server in new.members.iter().filter(|it| it.status != ALIVE) {
-        section.changes.push(format!("{} on the new side doesn't run", server.name));
+    for member in new.members.iter().filter(|it| it.status == FAILED) {
+        section.missing.push(format!(
+            "{} on the new side doesn't run; start it, or remove it there with 'consul force-leave'",
+            member.name
+        ));
     }
     // The other new servers can't be asked from here, so the doctor compares them with this one.
     match to.agent_doctor::<Vec<doctor::Finding>>().await {

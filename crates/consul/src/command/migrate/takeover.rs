@@ -105,16 +105,17 @@ impl Takeover {
             self.journal.check_datacenter(&plan, &datacenter)?;
         }
         if plan.stage == Stage::Done {
-            let ids = freeze::ids(new).await;
-            let ids = ids.map_err(|it| freeze::refusal(&it, "the new server", "-token-file"))?;
-            self.journal.check_successors(&plan, &ids)?;
+            let peers = freeze::peers(new).await;
+            let peers =
+                peers.map_err(|it| freeze::refusal(&it, "the new server", "-token-file"))?;
+            self.journal.check_successors(&plan, &peers)?;
         }
         if plan.stage == Stage::Checked || from == plan.from {
             return Ok(());
         }
         // The old servers may have resumed with another leader. Names alone recur in other clusters.
-        let ids = freeze::ids(&self.old).await.unwrap_or_default();
-        if plan.servers.all().any(|old| ids.contains(&old.id)) {
+        let peers = freeze::peers(&self.old).await.unwrap_or_default();
+        if plan.servers.all().any(|old| peers.iter().any(|it| it.id == old.id)) {
             return Ok(());
         }
         Err(self
@@ -188,7 +189,7 @@ impl Takeover {
             plan.was_split |= finished.is_err();
             let finished = finished.flatten();
             if finished.is_ok() {
-                plan.successors = freeze::ids(&self.restored).await.unwrap_or_default();
+                plan.successors = freeze::peers(&self.restored).await.unwrap_or_default();
             }
             self.journal
                 .advance(&mut plan, if finished.is_ok() { Stage::Done } else { Stage::Joined })?;

@@ -10,6 +10,9 @@ use crate::console::tests::{Output, consul};
 const IDS: [&str; 2] =
     ["11111111-0000-0000-0000-000000000001", "11111111-0000-0000-0000-000000000002"];
 
+/// The address of the server that has saved the default fixture.
+const SAVED_BY: &str = "127.0.0.1:27134";
+
 /// An old leader with one follower, and a new server.
 struct World {
     /// The follower's port. The operator kills it once the plan is written.
@@ -35,8 +38,9 @@ struct World {
     may_join: bool,
     /// Whether the new server has restarted, and lists only itself.
     is_alone: bool,
-    /// The role of the other member of the new side.
+    /// The role and the status of the other member of the new side.
     peer_role: &'static str,
+    peer_status: u8,
     /// The old side's primary datacenter, and the state of its replication.
     primary: &'static str,
     replication: Value,
@@ -44,6 +48,8 @@ struct World {
     /// The Raft ids of the new servers, and their leader's address.
     new_ids: [&'static str; 2],
     new_leader: &'static str,
+    /// The address of the new server that is asked.
+    new_address: &'static str,
 }
 
 fn raft(state: &str, peers: u8, committed: u8) -> Value {
@@ -68,7 +74,7 @@ impl World {
             }
             "POST /v1/internal/acl/authorize" => json!([{"Allow": self.may_join}, {"Allow": true}]),
             "GET /v1/operator/raft/configuration" if node == "new" => {
-                let server = |name, id| json!({"ID": id, "Node": name, "Address": self.address, "Leader": name == "new", "Voter": true});
+                let server = |name, id| json!({"ID": id, "Node": name, "Address": if name == "new" { self.new_address } else { &self.address }, "Leader": name == "new", "Voter": true});
                 json!({"Servers": [server("new", self.new_ids[0]), server("peer", self.new_ids[1])]})
             }
             "GET /v1/operator/raft/configuration" => json!({"Servers": [
@@ -85,7 +91,7 @@ impl World {
             "GET /v1/agent/members" if self.is_joined => json!([member("old", &old, 4)]),
             "GET /v1/agent/members" if self.is_alone => json!([{"Name": "new", "Status": 1}]),
             "GET /v1/agent/members" => {
-                json!([{"Name": "new", "Tags": self.new_tags, "Status": 1}, {"Name": "peer", "Tags": {"role": self.peer_role}, "Status": 4}])
+                json!([{"Name": "new", "Tags": self.new_tags, "Status": 1}, {"Name": "peer", "Tags": {"role": self.peer_role}, "Status": self.peer_status}])
             }
             "GET /v1/snapshot" if node == self.narrow => {
                 return MockResponse::status(403, "Permission denied");
@@ -139,10 +145,12 @@ impl Scene {
             may_join: true,
             is_alone: false,
             peer_role: "consul",
+            peer_status: 1,
             primary: "dc1",
             replication: Value::Null,
             datacenter: "dc1",
             new_ids: ["a", "b"],
+            new_address: SAVED_BY,
             new_leader: "127.0.0.1:2",
         };
         change(&mut world);
@@ -182,7 +190,6 @@ fn a_takeover_restores_before_it_joins_and_leaves_a_way_back() {
     let scene = Scene::new(|_| ());
     let printed = scene.takeover(&["-dry-run"]);
     assert!(printed.status == 0 && printed.stdout.contains("writes will pause"), "{printed:?}");
-    assert!(printed.stdout.contains("peer on the new side doesn't run"), "{printed:?}");
     assert_eq!((scene.changes(), scene.dir.path().read_dir().unwrap().count()), (vec![], 0));
 
     let stopped = scene.dir.path().join("stopped");
@@ -208,7 +215,8 @@ fn a_takeover_restores_before_it_joins_and_leaves_a_way_back() {
 
 #[test]
 fn nothing_moves_without_a_verified_freeze() {
-    let cases: [(Change, u8, &str); 11] = [
+    let cases: [(Change, u8, &str); 12] = [
+        (|it| it.peer_status = 4, 2, "peer on the new side doesn't run"),
         (|it| it.may_join = false, 2, "token lacks agent:write, which"),
         (
             |it| it.new_findings = json!([{"Severity": "warning", "Check": "acl", "Message": "they differ", "Remedy": ""}]),
@@ -381,6 +389,36 @@ fn the_directory_of_another_cluster_is_refused_and_left_alone() {
     for printed in [scene.takeover(&[]), scene.takeover(&["-dry-run"]), scene.run(&["back"])] {
         is_refused(printed, "the new servers are in dc2");
     }
+}
+
+#[test]
+fn the_snapshot_of_another_cluster_needs_named_servers() {
+    let scene = Scene::new(|it| it.new_address = "127.0.0.1:3");
+    assert_eq!(scene.takeover(&[]).status, 0);
+    let snapshot = format!("-snapshot={}/last.snap", scene.dir.path().display());
+    let printed = scene.run(&["back", &snapshot]);
+    assert!(printed.status == 1 && printed.stderr.contains(SAVED_BY), "{printed:?}");
+    assert!(!scene.dir.path().join("raft").exists());
+    let printed = scene.run(&["back", &snapshot, &format!("-server={}@127.0.0.1:1", IDS[0])]);
+    assert_eq!(printed.status, 0, "{printed:?}");
+}
+
+#[test]
+fn the_way_back_to_servers_without_ids_is_written_for_0_7_1() {
+    let scene = Scene::new(|_| ());
+    assert_eq!(scene.takeover(&[]).status, 0);
+    let snapshot = format!("-snapshot={}/last.snap", scene.dir.path().display());
+    let back = |flags: &[&str]| scene.run(&[&["back", &snapshot], flags].concat());
+    assert!(back(&[]).stdout.contains("for a current Consul."));
+    assert!(back(&["-server=127.0.0.1:1"]).stderr.contains("for 0.7.1, add -for"));
+    assert!(back(&["-server=127.0.0.1:1", "-for=0.7.1"]).stdout.contains("for Consul 0.7.1."));
+
+    let plan = scene.dir.path().join("plan.json");
+    let follower = scene.world.lock().unwrap().address.clone();
+    let text = fs::read_to_string(&plan).unwrap();
+    fs::write(&plan, text.replace(IDS[0], "127.0.0.1:1").replace(IDS[1], &follower)).unwrap();
+    assert!(back(&[]).stdout.contains("for Consul 0.7.1."));
+    assert!(back(&["-for=current"]).stdout.contains("for a current Consul."));
 }
 
 #[test]

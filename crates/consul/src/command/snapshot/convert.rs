@@ -23,7 +23,12 @@ pub(super) const FOR: &[Flag] = ForFlag::TABLE;
 
 /// Parses `-for`.
 pub(super) fn release(parsed: &Parsed) -> Result<Option<Release>, String> {
-    match ForFlag::read(parsed).for_.as_str() {
+    parse_release(&ForFlag::read(parsed).for_)
+}
+
+/// Parses a value of `-for`.
+pub(in crate::command) fn parse_release(text: &str) -> Result<Option<Release>, String> {
+    match text {
         "" => Ok(None),
         "0.7.1" => Ok(Some(Release::Original)),
         "current" => Ok(Some(Release::Current)),
