@@ -2,6 +2,7 @@
 //! checker. HashiCorp's client agents run throughout.
 
 pub(crate) mod agent;
+pub(crate) mod federation;
 pub(crate) mod load;
 mod namespace;
 pub(crate) mod operator;
@@ -16,10 +17,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
 
+use self::federation::{Role, Tokens};
 use self::load::Load;
 use self::operator::{BACK_STEPS, Fault, Operator, TAKEOVER_STEPS};
 use self::site::{Layout, Site};
-use crate::arguments::{Arguments, UsageError};
+use crate::arguments::{Arguments, UsageError, unknown_name};
 use crate::bench::random::Rng;
 use crate::cargo::{cargo, root, run};
 
@@ -56,6 +58,12 @@ pub(crate) fn takeover(mut arguments: Arguments) -> Result<()> {
     let has_kills = arguments.switch("--kills");
     let clients = u8::try_from(arguments.number("--clients")?.unwrap_or(2).clamp(2, 100))?;
     let has_tls = arguments.switch("--tls");
+    let role = match arguments.value("--role", "primary or secondary")?.as_deref() {
+        None => Role::Alone,
+        Some("primary") => Role::Primary,
+        Some("secondary") => Role::Secondary,
+        Some(other) => return Err(unknown_name(other, &["primary", "secondary"])),
+    };
     let programs = Programs::read(arguments)?;
     if !namespace::enter()? {
         return Ok(());
@@ -63,7 +71,7 @@ pub(crate) fn takeover(mut arguments: Arguments) -> Result<()> {
     let next = AtomicU64::new(first);
     let work = |subnet| {
         let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        let layout = Layout { subnet, clients, has_tls };
+        let layout = Layout { subnet, clients, has_tls, role };
         let play = |seed| {
             with_logs("takeover-", |folder| round(&programs, folder, layout, seed, has_kills))
                 .inspect_err(|error| println!("seed {seed}: FAILED: {error:#}"))
@@ -97,14 +105,22 @@ fn round(
 ) -> Result<[Duration; 2]> {
     let mut rng = Rng::new(seed);
     let mut site = Site::start(programs, folder, layout)?;
+    let mut tokens = Tokens::default();
+    tokens.check(&site).context("before the takeover")?;
     let load = Load::start(&site)?;
     let mut operator = Operator::new(&mut site);
     let fault = has_kills.then(|| Fault::random(&mut rng, TAKEOVER_STEPS));
     operator.take_over(fault).context("takeover")?;
     let there = load.check().context("after the takeover")?;
+    if layout.role == Role::Secondary {
+        operator.site.restart_as_secondary().context("restarts")?;
+        load.check().context("after the restarts")?;
+    }
+    tokens.check(operator.site).context("after the takeover")?;
     let fault = has_kills.then(|| Fault::random(&mut rng, BACK_STEPS));
     operator.go_back(fault).context("way back")?;
     let back = load.check().context("after the way back")?;
+    tokens.check(operator.site).context("after the way back")?;
     let events = String::from_iter(operator.events.iter().map(|it| format!("\n    {it}")));
     println!("seed {seed}: takeover: {there}; way back: {back}{events}");
     Ok([there.pause, back.pause])

@@ -15,6 +15,7 @@ use super::watchers::{expect_success, watch_from};
 use super::{Benchmark, Setup};
 use crate::takeover::Programs;
 use crate::takeover::agent::Agent;
+use crate::takeover::federation::Role;
 use crate::takeover::load::Load;
 use crate::takeover::operator::Operator;
 use crate::takeover::site::{Layout, Site, leader};
@@ -58,7 +59,11 @@ fn with_site<T>(
     let hashicorp = setup.hashicorp.clone().context("--original must name HashiCorp's 1.x")?;
     let programs = Programs { hashicorp, ours: setup.program.clone() };
     let folder = tempfile::tempdir_in(&setup.scratch)?;
-    work(&mut Site::start(&programs, folder.path(), Layout { subnet: 0, clients, has_tls: false })?)
+    work(&mut Site::start(
+        &programs,
+        folder.path(),
+        Layout { subnet: 0, clients, has_tls: false, role: Role::Alone },
+    )?)
 }
 
 fn pause(

@@ -65,11 +65,11 @@ impl Agent {
         self.process.as_ref().map(Child::id).context("the agent was never started")
     }
 
-    /// Removes a setting for the next start.
-    pub(super) fn unset(&self, name: &str) -> Result<()> {
+    /// Changes the settings for the next start.
+    pub(super) fn configure(&self, change: impl FnOnce(&mut Map<String, Value>)) -> Result<()> {
         let path = self.data_dir.with_extension("json");
         let mut settings: Map<String, Value> = serde_json::from_slice(&std::fs::read(&path)?)?;
-        settings.remove(name);
+        change(&mut settings);
         Ok(std::fs::write(path, Value::from(settings).to_string())?)
     }
 

@@ -84,7 +84,7 @@ impl Ending {
 }
 
 pub(crate) struct Operator<'a, 'b> {
-    site: &'a mut Site<'b>,
+    pub(super) site: &'a mut Site<'b>,
     commands: usize,
     /// The faults, and what was done about them.
     pub(super) events: Vec<String>,
@@ -97,14 +97,17 @@ impl<'a, 'b> Operator<'a, 'b> {
 
     /// Takes the datacenter over. Afterwards all of our servers run, and none of HashiCorp's.
     pub(crate) fn take_over(&mut self, mut fault: Option<Fault>) -> Result<()> {
+        let has_fault = fault.is_some();
         let mut prefers_undo = fault.is_some_and(|it| it.prefers_undo);
         let mut survivor = leader(&self.site.old)?;
+        fs::write(self.site.folder.join("old.token"), MANAGEMENT_TOKEN)?;
         for _ in 0..ATTEMPTS_MAX {
             let old = &self.site.old[survivor];
             let mut words = vec![
                 "takeover".to_owned(),
                 format!("-from={}", self.site.url(old)),
                 format!("-http-addr={}", self.site.url(&self.site.new[0])),
+                "-from-token-file=old.token".to_owned(),
                 format!("-stop-leader=kill -9 {}", old.id()?),
             ];
             let ending = self.run(&words, Side::Old, survivor, fault.take())?;
@@ -112,6 +115,7 @@ impl<'a, 'b> Operator<'a, 'b> {
             match ending.code {
                 Some(0) => return self.site.old[survivor].kill(),
                 Some(2) => bail!("the command has findings: {}", ending.output),
+                _ if !has_fault => bail!("the command failed without a fault: {}", ending.output),
                 _ => self.events.push(format!("takeover: {}", ending.summary())),
             }
             words.push("-dry-run".to_owned());
@@ -131,19 +135,21 @@ impl<'a, 'b> Operator<'a, 'b> {
 
     /// Hands the datacenter back. Afterwards all of HashiCorp's servers run, and none of ours.
     pub(super) fn go_back(&mut self, mut fault: Option<Fault>) -> Result<()> {
+        let has_fault = fault.is_some();
         for _ in 0..ATTEMPTS_MAX {
             let survivor = self.start_all(Side::New)?;
             let address = format!("-http-addr={}", self.site.url(&self.site.new[survivor]));
             let ending =
                 self.run(&["back".to_owned(), address], Side::New, survivor, fault.take())?;
             if ending.code != Some(0) {
+                ensure!(has_fault, "the command failed without a fault: {}", ending.output);
                 self.events.push(format!("back: {}; began again", ending.summary()));
                 continue;
             }
             let source = self.site.folder.join("consul-takeover/raft");
             for server in &self.site.old {
                 // With it, a server asks our killed ones for their peers, and finds no leader for minutes.
-                server.unset("bootstrap_expect")?;
+                server.configure(|settings| drop(settings.remove("bootstrap_expect")))?;
                 let raft = server.data_dir.join("raft");
                 fs::remove_dir_all(&raft)?;
                 shell(&format!("cp -r '{}' '{}'", source.display(), raft.display()))?;
@@ -184,7 +190,11 @@ impl<'a, 'b> Operator<'a, 'b> {
         command.arg("migrate").args(words).current_dir(self.site.folder);
         // The operator's own CONSUL_ variables must not redirect it.
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-        command.env("CONSUL_HTTP_TOKEN", MANAGEMENT_TOKEN).stdin(Stdio::null());
+        let token = match side {
+            Side::Old => self.site.first_token(),
+            Side::New => MANAGEMENT_TOKEN,
+        };
+        command.env("CONSUL_HTTP_TOKEN", token).stdin(Stdio::null());
         command.envs(TLS_VARIABLES.into_iter().filter(|_| self.site.layout.has_tls));
         let mut child = command.stderr(log.try_clone()?).stdout(log).spawn()?;
         let (start, mut is_frozen, mut origin) = (Instant::now(), false, None);

@@ -8,11 +8,18 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::agent::{Agent, call, items};
+use super::federation::Role;
 use super::namespace::shell;
 use super::{Programs, retry};
 
 /// The token of requests to servers.
 pub(super) const MANAGEMENT_TOKEN: &str = "00000000-0000-0000-0000-00000000aaaa";
+
+/// The token of the new servers of a secondary datacenter, until their restart.
+const INTERIM_TOKEN: &str = "00000000-0000-0000-0000-00000000cccc";
+
+pub(super) const DATACENTER: &str = "dc1";
+pub(super) const OTHER_DATACENTER: &str = "dc2";
 
 /// The token of requests to clients, and its rules.
 const APPLICATION_TOKEN: &str = "00000000-0000-0000-0000-00000000bbbb";
@@ -28,6 +35,7 @@ pub(super) const TLS_VARIABLES: [(&str, &str); 4] = [
 ];
 
 /// The last byte of the first address of each group of agents.
+const OTHER: u8 = 2;
 const OLD: u8 = 11;
 const NEW: u8 = 21;
 const CLIENTS: u8 = 31;
@@ -40,6 +48,7 @@ pub(crate) struct Layout {
     pub(crate) clients: u8,
     /// Whether calls between agents, and the operator's commands, need certificates.
     pub(crate) has_tls: bool,
+    pub(crate) role: Role,
 }
 
 #[derive(Debug)]
@@ -50,30 +59,46 @@ pub(crate) struct Site<'a> {
     pub(crate) old: Vec<Agent>,
     pub(crate) new: Vec<Agent>,
     pub(crate) clients: Vec<Agent>,
+    /// The one server of the other datacenter.
+    pub(super) other: Option<Agent>,
 }
 
 impl<'a> Site<'a> {
     /// Starts all agents, and waits until they work.
     pub(crate) fn start(programs: &'a Programs, folder: &'a Path, layout: Layout) -> Result<Self> {
-        let mut site = Self { programs, folder, layout, old: vec![], new: vec![], clients: vec![] };
+        let mut site = Self {
+            programs,
+            folder,
+            layout,
+            old: vec![],
+            new: vec![],
+            clients: vec![],
+            other: None,
+        };
         if layout.has_tls {
             let tls = format!("'{}' tls", programs.hashicorp.display());
             shell(&format!(
-                "cd '{}'; {tls} ca create; {tls} cert create -server; {tls} cert create -client",
+                "cd '{}'; {tls} ca create; {tls} cert create -server; {tls} cert create -client; \
+                 {tls} cert create -server -dc={OTHER_DATACENTER}",
                 folder.display()
             ))?;
         }
+        if layout.role != Role::Alone {
+            let mut other = site.server_settings(OTHER_DATACENTER, &[]);
+            other["bootstrap_expect"] = json!(1);
+            other["retry_join_wan"] = json!([site.address(OLD)]);
+            site.other = Some(site.launch(&programs.hashicorp, "other", OTHER, other)?);
+        }
         for number in 0..3 {
             // After the way back, only a client can lead them into the pool.
-            let mut old = site.settings(MANAGEMENT_TOKEN, &[OLD, OLD + 1, OLD + 2, CLIENTS]);
-            let mut new = site.settings(MANAGEMENT_TOKEN, &[NEW, NEW + 1, NEW + 2]);
-            for server in [&mut old, &mut new] {
-                server["server"] = json!(true);
-                server["bootstrap_expect"] = json!(3);
-                server["acl"]["tokens"]["master"] = json!(MANAGEMENT_TOKEN);
-            }
+            let mut old = site.server_settings(DATACENTER, &[OLD, OLD + 1, OLD + 2, CLIENTS]);
             old["performance"] = json!({"raft_multiplier": 3});
+            old["retry_join_wan"] = json!(Vec::from_iter(site.other.iter().map(|it| it.ip)));
+            let mut new = site.server_settings(DATACENTER, &[NEW, NEW + 1, NEW + 2]);
             new["behavior_version"] = json!("1.22");
+            new["primary_datacenter"] = json!(DATACENTER);
+            new["acl"] = acl(site.first_token());
+            new["acl"]["tokens"]["master"] = json!(site.first_token());
             site.old.push(site.launch(&programs.hashicorp, "old", OLD + number, old)?);
             site.new.push(site.launch(&programs.ours, "new", NEW + number, new)?);
         }
@@ -86,6 +111,30 @@ impl<'a> Site<'a> {
         site.clients =
             site.start_clients(&programs.hashicorp, CLIENTS, layout.clients, OLD, json!({}))?;
         Ok(site)
+    }
+
+    /// Returns the token that manages the new servers before the takeover.
+    pub(super) fn first_token(&self) -> &'static str {
+        if self.layout.role == Role::Secondary { INTERIM_TOKEN } else { MANAGEMENT_TOKEN }
+    }
+
+    /// Restarts the new servers one at a time with the real primary datacenter, as the manual says.
+    pub(super) fn restart_as_secondary(&mut self) -> Result<()> {
+        let (real, other) = (self.server_settings(DATACENTER, &[]), self.address(OTHER));
+        for at in 0..self.new.len() {
+            let server = &mut self.new[at];
+            server.configure(|settings| {
+                settings
+                    .extend(["primary_datacenter", "acl"].map(|it| (it.into(), real[it].clone())));
+                settings.insert("retry_join_wan".into(), json!([other]));
+            })?;
+            server.kill()?;
+            server.start()?;
+            // The others may have lost their interim token by now.
+            let path = format!("/v1/kv/ready?consistent&token={MANAGEMENT_TOKEN}");
+            retry(&server.name.clone(), || server.get(&path))?;
+        }
+        leader(&self.new).map(drop)
     }
 
     /// Starts client agents of ours, after the takeover.
@@ -131,18 +180,34 @@ impl<'a> Site<'a> {
     fn settings(&self, token: &str, contacts: &[u8]) -> Value {
         json!({
             "retry_join": Vec::from_iter(contacts.iter().map(|it| self.address(*it))),
-            "primary_datacenter": "dc1",
-            "acl": {"enabled": true, "default_policy": "deny", "tokens": {"default": token, "agent": token}},
+            "datacenter": DATACENTER,
+            "primary_datacenter": self.layout.role.primary(),
+            "acl": acl(token),
             "limits": {"http_max_conns_per_client": 10_000},
         })
+    }
+
+    fn server_settings(&self, datacenter: &str, contacts: &[u8]) -> Value {
+        let mut settings = self.settings(MANAGEMENT_TOKEN, contacts);
+        settings["server"] = json!(true);
+        settings["bootstrap_expect"] = json!(3);
+        settings["datacenter"] = json!(datacenter);
+        if datacenter == self.layout.role.primary() {
+            settings["acl"]["tokens"]["master"] = json!(MANAGEMENT_TOKEN);
+        } else {
+            settings["acl"]["enable_token_replication"] = json!(true);
+            settings["acl"]["tokens"]["replication"] = json!(MANAGEMENT_TOKEN);
+        }
+        settings
     }
 
     fn launch(&self, program: &Path, role: &str, number: u8, mut settings: Value) -> Result<Agent> {
         if self.layout.has_tls {
             let kind = if settings["server"] == true { "server" } else { "client" };
+            let owner = format!("{}-{kind}", settings["datacenter"].as_str().unwrap_or_default());
             settings["ca_file"] = json!(self.folder.join("consul-agent-ca.pem"));
-            settings["cert_file"] = json!(self.folder.join(format!("dc1-{kind}-consul-0.pem")));
-            settings["key_file"] = json!(self.folder.join(format!("dc1-{kind}-consul-0-key.pem")));
+            settings["cert_file"] = json!(self.folder.join(format!("{owner}-consul-0.pem")));
+            settings["key_file"] = json!(self.folder.join(format!("{owner}-consul-0-key.pem")));
             settings["ports"] = json!({"https": 8501});
             for name in ["verify_incoming", "verify_outgoing", "verify_server_hostname"] {
                 settings[name] = json!(true);
@@ -153,6 +218,10 @@ impl<'a> Site<'a> {
         agent.start()?;
         Ok(agent)
     }
+}
+
+fn acl(token: &str) -> Value {
+    json!({"enabled": true, "default_policy": "deny", "tokens": {"default": token, "agent": token}})
 }
 
 /// Waits until all of these servers are voters and name the same leader, and returns its position.
