@@ -77,16 +77,19 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
             None => named?,
         };
         let _lock = journal.lock()?;
-        let raft = journal.0.join("raft");
+        let raft = journal.way_back();
         let (file, last) = match &*snapshot {
             "" => {
                 if let Some(plan) = &plan {
                     let asked = client.agent_node_and_datacenter().await;
                     let (_, own) = asked.map_err(|it| refusal(&it, "the leader", "-token-file"))?;
                     journal.check_datacenter(plan, &own)?;
+                    if is_planned {
+                        check_used(client, plan).await?;
+                    }
                 }
                 let ours = Servers::read(client, "-token-file").await;
-                let ours = ours.map_err(|error| with_earlier_run(error, &raft, plan.as_ref()))?;
+                let ours = ours.map_err(|error| with_advice(&error, &raft))?;
                 if let Some(plan) = plan.as_ref().filter(|_| is_planned) {
                     let peers = Vec::from_iter(ours.all().cloned());
                     journal.check_successors(plan, &peers).map_err(|error| {
@@ -103,7 +106,10 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
                 let file =
                     File::open(path).map_err(|error| format!("Error opening {path}: {error}"))?;
                 if let Some(plan) = plan.as_ref().filter(|_| is_planned) {
-                    check_origin(&file, plan).map_err(|why| format!("Error: {path} {why}"))?;
+                    let is_old = is_from_before(&file, plan);
+                    if is_old.map_err(|why| format!("Error: {path} {why}"))? {
+                        console.eprintln(format_args!("Warning: {path} is from before the takeover, and lacks all that the new servers have acknowledged"));
+                    }
                 }
                 (file, "all of our servers".to_owned())
             }
@@ -112,11 +118,11 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
         losses.iter().for_each(|line| console.println(line));
         write_raft(&raft, converted, &servers).map_err(|it| journal.failed(it))?;
         if let Some(mut plan) = plan {
-            // The next takeover begins afresh.
-            journal.advance(&mut plan, Stage::Checked)?;
+            journal.advance(&mut plan, Stage::HandedBack)?;
         }
         console.println(format_args!(
-            "Wrote {} for {}. For each of {}, replace 'raft' in its data directory with a copy, owned by its user. Then kill {last}, and start them without bootstrap_expect.\n\
+            "Wrote {} for {}. For each of {}, replace 'raft' in its data directory with a copy, owned by its user. Then kill {last}, and start the old servers, \
+             with a client in retry_join and without bootstrap_expect.\n\
              Until then, starting our servers undoes everything.",
             raft.display(),
             if release == Release::Original { "Consul 0.7.1" } else { "a current Consul" },
@@ -139,14 +145,19 @@ fn parse_server(text: &str, may_lack_id: bool) -> Result<Server, String> {
     Ok(Server { name: id.to_owned(), id: id.to_owned(), address: address.to_owned() })
 }
 
-/// Checks that the servers before or after the takeover have saved a snapshot. It names no datacenter, and ours no node ids.
-fn check_origin(snapshot: &File, plan: &Plan) -> Result<(), String> {
+/// Whether the servers before the takeover have saved a snapshot. It names no datacenter, and ours no node ids.
+///
+/// # Errors
+/// If neither they nor their successors have.
+fn is_from_before(snapshot: &File, plan: &Plan) -> Result<bool, String> {
     let archive = archive::unpack(snapshot, &mut io::sink());
-    let savers = archive.map_err(|it| format!("can't be read: {it}"))?.meta.configuration.servers;
-    let known = Vec::from_iter(plan.servers.all().chain(&plan.successors).map(|it| &it.address));
-    let is_unknown = savers.is_empty() || plan.successors.is_empty();
-    if is_unknown || savers.iter().any(|it| known.contains(&&it.address)) {
-        return Ok(());
+    let Meta { index, configuration: Configuration { servers: savers }, .. } =
+        archive.map_err(|it| format!("can't be read: {it}"))?.meta;
+    let has_saved = |server: &Server| savers.iter().any(|it| it.address == server.address);
+    let mut known = plan.servers.all().chain(&plan.successors);
+    if savers.is_empty() || plan.successors.is_empty() || known.any(has_saved) {
+        // Ours may have moved to the old addresses, but their indexes go on from the last snapshot.
+        return Ok(index <= plan.servers.saved);
     }
     Err(format!(
         "was saved by the servers at {}, and none of them took part in the takeover of {}. If they have replaced those since, name the old ones with -server",
@@ -155,15 +166,30 @@ fn check_origin(snapshot: &File, plan: &Plan) -> Result<(), String> {
     ))
 }
 
-/// Adds to an error that the servers may be frozen because the command has succeeded before.
-fn with_earlier_run(error: String, raft: &Path, plan: Option<&Plan>) -> String {
-    // After another takeover, it has an outdated state.
-    if !raft.exists() || plan.is_some_and(|it| it.stage > Stage::Checked) {
-        return error;
+/// Checks that agents have used the new servers. Otherwise their state is empty or outdated.
+async fn check_used(server: &Client, plan: &Plan) -> Result<(), String> {
+    let is_used = match plan.stage {
+        Stage::Checked | Stage::Saved => false,
+        Stage::Restored => plan.has_joined(server).await?,
+        Stage::Joined | Stage::Done | Stage::HandedBack => true,
+    };
+    is_used.then_some(()).ok_or_else(|| format!(
+        "Error: the takeover has not got as far as using the new servers, so the old ones have the last state. To go back, start those of {} \
+         that are stopped. If you have finished it by hand, name them with -server",
+        names(plan.servers.all())
+    ))
+}
+
+/// Adds to an error what to do if the servers are frozen already.
+fn with_advice(error: &str, raft: &Path) -> String {
+    if raft.exists() {
+        let raft = raft.display();
+        return format!(
+            "{error}\nAn earlier run has written {raft}. If none of the killed servers has run since, go on with that."
+        );
     }
     format!(
-        "{error}\nAn earlier run has written {}. If none of the killed servers has run since, go on with that.",
-        raft.display()
+        "{error}\nIf the quorum is lost for good, run 'consul snapshot save -stale' at the last leader or another survivor, and name the file with -snapshot."
     )
 }
 

@@ -57,7 +57,7 @@ pub(super) struct Servers {
     pub(super) followers: Vec<Server>,
     term: u64,
     /// The commit index of the last snapshot, once that is saved.
-    saved: u64,
+    pub(super) saved: u64,
 }
 
 /// What a server says about its log.
@@ -226,12 +226,14 @@ impl Servers {
         Err("Error: the leader's log keeps changing".to_owned())
     }
 
-    /// Whether the servers run again, or have committed more than was saved. A leader that is gone tells nothing.
-    pub(super) async fn have_resumed(&self, leader: &Client) -> bool {
-        let has_written = timeout(ANSWER_TIMEOUT, Log::of(leader))
-            .await
-            .is_ok_and(|log| log.is_ok_and(|it| it.committed > self.saved));
-        has_written || !self.running().await.is_empty()
+    /// Whether the servers run again, or have committed more than was saved. `None` if the leader is gone or has restarted: the
+    /// followers may then have run in between.
+    pub(super) async fn have_resumed(&self, leader: &Client) -> Option<bool> {
+        let log = timeout(ANSWER_TIMEOUT, Log::of(leader)).await.ok().and_then(Result::ok);
+        if !self.running().await.is_empty() {
+            return Some(true);
+        }
+        log.filter(|it| it.committed >= self.saved).map(|it| it.committed > self.saved)
     }
 
     /// Returns the error of [`Self::check_frozen`] as soon as there is one.

@@ -25,6 +25,8 @@ pub(super) const DIR: &[Flag] = DirFlag::TABLE;
 /// The last step that is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Stage {
+    /// The way back is written, so the next takeover begins afresh.
+    HandedBack,
     Checked,
     Saved,
     /// From here the new servers may have taken writes.
@@ -39,6 +41,8 @@ pub(super) struct Plan {
     pub(super) stage: Stage,
     /// Whether old followers were seen running while the new servers were in use.
     pub(super) was_split: bool,
+    /// Whether the old leader could not confirm, at the last look, that its snapshot is still the last state.
+    pub(super) is_in_doubt: bool,
     pub(super) datacenter: String,
     /// The datacenter that manages the ACLs, if it is another.
     pub(super) primary: Option<String>,
@@ -62,6 +66,13 @@ impl Plan {
             || self.lan.iter().flat_map(|it| it.parse()).any(|it| is_contact(&it))
     }
 
+    /// Whether a new server lists members of the old pool.
+    pub(super) async fn has_joined(&self, server: &client::Client) -> Result<bool, String> {
+        let members = server.agent_members(false).await;
+        let members = members.map_err(|error| format!("Error asking the new server: {error}"))?;
+        Ok(members.iter().any(|it| self.is_old(it)))
+    }
+
     /// Says where things stand, and how to go on or back.
     pub(super) fn standing(&self) -> String {
         let followers = names(&self.servers.followers);
@@ -76,9 +87,16 @@ impl Plan {
                  While they have a quorum, save their state with 'consul snapshot save', and compare it with 'consul snapshot diff -live'. Then \
                  kill all old servers, keep their raft directories, and repeat this command."
             ),
+            Stage::Saved | Stage::Restored if self.is_in_doubt => format!(
+                "{} doesn't confirm that nothing was written since the snapshot. Start all old servers and begin again, unless you have put \
+                 the new ones to use by hand. Only if {followers} have not run since then, go on with -accept-losses.",
+                printable(&self.servers.leader.name)
+            ),
+            Stage::HandedBack => "The way back from the last takeover is written. Once the old servers run from it, this command can begin again.".to_owned(),
             Stage::Checked => "No agent uses the new servers. Start any old one that is stopped: then all is as before, and this command can begin again.".to_owned(),
             Stage::Saved => format!(
-                "The old servers are frozen and saved, and no agent uses the new ones. To go on, repeat this command. To go back, start {followers}."
+                "The old servers are frozen and saved. To go on, repeat this command. To go back, start {followers}, unless you have put \
+                 the new servers to use by hand."
             ),
             Stage::Restored => format!(
                 "The new servers have the state, and may have joined the old pool. To go on, repeat this command. To go back while 'consul members' on \
@@ -173,6 +191,23 @@ impl Journal {
 
     pub(super) fn advance(&self, plan: &mut Plan, stage: Stage) -> Result<(), String> {
         plan.stage = stage;
+        self.save(plan)
+    }
+
+    /// Returns the Raft directory for HashiCorp's servers.
+    pub(super) fn way_back(&self) -> PathBuf {
+        self.0.join("raft")
+    }
+
+    /// Removes that of an earlier takeover, which could be copied by mistake.
+    pub(super) fn discard_way_back(&self) -> Result<(), String> {
+        match fs::remove_dir_all(self.way_back()) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.failed(error)),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn save(&self, plan: &Plan) -> Result<(), String> {
         let json = serde_json::to_vec_pretty(plan).map_err(|it| self.failed(it))?;
         replace(&self.0.join("plan.json"), &json, Readers::Owner).map_err(|it| self.failed(it))
     }

@@ -159,11 +159,14 @@ pub(super) async fn check(
             ));
         }
     }
-    for member in new.members.iter().filter(|it| it.status == FAILED) {
-        section.missing.push(format!(
-            "{} on the new side doesn't run; start it, or remove it there with 'consul force-leave'",
-            member.name
-        ));
+    for Member { name, status, .. } in &new.members {
+        match *status {
+            ALIVE => {}
+            FAILED => section.missing.push(format!(
+                "{name} on the new side doesn't run; start it, or remove it there with 'consul force-leave'"
+            )),
+            _ => section.changes.push(format!("{name} has left the new side, or was removed")),
+        }
     }
     // The other new servers can't be asked from here, so the doctor compares them with this one.
     match to.agent_doctor::<Vec<doctor::Finding>>().await {
@@ -222,6 +225,7 @@ pub(super) async fn check(
     let plan = Plan {
         stage: Stage::Checked,
         was_split: false,
+        is_in_doubt: false,
         datacenter: old.datacenter,
         primary,
         from: address.to_owned(),
@@ -280,7 +284,8 @@ fn compare(old: &Side, new: &Side) -> Section {
             shared.is_some(),
             format!(
                 "both sides have a member {}; the new servers need names of their own, and join only each other. \
-                 If it is left from an earlier attempt, remove it with 'consul force-leave -prune' on the old side",
+                 If it is left from an earlier attempt, stop the new servers, remove them with 'consul force-leave -prune' on the old side, \
+                 and start them empty",
                 shared.map_or("", |it| &it.name)
             ),
         ),

@@ -37,7 +37,8 @@ flags! {
         stop_leader: String as "command",
         /// Only check, and estimate the pause; or say where an interrupted takeover stands.
         dry_run: bool,
-        /// Go on although the state has objects that a restore leaves out, such as those of the service mesh.
+        /// Go on although the state has objects that a restore leaves out, such as those of the service mesh; or from a snapshot
+        /// that the old leader can't confirm as its last.
         accept_losses: bool,
     }
 }
@@ -90,7 +91,9 @@ pub(in crate::command) fn takeover(parsed: &Parsed, console: &mut Console<'_>) -
         takeover.run(&flags, console).await
     }));
     let status = outcome.unwrap_or_else(|why| http::fail(console, why));
-    if !is_foreign && let Ok(Some(plan)) = takeover.journal.load() {
+    // Another command may be waiting for the old servers to stop.
+    let is_valid = |plan: &Plan| plan.stage > Stage::Checked || takeover.journal.lock().is_ok();
+    if !is_foreign && let Some(plan) = takeover.journal.load().ok().flatten().filter(is_valid) {
         console.println(plan.standing());
     }
     status
@@ -110,7 +113,7 @@ impl Takeover {
                 peers.map_err(|it| freeze::refusal(&it, "the new server", "-token-file"))?;
             self.journal.check_successors(&plan, &peers)?;
         }
-        if plan.stage == Stage::Checked || from == plan.from {
+        if plan.stage <= Stage::Checked || from == plan.from {
             return Ok(());
         }
         // The old servers may have resumed with another leader. Names alone recur in other clusters.
@@ -129,8 +132,12 @@ impl Takeover {
         let _lock = uses_journal.then(|| self.journal.lock()).transpose()?;
         let resumed = if uses_journal { self.resume().await? } else { None };
         let mut plan = match resumed {
+            Some(plan) if plan.is_in_doubt && !flags.accept_losses => return Ok(INCOMPLETE),
             Some(plan) if flags.dry_run => return Ok(if plan.was_split { INCOMPLETE } else { OK }),
-            Some(plan) => {
+            Some(mut plan) => {
+                if std::mem::take(&mut plan.is_in_doubt) {
+                    console.eprintln("Warning: whatever the old servers have acknowledged since their snapshot is lost");
+                }
                 console.println(format_args!(
                     "Going on with the takeover of {}.",
                     printable(&plan.datacenter)
@@ -150,6 +157,7 @@ impl Takeover {
                     return Ok(OK);
                 }
                 self.journal.advance(&mut plan, Stage::Checked)?;
+                self.journal.discard_way_back()?;
                 plan.servers.freeze(&self.old, console).await?;
                 let mut file = self.journal.open(LAST)?;
                 plan.servers.save(&self.old, &mut file).await?;
@@ -165,7 +173,7 @@ impl Takeover {
         }
         let mut first = None;
         if plan.stage == Stage::Restored {
-            if !self.has_joined(&self.restored, &plan).await? {
+            if !plan.has_joined(&self.restored).await? {
                 // It has the state of this moment, and is read after the pause.
                 let saved = self.restored.snapshot_save(&QueryOptions::default()).await;
                 first =
@@ -233,13 +241,21 @@ impl Takeover {
             plan.was_split = true;
             return self.journal.advance(&mut plan, Stage::Joined).and(Err(running));
         }
-        let client = if plan.stage == Stage::Saved { self.either().await } else { &self.restored };
-        if plan.stage >= Stage::Joined || self.has_joined(client, &plan).await? {
-            return Ok(Some(plan));
+        // Before the restore, members of the old pool can only have found empty servers, which refuse them.
+        let is_used = match plan.stage {
+            Stage::Saved => false,
+            Stage::Restored => plan.has_joined(&self.restored).await?,
+            _ => true,
+        };
+        if is_used {
+            return Ok(Some(Plan { is_in_doubt: false, ..plan }));
         }
-        if plan.servers.have_resumed(&self.old).await {
+        let has_resumed = plan.servers.have_resumed(&self.old).await;
+        plan.is_in_doubt = has_resumed.is_none();
+        if has_resumed == Some(true) {
             return self.journal.advance(&mut plan, Stage::Checked).map(|()| None);
         }
+        self.journal.save(&plan)?;
         if plan.stage == Stage::Restored {
             // A leader that hears no client expires their sessions and removes their nodes, so the state is restored again.
             self.check_unused(&plan).await?;
@@ -274,18 +290,10 @@ impl Takeover {
         if self.new.agent_stats().await.is_ok() { &self.new } else { &self.restored }
     }
 
-    async fn has_joined(&self, client: &Client, plan: &Plan) -> Result<bool, String> {
-        let members = client
-            .agent_members(false)
-            .await
-            .map_err(|error| format!("Error asking the new server: {error}"))?;
-        Ok(members.iter().any(|it| plan.is_old(it)))
-    }
-
     async fn restore(&self, plan: &Plan, console: &mut Console<'_>) -> Result<(), String> {
         let client = self.either().await;
         plan.servers.check_frozen().await?;
-        if self.has_joined(client, plan).await? {
+        if plan.has_joined(client).await? {
             return Err(format!(
                 "Error: the new servers have joined the old pool already. If they refuse its agents, restore {} by hand; otherwise that would undo their writes",
                 self.journal.0.join(LAST).display()

@@ -174,6 +174,12 @@ impl Scene {
         self.run(&[&["takeover", &format!("-from={}", self.old.address)], flags].concat())
     }
 
+    /// Replaces a text in the plan.
+    fn edit_plan(&self, from: &str, to: &str) {
+        let plan = self.dir.path().join("plan.json");
+        fs::write(&plan, fs::read_to_string(&plan).unwrap().replace(from, to)).unwrap();
+    }
+
     /// Returns the requests that have changed the new server, without their last part.
     fn changes(&self) -> Vec<String> {
         let changes = self
@@ -288,9 +294,11 @@ fn losses_can_be_accepted_but_not_a_state_that_cannot_be_restored() {
 
 #[test]
 fn a_repetition_goes_on_unless_the_old_servers_have_written_since() {
-    for (committed, expected) in
-        [(9, "The takeover is complete"), (10, "No agent uses the new servers")]
-    {
+    for (committed, expected) in [
+        (9, "The takeover is complete"),
+        (10, "No agent uses the new servers. Start any"),
+        (0, "old doesn't confirm that nothing was written"),
+    ] {
         let scene = Scene::new(|it| it.refuses_joins = true);
         let printed = scene.takeover(&[]);
         assert!(
@@ -306,6 +314,38 @@ fn a_repetition_goes_on_unless_the_old_servers_have_written_since() {
         let restores = scene.changes().iter().filter(|it| *it == "snapshot").count();
         assert_eq!(restores, if committed == 9 { 2 } else { 1 });
         assert_eq!(scene.world.lock().unwrap().is_joined, committed == 9);
+        if committed == 0 {
+            assert_eq!((printed.status, scene.takeover(&["-dry-run"]).status), (2, 2));
+            let printed = scene.takeover(&["-accept-losses"]);
+            assert!(printed.status == 0 && printed.stderr.contains("is lost"), "{printed:?}");
+        }
+    }
+}
+
+#[test]
+fn empty_servers_in_the_old_pool_do_not_keep_an_outdated_snapshot_valid() {
+    let scene = Scene::new(|it| it.refuses_joins = true);
+    assert_eq!(scene.takeover(&[]).status, 1);
+    scene.edit_plan("Restored", "Saved");
+    let mut world = scene.world.lock().unwrap();
+    (world.is_joined, world.raft) = (true, raft("Candidate", 1, 10));
+    drop(world);
+    let printed = scene.takeover(&[]);
+    assert!(printed.stdout.contains("can begin again"), "{printed:?}");
+    assert!(printed.status == 1 && !printed.stderr.contains("by hand"), "{printed:?}");
+}
+
+#[test]
+fn there_is_no_way_back_from_servers_that_were_never_used() {
+    let scene = Scene::new(|it| it.refuses_joins = true);
+    assert_eq!(scene.takeover(&[]).status, 1);
+    let is_refused = || scene.run(&["back"]).stderr.contains("the old ones have the last state");
+    assert!(is_refused());
+    scene.world.lock().unwrap().is_joined = true;
+    assert!(!is_refused());
+    for (from, to) in [("Restored", "Saved"), ("Saved", "Checked")] {
+        scene.edit_plan(from, to);
+        assert!(is_refused(), "{to}");
     }
 }
 
@@ -332,11 +372,8 @@ fn a_repetition_never_restores_over_servers_that_may_be_in_use() {
 fn old_servers_that_run_beside_the_new_ones_are_never_a_success() {
     let scene = Scene::new(|_| ());
     assert_eq!(scene.takeover(&[]).status, 0);
-    let (plan, address) = {
-        let world = scene.world.lock().unwrap();
-        (world.plan.clone(), world.address.clone())
-    };
-    fs::write(&plan, fs::read_to_string(&plan).unwrap().replace("Done", "Joined")).unwrap();
+    let address = scene.world.lock().unwrap().address.clone();
+    scene.edit_plan("Done", "Joined");
     let follower = TcpListener::bind(address).unwrap();
     let first = scene.takeover(&[]);
     drop(follower);
@@ -413,10 +450,8 @@ fn the_way_back_to_servers_without_ids_is_written_for_0_7_1() {
     assert!(back(&["-server=127.0.0.1:1"]).stderr.contains("for 0.7.1, add -for"));
     assert!(back(&["-server=127.0.0.1:1", "-for=0.7.1"]).stdout.contains("for Consul 0.7.1."));
 
-    let plan = scene.dir.path().join("plan.json");
-    let follower = scene.world.lock().unwrap().address.clone();
-    let text = fs::read_to_string(&plan).unwrap();
-    fs::write(&plan, text.replace(IDS[0], "127.0.0.1:1").replace(IDS[1], &follower)).unwrap();
+    scene.edit_plan(IDS[0], "127.0.0.1:1");
+    scene.edit_plan(IDS[1], &scene.world.lock().unwrap().address);
     assert!(back(&[]).stdout.contains("for Consul 0.7.1."));
     assert!(back(&["-for=current"]).stdout.contains("for a current Consul."));
 }
@@ -426,14 +461,20 @@ fn a_repeated_way_back_points_to_what_is_written() {
     let scene = Scene::new(|_| ());
     assert_eq!(scene.takeover(&[]).status, 0);
     let snapshot = format!("-snapshot={}/last.snap", scene.dir.path().display());
-    assert!(!scene.run(&["back"]).stderr.contains("An earlier run"));
-    assert_eq!(scene.run(&["back", &snapshot]).status, 0);
+    assert!(scene.run(&["back"]).stderr.contains("snapshot save -stale"));
+    scene.edit_plan("\"saved\": 9", "\"saved\": 9000");
+    let printed = scene.run(&["back", &snapshot]);
+    assert!(printed.status == 0 && printed.stderr.contains("before the takeover"), "{printed:?}");
     let printed = scene.run(&["back"]);
     assert!(printed.status == 1 && printed.stderr.contains("An earlier run"), "{printed:?}");
-    let plan = scene.dir.path().join("plan.json");
-    fs::write(&plan, fs::read_to_string(&plan).unwrap().replace("Checked", "Done")).unwrap();
-    let printed = scene.run(&["back"]);
-    assert!(printed.status == 1 && !printed.stderr.contains("An earlier run"), "{printed:?}");
+
+    // The old servers run again, and are taken over once more.
+    let mut world = scene.world.lock().unwrap();
+    fs::remove_file(&world.plan).unwrap();
+    (world.is_joined, world.follower) = (false, Some(TcpListener::bind(&world.address).unwrap()));
+    drop(world);
+    assert_eq!(scene.takeover(&[]).status, 0);
+    assert!(!scene.dir.path().join("raft").exists());
 }
 
 #[test]
