@@ -42,6 +42,8 @@ pub(in crate::command) const BACK: Syntax = Syntax {
     flags: &[BackFlags::TABLE, DIR, http::DATACENTER, http::AGENT],
 };
 
+const WAIT_FOR_FAILURE: &str = "Wait until no client lists one of our servers as alive: 0.7.1 would make them voters, and lose its quorum. ";
+
 pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     let BackFlags { server, for_, snapshot } = BackFlags::read(parsed);
     let named =
@@ -120,12 +122,14 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
         if let Some(mut plan) = plan {
             journal.advance(&mut plan, Stage::HandedBack)?;
         }
+        let (release, wait) = match release {
+            Release::Current => ("a current Consul", ""),
+            Release::Original => ("Consul 0.7.1", WAIT_FOR_FAILURE),
+        };
         console.println(format_args!(
-            "Wrote {} for {}. For each of {}, replace 'raft' in its data directory with a copy, owned by its user. Then kill {last}, and start the old servers, \
-             with a client in retry_join and without bootstrap_expect.\n\
-             Until then, starting our servers undoes everything.",
+            "Wrote {} for {release}. For each of {}, replace 'raft' in its data directory with a copy, owned by its user. Then kill {last}. {wait}\
+             Start the old servers, with a client in retry_join and without bootstrap_expect.\nUntil then, starting our servers undoes everything.",
             raft.display(),
-            if release == Release::Original { "Consul 0.7.1" } else { "a current Consul" },
             names(&servers)
         ));
         Ok(())

@@ -452,7 +452,7 @@ fn the_way_back_to_servers_without_ids_is_written_for_0_7_1() {
 
     scene.edit_plan(IDS[0], "127.0.0.1:1");
     scene.edit_plan(IDS[1], &scene.world.lock().unwrap().address);
-    assert!(back(&[]).stdout.contains("for Consul 0.7.1."));
+    assert!(back(&[]).stdout.contains("0.7.1 would make them voters"));
     assert!(back(&["-for=current"]).stdout.contains("for a current Consul."));
 }
 
