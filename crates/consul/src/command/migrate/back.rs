@@ -159,7 +159,9 @@ fn is_from_before(snapshot: &File, plan: &Plan) -> Result<bool, String> {
         archive.map_err(|it| format!("can't be read: {it}"))?.meta;
     let has_saved = |server: &Server| savers.iter().any(|it| it.address == server.address);
     let mut known = plan.servers.all().chain(&plan.successors);
-    if savers.is_empty() || plan.successors.is_empty() || known.any(has_saved) {
+    let is_unfinished =
+        plan.successors.is_empty() && !matches!(plan.stage, Stage::Checked | Stage::Saved);
+    if savers.is_empty() || is_unfinished || known.any(has_saved) {
         // Ours may have moved to the old addresses, but their indexes go on from the last snapshot.
         return Ok(index <= plan.servers.saved);
     }

@@ -346,6 +346,8 @@ fn there_is_no_way_back_from_servers_that_were_never_used() {
     for (from, to) in [("Restored", "Saved"), ("Saved", "Checked")] {
         scene.edit_plan(from, to);
         assert!(is_refused(), "{to}");
+        let snapshot = format!("-snapshot={}/last.snap", scene.dir.path().display());
+        assert!(scene.run(&["back", &snapshot]).stderr.contains(SAVED_BY), "{to}");
     }
 }
 
