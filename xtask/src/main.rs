@@ -113,7 +113,7 @@ const COMMANDS: &[Command] = &[
     #[cfg(target_os = "linux")]
     Command {
         name: "takeover",
-        operands: "HASHICORP_BINARY [--rounds N] [--kills] [--tls] [--role primary|secondary] [--clients N] [--seed S] [--jobs N] [--binary PATH]",
+        operands: "HASHICORP_BINARY [--rounds N] [--kills] [--tls] [--auto-encrypt] [--our-client] [--role primary|secondary] [--clients N] [--seed S] [--jobs N] [--binary PATH]",
         about: "take a datacenter over from HashiCorp's servers and hand it back, under writes, locks, watches and DNS lookups (default 20 rounds); --kills: kill the command or a server at a random moment; --role: beside another datacenter of HashiCorp's; --jobs: rounds at once",
         run: takeover::takeover,
     },

@@ -57,7 +57,9 @@ pub(crate) fn takeover(mut arguments: Arguments) -> Result<()> {
     let jobs = u8::try_from(arguments.number("--jobs")?.unwrap_or(1).clamp(1, 16))?;
     let has_kills = arguments.switch("--kills");
     let clients = u8::try_from(arguments.number("--clients")?.unwrap_or(2).clamp(2, 100))?;
-    let has_tls = arguments.switch("--tls");
+    let has_auto_encrypt = arguments.switch("--auto-encrypt");
+    let has_tls = arguments.switch("--tls") || has_auto_encrypt;
+    let has_our_client = arguments.switch("--our-client");
     let role = match arguments.value("--role", "primary or secondary")?.as_deref() {
         None => Role::Alone,
         Some("primary") => Role::Primary,
@@ -71,7 +73,7 @@ pub(crate) fn takeover(mut arguments: Arguments) -> Result<()> {
     let next = AtomicU64::new(first);
     let work = |subnet| {
         let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        let layout = Layout { subnet, clients, has_tls, role };
+        let layout = Layout { subnet, clients, has_tls, has_auto_encrypt, has_our_client, role };
         let play = |seed| {
             with_logs("takeover-", |folder| round(&programs, folder, layout, seed, has_kills))
                 .inspect_err(|error| println!("seed {seed}: FAILED: {error:#}"))

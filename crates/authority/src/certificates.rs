@@ -86,6 +86,14 @@ impl Profile {
             .to_vec())
     }
 
+    /// Returns a request (RFC 2986) with the names alone, since the authority decides the rest.
+    pub(crate) fn request(&self, key: &PrivateKey) -> Result<Vec<u8>, Error> {
+        let (full, mut it) = (self.parameters()?, CertificateParams::default());
+        (it.distinguished_name, it.subject_alt_names) =
+            (full.distinguished_name, full.subject_alt_names);
+        Ok(it.serialize_request(key)?.der().to_vec())
+    }
+
     fn parameters(&self) -> Result<CertificateParams, Error> {
         let mut it = CertificateParams::default();
         let (epoch, now) =

@@ -111,13 +111,13 @@ impl Directory {
         write(&self.ca_file(), roots::trusted_pem(roots).as_bytes())
     }
 
-    /// Writes a new certificate with the identity that it belongs to.
+    /// Writes a new chain, in PEM, with the identity that it belongs to.
     ///
     /// # Errors
     /// If a file can't be written. The text names it.
-    pub fn save_certificate(&self, certificate: &[u8], identity: &Identity) -> io::Result<()> {
+    pub fn save_certificate(&self, chain: &str, identity: &Identity) -> io::Result<()> {
         self.save_roots(&identity.roots)?;
-        write(&self.cert_file(), roots::chain_pem(certificate, &identity.roots).as_bytes())?;
+        write(&self.cert_file(), chain.as_bytes())?;
         self.save(identity)
     }
 }

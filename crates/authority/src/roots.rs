@@ -82,6 +82,18 @@ pub struct Subject<'a> {
     pub spiffe_id: Option<&'a str>,
 }
 
+impl Subject<'_> {
+    pub(crate) fn profile(&self, now_ms: u64, lifetime: Duration) -> Profile {
+        let role = if self.is_server { "server" } else { "client" };
+        let common_name = role_name(role, self.datacenter, self.domain);
+        let mut names =
+            Vec::from([&common_name, "localhost", "127.0.0.1", "::1"].map(str::to_owned));
+        names.extend(self.names.iter().filter(|name| is_safe_name(name)).cloned());
+        names.extend(self.spiffe_id.map(str::to_owned));
+        Profile { usage: Usage::Agent, common_name, names, now_ms, lifetime }
+    }
+}
+
 /// Returns the certificate of an agent.
 ///
 /// # Errors
@@ -92,13 +104,7 @@ pub fn issue(
     now_ms: u64,
     lifetime: Duration,
 ) -> Result<Text, Error> {
-    let role = if subject.is_server { "server" } else { "client" };
-    let common_name = role_name(role, subject.datacenter, subject.domain);
-    let mut names = Vec::from([&common_name, "localhost", "127.0.0.1", "::1"].map(str::to_owned));
-    names.extend(subject.names.iter().filter(|name| is_safe_name(name)).cloned());
-    names.extend(subject.spiffe_id.map(str::to_owned));
-    let profile = Profile { usage: Usage::Agent, common_name, names, now_ms, lifetime };
-    sign_with(authority, &profile, subject.public_key)
+    sign_with(authority, &subject.profile(now_ms, lifetime), subject.public_key)
 }
 
 /// Returns the trusted roots in PEM.

@@ -1,21 +1,26 @@
-//! The certificates of HashiCorp's client agents with `auto_encrypt`, which name an agent by a SPIFFE id:
+//! The certificates of HashiCorp's `auto_encrypt`, which name an agent by a SPIFFE id:
 //! `spiffe://TRUST-DOMAIN/agent/client/dc/DATACENTER/id/NODE`.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
-use model::trust::{Application, Credential, Roots};
+use model::trust::{Application, Credential, Root, Roots};
 use model::{Text, TokenId, Uuid};
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::FromDer as _;
 use x509_parser::{parse_x509_certificate, pem::parse_x509_pem};
 
-use crate::{Error, hash};
+use crate::roots::Subject;
+use crate::{Error, PrivateKey, hash, pem};
 
 /// The longest certificate request, in bytes of PEM.
 const REQUEST_MAX: usize = 16 << 10;
 
 const SCHEME: &str = "spiffe://";
+
+/// The trust domain of an agent that doesn't know the real one.
+const UNKNOWN_DOMAIN: &str = "dummy.trustdomain";
 
 fn invalid(why: impl std::fmt::Display) -> Error {
     Error(format!("invalid certificate request: {why}"))
@@ -71,6 +76,43 @@ pub fn verify_request(pem: &[u8]) -> Result<(), Error> {
     with_request(pem, |request| request.verify_signature().map_err(invalid))
 }
 
+/// Returns the certificate request of a client agent in PEM. HashiCorp's servers sign the names that it has.
+///
+/// # Errors
+/// If a name is invalid.
+pub fn make_request(
+    application: &Application,
+    datacenter: &str,
+    domain: &str,
+    key: &PrivateKey,
+) -> Result<String, Error> {
+    let Application { node, names, public_key, .. } = application;
+    let id = id_in(UNKNOWN_DOMAIN, datacenter, node);
+    let subject =
+        Subject { is_server: false, datacenter, domain, names, public_key, spiffe_id: Some(&id) };
+    Ok(pem("CERTIFICATE REQUEST", &subject.profile(0, Duration::ZERO).request(key)?))
+}
+
+/// Checks the chain and the root, both in PEM, that a server has issued for `key`. Returns what the agent stores.
+///
+/// # Errors
+/// If the agent couldn't start with them.
+pub fn accept(chain: &str, root: &str, key: &PrivateKey) -> Result<(String, Roots), Error> {
+    let read = |text: &str| {
+        let all = wire::pem::certificates(text.as_bytes()).map_err(|why| Error(why.to_string()))?;
+        all.iter().try_for_each(|it| Facts::of(it).map(drop)).map(|()| all)
+    };
+    let (chain, root) = (read(chain)?, read(root)?);
+    let leaf = chain.first().and_then(|it| parse_x509_certificate(it).ok());
+    if leaf.is_none_or(|(_, it)| it.public_key().raw != key.public_key()) {
+        return Err(Error("the certificate is not that of this agent's key".to_owned()));
+    }
+    let root = root.first().ok_or_else(|| Error("the root is missing".to_owned()))?;
+    let roots =
+        Roots { all: vec![Root { certificate: root[..].into(), ..Root::default() }], retired: 0 };
+    Ok((chain.iter().map(|it| pem("CERTIFICATE", it)).collect(), roots))
+}
+
 fn address(bytes: &[u8]) -> Option<String> {
     let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     Some(v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()?.to_string())
@@ -93,13 +135,17 @@ fn node_of(id: &str) -> Option<String> {
 
 /// Returns the SPIFFE id of a client agent.
 pub fn agent_id(roots: &Roots, datacenter: &str, node: &str) -> String {
+    id_in(&trust_domain(roots), datacenter, node)
+}
+
+fn id_in(trust_domain: &str, datacenter: &str, node: &str) -> String {
     let escape = |byte: u8| match byte {
         b'-' | b'.' | b'_' => char::from(byte).to_string(),
         _ if byte.is_ascii_alphanumeric() => char::from(byte).to_string(),
         _ => format!("%{byte:02X}"),
     };
     let node = String::from_iter(node.bytes().map(escape));
-    format!("{SCHEME}{}/agent/client/dc/{datacenter}/id/{node}", trust_domain(roots))
+    format!("{SCHEME}{trust_domain}/agent/client/dc/{datacenter}/id/{node}")
 }
 
 /// Returns the trust domain that the first root names, as one from a snapshot does, or else one made from its hash.

@@ -12,7 +12,7 @@ use crate::admission::{self, Admission, Context, Refusal};
 use crate::directory::{Directory, Identity};
 use crate::join_token::{self, Invitation};
 use crate::roots::{self, Subject};
-use crate::{PrivateKey, application, hash};
+use crate::{PrivateKey, application, hash, pem, spiffe};
 
 const NOW: u64 = 1_800_000_000_000;
 const HOUR: Duration = Duration::from_secs(3600);
@@ -217,4 +217,37 @@ fn a_directory_keeps_key_and_identity() {
         Identity { authority: Some(roots::rotate(None, NOW).unwrap()), ..Identity::default() };
     directory.save(&identity).unwrap();
     assert_eq!(directory.load().unwrap(), Some(identity));
+}
+
+#[test]
+fn a_request_to_hashicorps_servers_names_the_agent() {
+    let key = PrivateKey::generate();
+    let application = Application {
+        node: "a b/c".to_owned(),
+        is_server: false,
+        public_key: key.public_key().into(),
+        names: Vec::from(["10.0.0.7", "server.dc1.consul"].map(str::to_owned)),
+        credential: Credential::AutoEncrypt(model::TokenId::default()),
+    };
+    let request = spiffe::make_request(&application, "dc1", "consul.", &key).unwrap();
+    spiffe::verify_request(request.as_bytes()).unwrap();
+    let names = ["client.dc1.consul", "localhost", "127.0.0.1", "::1", "10.0.0.7"];
+    assert_eq!(
+        spiffe::parse_request(request.as_bytes(), &Text::default()).unwrap(),
+        Application { names: Vec::from(names.map(str::to_owned)), ..application }
+    );
+}
+
+#[test]
+fn a_chain_from_hashicorps_servers_is_kept_whole_if_it_is_usable() {
+    let (key, first) = (PrivateKey::generate(), roots::rotate(None, NOW).unwrap());
+    let second = roots::rotate(Some(&first), NOW).unwrap();
+    let chain = roots::chain_pem(&certificate(&second, &key, false, &[]), &second.roots);
+    let root = roots::trusted_pem(&first.roots);
+    assert_eq!(spiffe::accept(&chain, &root, &key), Ok((chain.clone(), first.roots)));
+    assert!(spiffe::accept(&chain, &root, &PrivateKey::generate()).is_err());
+    for broken in [String::new(), pem("CERTIFICATE", b"no DER")] {
+        assert!(spiffe::accept(&chain, &broken, &key).is_err());
+        assert!(spiffe::accept(&broken, &root, &key).is_err());
+    }
 }

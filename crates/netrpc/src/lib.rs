@@ -19,5 +19,5 @@ pub mod yamux;
 
 pub use caller::Caller;
 
-pub use outbound::{Client, ClientConfig, PeersError, peers};
+pub use outbound::{Client, ClientConfig, PeersError, certificate, peers};
 pub use transport::{IsHeld, handler};

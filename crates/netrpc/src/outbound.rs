@@ -4,6 +4,7 @@
 
 mod acl;
 mod catalog;
+mod certificate;
 mod connection;
 mod errors;
 mod operations;
@@ -31,6 +32,7 @@ use rpc::{
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
+pub use self::certificate::certificate;
 pub(crate) use self::pool::Pool;
 use self::server::Server;
 pub use self::status::{PeersError, peers};

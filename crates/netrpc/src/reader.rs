@@ -5,7 +5,7 @@ use rpc::Reservation;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
 
-use crate::framing::Splitter;
+use crate::framing::{CallHeader, Splitter};
 use crate::link::WRITE_TIMEOUT;
 
 /// The size of a read of a message. A connection keeps such a buffer while it waits.
@@ -82,4 +82,18 @@ pub(crate) async fn write(io: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> R
         written.map_err(|error| format!("writing: {error}"))?;
     }
     Ok(())
+}
+
+/// Makes the only call of a connection, and returns the body of its response, which may have `limit` bytes.
+pub(crate) async fn call(
+    mut io: impl AsyncRead + AsyncWrite + Unpin,
+    method: &'static str,
+    body: &[u8],
+    limit: usize,
+) -> Result<Bytes, String> {
+    write(&mut io, &[&CallHeader::request(method, 1)[..], body].concat()).await?;
+    let message =
+        Reader::new(io, &[]).message(Splitter::new(CallHeader::VALUES, limit), None).await?;
+    let (header, body) = CallHeader::split(message).map_err(|error| error.to_string())?;
+    if header.error.is_empty() { Ok(body) } else { Err(header.error) }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use model::trust::{Issued, Roots, SignedApplication, TrustRequest, TrustResponse};
 use model::{Error, Operation, OperationResponse, Text};
+use rustls_pki_types::CertificateDer;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tls::{Connector, Stream};
@@ -17,19 +18,19 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use crate::preface::ENROLLMENT;
-use crate::{Hop, OperateOptions, Request, Response, RpcHandler, ServerError};
+use crate::{HashicorpProtocol, Hop, OperateOptions, Request, Response, RpcHandler, ServerError};
 
 /// The largest application.
 const APPLICATION_MAX: u32 = 32 << 10;
 
 /// The largest message of a server; enough for a thousand roots.
-const RESPONSE_MAX: u32 = 4 << 20;
+pub const RESPONSE_MAX: u32 = 4 << 20;
 
 /// The timeout for connecting, and for each message that needs no leader.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout of the response to an application.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Why an agent got no certificate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
@@ -75,26 +76,22 @@ impl Connection {
     /// # Errors
     /// If that fails.
     pub async fn open(address: &str, expected: Expected<'_>) -> Result<Self, Failure> {
-        let mut socket =
-            within(STEP_TIMEOUT, TcpStream::connect(address)).await.map_err(unavailable)?;
-        let _ = socket.set_nodelay(true);
-        socket.write_all(&[ENROLLMENT]).await.map_err(unavailable)?;
-        let handshake = match expected {
-            Expected::Configured(connector, datacenter) => {
-                connector.connect(socket, datacenter).await.map(|(stream, _)| (stream, Vec::new()))
-            }
-            Expected::Roots { .. } => tls::connect_unverified(socket).await,
-        };
-        let (mut stream, chain) = handshake.map_err(|error| {
-            unavailable(format!("{error}; only the server port of a cluster with -init or auto_encrypt.allow_tls issues certificates, and HashiCorp's servers issue none to this program"))
-        })?;
+        let (stream, chain) = secure(connect(address).await?, ENROLLMENT, expected).await?;
+        Self::verify(stream, &chain, expected).await
+    }
+
+    async fn verify(
+        mut stream: Stream<TcpStream>,
+        chain: &[CertificateDer<'_>],
+        expected: Expected<'_>,
+    ) -> Result<Self, Failure> {
         let roots: Roots =
             within(STEP_TIMEOUT, receive(&mut stream, RESPONSE_MAX)).await.map_err(unavailable)?;
         if let Expected::Roots { hashes, name, now_ms } = expected {
             if roots.all.is_empty() {
                 return Err(unavailable("the server has no certificate authority yet"));
             }
-            authority::roots::verify_server(&chain, &roots, hashes, name, now_ms)
+            authority::roots::verify_server(chain, &roots, hashes, name, now_ms)
                 .map_err(|error| Failure::Untrusted(error.to_string()))?;
         }
         Ok(Self(stream))
@@ -111,6 +108,60 @@ impl Connection {
         };
         within(RESPONSE_TIMEOUT, exchange).await.map_err(unavailable)?
     }
+}
+
+/// A connection to a verified server of either program.
+#[derive(Debug)]
+pub enum Issuer {
+    /// One of ours.
+    Own(Connection),
+    /// One of HashiCorp's, which expects a call of `AutoEncrypt.Sign`.
+    Hashicorp(Stream<TcpStream>),
+}
+
+impl Issuer {
+    /// Like [`Connection::open`], but [`Expected::Configured`] also accepts a server of HashiCorp's.
+    ///
+    /// An agent without a certificate hasn't joined the pool, which would tell the kind. Their servers hang up on our first byte.
+    ///
+    /// # Errors
+    /// If neither protocol works.
+    pub async fn open(address: &str, expected: Expected<'_>) -> Result<Self, Failure> {
+        match secure(connect(address).await?, ENROLLMENT, expected).await {
+            Ok((stream, chain)) => {
+                Connection::verify(stream, &chain, expected).await.map(Self::Own)
+            }
+            Err(_) if matches!(expected, Expected::Configured(..)) => {
+                let first = HashicorpProtocol::InsecureCalls.byte();
+                Ok(Self::Hashicorp(secure(connect(address).await?, first, expected).await?.0))
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+}
+
+async fn connect(address: &str) -> Result<TcpStream, Failure> {
+    let socket = within(STEP_TIMEOUT, TcpStream::connect(address)).await.map_err(unavailable)?;
+    let _ = socket.set_nodelay(true);
+    Ok(socket)
+}
+
+/// Sends the first byte, and starts TLS. Returns the server's chain if that is yet to be verified.
+async fn secure(
+    mut socket: TcpStream,
+    first: u8,
+    expected: Expected<'_>,
+) -> Result<(Stream<TcpStream>, Vec<CertificateDer<'static>>), Failure> {
+    socket.write_all(&[first]).await.map_err(unavailable)?;
+    let handshake = match expected {
+        Expected::Configured(connector, datacenter) => {
+            connector.connect(socket, datacenter).await.map(|(stream, _)| (stream, Vec::new()))
+        }
+        Expected::Roots { .. } => tls::connect_unverified(socket).await,
+    };
+    handshake.map_err(|error| {
+        unavailable(format!("{error}; only the server port of a cluster with -init or auto_encrypt.allow_tls issues certificates"))
+    })
 }
 
 /// Spaces the handshakes of applicants. A thousand at once would delay other requests by a tenth of a second.

@@ -62,7 +62,14 @@ fn with_site<T>(
     work(&mut Site::start(
         &programs,
         folder.path(),
-        Layout { subnet: 0, clients, has_tls: false, role: Role::Alone },
+        Layout {
+            subnet: 0,
+            clients,
+            has_tls: false,
+            has_auto_encrypt: false,
+            has_our_client: false,
+            role: Role::Alone,
+        },
     )?)
 }
 

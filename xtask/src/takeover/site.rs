@@ -48,6 +48,10 @@ pub(crate) struct Layout {
     pub(crate) clients: u8,
     /// Whether calls between agents, and the operator's commands, need certificates.
     pub(crate) has_tls: bool,
+    /// Whether the clients get theirs from the servers.
+    pub(crate) has_auto_encrypt: bool,
+    /// Whether a further client, the first of all, runs our program.
+    pub(crate) has_our_client: bool,
     pub(crate) role: Role,
 }
 
@@ -108,8 +112,10 @@ impl<'a> Site<'a> {
         retry("a policy", || call(entry, "PUT", "/v1/acl/policy", &policy))?;
         let token = json!({"SecretID": APPLICATION_TOKEN, "Policies": [{"Name": "application"}]});
         retry("a token", || call(entry, "PUT", "/v1/acl/token", &token))?;
-        site.clients =
+        site.clients = site.start_ours(layout.has_our_client.into(), OLD)?;
+        let theirs =
             site.start_clients(&programs.hashicorp, CLIENTS, layout.clients, OLD, json!({}))?;
+        site.clients.extend(theirs);
         Ok(site)
     }
 
@@ -139,8 +145,12 @@ impl<'a> Site<'a> {
 
     /// Starts client agents of ours, after the takeover.
     pub(crate) fn start_our_clients(&self, count: u8) -> Result<Vec<Agent>> {
+        self.start_ours(count, NEW)
+    }
+
+    fn start_ours(&self, count: u8, server: u8) -> Result<Vec<Agent>> {
         let settings = json!({"behavior_version": "1.22"});
-        self.start_clients(&self.programs.ours, CLIENTS + 100, count, NEW, settings)
+        self.start_clients(&self.programs.ours, CLIENTS + 100, count, server, settings)
     }
 
     fn start_clients(
@@ -203,14 +213,22 @@ impl<'a> Site<'a> {
 
     fn launch(&self, program: &Path, role: &str, number: u8, mut settings: Value) -> Result<Agent> {
         if self.layout.has_tls {
-            let kind = if settings["server"] == true { "server" } else { "client" };
-            let owner = format!("{}-{kind}", settings["datacenter"].as_str().unwrap_or_default());
+            let is_server = settings["server"] == true;
             settings["ca_file"] = json!(self.folder.join("consul-agent-ca.pem"));
-            settings["cert_file"] = json!(self.folder.join(format!("{owner}-consul-0.pem")));
-            settings["key_file"] = json!(self.folder.join(format!("{owner}-consul-0-key.pem")));
-            settings["ports"] = json!({"https": 8501});
-            for name in ["verify_incoming", "verify_outgoing", "verify_server_hostname"] {
-                settings[name] = json!(true);
+            settings["verify_outgoing"] = json!(true);
+            settings["verify_server_hostname"] = json!(true);
+            if self.layout.has_auto_encrypt {
+                settings["auto_encrypt"] =
+                    json!({if is_server { "allow_tls" } else { "tls" }: true});
+            }
+            if is_server || !self.layout.has_auto_encrypt {
+                let kind = if is_server { "server" } else { "client" };
+                let owner =
+                    format!("{}-{kind}", settings["datacenter"].as_str().unwrap_or_default());
+                settings["cert_file"] = json!(self.folder.join(format!("{owner}-consul-0.pem")));
+                settings["key_file"] = json!(self.folder.join(format!("{owner}-consul-0-key.pem")));
+                settings["ports"] = json!({"https": 8501});
+                settings["verify_incoming"] = json!(true);
             }
         }
         let name = format!("{role}-{number}");

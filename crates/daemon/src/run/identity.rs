@@ -72,7 +72,8 @@ fn issue_own(
     let certificate =
         authority::roots::issue(authority, subject, now_ms(), settings.identity.certificate_ttl)?;
     (identity.roots, identity.names) = (authority.roots.clone(), names);
-    Ok(directory.save_certificate(&certificate, identity)?)
+    let chain = authority::roots::chain_pem(&certificate, &identity.roots);
+    Ok(directory.save_certificate(&chain, identity)?)
 }
 
 /// Reads the identity before the agent starts, and renews what needs no other agent.

@@ -8,8 +8,8 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout_at};
 use wire::msgpack::{DecodeError, Decoder};
 
-use crate::framing::{CallHeader, EMPTY_BODY, Splitter};
-use crate::reader::{self, Reader};
+use crate::framing::EMPTY_BODY;
+use crate::reader;
 
 /// The largest response.
 const RESPONSE_MAX: usize = 64 << 10;
@@ -57,15 +57,8 @@ async fn attempt(dialer: &Dialer, address: SocketAddr) -> Result<Vec<String>, Pe
 async fn ask(dialer: &Dialer, stream: TcpStream) -> Result<Vec<String>, String> {
     let mut stream =
         dialer.secure(stream, &dialer.datacenter).await.map_err(|error| error.to_string())?;
-    let header = CallHeader::request("Status.Peers", 1);
-    let request = [&[HashicorpProtocol::Calls.byte()], &header[..], &EMPTY_BODY].concat();
-    reader::write(&mut stream, &request).await?;
-    let splitter = Splitter::new(CallHeader::VALUES, RESPONSE_MAX);
-    let message = Reader::new(stream, &[]).message(splitter, None).await?;
-    let (header, body) = CallHeader::split(message).map_err(|error| error.to_string())?;
-    if !header.error.is_empty() {
-        return Err(header.error);
-    }
+    reader::write(&mut stream, &[HashicorpProtocol::Calls.byte()]).await?;
+    let body = reader::call(stream, "Status.Peers", &EMPTY_BODY, RESPONSE_MAX).await?;
     decode_peers(&body).map_err(|error| format!("invalid response: {error}"))
 }
 

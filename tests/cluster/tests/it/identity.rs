@@ -1,6 +1,8 @@
 //! Clusters with their own authority, and logins. Each test is a shell script in a network namespace, in which the
 //! addresses of loopback stand for machines; `identity/prelude.sh` has its functions.
 
+use std::io;
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 
@@ -12,12 +14,17 @@ fn read(path: &str) -> String {
 }
 
 fn run(script: &str) {
+    run_after(String::new, script);
+}
+
+/// `prepare` runs in the namespace, and returns lines that precede the script.
+fn run_after(prepare: fn() -> String, script: &str) {
     if !["curl", "dig", "jq", "openssl"].iter().all(|name| tool(name).is_some()) {
         return;
     }
     in_namespaces("true", || {
         let dir = tempfile::tempdir().unwrap();
-        let script = read("tests/it/identity/prelude.sh") + script;
+        let script = read("tests/it/identity/prelude.sh") + &prepare() + script;
         let mut shell = Command::new("bash");
         shell.args(["-c", &script]).current_dir(dir.path()).env("CONSUL", program());
         shell.env("FIXTURES", Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fixtures"));
@@ -37,7 +44,33 @@ macro_rules! scripts {
     )*};
 }
 
-scripts!(joining, renewal, disaster, datacenters, auto_encrypt, logins);
+scripts!(joining, renewal, disaster, datacenters, logins);
+
+/// Relays `RELAY_PORT` to the server port, but hangs up on our protocol for certificates, as HashiCorp's servers do.
+fn relay_like_hashicorp() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let relay = |agent: TcpStream| -> io::Result<()> {
+        let mut first = [0];
+        if agent.peek(&mut first)? == 0 || first == *b"E" {
+            return Ok(());
+        }
+        let server = TcpStream::connect("127.0.0.1:8300")?;
+        for (mut from, mut to) in [(agent.try_clone()?, server.try_clone()?), (server, agent)] {
+            std::thread::spawn(move || {
+                (io::copy(&mut from, &mut to), to.shutdown(Shutdown::Write))
+            });
+        }
+        Ok(())
+    };
+    std::thread::spawn(move || listener.incoming().for_each(|it| drop(it.and_then(relay))));
+    format!("RELAY_PORT={port}\n")
+}
+
+#[test]
+fn auto_encrypt() {
+    run_after(relay_like_hashicorp, &read("tests/it/identity/auto_encrypt.sh"));
+}
 
 /// Runs each block `sh on=MACHINE` of the page. The machines share a directory, in place of `scp`.
 #[test]

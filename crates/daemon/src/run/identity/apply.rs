@@ -5,9 +5,9 @@ use authority::certificates::role_name;
 use authority::directory::Identity;
 use config::Settings;
 use futures::StreamExt as _;
-use model::trust::{Application, Credential, Issued, Roots};
+use model::trust::{Application, Authority, Credential, Issued, Membership, Roots};
 use model::{Text, TokenId};
-use rpc::enrollment::{Connection, Expected, Failure};
+use rpc::enrollment::{Expected, Failure, Issuer};
 use tls::Tls;
 
 use super::{now_ms, wanted_names};
@@ -15,6 +15,25 @@ use crate::run::join;
 
 /// How many servers are tried at a time, so that a silent one delays nothing.
 const CONNECTING_MAX: usize = 2;
+
+/// What a server of either program has [issued](Issued), with the whole chain in PEM.
+pub(super) struct Grant {
+    pub(super) chain: String,
+    pub(super) roots: Roots,
+    pub(super) membership: Option<Membership>,
+    pub(super) authority: Option<Authority>,
+}
+
+impl From<Issued> for Grant {
+    fn from(Issued { roots, certificate, membership, authority }: Issued) -> Self {
+        Self {
+            chain: authority::roots::chain_pem(&certificate, &roots),
+            roots,
+            membership,
+            authority,
+        }
+    }
+}
 
 /// Sends an application to the first of the servers that answers.
 ///
@@ -25,7 +44,7 @@ pub(super) async fn apply(
     credential: Credential,
     key: &PrivateKey,
     settings: &Settings,
-) -> Result<Issued, Failure> {
+) -> Result<Grant, Failure> {
     let application = Application {
         node: settings.node.name.clone(),
         is_server: settings.server.enabled,
@@ -38,13 +57,23 @@ pub(super) async fn apply(
     let opening = Vec::from_iter(
         addresses
             .iter()
-            .map(|address| async move { (address, Connection::open(address, expected).await) }),
+            .map(|address| async move { (address, Issuer::open(address, expected).await) }),
     );
     let mut connections = futures::stream::iter(opening).buffer_unordered(CONNECTING_MAX);
     let (mut causes, mut are_untrusted) = (Vec::new(), !addresses.is_empty());
     while let Some((address, opened)) = connections.next().await {
         let outcome = match opened {
-            Ok(connection) => connection.apply(&signed).await,
+            Ok(Issuer::Own(connection)) => connection.apply(&signed).await.map(Grant::from),
+            Ok(Issuer::Hashicorp(stream)) => {
+                let place = (&*settings.node.datacenter, &*settings.dns.domain);
+                let issued = Box::pin(netrpc::certificate(stream, &application, place, key)).await;
+                issued.map(|(chain, roots)| Grant {
+                    chain,
+                    roots,
+                    membership: None,
+                    authority: None,
+                })
+            }
             Err(failure) => Err(failure),
         };
         let cause = match outcome {
@@ -73,7 +102,7 @@ pub(super) async fn auto_encrypt(
     token: Text,
     key: &PrivateKey,
     settings: &Settings,
-) -> Result<Issued, Failure> {
+) -> Result<Grant, Failure> {
     // An expired certificate must not be loaded, and only the operator's authorities vouch for servers.
     let config = tls::Config {
         cert_file: None,
@@ -104,7 +133,7 @@ pub(super) async fn renew(
     identity: &Identity,
     key: &PrivateKey,
     settings: &Settings,
-) -> Result<Issued, Failure> {
+) -> Result<Grant, Failure> {
     let member = identity
         .membership
         .as_ref()

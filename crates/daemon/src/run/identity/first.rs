@@ -12,12 +12,11 @@ use authority::join_token::{self, Invitation};
 use authority::{PrivateKey, admission};
 use config::Settings;
 use model::Secret;
-use model::trust::{
-    Authority, ClusterSettings, Credential, Enrollment, Issued, JoinRole, Membership,
-};
+use model::trust::{Authority, ClusterSettings, Credential, Enrollment, JoinRole, Membership};
 use rpc::enrollment::{Expected, Failure};
 
-use super::{apply, issue_own, now_ms, restore, wanted_names};
+use super::apply::{self, Grant};
+use super::{issue_own, now_ms, restore, wanted_names};
 use crate::run::notify::Notifier;
 use crate::run::pools::{LAN_KEYRING_FILE, WAN_KEYRING_FILE};
 use crate::run::tokens::TokenStore;
@@ -222,13 +221,13 @@ impl Enrolling<'_> {
 
     fn save(
         &self,
-        Issued { roots, certificate, membership, authority }: Issued,
+        Grant { chain, roots, membership, authority }: Grant,
         contacts: Vec<String>,
     ) -> Result<()> {
         let names = wanted_names(self.settings);
         let identity =
             Identity { roots, names, membership, contacts, authority, ..Identity::default() };
-        Ok(self.directory.save_certificate(&certificate, &identity)?)
+        Ok(self.directory.save_certificate(&chain, &identity)?)
     }
 
     async fn join(&self) -> Result<()> {
@@ -257,17 +256,17 @@ impl Enrolling<'_> {
         };
         let issued = persist(attempt).await?;
         match issued {
-            Issued { authority: Some(authority), membership: Some(member), .. } if founds => {
+            Grant { authority: Some(authority), membership: Some(member), .. } if founds => {
                 self.found(authority, member.cluster)
             }
-            Issued { membership: Some(_), .. } => self.save(issued, token.servers),
+            Grant { membership: Some(_), .. } => self.save(issued, token.servers),
             _ => bail!("the server's response has no settings"),
         }
     }
 }
 
 /// Repeats a request until it succeeds or is refused.
-async fn persist(attempt: impl AsyncFn() -> Result<Issued, Failure>) -> Result<Issued> {
+async fn persist(attempt: impl AsyncFn() -> Result<Grant, Failure>) -> Result<Grant> {
     let (mut pause, mut last) = (Duration::from_millis(250), String::new());
     loop {
         match attempt().await {

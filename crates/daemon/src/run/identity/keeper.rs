@@ -11,14 +11,15 @@ use authority::certificates::BACKDATING;
 use authority::directory::{Directory, Identity};
 use config::Settings;
 use gossip::{Gossip, Member, Status};
-use model::trust::{ClusterSettings, Issued, RootsVersion};
+use model::trust::{ClusterSettings, RootsVersion};
 use rpc::enrollment::Failure;
 use server::{Server, TrustTable};
 use tls::Tls;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{apply, issue_own, now_ms, wanted_names, write_admin_file};
+use super::apply::{self, Grant};
+use super::{issue_own, now_ms, wanted_names, write_admin_file};
 use crate::run::node::{Node, Role};
 use crate::run::outage::Outage;
 
@@ -285,7 +286,7 @@ impl Keeper {
                 .await
             }
         };
-        let Issued { roots, certificate, membership, authority } = match issued {
+        let Grant { chain, roots, membership, authority } = match issued {
             // The log already says that the servers are away.
             Err(Failure::Unavailable(cause)) if !self.is_due() => {
                 tracing::debug!("no server renews this agent's certificate: {cause}");
@@ -306,8 +307,7 @@ impl Keeper {
             authority,
             ..self.identity.clone()
         };
-        self.write(new, move |files, it| Ok(files.directory.save_certificate(&certificate, it)?))
-            .await?;
+        self.write(new, move |files, it| Ok(files.directory.save_certificate(&chain, it)?)).await?;
         tracing::debug!("renewed this agent's certificate");
         if let Some(member) =
             self.identity.membership.as_ref().filter(|_| self.other_servers().is_empty())

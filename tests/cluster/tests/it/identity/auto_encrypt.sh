@@ -29,6 +29,18 @@ start c1 2 "${client[@]}"
 eventually at 2 consul kv put a 1
 openssl verify -CAfile former.pem c1/identity/cert.pem
 eventually grep -q 'Waiting for a certificate.*Permission denied' c2.log
+
+# Through a port that speaks only HashiCorp's protocol.
+consul acl token create -node-identity=c3:dc1 -secret=33333333-3333-4333-8333-333333333333
+relayed=(-retry-join=127.0.0.1 -hcl="$common, auto_encrypt { tls = true }, ports { server = $RELAY_PORT }")
+start c3 4 "${relayed[@]}"
+eventually grep -q "Waiting for a certificate: 127.0.0.1:$RELAY_PORT: Permission denied" c3.log
+crash c3
+start c3 4 "${relayed[@]}" -hcl='acl { tokens { agent = "33333333-3333-4333-8333-333333333333" } }'
+eventually at 4 consul kv put b 1
+openssl verify -CAfile former.pem -verify_ip 127.0.0.4 c3/identity/cert.pem
+prints 'spiffe://.*/dc/dc1/id/c3' openssl x509 -in c3/identity/cert.pem -noout -ext subjectAltName
+
 refused "can't have the name" c1 "${client[@]}" -hcl='auto_encrypt { dns_san = ["server.dc1.consul"] }'
 refused 'needs ca_file' c1 -retry-join=127.0.0.1 -hcl='auto_encrypt { tls = true }'
 fails 'need a cluster' consul join-token create
