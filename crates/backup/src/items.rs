@@ -6,7 +6,7 @@ use store::archive::{
     self, InvalidRecord, Item, ItemVisitor, RecordFilter, RecordPosition, RecordValidator,
     StateError,
 };
-use wire::archive::{ArchiveError, Contents};
+use wire::archive::{ArchiveError, Contents, Meta};
 use wire::msgpack::{Record, RecordReader};
 
 use crate::pipe::{PipeReader, unpack};
@@ -38,6 +38,22 @@ pub(crate) fn for_each_item(
 ) -> Result<Contents, SnapshotError> {
     let mut items = ItemVisitor::default();
     for_each_record(input, |record| items.visit_record(&record, &mut each))
+}
+
+/// Verifies an archive. Returns its metadata, and whether it has a key, a session, or a service other than that of the servers.
+///
+/// # Errors
+/// If the archive is invalid or can't be read.
+pub fn has_data(input: impl Read) -> Result<(Meta, bool), SnapshotError> {
+    let mut has_data = false;
+    let Contents { meta, .. } = for_each_record(input, |record| {
+        has_data |= match record {
+            archive::Record::Kv(_) | archive::Record::Session(_) => true,
+            archive::Record::Register(it) => it.service.is_some_and(|it| *it.name != *b"consul"),
+            _ => false,
+        };
+    })?;
+    Ok((meta, has_data))
 }
 
 /// Like [`for_each_item`], with every decoded record.

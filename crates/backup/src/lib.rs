@@ -47,7 +47,7 @@ pub use digest::{Digest, SnapshotDigest, Verification, digest, verify, verify_re
 pub use expiry::{Expiry, predict_expiry};
 pub use hold::{Hold, HoldReason, find_holds};
 pub use inspect::{KeyDetails, Options, Report, Usage, inspect};
-pub use items::SnapshotError;
+pub use items::{SnapshotError, has_data};
 pub use listing::{Listed, NoteState};
 pub use location::Location;
 pub use name::{Name, ParseNameError};

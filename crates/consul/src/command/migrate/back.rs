@@ -1,18 +1,17 @@
 //! `consul migrate back`: freezes our servers, and writes Raft directories from which HashiCorp's start with their state.
-//!
-//! The layout is that of `file_snapshot.go` in hashicorp/raft.
 
-use std::fs::{self, File};
-use std::io::{self, BufWriter, Seek as _};
+use std::fs::File;
+use std::io::Seek as _;
 use std::path::Path;
 
 use backup::Release;
 use client::Client;
-use crc_fast::{CrcAlgorithm, Digest};
-use wire::archive::{self, Configuration, Meta, Suffrage};
+use jiff::Timestamp;
+use wire::archive::{Configuration, Meta};
 
-use super::freeze::{Server, Servers, check_rights, names, refusal};
+use super::freeze::{Server, Servers, check_rights, names, refusal, running};
 use super::journal::{DIR, Journal, Plan, Stage};
+use super::raft_directory;
 use crate::command::snapshot::{convert, printable};
 use crate::command::{http, usage_error};
 use crate::console::Console;
@@ -80,7 +79,7 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
         };
         let _lock = journal.lock()?;
         let raft = journal.way_back();
-        let (file, last) = match &*snapshot {
+        let (mut file, last) = match &*snapshot {
             "" => {
                 if let Some(plan) = &plan {
                     let asked = client.agent_node_and_datacenter().await;
@@ -95,9 +94,19 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
                 if let Some(plan) = plan.as_ref().filter(|_| is_planned) {
                     let peers = Vec::from_iter(ours.all().cloned());
                     journal.check_successors(plan, &peers).map_err(|error| {
+                        if servers.contains(&ours.leader) {
+                            return "Error: -http-addr names one of HashiCorp's servers; name the leader of ours".to_owned();
+                        }
                         format!("{error}. If all have been replaced since, name the old ones with -server")
                     })?;
                 }
+                // Ours may have moved to the old addresses.
+                check_stopped(
+                    servers.iter().filter(|old| ours.all().all(|it| it.address != old.address)),
+                )
+                .await?;
+                // Ours have a quorum again, so that of an earlier run is outdated.
+                journal.discard_way_back()?;
                 http::interruptible(freeze(client, ours, &journal, console)).await.map_err(|error| {
                     format!(
                         "{error}\nIf you have stopped servers, start them: then all is as before."
@@ -107,18 +116,24 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
             path => {
                 let file =
                     File::open(path).map_err(|error| format!("Error opening {path}: {error}"))?;
-                if let Some(plan) = plan.as_ref().filter(|_| is_planned) {
-                    let is_old = is_from_before(&file, plan);
-                    if is_old.map_err(|why| format!("Error: {path} {why}"))? {
-                        console.eprintln(format_args!("Warning: {path} is from before the takeover, and lacks all that the new servers have acknowledged"));
-                    }
-                }
+                check_stopped(&servers).await?;
                 (file, "all of our servers".to_owned())
             }
         };
+        if snapshot.is_empty() && !is_planned {
+            inspect(&mut file)?;
+        } else if !snapshot.is_empty() {
+            let meta = inspect(&mut file)?;
+            let plan = plan.as_ref().filter(|_| is_planned);
+            let loss =
+                describe_loss(&meta, plan).map_err(|why| format!("Error: {snapshot} {why}"))?;
+            console.eprintln(format_args!("Warning: {snapshot} {loss}"));
+        }
         let (converted, losses) = convert::convert(file, release, &datacenter)?;
         losses.iter().for_each(|line| console.println(line));
-        write_raft(&raft, converted, &servers).map_err(|it| journal.failed(it))?;
+        // Terms grow more slowly than that, so it also exceeds those since an earlier way back.
+        let term = Timestamp::now().as_millisecond().unsigned_abs();
+        raft_directory::write(&raft, converted, &servers, term).map_err(|it| journal.failed(it))?;
         if let Some(mut plan) = plan {
             journal.advance(&mut plan, Stage::HandedBack)?;
         }
@@ -127,7 +142,7 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
             Release::Original => ("Consul 0.7.1", WAIT_FOR_FAILURE),
         };
         console.println(format_args!(
-            "Wrote {} for {release}. For each of {}, replace 'raft' in its data directory with a copy, owned by its user. Then kill {last}. {wait}\
+            "Wrote {} for {release}. For each of {}, keep it stopped, and replace 'raft' in its data directory with a copy, owned by its user. Then kill {last}. {wait}\
              Start the old servers, with a client in retry_join and without bootstrap_expect.\nUntil then, starting our servers undoes everything.",
             raft.display(),
             names(&servers)
@@ -149,25 +164,51 @@ fn parse_server(text: &str, may_lack_id: bool) -> Result<Server, String> {
     Ok(Server { name: id.to_owned(), id: id.to_owned(), address: address.to_owned() })
 }
 
-/// Whether the servers before the takeover have saved a snapshot. It names no datacenter, and ours no node ids.
+/// Checks that none of HashiCorp's servers runs. It would go on with the state that it has.
+async fn check_stopped(servers: impl IntoIterator<Item = &Server>) -> Result<(), String> {
+    match &running(servers).await[..] {
+        [] => Ok(()),
+        running => Err(format!(
+            "Error: these still run: {}. If our servers have the last state, kill these first",
+            names(running.iter().copied())
+        )),
+    }
+}
+
+/// Returns the metadata of a snapshot, unless that would tell the clients that everything is gone.
+fn inspect(snapshot: &mut File) -> Result<Meta, String> {
+    snapshot.rewind().map_err(|error| format!("Error reading the snapshot: {error}"))?;
+    match backup::has_data(snapshot) {
+        Ok((meta, true)) => Ok(meta),
+        Ok((_, false)) => Err("Error: that state has no keys, sessions or services, and would empty the cluster. If you have stopped servers, start them".to_owned()),
+        Err(error) => Err(format!("Error reading the snapshot: {error}")),
+    }
+}
+
+/// Says what a way back from this snapshot loses. It names no datacenter, and ours no node ids.
 ///
 /// # Errors
-/// If neither they nor their successors have.
-fn is_from_before(snapshot: &File, plan: &Plan) -> Result<bool, String> {
-    let archive = archive::unpack(snapshot, &mut io::sink());
-    let Meta { index, configuration: Configuration { servers: savers }, .. } =
-        archive.map_err(|it| format!("can't be read: {it}"))?.meta;
+/// If neither the servers of `plan` nor their successors have saved it.
+fn describe_loss(meta: &Meta, plan: Option<&Plan>) -> Result<String, String> {
+    let Meta { id, index, configuration: Configuration { servers: savers }, .. } = meta;
+    let time =
+        id.rsplit('-').next().and_then(|ms| Timestamp::from_millisecond(ms.parse().ok()?).ok());
+    let time = time.map(|it| format!(", and was saved at {it:.0}")).unwrap_or_default();
+    let later = format!("has the index {index}{time}; what was acknowledged after that is lost");
+    let Some(plan) = plan else { return Ok(later) };
     let has_saved = |server: &Server| savers.iter().any(|it| it.address == server.address);
     let mut known = plan.servers.all().chain(&plan.successors);
     let is_unfinished =
         plan.successors.is_empty() && !matches!(plan.stage, Stage::Checked | Stage::Saved);
     if savers.is_empty() || is_unfinished || known.any(has_saved) {
         // Ours may have moved to the old addresses, but their indexes go on from the last snapshot.
-        return Ok(index <= plan.servers.saved);
+        let before =
+            "is from before the takeover, and lacks all that the new servers have acknowledged";
+        return Ok(if *index <= plan.servers.saved { before.to_owned() } else { later });
     }
     Err(format!(
         "was saved by the servers at {}, and none of them took part in the takeover of {}. If they have replaced those since, name the old ones with -server",
-        printable(&Vec::from_iter(savers.into_iter().map(|it| it.address)).join(", ")),
+        printable(&Vec::from_iter(savers.iter().map(|it| &*it.address)).join(", ")),
         printable(&plan.datacenter)
     ))
 }
@@ -188,14 +229,12 @@ async fn check_used(server: &Client, plan: &Plan) -> Result<(), String> {
 
 /// Adds to an error what to do if the servers are frozen already.
 fn with_advice(error: &str, raft: &Path) -> String {
-    if raft.exists() {
-        let raft = raft.display();
-        return format!(
-            "{error}\nAn earlier run has written {raft}. If none of the killed servers has run since, go on with that."
-        );
-    }
+    let earlier = raft.exists().then(|| {
+        format!("\nAn earlier run has written {}. Go on with that only if none of the killed servers has run since.", raft.display())
+    });
     format!(
-        "{error}\nIf the quorum is lost for good, run 'consul snapshot save -stale' at the last leader or another survivor, and name the file with -snapshot."
+        "{error}{}\nIf the quorum is lost for good, run 'consul snapshot save -stale' at the last leader or another survivor, and name the file with -snapshot.",
+        earlier.unwrap_or_default()
     )
 }
 
@@ -211,37 +250,4 @@ async fn freeze(
     servers.freeze(leader, console).await?;
     servers.save(leader, &mut file).await?;
     Ok((file, printable(&servers.leader.name)))
-}
-
-/// Replaces `raft` with a directory that has this snapshot, and these voters.
-fn write_raft(raft: &Path, snapshot: File, servers: &[Server]) -> io::Result<()> {
-    let staging = tempfile::tempdir_in(raft.parent().unwrap_or(raft))?;
-    let mut state = tempfile::NamedTempFile::new_in(&staging)?;
-    let mut writer = BufWriter::new(&mut state);
-    let Meta { index, size, .. } =
-        archive::unpack(snapshot, &mut writer).map_err(io::Error::other)?.meta;
-    writer.into_inner()?.rewind()?;
-    let mut checksum = Digest::new(CrcAlgorithm::Crc64Xz);
-    io::copy(&mut state, &mut checksum)?;
-
-    let id = format!("1-{index}-1");
-    let folder = staging.path().join("snapshots").join(&id);
-    let voter = |it: &Server| archive::Server {
-        suffrage: Suffrage::VOTER,
-        id: it.id.clone(),
-        address: it.address.clone(),
-    };
-    let configuration = Configuration { servers: servers.iter().map(voter).collect() };
-    let meta = serde_json::json!({
-        "Version": 1, "ID": id, "Index": index, "Term": 1, "Size": size,
-        "Configuration": configuration, "ConfigurationIndex": 1,
-        "CRC": base64_simd::STANDARD.encode_to_string(checksum.finalize().to_be_bytes()),
-    });
-    fs::create_dir_all(&folder)?;
-    state.persist(folder.join("state.bin"))?;
-    fs::write(folder.join("meta.json"), meta.to_string())?;
-    if raft.exists() {
-        fs::remove_dir_all(raft)?;
-    }
-    fs::rename(staging.keep(), raft)
 }

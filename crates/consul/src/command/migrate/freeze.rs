@@ -44,10 +44,13 @@ impl From<client::RaftServer> for Server {
     }
 }
 
-impl Server {
-    async fn runs(&self) -> bool {
-        matches!(timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.address)).await, Ok(Ok(_)))
-    }
+/// Returns the servers that accept connections.
+pub(super) async fn running<'a>(servers: impl IntoIterator<Item = &'a Server>) -> Vec<&'a Server> {
+    let runs = async |server: &'a Server| {
+        let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(&server.address)).await;
+        matches!(connected, Ok(Ok(_))).then_some(server)
+    };
+    join_all(servers.into_iter().map(runs)).await.into_iter().flatten().collect()
 }
 
 /// The servers of a cluster while it has a quorum.
@@ -165,12 +168,7 @@ impl Servers {
 
     /// Returns the followers that accept connections.
     pub(super) async fn running(&self) -> Vec<&Server> {
-        let runs = join_all(self.followers.iter().map(Server::runs)).await;
-        self.followers
-            .iter()
-            .zip(runs)
-            .filter_map(|(server, runs)| runs.then_some(server))
-            .collect()
+        running(&self.followers).await
     }
 
     /// Asks the operator to stop the followers, and waits until they are gone while the leader still leads.

@@ -22,6 +22,9 @@ flags! {
 
 pub(super) const DIR: &[Flag] = DirFlag::TABLE;
 
+/// What precedes the start of old servers. A new one that joins by itself gets into their pool once they have no quorum.
+const UNJOIN: &str = "If a client lists a new server as alive, first kill the new ones, and wait until none is: 0.7.1 would make them voters.";
+
 /// The last step that is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Stage {
@@ -78,7 +81,7 @@ impl Plan {
         let followers = names(&self.servers.followers);
         let standing = match self.stage {
             Stage::Done if self.was_split => format!(
-                "The old servers have left the pool, but {followers} had run beside the new ones, and may have acknowledged writes that these \
+                "The takeover has ended, but {followers} have run beside the new ones, and may have acknowledged writes that these \
                  lack. Kill any that still runs, and keep the raft directories of {} until you have checked that.",
                 names(self.servers.all())
             ),
@@ -89,14 +92,14 @@ impl Plan {
             ),
             Stage::Saved | Stage::Restored if self.is_in_doubt => format!(
                 "{} doesn't confirm that nothing was written since the snapshot. Start all old servers and begin again, unless you have put \
-                 the new ones to use by hand. Only if {followers} have not run since then, go on with -accept-losses.",
+                 the new ones to use by hand. {UNJOIN} Only if {followers} have not run since then, go on with -trust-snapshot.",
                 printable(&self.servers.leader.name)
             ),
-            Stage::HandedBack => "The way back from the last takeover is written. Once the old servers run from it, this command can begin again.".to_owned(),
-            Stage::Checked => "No agent uses the new servers. Start any old one that is stopped: then all is as before, and this command can begin again.".to_owned(),
+            Stage::HandedBack => "The way back from the last takeover is written, and valid unless our servers have run since. Once the old servers run from it, this command can begin again.".to_owned(),
+            Stage::Checked => format!("Nothing has moved. Start any old server that is stopped: then this command can begin again. {UNJOIN}"),
             Stage::Saved => format!(
                 "The old servers are frozen and saved. To go on, repeat this command. To go back, start {followers}, unless you have put \
-                 the new servers to use by hand."
+                 the new servers to use by hand. {UNJOIN}"
             ),
             Stage::Restored => format!(
                 "The new servers have the state, and may have joined the old pool. To go on, repeat this command. To go back while 'consul members' on \
@@ -199,7 +202,7 @@ impl Journal {
         self.0.join("raft")
     }
 
-    /// Removes that of an earlier takeover, which could be copied by mistake.
+    /// Removes an outdated one, which could be copied by mistake.
     pub(super) fn discard_way_back(&self) -> Result<(), String> {
         match fs::remove_dir_all(self.way_back()) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.failed(error)),

@@ -126,6 +126,9 @@ pub(super) async fn check(
         Ok(new) => new,
         Err(error) => return Err(explain(&error, from, to).await),
     };
+    if !new.members.iter().any(|it| it.name == new.node) {
+        return Err("Error: the token may not read the nodes of the new servers; name a management token of their cluster with -token-file".to_owned());
+    }
     // All further findings would be about the wrong agent.
     if new.tag("role") == Some("node") {
         return Err("Error: -http-addr names a client agent; name a new server".to_owned());

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use client::{Client, QueryOptions, RestoreOptions};
 use tokio::time::{Instant, sleep};
 
-use super::freeze::{self, names};
+use super::freeze::{self, Server, names};
 use super::journal::{DIR, Journal, Plan, Stage};
 use super::preflight::{self, ALIVE, LEAVING};
 use super::{INCOMPLETE, print};
@@ -37,9 +37,10 @@ flags! {
         stop_leader: String as "command",
         /// Only check, and estimate the pause; or say where an interrupted takeover stands.
         dry_run: bool,
-        /// Go on although the state has objects that a restore leaves out, such as those of the service mesh; or from a snapshot
-        /// that the old leader can't confirm as its last.
+        /// Go on although the state has objects that a restore leaves out, such as those of the service mesh.
         accept_losses: bool,
+        /// Go on from a snapshot that the old leader can't confirm as its last. What the old servers have acknowledged since is lost.
+        trust_snapshot: bool,
     }
 }
 
@@ -132,7 +133,7 @@ impl Takeover {
         let _lock = uses_journal.then(|| self.journal.lock()).transpose()?;
         let resumed = if uses_journal { self.resume().await? } else { None };
         let mut plan = match resumed {
-            Some(plan) if plan.is_in_doubt && !flags.accept_losses => return Ok(INCOMPLETE),
+            Some(plan) if plan.is_in_doubt && !flags.trust_snapshot => return Ok(INCOMPLETE),
             Some(plan) if flags.dry_run => return Ok(if plan.was_split { INCOMPLETE } else { OK }),
             Some(mut plan) => {
                 if std::mem::take(&mut plan.is_in_doubt) {
@@ -227,7 +228,7 @@ impl Takeover {
             console.println("The WAN pool takes a minute or two to notice that. Meanwhile, some requests from other datacenters fail.");
         }
         self.join(&plan.wan, true).await?;
-        self.retire(plan).await.map(|()| status)
+        self.retire(plan, console).await.map(|()| status)
     }
 
     /// Returns the takeover to go on with. One whose old servers have resumed is void, unless the new ones are in use.
@@ -240,6 +241,15 @@ impl Takeover {
         {
             plan.was_split = true;
             return self.journal.advance(&mut plan, Stage::Joined).and(Err(running));
+        }
+        if plan.stage == Stage::Done {
+            // Ours may have moved to the old addresses.
+            let ours = freeze::peers(self.either().await).await;
+            let ours = ours.map_err(|it| freeze::refusal(&it, "the new server", "-token-file"))?;
+            let is_old = |old: &&Server| ours.iter().all(|it| it.address != old.address);
+            plan.was_split |=
+                !freeze::running(plan.servers.followers.iter().filter(is_old)).await.is_empty();
+            self.journal.save(&plan)?;
         }
         // Before the restore, members of the old pool can only have found empty servers, which refuse them.
         let is_used = match plan.stage {
@@ -373,7 +383,7 @@ impl Takeover {
     }
 
     /// Makes the old leader leave, and removes the old servers from both pools once they are gone.
-    async fn retire(&self, plan: &Plan) -> Result<(), String> {
+    async fn retire(&self, plan: &Plan, console: &mut Console<'_>) -> Result<(), String> {
         let removal = async {
             let end = Instant::now() + RETIREMENT_TIMEOUT;
             for is_wan in [false, true].into_iter().filter(|is_wan| !is_wan || !plan.wan.is_empty())
@@ -400,7 +410,12 @@ impl Takeover {
         };
         // It may be gone already, and Consul 0.7.1 has no such request.
         let leave = async {
-            let _ = self.old.agent_leave().await;
+            if let Err(client::Error::Unexpected { .. }) = self.old.agent_leave().await {
+                console.println(format_args!(
+                    "Now kill {}, which doesn't leave on request.",
+                    names([&plan.servers.leader])
+                ));
+            }
             std::future::pending().await
         };
         tokio::select! {

@@ -29,10 +29,13 @@ struct World {
     is_joined: bool,
     /// Whether the follower starts again at the join. The old leader then stays alive.
     restarts: bool,
+    /// Whether the old leader leaves on request.
+    leaves: bool,
+    has_refused_leave: bool,
     new_findings: Value,
     /// The fixture with the state of both sides.
     snapshot: &'static str,
-    /// The side whose token may not save snapshots.
+    /// The side whose token may not save snapshots, or `nodes` if the new one hides its members.
     narrow: &'static str,
     /// Whether the old token may join.
     may_join: bool,
@@ -50,6 +53,8 @@ struct World {
     new_leader: &'static str,
     /// The address of the new server that is asked.
     new_address: &'static str,
+    /// That of the other one, unless it is the old follower's.
+    peer_address: Option<&'static str>,
 }
 
 fn raft(state: &str, peers: u8, committed: u8) -> Value {
@@ -74,7 +79,7 @@ impl World {
             }
             "POST /v1/internal/acl/authorize" => json!([{"Allow": self.may_join}, {"Allow": true}]),
             "GET /v1/operator/raft/configuration" if node == "new" => {
-                let server = |name, id| json!({"ID": id, "Node": name, "Address": if name == "new" { self.new_address } else { &self.address }, "Leader": name == "new", "Voter": true});
+                let server = |name, id| json!({"ID": id, "Node": name, "Address": if name == "new" { self.new_address } else { self.peer_address.unwrap_or(&self.address) }, "Leader": name == "new", "Voter": true});
                 json!({"Servers": [server("new", self.new_ids[0]), server("peer", self.new_ids[1])]})
             }
             "GET /v1/operator/raft/configuration" => json!({"Servers": [
@@ -83,9 +88,19 @@ impl World {
             ]}),
             "GET /v1/agent/members" if line.contains("wan") => json!([]),
             "GET /v1/agent/members" if node == "old" => json!([member("old", &old, 1)]),
+            "GET /v1/agent/members" if self.narrow == "nodes" => json!([]),
             "GET /v1/agent/doctor" => self.new_findings.clone(),
             "GET /v1/agent/members" if self.is_joined && self.restarts => {
                 self.follower.get_or_insert_with(|| TcpListener::bind(&self.address).unwrap());
+                json!([member("old", &old, 1)])
+            }
+            "PUT /v1/agent/leave" if !self.leaves => {
+                self.has_refused_leave = true;
+                return MockResponse::status(404, "");
+            }
+            "GET /v1/agent/members" if self.is_joined && !self.leaves => {
+                // The operator then kills it.
+                self.leaves = self.has_refused_leave;
                 json!([member("old", &old, 1)])
             }
             "GET /v1/agent/members" if self.is_joined => json!([member("old", &old, 4)]),
@@ -139,6 +154,8 @@ impl Scene {
             refuses_joins: false,
             is_joined: false,
             restarts: false,
+            leaves: true,
+            has_refused_leave: false,
             new_findings: json!([]),
             snapshot: "full-0.7.1",
             narrow: "",
@@ -151,6 +168,7 @@ impl Scene {
             datacenter: "dc1",
             new_ids: ["a", "b"],
             new_address: SAVED_BY,
+            peer_address: None,
             new_leader: "127.0.0.1:2",
         };
         change(&mut world);
@@ -212,6 +230,10 @@ fn a_takeover_restores_before_it_joins_and_leaves_a_way_back() {
     let meta: Value =
         serde_json::from_slice(&fs::read(folder.path().join("meta.json")).unwrap()).unwrap();
     assert_eq!(meta["ID"], folder.file_name().to_str().unwrap());
+    let (term, database) =
+        (meta["Term"].as_u64().unwrap(), fs::read(scene.dir.path().join("raft/raft.db")).unwrap());
+    let stored = [&b"CurrentTerm"[..], &term.to_be_bytes()].concat();
+    assert!(term > 1 << 40 && database.windows(stored.len()).any(|it| it == stored));
     assert_eq!(meta["Size"], fs::metadata(folder.path().join("state.bin")).unwrap().len());
     assert_eq!(
         meta["Configuration"]["Servers"][1],
@@ -221,7 +243,8 @@ fn a_takeover_restores_before_it_joins_and_leaves_a_way_back() {
 
 #[test]
 fn nothing_moves_without_a_verified_freeze() {
-    let cases: [(Change, u8, &str); 12] = [
+    let cases: [(Change, u8, &str); 13] = [
+        (|it| it.narrow = "nodes", 1, "may not read the nodes"),
         (|it| it.peer_status = 4, 2, "peer on the new side doesn't run"),
         (|it| it.may_join = false, 2, "token lacks agent:write, which"),
         (
@@ -296,7 +319,7 @@ fn losses_can_be_accepted_but_not_a_state_that_cannot_be_restored() {
 fn a_repetition_goes_on_unless_the_old_servers_have_written_since() {
     for (committed, expected) in [
         (9, "The takeover is complete"),
-        (10, "No agent uses the new servers. Start any"),
+        (10, "Nothing has moved. Start any"),
         (0, "old doesn't confirm that nothing was written"),
     ] {
         let scene = Scene::new(|it| it.refuses_joins = true);
@@ -316,7 +339,8 @@ fn a_repetition_goes_on_unless_the_old_servers_have_written_since() {
         assert_eq!(scene.world.lock().unwrap().is_joined, committed == 9);
         if committed == 0 {
             assert_eq!((printed.status, scene.takeover(&["-dry-run"]).status), (2, 2));
-            let printed = scene.takeover(&["-accept-losses"]);
+            assert_eq!(scene.takeover(&["-accept-losses"]).status, 2);
+            let printed = scene.takeover(&["-trust-snapshot"]);
             assert!(printed.status == 0 && printed.stderr.contains("is lost"), "{printed:?}");
         }
     }
@@ -396,6 +420,42 @@ fn a_follower_that_restarts_ends_the_wait_for_the_old_servers() {
 }
 
 #[test]
+fn the_operator_is_told_to_kill_a_leader_that_does_not_leave() {
+    let printed = Scene::new(|it| it.leaves = false).takeover(&[]);
+    assert!(printed.status == 0 && printed.stdout.contains("Now kill old (127"), "{printed:?}");
+}
+
+#[test]
+fn an_old_server_that_runs_after_the_end_is_reported_and_bars_the_way_back() {
+    let scene = Scene::new(|it| it.peer_address = Some("127.0.0.1:3"));
+    assert_eq!(scene.takeover(&[]).status, 0);
+    let _follower = TcpListener::bind(&scene.world.lock().unwrap().address).unwrap();
+    let printed = scene.takeover(&["-dry-run"]);
+    assert!(printed.status == 2 && printed.stdout.contains("have run beside"), "{printed:?}");
+
+    let peer = TcpListener::bind("127.0.0.77:0").unwrap();
+    scene.world.lock().unwrap().peer_address = Some(peer.local_addr().unwrap().to_string().leak());
+    let snapshot = format!("-snapshot={}/last.snap", scene.dir.path().display());
+    for printed in [scene.run(&["back"]), scene.run(&["back", &snapshot])] {
+        assert!(
+            printed.status == 1 && printed.stderr.contains("still run: follower"),
+            "{printed:?}"
+        );
+        assert!(printed.stdout.is_empty() && !scene.dir.path().join("raft").exists());
+    }
+}
+
+#[test]
+fn there_is_no_way_back_from_an_empty_state() {
+    let scene = Scene::new(|_| ());
+    let empty =
+        concat!("-snapshot=", env!("CARGO_MANIFEST_DIR"), "/../../fixtures/snapshots/empty.snap");
+    let printed = scene.run(&["back", empty, &format!("-server={}@127.0.0.1:1", IDS[0])]);
+    assert!(printed.status == 1 && printed.stderr.contains("would empty"), "{printed:?}");
+    assert!(!scene.dir.path().join("raft").exists());
+}
+
+#[test]
 fn the_directory_of_another_cluster_is_refused_and_left_alone() {
     let scene = Scene::new(|_| ());
     assert_eq!(scene.takeover(&[]).status, 0);
@@ -439,7 +499,7 @@ fn the_snapshot_of_another_cluster_needs_named_servers() {
     assert!(printed.status == 1 && printed.stderr.contains(SAVED_BY), "{printed:?}");
     assert!(!scene.dir.path().join("raft").exists());
     let printed = scene.run(&["back", &snapshot, &format!("-server={}@127.0.0.1:1", IDS[0])]);
-    assert_eq!(printed.status, 0, "{printed:?}");
+    assert!(printed.status == 0 && printed.stderr.contains("and was saved at 20"), "{printed:?}");
 }
 
 #[test]
