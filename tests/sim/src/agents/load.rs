@@ -7,8 +7,8 @@ use tokio::time::sleep;
 
 use crate::network::{Network, Traffic};
 
-/// Time for the broadcasts of the last joins to end.
-const SETTLING: Duration = Duration::from_secs(60);
+/// Time for the broadcasts of the last joins to end, which takes over a minute with 1,000 agents.
+const SETTLING: Duration = Duration::from_secs(120);
 
 /// The length of the measurement. It covers a full sync of each of 1,000 agents.
 const WINDOW: Duration = Duration::from_secs(300);
