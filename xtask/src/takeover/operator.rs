@@ -147,9 +147,13 @@ impl<'a, 'b> Operator<'a, 'b> {
                 continue;
             }
             let source = self.site.folder.join("consul-takeover/raft");
-            for server in &self.site.old {
+            for (at, server) in self.site.old.iter().enumerate() {
                 // With it, a server asks our killed ones for their peers, and finds no leader for minutes.
                 server.configure(|settings| drop(settings.remove("bootstrap_expect")))?;
+                if has_fault && at == 0 {
+                    self.events.push(format!("back: forgot the directory of {}", server.name));
+                    continue;
+                }
                 let raft = server.data_dir.join("raft");
                 fs::remove_dir_all(&raft)?;
                 shell(&format!("cp -r '{}' '{}'", source.display(), raft.display()))?;

@@ -9,7 +9,7 @@ use client::Client;
 use jiff::Timestamp;
 use wire::archive::{Configuration, Meta};
 
-use super::freeze::{Server, Servers, check_rights, names, refusal, running};
+use super::freeze::{Server, Servers, check_rights, names, refusal, running_beside};
 use super::journal::{DIR, Journal, Plan, Stage};
 use super::raft_directory;
 use crate::command::snapshot::{convert, printable};
@@ -91,21 +91,17 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
                 }
                 let ours = Servers::read(client, "-token-file").await;
                 let ours = ours.map_err(|error| with_advice(&error, &raft))?;
+                let peers = Vec::from_iter(ours.all().cloned());
                 if let Some(plan) = plan.as_ref().filter(|_| is_planned) {
-                    let peers = Vec::from_iter(ours.all().cloned());
+                    if servers.contains(&ours.leader) {
+                        return Err("Error: -http-addr names one of HashiCorp's servers; name the leader of ours".to_owned());
+                    }
                     journal.check_successors(plan, &peers).map_err(|error| {
-                        if servers.contains(&ours.leader) {
-                            return "Error: -http-addr names one of HashiCorp's servers; name the leader of ours".to_owned();
-                        }
                         format!("{error}. If all have been replaced since, name the old ones with -server")
                     })?;
                 }
-                // Ours may have moved to the old addresses.
-                check_stopped(
-                    servers.iter().filter(|old| ours.all().all(|it| it.address != old.address)),
-                )
-                .await?;
-                // Ours have a quorum again, so that of an earlier run is outdated.
+                check_stopped(&servers, &peers).await?;
+                // Our servers have a quorum again, so a directory from an earlier run is outdated.
                 journal.discard_way_back()?;
                 http::interruptible(freeze(client, ours, &journal, console)).await.map_err(|error| {
                     format!(
@@ -116,22 +112,22 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
             path => {
                 let file =
                     File::open(path).map_err(|error| format!("Error opening {path}: {error}"))?;
-                check_stopped(&servers).await?;
+                check_stopped(&servers, &[]).await?;
                 (file, "all of our servers".to_owned())
             }
         };
-        if snapshot.is_empty() && !is_planned {
-            inspect(&mut file)?;
-        } else if !snapshot.is_empty() {
+        if !snapshot.is_empty() {
             let meta = inspect(&mut file)?;
             let plan = plan.as_ref().filter(|_| is_planned);
             let loss =
                 describe_loss(&meta, plan).map_err(|why| format!("Error: {snapshot} {why}"))?;
             console.eprintln(format_args!("Warning: {snapshot} {loss}"));
+        } else if !is_planned {
+            inspect(&mut file)?;
         }
         let (converted, losses) = convert::convert(file, release, &datacenter)?;
         losses.iter().for_each(|line| console.println(line));
-        // Terms grow more slowly than that, so it also exceeds those since an earlier way back.
+        // Elections take longer than a millisecond, so this exceeds every term so far, also after an earlier way back.
         let term = Timestamp::now().as_millisecond().unsigned_abs();
         raft_directory::write(&raft, converted, &servers, term).map_err(|it| journal.failed(it))?;
         if let Some(mut plan) = plan {
@@ -165,8 +161,8 @@ fn parse_server(text: &str, may_lack_id: bool) -> Result<Server, String> {
 }
 
 /// Checks that none of HashiCorp's servers runs. It would go on with the state that it has.
-async fn check_stopped(servers: impl IntoIterator<Item = &Server>) -> Result<(), String> {
-    match &running(servers).await[..] {
+async fn check_stopped(old: &[Server], ours: &[Server]) -> Result<(), String> {
+    match &running_beside(old, ours).await[..] {
         [] => Ok(()),
         running => Err(format!(
             "Error: these still run: {}. If our servers have the last state, kill these first",
@@ -175,7 +171,7 @@ async fn check_stopped(servers: impl IntoIterator<Item = &Server>) -> Result<(),
     }
 }
 
-/// Returns the metadata of a snapshot, unless that would tell the clients that everything is gone.
+/// Returns the metadata of a snapshot, and refuses an empty state.
 fn inspect(snapshot: &mut File) -> Result<Meta, String> {
     snapshot.rewind().map_err(|error| format!("Error reading the snapshot: {error}"))?;
     match backup::has_data(snapshot) {
@@ -185,7 +181,7 @@ fn inspect(snapshot: &mut File) -> Result<Meta, String> {
     }
 }
 
-/// Says what a way back from this snapshot loses. It names no datacenter, and ours no node ids.
+/// Says what a way back from this snapshot loses. Only the addresses of its servers tell where it is from.
 ///
 /// # Errors
 /// If neither the servers of `plan` nor their successors have saved it.

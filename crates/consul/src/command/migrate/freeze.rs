@@ -45,12 +45,17 @@ impl From<client::RaftServer> for Server {
 }
 
 /// Returns the servers that accept connections.
-pub(super) async fn running<'a>(servers: impl IntoIterator<Item = &'a Server>) -> Vec<&'a Server> {
+async fn running<'a>(servers: impl IntoIterator<Item = &'a Server>) -> Vec<&'a Server> {
     let runs = async |server: &'a Server| {
         let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(&server.address)).await;
         matches!(connected, Ok(Ok(_))).then_some(server)
     };
     join_all(servers.into_iter().map(runs)).await.into_iter().flatten().collect()
+}
+
+/// Returns the old servers that run. An address that one of `ours` has taken over doesn't count.
+pub(super) async fn running_beside<'a>(old: &'a [Server], ours: &[Server]) -> Vec<&'a Server> {
+    running(old.iter().filter(|old| ours.iter().all(|it| it.address != old.address))).await
 }
 
 /// The servers of a cluster while it has a quorum.

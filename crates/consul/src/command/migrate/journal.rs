@@ -22,7 +22,7 @@ flags! {
 
 pub(super) const DIR: &[Flag] = DirFlag::TABLE;
 
-/// What precedes the start of old servers. A new one that joins by itself gets into their pool once they have no quorum.
+/// The advice before old servers are started. While they have no quorum, a new server with a copied `retry_join` enters their pool.
 const UNJOIN: &str = "If a client lists a new server as alive, first kill the new ones, and wait until none is: 0.7.1 would make them voters.";
 
 /// The last step that is complete.

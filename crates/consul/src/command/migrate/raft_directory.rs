@@ -1,7 +1,7 @@
 //! Writes a Raft directory from which HashiCorp's servers start.
 //!
-//! The layout is that of `file_snapshot.go` in hashicorp/raft, `bolt_store.go` in raft-boltdb, and `page.go` and `db.go` in Bolt. No
-//! maintained crate writes Bolt's files, and this one has a single key.
+//! The layout is that of `file_snapshot.go` in hashicorp/raft, `bolt_store.go` in raft-boltdb, and `page.go` and `db.go` in Bolt. The
+//! database has one key and is never read here, which doesn't justify a library.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Seek as _};
@@ -48,7 +48,7 @@ pub(super) fn write(raft: &Path, snapshot: File, servers: &[Server], term: u64) 
     fs::create_dir_all(&folder)?;
     state.persist(folder.join("state.bin"))?;
     fs::write(folder.join("meta.json"), meta.to_string())?;
-    // Without it they would count from 0, and a server that has only the snapshot would outrank those with later entries.
+    // Without the database, terms would begin at 0 again, and a server that has only the snapshot would outrank those with later entries.
     fs::write(staging.path().join("raft.db"), database(term))?;
     if raft.exists() {
         fs::remove_dir_all(raft)?;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use client::{Client, QueryOptions, RestoreOptions};
 use tokio::time::{Instant, sleep};
 
-use super::freeze::{self, Server, names};
+use super::freeze::{self, names};
 use super::journal::{DIR, Journal, Plan, Stage};
 use super::preflight::{self, ALIVE, LEAVING};
 use super::{INCOMPLETE, print};
@@ -243,12 +243,10 @@ impl Takeover {
             return self.journal.advance(&mut plan, Stage::Joined).and(Err(running));
         }
         if plan.stage == Stage::Done {
-            // Ours may have moved to the old addresses.
             let ours = freeze::peers(self.either().await).await;
             let ours = ours.map_err(|it| freeze::refusal(&it, "the new server", "-token-file"))?;
-            let is_old = |old: &&Server| ours.iter().all(|it| it.address != old.address);
             plan.was_split |=
-                !freeze::running(plan.servers.followers.iter().filter(is_old)).await.is_empty();
+                !freeze::running_beside(&plan.servers.followers, &ours).await.is_empty();
             self.journal.save(&plan)?;
         }
         // Before the restore, members of the old pool can only have found empty servers, which refuse them.

@@ -446,6 +446,17 @@ fn an_old_server_that_runs_after_the_end_is_reported_and_bars_the_way_back() {
 }
 
 #[test]
+fn the_way_back_does_not_freeze_hashicorps_servers() {
+    let scene = Scene::new(|_| ());
+    assert_eq!(scene.takeover(&[]).status, 0);
+    let _follower = TcpListener::bind(&scene.world.lock().unwrap().address).unwrap();
+    let dir = format!("-dir={}", scene.dir.path().display());
+    let printed =
+        consul(&["migrate", "back", &dir, &format!("-http-addr={}", scene.old.address)], b"", &[]);
+    assert!(printed.status == 1 && printed.stderr.contains("one of HashiCorp's"), "{printed:?}");
+}
+
+#[test]
 fn there_is_no_way_back_from_an_empty_state() {
     let scene = Scene::new(|_| ());
     let empty =
