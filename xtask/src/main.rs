@@ -6,6 +6,7 @@
     clippy::print_stderr,
     reason = "a command-line program prints its progress and results"
 )]
+#![expect(clippy::disallowed_types, reason = "this program imports no crate of the workspace")]
 
 mod arguments;
 #[cfg(target_os = "linux")]

@@ -1,8 +1,9 @@
 //! Counts and logs what unenforced policies would deny. Servers and agents both check tokens, so they share this.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use locks::Mutex;
 use model::{Access, AclAction, Permissions, Restriction, Uuid};
 use tokio::time::{Duration, Instant};
 
@@ -40,7 +41,7 @@ impl DenialLog {
         // The checks may run on a thread that lacks the runtime's clock.
         let now = Instant::now();
         permissions.observed(Box::new(move |restriction, action| {
-            if reported.lock().unwrap_or_else(PoisonError::into_inner).insert(restriction.clone()) {
+            if reported.lock().insert(restriction.clone()) {
                 let policy = restriction.policy.to_string();
                 metrics::counter!("consul.acl.would_deny", "policy" => policy).increment(1);
                 log.write(now, accessor, restriction, action);
@@ -55,7 +56,7 @@ impl DenialLog {
         restriction: &Restriction,
         action: AclAction<'_>,
     ) {
-        let mut period = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut period = self.0.lock();
         if period.end.is_none_or(|end| now >= end) {
             *period = Period { end: Some(now + PERIOD), logged: BTreeSet::new() };
         }

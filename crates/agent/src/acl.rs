@@ -7,10 +7,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use acl::DenialLog;
+use locks::{Mutex, MutexGuard};
 use model::{Access, DownPolicy, Error, Grant, Permissions, Policy, ResolvedToken, Resource, Text};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -238,7 +239,7 @@ fn master_permissions(node: Text) -> Permissions {
 
 impl Inner {
     fn cache(&self) -> MutexGuard<'_, Cache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock()
     }
 
     fn for_request(&self, permissions: Permissions) -> Authorization {

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use gossip::{Event, Gossip, Member};
+use locks::RwLock;
 use model::{BehaviorVersion, Text};
 use scheduler::Priority;
 
@@ -23,7 +24,7 @@ struct Known {
 impl Callers {
     /// Returns the behaviour for calls from this address.
     pub fn behavior_of(&self, address: IpAddr) -> BehaviorVersion {
-        let known = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.read();
         if known.legacy.contains(&address.to_canonical()) {
             BehaviorVersion::V0_7
         } else {
@@ -35,7 +36,7 @@ impl Callers {
     ///
     /// A call may come from another address than gossip shows. That leaves no doubt while no other datacenter has such agents.
     pub fn datacenter_of(&self, address: IpAddr, own: &Text) -> Option<Text> {
-        let known = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.read();
         if known.datacenters.keys().all(|it| it == own) {
             return Some(own.clone());
         }
@@ -67,7 +68,7 @@ impl Callers {
         let is_legacy =
             member.is_hashicorp && is_before_1_0(member.tags.get("build").map_or("", |it| it));
         let address = member.address.ip().to_canonical();
-        let mut known = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.write();
         let Known { legacy, datacenters } = &mut *known;
         let datacenter = Text::from(member.tags.get("dc").map_or("", |it| it));
         let agents = datacenters.entry(datacenter.clone()).or_default();

@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use gocompat::re2::{self, Expression, Regex, RegexpError};
 use gossip::{Event, Gossip};
+use locks::{Mutex, MutexGuard};
 use model::{EventFilters, Service, Text, UserEvent};
 use scheduler::Priority;
 use tokio::sync::Notify;
@@ -104,7 +105,7 @@ impl EventBuffer {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<UserEvent>>> {
-        self.0.events.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.events.lock()
     }
 }
 

@@ -98,8 +98,9 @@ mod tokens;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use locks::RwLock;
 use tokio::sync::{mpsc, oneshot};
 
 pub use acl::{AclResolver, Authorization};
@@ -283,13 +284,12 @@ impl Agent {
 
     /// The active configuration, without secrets.
     pub fn settings(&self) -> Arc<Settings> {
-        let settings = self.0.settings.read();
-        Arc::clone(&settings.unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.settings.read())
     }
 
     /// Replaces the active configuration after a reload.
     pub fn set_settings(&self, settings: Settings) {
-        let mut current = self.0.settings.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.0.settings.write();
         *current = Arc::new(settings);
     }
 

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use locks::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 
 /// The number of buffered lines, as in the original.
@@ -143,7 +144,7 @@ impl Inner {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Runs without the lock, since the callback may log.
@@ -225,7 +226,7 @@ mod tests {
         let levels = Arc::new(Mutex::new(Vec::new()));
         let log_buffer = LogBuffer::new({
             let levels = Arc::clone(&levels);
-            move |min_level| levels.lock().unwrap().push(min_level)
+            move |min_level| levels.lock().push(min_level)
         });
         let lines = log_buffer.subscribe(Severity::Warn);
         for _ in 0..2 * BACKLOG_MAX {
@@ -233,7 +234,7 @@ mod tests {
         }
         assert_eq!(lines.receiver.len(), BACKLOG_MAX);
         drop(lines);
-        assert_eq!(*levels.lock().unwrap(), [Some(Severity::Warn), None]);
+        assert_eq!(*levels.lock(), [Some(Severity::Warn), None]);
     }
 
     #[tokio::test]

@@ -6,9 +6,10 @@
 use std::io;
 use std::pin::pin;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use locks::{Mutex, MutexGuard};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
@@ -95,7 +96,7 @@ struct Start {
 }
 
 fn lock(start: &Mutex<Start>) -> MutexGuard<'_, Start> {
-    start.lock().unwrap_or_else(PoisonError::into_inner)
+    start.lock()
 }
 
 /// Withdraws the command or kills its program. It waits for a start in progress, because the agent may be about to

@@ -1,8 +1,9 @@
 //! The ACL tokens that an agent uses itself. They can be replaced while it runs.
 
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use locks::RwLock;
 use model::Text;
 
 /// The purpose of one of the agent's tokens.
@@ -70,12 +71,12 @@ pub struct SharedToken(Arc<RwLock<Text>>);
 impl SharedToken {
     /// Returns the current token.
     pub fn get(&self) -> Text {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.read().clone()
     }
 
     /// Replaces the token.
     pub fn set(&self, token: Text) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = token;
+        *self.0.write() = token;
     }
 }
 

@@ -1,11 +1,12 @@
 //! The router: the checks that every request passes, and its dispatch to a handler.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http_server::{Request, Response, Service, ServiceResponse, StatusCode};
+use locks::RwLock;
 use model::Text;
 use rpc::Source;
 use tokio::sync::Semaphore;
@@ -216,11 +217,11 @@ impl Router {
     /// Replaces the configured headers of all further responses.
     pub fn set_response_headers(&self, headers: &[(String, String)]) {
         let headers = response_headers(headers, &self.api.config, &self.api.agent);
-        *self.headers.write().unwrap_or_else(PoisonError::into_inner) = headers;
+        *self.headers.write() = headers;
     }
 
     fn headers(&self) -> Headers {
-        let headers = self.headers.read().unwrap_or_else(PoisonError::into_inner);
+        let headers = self.headers.read();
         Arc::clone(&headers)
     }
 }

@@ -1,13 +1,14 @@
 //! Requests to an agent: building, sending, and reading the response within bounds.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::{Bytes, BytesMut};
 use futures::{TryStream, TryStreamExt};
+use locks::Mutex;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, StatusCode, Url};
 use serde::de::DeserializeOwned;
@@ -193,7 +194,7 @@ impl Client {
 
     /// Returns the `behavior_version` that the agent named in its last response, and the default before the first.
     pub fn behavior_version(&self) -> BehaviorVersion {
-        *self.behavior.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.behavior.lock()
     }
 
     /// Sets how long a request is retried that the servers refuse with 429 and `Retry-After`. Default: 20 s.
@@ -249,7 +250,7 @@ impl Client {
         }
         let named = response.headers().get(BehaviorVersion::HEADER);
         let named = named.and_then(|value| BehaviorVersion::parse(value.to_str().ok()?));
-        *self.behavior.lock().unwrap_or_else(PoisonError::into_inner) = named.unwrap_or_default();
+        *self.behavior.lock() = named.unwrap_or_default();
         Ok(response)
     }
 

@@ -6,13 +6,13 @@
 //!  of the wall clock and continues while the machine is suspended. A process that was suspended for too long finds the
 //!  session expired before it sends anything.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gocompat::GoDuration;
+use locks::{Mutex, watch};
 use reqwest::{Method, StatusCode};
 use serde::{Deserialize, Deserializer, Serialize};
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
@@ -402,7 +402,7 @@ impl Drop for Session {
 
 impl Lifetime {
     fn is_alive(&self) -> bool {
-        let renewed = self.renewed.lock().unwrap_or_else(PoisonError::into_inner);
+        let renewed = self.renewed.lock();
         self.end.borrow().is_none() && self.is_valid(&renewed)
     }
 
@@ -412,7 +412,7 @@ impl Lifetime {
 
     /// Records a renewal; returns false if the session had expired before.
     fn renew(&self, sent: BootInstant) -> bool {
-        let mut renewed = self.renewed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut renewed = self.renewed.lock();
         let in_time = self.is_valid(&renewed);
         if in_time {
             *renewed = sent;
@@ -425,7 +425,7 @@ impl Lifetime {
             let Some(validity) = self.validity else {
                 return std::future::pending().await;
             };
-            let renewed = *self.renewed.lock().unwrap_or_else(PoisonError::into_inner);
+            let renewed = *self.renewed.lock();
             renewed.wait_until_elapsed(validity).await;
             if !self.is_alive() {
                 return;

@@ -151,10 +151,11 @@ impl Client {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     use futures::future::BoxFuture;
     use futures::{FutureExt, TryStreamExt};
+    use locks::Mutex;
     use model::{RestoreMode, Section, Text};
 
     use super::*;
@@ -181,7 +182,7 @@ mod tests {
                     }
                 };
                 let requests = format!("{requests} {}", String::from_utf8_lossy(&body));
-                self.requests.lock().unwrap().push(requests);
+                self.requests.lock().push(requests);
                 let answer = Bytes::from_static(self.body.as_bytes());
                 let pieces = futures::stream::iter([Ok(answer)]);
                 let mut response = Response::new(Pieces::new(pieces));
@@ -203,7 +204,7 @@ mod tests {
         let options = RestoreOptions { part, ..RestoreOptions::default() };
         let archive = futures::stream::iter([Ok(Bytes::from_static(b"archive"))]);
         let restored = client.snapshot_restore(archive, &options).await;
-        let requests = requests.lock().unwrap().clone();
+        let requests = requests.lock().clone();
         (restored, requests)
     }
 

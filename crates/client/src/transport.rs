@@ -128,7 +128,8 @@ impl From<Body> for reqwest::Body {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
+
+    use locks::Mutex;
 
     use super::*;
     use crate::{Client, Credentials, KvPut, PutCondition, WriteOptions};
@@ -150,7 +151,7 @@ mod tests {
                     request.headers().get("authorization"),
                     request.body()
                 );
-                self.requests.lock().unwrap().push(line);
+                self.requests.lock().push(line);
                 if request.uri().path() == "/v1/kv/gone" {
                     return Err(io::Error::other("unreachable"));
                 }
@@ -184,7 +185,7 @@ mod tests {
         let client = Client::with_transport(std::sync::Arc::clone(&echo), config).unwrap();
         let options = WriteOptions { datacenter: "d c".to_owned(), ..WriteOptions::default() };
         assert!(client.kv_put(&put("a b"), &options).await.unwrap());
-        let requests = echo.requests.lock().unwrap().clone();
+        let requests = echo.requests.lock().clone();
         assert_eq!(
             requests,
             [

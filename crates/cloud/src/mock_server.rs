@@ -1,9 +1,10 @@
 //! A mock HTTP server on loopback for tests: it sends the responses that a test defines, and records requests.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
+use locks::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -80,9 +81,7 @@ impl MockServer {
                     let Some(request) = read(&mut stream).await else {
                         return;
                     };
-                    seen.lock()
-                        .expect("no thread panics while it holds this")
-                        .push(request.clone());
+                    seen.lock().push(request.clone());
                     answer(&mut stream, reply(&request)).await;
                 });
             }
@@ -97,7 +96,7 @@ impl MockServer {
 
     /// Returns the requests received so far.
     pub fn requests(&self) -> Vec<Request> {
-        self.requests.lock().expect("no thread panics while it holds this").clone()
+        self.requests.lock().clone()
     }
 }
 

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use consensus::{
     Config, Consensus, Disk, MemoryDisk, NodeId, Peer, RealDisk, Transport, TransportError,
     TransportFuture,
 };
+use locks::Mutex;
 use tokio::time::Instant;
 
 fn processor_time() -> Duration {
@@ -57,7 +58,7 @@ struct Wires {
 
 impl Transport for Wires {
     fn call(&self, peer: Peer, message: Bytes) -> TransportFuture {
-        let server = self.servers.lock().unwrap().get(&peer.id).cloned();
+        let server = self.servers.lock().get(&peer.id).cloned();
         self.messages.fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {
             match server {
@@ -94,7 +95,7 @@ async fn main() {
         let machine = Box::new(ListMachine::new());
         let consensus =
             Consensus::start(config, disk, machine, Arc::new(wires.clone())).await.unwrap();
-        let mut known = wires.servers.lock().unwrap();
+        let mut known = wires.servers.lock();
         known.insert(id, consensus.clone());
         servers.push(consensus);
     }

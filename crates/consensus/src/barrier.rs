@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::ReadPolicy;
-use openraft::async_runtime::WatchReceiver;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::config::Config;
 use crate::consensus::{BarrierError, barrier_error};
 use crate::raft::Raft;
+use crate::raft::watch::Published;
 use crate::tasks::{Stop, Tasks};
 
 /// Channel for the result of a read barrier.
@@ -82,5 +82,5 @@ async fn round(raft: &Raft, deadline: Instant) -> Result<(), BarrierError> {
 }
 
 fn is_committed(raft: &Raft, index: u64) -> bool {
-    raft.metrics().borrow_watched().cluster_committed.is_some_and(|id| id.index >= index)
+    raft.latest().cluster_committed.is_some_and(|id| id.index >= index)
 }

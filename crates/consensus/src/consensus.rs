@@ -3,6 +3,8 @@
 mod error;
 mod local_state;
 mod status;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use locks::watch;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{
     ClientWriteError, Fatal, ForwardReason, ForwardToLeader, InitializeError,
@@ -19,7 +22,7 @@ use openraft::errors::{
 };
 use openraft::raft::VoteRequest;
 use openraft::{Instant, ServerState};
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 pub use error::{BarrierError, MembershipError, ProposeError, StartError};
 use local_state::LocalState;
@@ -45,6 +48,7 @@ use crate::raft::failures::Failures;
 use crate::raft::machine::CheckpointTracker;
 use crate::raft::network::{Addresses, Network, to_peer};
 use crate::raft::storage::Storage;
+use crate::raft::watch::Published;
 use crate::raft::{Command, Membership, Node, Raft, Types, Vote, runtime};
 use crate::rebuild::{RebuildError, Rebuilds};
 use crate::recovery::{DirectoryInfo, RecoveredMembership};
@@ -276,7 +280,7 @@ impl Consensus {
             log: log.clone(),
             tracker: Arc::clone(&tracker),
             checkpoints: checkpoints.clone(),
-            waiting: std::sync::Mutex::default(),
+            waiting: locks::Mutex::default(),
         });
         let handler = RequestHandler {
             id: identity.id,
@@ -491,8 +495,7 @@ impl Consensus {
     /// clocks drift by less than 1 %. Involves no messages.
     pub fn has_lease(&self) -> bool {
         let member = &*self.member;
-        let metrics = member.raft.metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = member.raft.latest();
         if metrics.state != ServerState::Leader || metrics.running_state.is_err() {
             return false;
         }
@@ -560,8 +563,7 @@ impl Consensus {
             Some(Duration::ZERO)
         } else if self.member.health.lacks_quorum() {
             // The others may have elected another leader since they last responded.
-            let metrics = self.member.raft.metrics();
-            let acked = metrics.borrow_watched().last_quorum_acked;
+            let acked = self.member.raft.latest().last_quorum_acked;
             acked.map(|acked| acked.elapsed())
         } else {
             self.member.last_contact.age()
@@ -579,23 +581,20 @@ impl Consensus {
 
     /// Returns the server that this member voted for in its current term, and the age of its oldest unfinished write.
     pub fn vote_and_stall(&self) -> (Option<NodeId>, Duration) {
-        let metrics = self.member.raft.metrics();
-        let vote = metrics.borrow_watched().vote.leader_id;
+        let vote = self.member.raft.latest().vote.leader_id;
         ((vote.term > 0).then_some(vote.voted_for), self.member.log.stalled_for())
     }
 
     /// Returns the term and the index of the entry with the present voters and learners. It is far cheaper than [`Self::status`].
     pub fn membership_id(&self) -> Option<(u64, u64)> {
-        let metrics = self.member.raft.metrics();
-        let id = *metrics.borrow_watched().membership_config.log_id();
+        let id = *self.member.raft.latest().membership_config.log_id();
         id.map(|id| (id.leader_id.term, id.index))
     }
 
     /// Returns the status and the counters of this member.
     pub fn status(&self) -> Status {
         let member = &*self.member;
-        let metrics = member.raft.metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = member.raft.latest();
         let membership = metrics.membership_config.membership();
         let peers = |ids: BTreeSet<NodeId>| -> Vec<Peer> {
             let nodes = membership.nodes().filter(|(id, _)| ids.contains(id));
@@ -605,6 +604,7 @@ impl Consensus {
         let last = last.unwrap_or_default();
         let checkpoint = member.tracker.checkpoint().unwrap_or_default();
         let counts = member.log.counts();
+        let leader = member.leadership.borrow().leader.clone();
         Status {
             state: match (&metrics.running_state, metrics.state) {
                 (Err(_), _) | (Ok(()), ServerState::Shutdown) => State::Stopped,
@@ -623,7 +623,7 @@ impl Consensus {
             applied_index: member.tracker.applied().map_or(0, |id| id.index),
             last_checkpoint_index: checkpoint.index,
             last_checkpoint_term: checkpoint.term,
-            leader: member.leadership.borrow().leader.clone(),
+            leader,
             voters: peers(membership.voter_ids().collect()),
             learners: peers(membership.learner_ids().collect()),
             membership_index: metrics.membership_config.log_id().map_or(0, |id| id.index),
@@ -657,7 +657,7 @@ impl Consensus {
     async fn raft_failed(&self) -> String {
         let mut metrics = self.member.raft.metrics();
         loop {
-            let running = metrics.borrow_watched().running_state.clone();
+            let running = metrics.latest().running_state.clone();
             match running {
                 Ok(()) => {}
                 Err(Fatal::Stopped) => break,

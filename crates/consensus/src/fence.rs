@@ -13,8 +13,6 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use openraft::async_runtime::WatchReceiver;
-
 use crate::aside::Aside;
 use crate::checkpoint;
 use crate::disk::Disk;
@@ -24,6 +22,7 @@ use crate::lost_tail::LostTail;
 use crate::manifest;
 use crate::peer::NodeId;
 use crate::raft::codec::Request;
+use crate::raft::watch::Published;
 use crate::raft::{Raft, Vote, from_log_id};
 use crate::recovery::is_across_recovery;
 use crate::tasks::Stop;
@@ -141,7 +140,7 @@ pub(crate) async fn judge(raft: &Raft, history: History, request: &Request) -> V
         return Verdict::Accept;
     };
     let sender: NodeId = claim.vote.leader_id.voted_for;
-    let reported = raft.metrics().borrow_watched().vote;
+    let reported = raft.latest().vote;
     if verdict(claim, history, reported, false) == Verdict::Accept {
         return Verdict::Accept;
     }

@@ -1,9 +1,9 @@
 //! When this server last heard from its leader, and how old its state is. Both are read for every stale read.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use locks::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// Maximum number of commit indexes that are remembered until they are applied.
@@ -34,7 +34,7 @@ impl Times {
 
 impl LastContact {
     fn times(&self) -> MutexGuard<'_, Times> {
-        self.times.lock().unwrap_or_else(PoisonError::into_inner)
+        self.times.lock()
     }
 
     /// Records a message by the time of its arrival, not of its completion. `committed` is the leader's commit index, if the

@@ -18,7 +18,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics, ServerState};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -26,6 +25,7 @@ use tokio::time::Instant;
 use crate::config::Config;
 use crate::log::{EntryId, Log};
 use crate::peer::NodeId;
+use crate::raft::watch::Published;
 use crate::raft::{Raft, Types, from_log_id};
 use crate::tasks::Stop;
 
@@ -209,8 +209,7 @@ impl Watchdog {
     /// Checks that a leader has a quorum. Otherwise it steps down, and alternates between silence and sending.
     fn check_quorum(&mut self, now: Instant) {
         let (term, leads, acked) = {
-            let metrics = self.raft.metrics();
-            let metrics = metrics.borrow_watched();
+            let metrics = self.raft.latest();
             let has_others = metrics.membership_config.membership().voter_ids().count() > 1;
             let leads = metrics.state == ServerState::Leader && metrics.running_state.is_ok();
             (metrics.current_term, leads && has_others, metrics.last_quorum_acked)
@@ -251,8 +250,7 @@ impl Watchdog {
     /// Returns the current term and the best successor, if this server leads a cluster with other voters. There is no
     /// successor if leadership was already transferred in this term.
     fn successor(&self) -> Option<(u64, Option<NodeId>)> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = self.raft.latest();
         let term = metrics.current_term;
         let has_others = metrics.membership_config.membership().voter_ids().count() > 1;
         let leads = metrics.state == ServerState::Leader;

@@ -4,9 +4,9 @@
 //! shorter lease relies on no more than that. Once it has ended, a follower that also suspects the leader may vote.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use locks::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::config::Config;
@@ -77,7 +77,7 @@ impl GrantedLease {
     }
 
     fn lock(&self) -> MutexGuard<'_, Granted> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Starts the lease again. Must precede the response to a leader.

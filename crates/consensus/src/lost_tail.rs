@@ -7,10 +7,9 @@
 //! the majority that acknowledged a lost entry. Either that server isn't this one, or this one voted before the loss.
 
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
+use locks::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::disk::Disk;
@@ -20,6 +19,7 @@ use crate::log::{EntryId, Log};
 use crate::peer::{NodeId, Peer};
 use crate::raft::codec::{Request, Response};
 use crate::raft::network::{Network, to_peer};
+use crate::raft::watch::Published;
 use crate::raft::{Raft, Vote};
 
 /// Timeout of the request to the leader.
@@ -119,7 +119,7 @@ impl LostTail {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns whether the log is incomplete, so that this server must not vote or stand for election.
@@ -173,16 +173,15 @@ impl LostTail {
 
     /// Remembers the address that a leader has sent.
     pub(crate) fn set_leader_address(&self, leader: Peer) {
-        *self.announced_leader.lock().unwrap_or_else(PoisonError::into_inner) = Some(leader);
+        *self.announced_leader.lock() = Some(leader);
     }
 
     fn peer(&self, leader: Vote) -> Option<Peer> {
         let id = leader.leader_id.voted_for;
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = self.raft.latest();
         let membership = metrics.membership_config.membership();
         let known = membership.get_node(&id).map(|node| to_peer(id, node));
-        let introduced = self.announced_leader.lock().unwrap_or_else(PoisonError::into_inner);
+        let introduced = self.announced_leader.lock();
         known.or_else(|| introduced.clone().filter(|peer| peer.id == id))
     }
 

@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, ForwardReason, RaftError};
 use openraft::{ChangeMembers, Instant as _, ServerState};
 use tokio::time::{Instant, sleep, timeout};
@@ -16,6 +15,7 @@ use crate::consensus::{Consensus, MembershipError, forwarded_leader, to_node};
 use crate::leader_health::responsive_voters;
 use crate::log::EntryId;
 use crate::peer::{NodeId, Peer};
+use crate::raft::watch::Published;
 use crate::raft::{Membership, Node, Raft, Types, from_log_id};
 use crate::recovery::RecoveredMembership;
 
@@ -136,8 +136,7 @@ impl Consensus {
 
     /// Returns whether the membership is a joint configuration: a change of the voters is under way, or was interrupted.
     pub fn is_changing_voters(&self) -> bool {
-        let metrics = self.raft().metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = self.raft().latest();
         metrics.membership_config.membership().get_joint_config().len() > 1
     }
 
@@ -157,9 +156,7 @@ impl Consensus {
         if id == self.id() {
             return Some(Duration::ZERO);
         }
-        let metrics = self.raft().metrics();
-        let acked =
-            metrics.borrow_watched().heartbeat.as_ref().and_then(|acked| *acked.get(&id)?);
+        let acked = self.raft().latest().heartbeat.as_ref().and_then(|acked| *acked.get(&id)?);
         acked.map(|acked| acked.elapsed())
     }
 
@@ -191,7 +188,7 @@ impl Consensus {
 
     async fn transfer_to(&self, to: NodeId) -> Result<(), MembershipError> {
         let raft = self.raft();
-        let term = raft.metrics().borrow_watched().current_term;
+        let term = raft.latest().current_term;
         // Voids the lease before another leader can be elected.
         self.health().mark_transferred(term);
         raft.trigger().transfer_leader(to).await.map_err(|_| MembershipError::Stopped)?;
@@ -210,8 +207,7 @@ impl Consensus {
     fn successors(&self) -> Result<Vec<(Option<EntryId>, NodeId)>, MembershipError> {
         let raft = self.raft();
         let last = self.log().bounds().1.map_or(0, |last| last.index);
-        let metrics = raft.metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = raft.latest();
         if metrics.state != ServerState::Leader {
             return Err(self.not_leader());
         }
@@ -291,7 +287,7 @@ impl Consensus {
             Err(openraft::metrics::WaitError::ShuttingDown) => Err(MembershipError::Stopped),
             Err(openraft::metrics::WaitError::Timeout(..)) => Err(MembershipError::Behind {
                 id,
-                held: held(&self.raft().metrics().borrow_watched()).map_or(0, |held| held.index),
+                held: held(&self.raft().latest()).map_or(0, |held| held.index),
                 wanted: wanted.map_or(0, |wanted| wanted.index),
             }),
         }
@@ -332,8 +328,7 @@ impl Consensus {
 
     /// Returns how many of these servers are responsive, including this leader.
     fn count_responsive(&self, ids: &BTreeSet<NodeId>) -> usize {
-        let metrics = self.raft().metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = self.raft().latest();
         let max_silence = self.config().election_timeout_max;
         let answers = |id: &NodeId| {
             let acked = metrics.heartbeat.as_ref().and_then(|acked| *acked.get(id)?);

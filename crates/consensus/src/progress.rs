@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use openraft::Instant as _;
-use openraft::async_runtime::WatchReceiver;
 
 use crate::consensus::Consensus;
 use crate::peer::NodeId;
 use crate::raft::from_log_id;
+use crate::raft::watch::Published;
 
 /// Heartbeat intervals after which a response is overdue. One is not enough: heartbeats wait for a tick of the library.
 const RESPONSE_INTERVALS: u32 = 2;
@@ -26,8 +26,7 @@ pub struct Progress {
 impl Consensus {
     /// Returns the progress of a member. Only the leader knows it.
     pub fn progress(&self, id: NodeId) -> Progress {
-        let metrics = self.raft().metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = self.raft().latest();
         let held = metrics.replication.as_ref().and_then(|held| *held.get(&id)?);
         let held = held.map(from_log_id).unwrap_or_default();
         let overdue = if id == self.id() {

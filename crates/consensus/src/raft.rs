@@ -7,7 +7,7 @@ pub(crate) mod network;
 mod notices;
 pub(crate) mod runtime;
 pub(crate) mod storage;
-mod watch;
+pub(crate) mod watch;
 
 #[cfg(all(test, feature = "sim"))]
 mod tests;

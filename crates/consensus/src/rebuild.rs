@@ -4,9 +4,10 @@
 //! in the usual chunks, installs it itself, and applies the entries after it again.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use locks::{Mutex, MutexGuard};
 use openraft::ServerState;
 use tokio::sync::oneshot;
 
@@ -63,7 +64,7 @@ pub(crate) struct Rebuilds {
 
 impl Rebuilds {
     fn waiting(&self) -> MutexGuard<'_, Option<oneshot::Sender<Received>>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     /// Returns whether a rebuild waits for a checkpoint.

@@ -1,8 +1,8 @@
 //! Handles requests of peers: decodes and checks them, and passes them to the Raft library.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
 use openraft::ServerState;
@@ -60,7 +60,7 @@ pub(crate) struct RequestHandler {
 #[derive(Debug, Default)]
 pub(crate) struct Receiving {
     /// The last leader whose heartbeat has shown that this server still holds what it acknowledged.
-    confirmed_by: std::sync::Mutex<Option<Vote>>,
+    confirmed_by: locks::Mutex<Option<Vote>>,
     /// The checkpoint that is being received, one at a time.
     incoming: Mutex<Option<Incoming>>,
     /// Number of transfers since the start.
@@ -270,8 +270,7 @@ impl RequestHandler {
         if self.lost_tail.is_incomplete() {
             return Ok(true);
         }
-        let confirmed_by =
-            || self.receiving.confirmed_by.lock().unwrap_or_else(PoisonError::into_inner);
+        let confirmed_by = || self.receiving.confirmed_by.lock();
         let lacking = match request.prev_log_id.map(from_log_id) {
             Some(previous) if previous.index > self.applied_index() => {
                 (self.log.id_at(previous.index)? != Some(previous)).then_some(previous)

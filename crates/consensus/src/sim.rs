@@ -10,8 +10,9 @@ mod machine;
 mod network;
 mod operator;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use locks::Mutex;
 use tokio::time::Instant;
 
 pub use cluster::{Report, Violation, run};
@@ -48,7 +49,7 @@ impl Trace {
 
     /// Adds an event. Kinds and parts are hashed, so changing their text changes the hash of a seed.
     pub fn event(&self, kind: &str, parts: &[&[u8]]) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let time = state.started.elapsed().as_nanos().to_le_bytes();
         let mut hash = state.hash;
         for part in [kind.as_bytes(), &time].iter().chain(parts) {
@@ -65,7 +66,7 @@ impl Trace {
 
     /// Returns the hash and the number of events so far.
     pub fn hash(&self) -> (u64, u64) {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.lock();
         (state.hash, state.events)
     }
 }

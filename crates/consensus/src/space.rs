@@ -9,12 +9,12 @@ mod keeper;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use locks::{Mutex, MutexGuard};
 use openraft::ServerState;
-use openraft::async_runtime::WatchReceiver;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -25,6 +25,7 @@ use crate::disk::Disk;
 use crate::disk::reserve::Reserve;
 use crate::leader_health::responsive_voters;
 use crate::peer::NodeId;
+use crate::raft::watch::Published;
 
 /// How long the notice of a peer counts. Peers repeat theirs, so a restart or a lost message ends a shortage.
 const NOTICE_TTL: Duration = Duration::from_secs(3);
@@ -140,7 +141,7 @@ impl SpaceState {
     }
 
     fn notices(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Space, Instant)>> {
-        let mut notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut notices = self.notices.lock();
         notices.retain(|_, (_, at)| at.elapsed() < NOTICE_TTL);
         notices
     }
@@ -174,8 +175,7 @@ impl Consensus {
         if state.local() <= needed && state.notices().is_empty() {
             return Ok(());
         }
-        let metrics = self.raft().metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = self.raft().latest();
         let membership = metrics.membership_config.membership();
         let lacks = |id| (if id == self.id() { state.local() } else { state.of_peer(id) }) > needed;
         let responsive = responsive_voters(&metrics, self.id(), self.config().election_timeout_max);

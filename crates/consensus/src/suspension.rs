@@ -1,8 +1,8 @@
 //! Detects system suspends. The monotonic clock doesn't advance during a suspend, so a lease could outlive its time.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use locks::Mutex;
 use tokio::time::Instant;
 
 /// Differences up to this come from reading the two clocks one after the other.
@@ -32,7 +32,7 @@ impl Suspension {
     /// Returns the time since the last suspend was detected.
     pub(crate) fn awake_for(&self) -> Duration {
         let suspended = suspended();
-        let mut seen = self.observed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.observed.lock();
         if suspended > seen.suspended + CLOCK_TOLERANCE {
             *seen = Observed { suspended, detected: Some(Instant::now()) };
         }

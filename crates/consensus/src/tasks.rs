@@ -3,10 +3,11 @@
 use std::future::Future;
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
+use locks::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 
@@ -23,23 +24,21 @@ impl Tasks {
     /// Spawns a task. It is aborted when the member is dropped.
     pub(crate) fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
         let future = scheduler::profile::label("raft", future);
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner).spawn(future);
+        self.tasks.lock().spawn(future);
     }
 
     /// Spawns a thread, which has to end when the member shuts down.
     pub(crate) fn thread(&self, name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
         let handle = thread::Builder::new().name(String::from(name)).spawn(run)?;
-        self.threads.lock().unwrap_or_else(PoisonError::into_inner).push(handle);
+        self.threads.lock().push(handle);
         Ok(())
     }
 
     /// Waits for all tasks and threads, after they have received the signal to stop.
     pub(crate) async fn join(&self) {
-        let mut tasks =
-            std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut tasks = std::mem::take(&mut *self.tasks.lock());
         while tasks.join_next().await.is_some() {}
-        let threads =
-            std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner));
+        let threads = std::mem::take(&mut *self.threads.lock());
         for handle in threads {
             if handle.join().is_err() {
                 tracing::error!("a thread of the log panicked");

@@ -180,7 +180,7 @@ async fn run(
         datacenter_file::record(dir, &settings.node.datacenter);
     }
 
-    let dns = tokio::sync::watch::Sender::new(listeners::dns_config(&settings));
+    let dns = locks::watch::Sender::new(listeners::dns_config(&settings));
     let servers = listeners.serve(&dns, &components);
     let mut reload = Reload {
         current: settings.clone(),

@@ -6,9 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use locks::Mutex;
 use model::{Node, Text, parse_address};
 
 /// The shortest and the longest time for which a list of nodes is cached.
@@ -41,7 +42,7 @@ impl NodeCache {
     ///
     /// After the entry has expired, one caller gets `None` and has to refresh it; the others keep getting the old list meanwhile.
     pub(crate) fn get(&self, datacenter: &Text, now: Instant) -> Option<Arc<NodeNames>> {
-        let mut entry = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entry = self.0.lock();
         let entry = entry.get_mut(datacenter)?;
         if now >= entry.expires {
             entry.expires = now + TTL_MIN;
@@ -61,7 +62,7 @@ impl NodeCache {
         let ttl = TTL_PER_NODE.saturating_mul(count).clamp(TTL_MIN, TTL_MAX);
         let nodes = Arc::new(NodeNames::new(nodes));
         let entry = CacheEntry { nodes: Arc::clone(&nodes), expires: now + ttl };
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.lock();
         entries.insert(datacenter.clone(), entry);
         nodes
     }

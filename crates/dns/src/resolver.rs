@@ -88,7 +88,7 @@ pub(crate) struct Resolver {
     timings: Timings,
     stale_queries: Counter,
     /// When the log last said that the token hides a service.
-    token_warned: std::sync::Mutex<Option<tokio::time::Instant>>,
+    token_warned: locks::Mutex<Option<tokio::time::Instant>>,
 }
 
 /// The limits that all lookups of a request share.
@@ -128,7 +128,7 @@ impl Resolver {
             },
             seed: AtomicU64::new(config.seed),
             timings: Timings::new(&node),
-            token_warned: std::sync::Mutex::default(),
+            token_warned: locks::Mutex::default(),
             stale_queries: metrics::counter!("consul.dns.stale_queries"),
             recursors: Recursors::new(
                 config.recursors,

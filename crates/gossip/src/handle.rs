@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use locks::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -333,7 +334,7 @@ impl Gossip {
     /// was called before.
     pub async fn shutdown(&self) {
         let _ = self.request(|answer| DriverRequest::Shutdown { reply: answer }).await;
-        let task = self.shared.task.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let task = self.shared.task.lock().take();
         if let Some(task) = task
             && task.await.is_err()
         {
@@ -391,6 +392,6 @@ pub(crate) struct Roster {
 
 impl SharedState {
     pub(crate) fn roster(&self) -> MutexGuard<'_, Roster> {
-        self.roster.lock().unwrap_or_else(PoisonError::into_inner)
+        self.roster.lock()
     }
 }

@@ -14,12 +14,13 @@
 use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 
 use aes_gcm::aead::consts::U12;
 use aes_gcm::aead::inout::InOutBuf;
 use aes_gcm::aes::Aes192;
 use aes_gcm::{AeadInOut, Aes128Gcm, Aes256Gcm, AesGcm, KeyInit, Nonce, Tag};
+use locks::{Mutex, RwLock};
 use rand::Rng;
 
 use crate::handle::KeyOperation;
@@ -227,7 +228,7 @@ impl Keyring {
     }
 
     fn ring(&self) -> Arc<Vec<Key>> {
-        Arc::clone(&self.0.ring.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.ring.read())
     }
 
     /// Applies a change to a copy, writes it to the file, then makes it effective.
@@ -235,7 +236,7 @@ impl Keyring {
         &self,
         change: impl FnOnce(&mut Vec<Key>) -> Result<(), KeyringError>,
     ) -> Result<(), KeyringError> {
-        let file = self.0.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let file = self.0.file.lock();
         let mut ring = Vec::clone(&self.ring());
         change(&mut ring)?;
         if let Some(path) = &*file {
@@ -243,7 +244,7 @@ impl Keyring {
                 serde_json::to_vec_pretty(&encode_keys(&ring)).expect("a list of texts is JSON");
             write_atomically(path, &list).map_err(failed("write", path))?;
         }
-        *self.0.ring.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(ring);
+        *self.0.ring.write() = Arc::new(ring);
         Ok(())
     }
 }

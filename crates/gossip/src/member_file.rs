@@ -25,9 +25,10 @@ use std::io::{self, Read, Seek, SeekFrom, Write as _};
 use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use locks::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -564,19 +565,19 @@ impl MemoryStorage {
 
 impl Storage for MemoryStorage {
     fn read(&self, bytes_max: usize) -> io::Result<Content> {
-        let content = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let content = self.0.lock();
         let before = content.len().saturating_sub(bytes_max);
         Ok(Content { bytes: content[before..].to_vec(), is_truncated: before > 0 })
     }
 
     fn append(&self, records: &[u8]) -> io::Result<()> {
-        let mut content = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut content = self.0.lock();
         content.extend_from_slice(records);
         Ok(())
     }
 
     fn replace(&self, content: &[u8]) -> io::Result<()> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = content.to_vec();
+        *self.0.lock() = content.to_vec();
         Ok(())
     }
 }

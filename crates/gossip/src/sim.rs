@@ -9,11 +9,12 @@ use std::future::{Future, poll_fn};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use locks::{Mutex, MutexGuard};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::{Notify, oneshot};
@@ -122,7 +123,7 @@ impl Net {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Creates a member's endpoint. A process that used the address before is killed.
@@ -276,7 +277,7 @@ async fn deliver_packets(state: Arc<Mutex<State>>, arrivals: Arc<Notify>) {
         let mut changed = pin!(arrivals.notified());
         changed.as_mut().enable();
         let next = {
-            let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = state.lock();
             let now = Instant::now();
             while let Some(first) = state.in_flight.first_entry() {
                 if first.key().0 > now {

@@ -4,10 +4,11 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use locks::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Mutex as AsyncMutex, mpsc, oneshot};
@@ -163,8 +164,7 @@ impl Network for Sockets {
 
     fn close(&self) -> NetworkFuture<'_, ()> {
         Box::pin(async move {
-            let mut tasks =
-                std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+            let mut tasks = std::mem::take(&mut *self.tasks.lock());
             tasks.shutdown().await;
         })
     }

@@ -2,10 +2,11 @@
 
 use std::fmt;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
+use locks::{Mutex, MutexGuard};
 
 /// The body of a request.
 ///
@@ -153,7 +154,7 @@ enum State {
 impl BodyChannel {
     fn lock(&self) -> MutexGuard<'_, Slot> {
         // No code below panics in the middle of a change, so a poisoned state is valid.
-        self.slot.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slot.lock()
     }
 
     fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, BodyError>>> {

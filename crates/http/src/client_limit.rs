@@ -2,7 +2,9 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use locks::Mutex;
 
 pub(crate) const REASON: &str = "too many connections from this address: close some, or raise the agent's \
     limits.http_max_conns_per_client";
@@ -14,7 +16,7 @@ pub(crate) struct ClientCounts(Mutex<HashMap<IpAddr, usize>>);
 impl ClientCounts {
     /// Counts a connection, unless its address has `limit` already.
     pub(crate) fn acquire(self: &Arc<Self>, client: IpAddr, limit: usize) -> Option<ClientPermit> {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock();
         let count = counts.get(&client).copied().unwrap_or(0);
         if count >= limit {
             return None;
@@ -32,7 +34,7 @@ pub(crate) struct ClientPermit {
 
 impl Drop for ClientPermit {
     fn drop(&mut self) {
-        let mut counts = self.counts.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.0.lock();
         if let Some(count @ 2..) = counts.remove(&self.client) {
             counts.insert(self.client, count - 1);
         }

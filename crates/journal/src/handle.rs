@@ -1,13 +1,14 @@
 //! The handle through which the state machine feeds a journal, and requests read it.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::Disk;
+use locks::{Mutex, MutexGuard, watch};
 use model::Index;
 use model::history::Record;
 use store::{StoreReader, View};
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, Semaphore};
 
 use crate::directory::Layout;
 use crate::limits::Limits;
@@ -73,7 +74,7 @@ pub(crate) struct Current {
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl Shared {

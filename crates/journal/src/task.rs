@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use consensus::Disk;
 use consensus::disk::Workers;
+use locks::watch;
 use scheduler::Priority;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -1,8 +1,9 @@
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64_simd::URL_SAFE_NO_PAD as B64;
 use futures::future::BoxFuture;
+use locks::Mutex;
 use model::{AuthMethod, BindingRule, ConfigValue, Text};
 use rcgen::PublicKeyData as _;
 use ring::rand::SystemRandom;
@@ -163,7 +164,7 @@ struct Issuer(Mutex<(Option<Value>, Vec<String>)>);
 
 impl Fetch for Issuer {
     fn fetch(&self, request: Request) -> BoxFuture<'static, Result<Vec<u8>, String>> {
-        let mut state = self.0.lock().unwrap();
+        let mut state = self.0.lock();
         state.1.push(request.url);
         Box::pin(std::future::ready(
             state.0.as_ref().map(|it| it.to_string().into_bytes()).ok_or_else(|| "down".to_owned()),
@@ -189,8 +190,7 @@ async fn key_sets_are_cached_and_refreshed_at_a_bounded_rate() {
             .contains("error checking JWKSURL: down")
     );
     let publish = |keys: Option<Value>| {
-        *issuer.0.lock().unwrap() =
-            (keys.map(|it| json!({"keys": [{"kty": "new"}, it]})), Vec::new())
+        *issuer.0.lock() = (keys.map(|it| json!({"keys": [{"kty": "new"}, it]})), Vec::new())
     };
     let logins = async |signer: &Signer, id, after_s| {
         tokio::time::advance(Duration::from_secs(after_s)).await;
@@ -200,7 +200,7 @@ async fn key_sets_are_cached_and_refreshed_at_a_bounded_rate() {
                 verify(&verifier, &method, &signer.sign(id, &claims(&json!({})))).await.is_ok(),
             );
         }
-        (accepted, std::mem::take(&mut issuer.0.lock().unwrap().1).len())
+        (accepted, std::mem::take(&mut issuer.0.lock().1).len())
     };
     publish(Some(old.jwk("1")));
     assert_eq!(logins(&old, "1", 0).await, (10, 1));
@@ -228,7 +228,7 @@ async fn kubernetes_names_the_service_account() {
         (true, "system:serviceaccount:shop:../../secrets", Err("not that of a service account")),
         (true, "admin", Err("not that of a service account")),
     ] {
-        issuer.0.lock().unwrap().0 =
+        issuer.0.lock().0 =
             Some(json!({"status": {"authenticated": is_valid, "user": {"username": user}}}));
         match (verify(&verifier, &method, "token").await, expected) {
             (Ok(identity), Ok(name)) => assert_eq!(identity.account[&Text::from("name")], name),
@@ -236,8 +236,5 @@ async fn kubernetes_names_the_service_account() {
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(
-        issuer.0.lock().unwrap().1[1],
-        "https://k8s:6443/api/v1/namespaces/shop/serviceaccounts/web"
-    );
+    assert_eq!(issuer.0.lock().1[1], "https://k8s:6443/api/v1/namespaces/shop/serviceaccounts/web");
 }

@@ -1,9 +1,10 @@
 //! Verifies bearer tokens, and keeps the public keys of the auth methods.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use locks::Mutex;
 use model::{AuthMethod, Error, Text};
 use scheduler::Priority;
 use serde_json::Value;
@@ -58,7 +59,7 @@ struct CachedKeys {
 
 impl CachedKeys {
     fn younger_than(&self, age: Duration) -> Option<Arc<Vec<Key>>> {
-        let keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let keys = self.keys.lock();
         keys.as_ref().filter(|(at, _)| at.elapsed() < age).map(|(_, keys)| Arc::clone(keys))
     }
 }
@@ -151,7 +152,7 @@ impl Verifier {
     }
 
     fn cached(&self, method: &Text, source: &KeySource) -> Arc<CachedKeys> {
-        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.cache.lock();
         if let Some(cached) = cache.get(method).filter(|it| it.source == *source) {
             return Arc::clone(cached);
         }
@@ -177,8 +178,7 @@ impl Verifier {
                 Some("the last request for the keys was interrupted".to_owned()),
             ));
             let read = self.read_keys(&cached.source).await.map(|keys| {
-                *cached.keys.lock().unwrap_or_else(PoisonError::into_inner) =
-                    Some((Instant::now(), Arc::new(keys)));
+                *cached.keys.lock() = Some((Instant::now(), Arc::new(keys)));
             });
             *attempt =
                 Some((Instant::now(), read.err().inspect(|cause| tracing::warn!("{cause}"))));

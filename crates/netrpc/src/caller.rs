@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use locks::watch;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The long responses of a connection that are being encoded, or are encoded and not taken by it yet.
 const ENCODINGS_MAX: usize = 4;

@@ -4,9 +4,9 @@
 //! a length of four bytes and a value in format 2.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use locks::Mutex;
 use model::trust::{Issued, Roots, SignedApplication, TrustRequest, TrustResponse};
 use model::{Error, Operation, OperationResponse, Text};
 use rustls_pki_types::CertificateDer;
@@ -174,7 +174,7 @@ impl Pace {
 
     /// Returns when a new applicant may begin, or `None` if it has to try again later.
     pub(crate) fn reserve(&self, now: Instant) -> Option<Instant> {
-        let mut next = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.0.lock();
         let turn = next.map_or(now, |it| it.max(now));
         (turn <= now + Self::WAIT_MAX).then(|| {
             *next = Some(turn + Self::INTERVAL);

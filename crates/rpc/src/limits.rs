@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use locks::{Mutex, MutexGuard};
 
 use crate::frame::ByteBudget;
 
@@ -68,7 +70,7 @@ impl SourceLimits {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<IpAddr, Source>> {
-        (self.by_address.lock()).unwrap_or_else(PoisonError::into_inner)
+        self.by_address.lock()
     }
 
     /// Acquires a permit for a connection from this address.

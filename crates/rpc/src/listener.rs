@@ -6,9 +6,10 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd as _, AsRawFd};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use locks::Mutex;
 use tls::{PeerIdentity, Tls};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -271,7 +272,7 @@ impl ConnectionHandler {
             Ok(reason) => tracing::debug!("connection from {peer} closed: {reason}"),
             Err(Rejected(reason)) => {
                 metrics::counter!("consul.rpc.request_error").increment(1);
-                let mut last = self.last_rejection.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut last = self.last_rejection.lock();
                 let is_repeated = last.as_ref().is_some_and(|(ip, text, at)| {
                     (*ip, text) == (peer.ip(), &reason) && at.elapsed() < REJECTION_INTERVAL
                 });
@@ -420,7 +421,7 @@ impl ConnectionHandler {
 
     /// Logs the first attempt of each server, which repeats it for as long as it runs.
     fn refuse_hashicorp_raft(&self, address: IpAddr) -> String {
-        let mut callers = self.raft_callers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut callers = self.raft_callers.lock();
         if callers.len() < RAFT_CALLERS_MAX && callers.insert(address) {
             tracing::warn!(
                 "the HashiCorp server at {address} sends Raft messages, which this server refuses: the two can't share a cluster"

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use locks::{Mutex, MutexGuard};
 use model::{Error, Text};
 use protocol::{Call, FeatureLevel, Leveled as _};
 use tls::Tls;
@@ -226,7 +227,7 @@ impl Pool {
     }
 
     fn slots(&self) -> MutexGuard<'_, Slots> {
-        self.0.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.slots.lock()
     }
 
     /// Queues a message. `None` if the connection is closed, so that another must be opened.

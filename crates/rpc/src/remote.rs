@@ -3,16 +3,16 @@
 //! A call that failed on the way is retried at another server if that is safe: a read always, a write only if it was not sent.
 //! An error that a server returned is final and never retried.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use locks::{Mutex, MutexGuard, watch};
 use model::{
     Command, CommandResponse, Error, Operation, OperationResponse, ReadRequest, ReadResponse, Text,
 };
 use protocol::Leveled as _;
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use self::leader_path::LeaderPath;
@@ -72,7 +72,7 @@ impl RemoteBackend {
 
     /// Locks the list of servers, to read or to change it. Don't hold the lock across an `await`.
     pub fn servers(&self) -> MutexGuard<'_, ServerList> {
-        self.servers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.servers.lock()
     }
 
     /// Shuffles the servers every few minutes, avoids those without a WAN path and follows the leader, for as long as it is polled.

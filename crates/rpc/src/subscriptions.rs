@@ -11,9 +11,10 @@ use std::any::Any;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use locks::{Mutex, MutexGuard};
 use model::subscription::{ListQuery, Rows};
 use model::{Error, ReadResponse, Text};
 use tokio::task::AbortHandle;
@@ -118,7 +119,7 @@ impl Subscriptions {
     }
 
     fn lock(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// Reads a list from its subscription; `None` if the read has to go to the servers as it is.

@@ -4,7 +4,8 @@
 //! priority can't be shared with file I/O. rayon's idle threads spin, which costs more than a short job.
 
 use std::collections::VecDeque;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+
+use locks::{Condvar, Mutex, MutexGuard};
 
 /// A unit of work. It must not panic.
 pub(crate) type Job = Box<dyn FnOnce() + Send>;
@@ -69,12 +70,12 @@ impl Pool {
                 return job;
             }
             state.idle_threads += 1;
-            state = self.has_job.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = self.has_job.wait(state);
             state.idle_threads -= 1;
         }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

@@ -8,11 +8,12 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus::{NodeId, Peer, Transport, TransportFuture};
 use gossip::{Event, Gossip};
+use locks::{Mutex, MutexGuard};
 
 use crate::directory::{self, ServerInfo};
 
@@ -22,7 +23,7 @@ pub(crate) struct Addresses(Arc<Mutex<BTreeMap<NodeId, SocketAddr>>>);
 
 impl Addresses {
     fn table(&self) -> MutexGuard<'_, BTreeMap<NodeId, SocketAddr>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns the server's address according to gossip.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use locks::watch;
 use scheduler::profile::label;
-use tokio::sync::watch;
 
 use crate::access::refresh_tokens;
 use crate::comparison::repair;

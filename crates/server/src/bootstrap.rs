@@ -26,12 +26,13 @@
 
 use std::fmt;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{NodeId, Peer};
 use futures::future::join_all;
 use gossip::{Events, Gossip};
+use locks::{Mutex, MutexGuard};
 use model::{Error, Operation, OperationResponse};
 use rpc::{CallError, Hop, OperateOptions, Request, Response};
 use tokio::time::{Instant, sleep};
@@ -110,7 +111,7 @@ impl Bootstrapper {
     }
 
     fn lock_promise(&self) -> MutexGuard<'_, BootstrapPromise> {
-        self.promise.lock().unwrap_or_else(PoisonError::into_inner)
+        self.promise.lock()
     }
 
     /// Forms a cluster if the bootstrap mode asks for it. Never returns.

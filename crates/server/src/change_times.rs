@@ -4,9 +4,10 @@
 //! Where that is inexact, as after a restart, it reads the stamps of history.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use locks::Mutex;
 use model::{ChangeTime, CheckSummary, Index, LastChange, ReadRequest, ReadResponse};
 
 use crate::leadership::LeaderTracker;
@@ -196,7 +197,7 @@ impl Sampler {
                 self.leadership.knows_leader()
             },
         };
-        let mut times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut times = self.times.lock();
         Arc::make_mut(&mut times).record(observation);
         Arc::clone(&times)
     }

@@ -1,8 +1,9 @@
 //! The wall clock, and the log clock that stamps entries.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use locks::Mutex;
 use tokio::time::Instant;
 
 /// A source of wall-clock time. The state machine never reads it.
@@ -41,7 +42,7 @@ impl LogClock {
 
     /// Returns the timestamp for a new entry, in milliseconds.
     pub(crate) fn now_ms(&self) -> u64 {
-        let (base_ms, started) = *self.time.lock().unwrap_or_else(PoisonError::into_inner);
+        let (base_ms, started) = *self.time.lock();
         let elapsed = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
         base_ms.saturating_add(elapsed)
     }
@@ -53,6 +54,6 @@ impl LogClock {
             0 => self.wall.now_ms(),
             ms => ms,
         };
-        *self.time.lock().unwrap_or_else(PoisonError::into_inner) = (last_ms, Instant::now());
+        *self.time.lock() = (last_ms, Instant::now());
     }
 }

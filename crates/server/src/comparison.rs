@@ -11,9 +11,8 @@ mod history;
 pub(crate) mod judge;
 pub(crate) mod repair;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use consensus::NodeId;
+use locks::{Mutex, MutexGuard};
 use protocol::FeatureLevel;
 use rpc::ServerAddress;
 
@@ -34,5 +33,5 @@ pub(crate) fn locate(local: &LocalServer, id: NodeId) -> Option<(ServerAddress, 
 
 /// Locks a value that stays valid if a holder panics.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

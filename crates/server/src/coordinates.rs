@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::mem;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use locks::Mutex;
 use model::{Command, Coordinate, Error, NodeCoordinate, Text};
 use rpc::{Hop, WriteOptions};
 
@@ -42,7 +42,7 @@ impl CoordinateBuffer {
     /// Buffers a node's coordinate, replacing any earlier one.
     pub(crate) fn update(&self, coordinate: &NodeCoordinate) -> Result<(), Error> {
         check(coordinate)?;
-        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.0.lock();
         let name = coordinate.node.to_lowercase();
         if waiting.latest.len() >= BATCH_MAX * BATCHES_MAX && !waiting.latest.contains_key(&name) {
             waiting.dropped += 1;
@@ -54,7 +54,7 @@ impl CoordinateBuffer {
 
     /// Takes the batches to write and the number of dropped updates.
     fn drain(&self) -> (Vec<Vec<NodeCoordinate>>, u64) {
-        let waiting = mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let waiting = mem::take(&mut *self.0.lock());
         let latest: Vec<NodeCoordinate> = waiting.latest.into_values().collect();
         let entries = latest.chunks(BATCH_MAX).map(<[_]>::to_vec).collect();
         (entries, waiting.dropped)

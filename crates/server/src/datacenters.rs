@@ -9,8 +9,9 @@ mod path;
 mod snapshots;
 mod table;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use locks::{Mutex, MutexGuard};
 use model::Text;
 use rpc::{Hop, ServerError};
 use tokio::task::JoinSet;
@@ -82,5 +83,5 @@ impl Datacenters {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

@@ -12,9 +12,9 @@ mod queue;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use locks::{Mutex, MutexGuard};
 use model::history::HistoryOp;
 use model::{Command, Error, Lane, LaneUsage};
 use store::View;
@@ -152,7 +152,7 @@ impl State {
 
 impl Lanes {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Charges a write of `size` bytes to its budget and queues it. It may be proposed after [`Permit::ready`].

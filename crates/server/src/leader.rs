@@ -20,9 +20,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::NodeId;
 use gossip::{Event, Events, Gossip, Member, Status};
+use locks::watch;
 use model::Error;
 use scheduler::profile::label;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::autopilot::Autopilot;

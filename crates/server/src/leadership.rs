@@ -2,15 +2,16 @@
 
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use consensus::{Leadership, NodeId};
+use locks::{Mutex, watch};
 use model::ServerRole;
 use rpc::ServerAddress;
+use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
-use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::local::LocalServer;
@@ -105,7 +106,8 @@ impl LeaderTracker {
 
     /// Looks up the leader's address again.
     pub(crate) fn addresses_changed(&self) {
-        self.update_leader(&self.raft.borrow());
+        let leadership = self.raft.borrow().clone();
+        self.update_leader(&leadership);
     }
 
     /// Whether this server leads and has caught up with what was committed before it led.
@@ -160,7 +162,7 @@ impl LeaderTracker {
 
     /// Returns the current leader, if it is known and is another server.
     pub(crate) fn leader(&self) -> Option<Arc<Leader>> {
-        self.leader.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.leader.lock().clone()
     }
 
     /// Records the current leader and its address, and wakes held requests.
@@ -171,7 +173,7 @@ impl LeaderTracker {
         };
         let leader =
             Leader::of(&leadership, self.local.consensus.id(), &self.local.config.datacenter);
-        *self.leader.lock().unwrap_or_else(PoisonError::into_inner) = leader.map(Arc::new);
+        *self.leader.lock() = leader.map(Arc::new);
         self.changed.notify_waiters();
     }
 
@@ -233,7 +235,7 @@ impl LeaderTracker {
     pub(crate) fn report_unreachable(&self, leader: &Leader, reason: &model::Error) {
         metrics::FORWARDS_FAILED.increment(1);
         let now = Instant::now();
-        let mut warned = self.forward_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned = self.forward_warning.lock();
         if warned.is_none_or(|at| now >= at + WARNING_INTERVAL) {
             *warned = Some(now);
             let ServerAddress { node, address, .. } = &leader.server;

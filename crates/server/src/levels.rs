@@ -6,11 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{NodeId, SideFile};
 use gossip::{Gossip, Member, Status};
+use locks::{Mutex, MutexGuard};
 use model::Error;
 use protocol::FeatureLevel;
 use tokio::time::{Instant, timeout_at};
@@ -69,11 +70,11 @@ impl Levels {
     }
 
     fn reports(&self) -> MutexGuard<'_, Reports> {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reports.lock()
     }
 
     fn supported(&self) -> MutexGuard<'_, Option<Supported>> {
-        self.supported.lock().unwrap_or_else(PoisonError::into_inner)
+        self.supported.lock()
     }
 }
 

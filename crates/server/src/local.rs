@@ -1,11 +1,12 @@
 //! This server's settings and its handles to the layers below. All other parts build on it.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use consensus::{Consensus, Peer, Transport};
 use gossip::Gossip;
 use journal::Journal;
+use locks::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rpc::RpcClient;
@@ -86,7 +87,7 @@ impl IdGenerator {
     /// Returns a new random id.
     pub(crate) fn generate(&self) -> Uuid {
         let mut bytes = [0; 16];
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).fill_bytes(&mut bytes);
+        self.0.lock().fill_bytes(&mut bytes);
         uuid::Builder::from_random_bytes(bytes).into_uuid()
     }
 }

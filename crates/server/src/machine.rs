@@ -12,10 +12,11 @@ use consensus::{
 };
 use futures::future::BoxFuture;
 use journal::Journal;
+use locks::watch;
 use model::{ApplyResult, Command, LogEntry, Uuid};
 use scheduler::Priority;
 use store::{Applied, Effect, RowBudget, Store, View, Wakeups};
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::Instant;
 

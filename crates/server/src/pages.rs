@@ -4,9 +4,10 @@
 //! control, and a server in between relays encoded pages and keeps nothing.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use locks::{Mutex, MutexGuard};
 use model::pages::{HeldList, ListPage, Page};
 use model::{Error, ReadResponse, Uuid};
 use protocol::FeatureLevel;
@@ -44,7 +45,7 @@ struct Held {
 
 impl HeldLists {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Uuid, Held>> {
-        self.lists.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lists.lock()
     }
 
     /// Replaces a response with a list by its first page, and holds the others.

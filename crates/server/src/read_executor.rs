@@ -4,9 +4,10 @@
 //! exceeds the budget starts over in the background, on the same view. One that exceeds a second budget there waits for its
 //! turn, so that the longest reads neither queue in front of other work nor hold rows without a bound.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use locks::Mutex;
 use model::{Error, Index, Permissions, ReadRequest, ReadResponse};
 use scheduler::{Priority, backlog};
 use store::{IndexedResponse, ReadContext, RowBudget, StoreReader, Subscription, View, WatchSet};
@@ -145,7 +146,7 @@ impl ReadExecutor {
 impl BacklogWait {
     /// Waits while too many rows are held. Once that has lasted for the timeout, reads fail at once.
     async fn until_short(&self) -> Result<(), Error> {
-        let full_since = || self.full_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let full_since = || self.full_since.lock();
         let waited = full_since().get_or_insert_with(Instant::now).elapsed();
         if timeout(BACKLOG_TIMEOUT.saturating_sub(waited), backlog::until_short()).await.is_err() {
             let rows = backlog::ROWS_MAX;

@@ -6,10 +6,11 @@ use std::time::Duration;
 use consensus::{Consensus, Disk, MemoryDisk, Transport};
 use gossip::Gossip;
 use journal::{Journal, WriterTask};
+use locks::watch;
 use model::Error;
 use rpc::{Cluster, RpcClient, RpcHandler};
 use store::Store;
-use tokio::sync::{Mutex, Notify, watch};
+use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 

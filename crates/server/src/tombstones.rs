@@ -9,8 +9,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use locks::watch;
 use model::{Command, Index};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::leadership::LeaderTracker;

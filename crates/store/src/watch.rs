@@ -5,11 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::iter::Flatten;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::{fmt, vec};
 
+use locks::{Mutex, MutexGuard};
 use model::{KvEntry, Text};
 
 use crate::changes::{ChangeKey, ChangeKind};
@@ -175,7 +176,7 @@ impl Waiter {
 
 /// Locks a mutex and ignores poisoning: the guarded data is consistent after every statement.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// The waiters for one object, in the order of their registration.

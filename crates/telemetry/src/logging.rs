@@ -8,9 +8,10 @@ use std::borrow::Cow;
 use std::fmt::{self, Write as _};
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use agent::{LogBuffer, Severity, log_json};
+use locks::Mutex;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::Layer;
@@ -174,7 +175,7 @@ impl Log {
 
     /// Prints the buffered lines and stops buffering.
     pub fn release(&self) {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.pending.lock();
         if let Some(lines) = pending.lines.take() {
             print(&lines);
         }
@@ -195,7 +196,7 @@ impl Log {
         if let Some(file) = self.file.get() {
             file.send(line.trim_start());
         }
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.pending.lock();
         match &mut pending.lines {
             Some(lines) if lines.len() + line.len() > PENDING_BYTES_MAX => {}
             Some(lines) => lines.push_str(line),
@@ -342,7 +343,7 @@ mod tests {
             tracing::debug!("not shown");
             tracing::info!(target: "openraft::core", "not shown either");
         });
-        let pending = log.pending.lock().unwrap();
+        let pending = log.pending.lock();
         let lines = pending.lines.as_deref().unwrap();
         let (indent, rest) = lines.split_at(4);
         assert_eq!(indent, "    ");
@@ -359,7 +360,7 @@ mod tests {
             tracing::info!(target: "backup::agent", "Saved snapshot 7");
             tracing::warn!(target: "object_store::retry", "again");
         });
-        let pending = log.pending.lock().unwrap();
+        let pending = log.pending.lock();
         let texts: Vec<&str> =
             pending.lines.as_deref().unwrap().lines().map(|line| &line[23..]).collect();
         assert_eq!(texts, [" [INFO] Saved snapshot 7", " [WARN] object_store: again"]);
@@ -384,7 +385,7 @@ mod tests {
         drop(lines);
         log.set_level(LogLevel::Err);
         tracing::warn!("below the new level");
-        let printed = log.pending.lock().unwrap().lines.clone().unwrap();
+        let printed = log.pending.lock().lines.clone().unwrap();
         assert!(printed.ends_with("seen by both\n"), "{printed}");
         assert_eq!(printed.lines().count(), 1);
     }

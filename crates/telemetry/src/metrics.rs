@@ -16,12 +16,13 @@ mod sinks;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::{self, Write as _};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use agent::{Gauge, Labels, MetricsSnapshot, MetricsSource, SampledValue, Total, Totals};
 use jiff::Timestamp;
+use locks::{Mutex, MutexGuard};
 use metrics::{Counter, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 
 use crate::StartError;
@@ -267,12 +268,11 @@ impl Registry {
     }
 
     fn instruments(&self) -> MutexGuard<'_, Instruments> {
-        let instruments = self.0.instruments.lock();
-        instruments.unwrap_or_else(PoisonError::into_inner)
+        self.0.instruments.lock()
     }
 
     fn exporter(&self) -> MutexGuard<'_, Option<Exporter>> {
-        self.0.exporter.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.exporter.lock()
     }
 }
 

@@ -13,8 +13,8 @@ use std::thread::{self, JoinHandle};
 use client::Webhook;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use locks::watch;
 use spans::Tracer;
-use tokio::sync::watch;
 
 use self::config::Environment;
 pub use self::config::{Config, collector};

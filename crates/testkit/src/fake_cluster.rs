@@ -1,10 +1,11 @@
 //! A `Cluster` that returns prepared responses and records its requests.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use locks::{Mutex, MutexGuard};
 use model::{
     Command, CommandResponse, Error, Operation, OperationResponse, Peers, ReadRequest, ReadResponse,
 };
@@ -92,7 +93,7 @@ impl FakeCluster {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Records the request and returns the next response, after a [`FakeResponse::Delay`] at the second poll.

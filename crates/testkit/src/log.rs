@@ -1,8 +1,9 @@
 //! Captures the log of the current thread.
 
 use std::fmt::{Debug, Write as _};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use locks::Mutex;
 use tracing::field::{Field, Visit};
 use tracing::subscriber::{DefaultGuard, set_default};
 use tracing::{Event, Level, Metadata, Subscriber, span};
@@ -24,7 +25,7 @@ impl Log {
 
     /// Returns all lines, each with its level.
     pub fn lines(&self) -> Vec<String> {
-        self.lines.lock().expect("no thread panics with the lock").clone()
+        self.lines.lock().clone()
     }
 
     /// Returns the number of lines that contain this text.
@@ -56,7 +57,7 @@ impl Subscriber for Listener {
     fn event(&self, event: &Event<'_>) {
         let mut message = Message(event.metadata().level().to_string());
         event.record(&mut message);
-        self.lines.lock().expect("no thread panics with the lock").push(message.0);
+        self.lines.lock().push(message.0);
     }
 
     fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {

@@ -19,12 +19,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use locks::watch;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::CryptoProvider;
 use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion, version};
 use rustls_pki_types::{ServerName, UnixTime};
-use tokio::sync::watch;
 
 use crate::{Authorities, Certificate, ClientVerifier, ExpectedName, ServerVerifier, provider};
 

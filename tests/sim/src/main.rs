@@ -9,10 +9,10 @@
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use locks::Mutex;
 use simulation::{
     Failure, Plan, run, run_agents, run_backups, run_crowd, run_datacenters, run_history,
     run_identity, run_locks, run_operator, run_overload, run_subscriptions,
@@ -108,7 +108,7 @@ fn main() -> ExitCode {
                         return;
                     }
                     let result = run_seed(&arguments, seed);
-                    let mut total = total.lock().expect("the mutex is not poisoned");
+                    let mut total = total.lock();
                     total.simulated += result.simulated;
                     total.delay = total.delay.max(result.delay);
                     total.locks.add(&result.locks);
@@ -123,7 +123,7 @@ fn main() -> ExitCode {
             });
         }
     });
-    let total = total.into_inner().expect("all threads are done");
+    let total = total.into_inner();
     let wall = started_at.elapsed().as_secs_f64();
     print_summary(arguments.kind, &total);
     println!(

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use consensus::sim::Trace;
+use locks::Mutex;
 use model::{Error, Uuid};
 use rpc::Cluster;
 use server::Server;
@@ -108,7 +109,7 @@ impl World {
     }
 
     pub(crate) fn with<T>(&self, access: impl FnOnce(&mut State) -> T) -> T {
-        access(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        access(&mut self.state.lock())
     }
 
     pub(crate) fn now(&self) -> Moment {

@@ -4,8 +4,9 @@ use std::error::Error;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
+use locks::Mutex;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
@@ -60,7 +61,7 @@ impl TlsConfigs {
             Verification::SystemRoots => &self.verified,
             Verification::Disabled => &self.unverified,
         };
-        let mut cached = cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = cached.lock();
         if let Some(config) = cached.upgrade() {
             return Ok(config);
         }

@@ -1,7 +1,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
+use locks::Mutex;
 use tokio::time::Instant;
 
 use super::*;
@@ -58,7 +58,7 @@ impl Discover for Cloud {
     }
 
     fn addresses(&self) -> BoxFuture<'_, Result<Vec<Found>, DiscoverError>> {
-        let answer = self.0.lock().unwrap().pop();
+        let answer = self.0.lock().pop();
         let answer = answer.expect("asked more often than expected");
         Box::pin(async move { Ok(answer?.into_iter().map(Found::from).collect()) })
     }

@@ -1,10 +1,11 @@
 //! A simple model of the catalog, and mock servers that serve it, for the tests of this module.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use locks::Mutex;
 use model::{
     Check, Command, CommandResponse, DeregisterTarget, Error, Node, NodeServices, Operation,
     OperationResponse, ReadRequest, ReadResponse, Registration, SERF_HEALTH, Service, Text,
@@ -118,7 +119,7 @@ impl MockServers {
 
     /// Reads or changes the state of the servers.
     pub(super) fn with<T>(&self, access: impl FnOnce(&mut Inner) -> T) -> T {
-        access(&mut self.0.lock().unwrap())
+        access(&mut self.0.lock())
     }
 
     /// Returns the requests since the last call.

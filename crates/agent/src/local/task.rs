@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError, RwLockWriteGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _, join_all};
+use locks::RwLockWriteGuard;
 use model::{CatalogNode, Command, CommandResponse, DeregisterTarget, Error, HealthNode, Text};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -335,13 +336,12 @@ impl RunningTask {
         }
     }
 
-    fn state(&self) -> std::sync::RwLockReadGuard<'_, State> {
+    fn state(&self) -> locks::RwLockReadGuard<'_, State> {
         self.shared.state()
     }
 
     fn state_mut(&self) -> RwLockWriteGuard<'_, State> {
-        let state = self.shared.state.write();
-        state.unwrap_or_else(PoisonError::into_inner)
+        self.shared.state.write()
     }
 
     /// Changes the state and applies the resulting effects.

@@ -1,11 +1,12 @@
 //! Reads of lists. Requests that get the same list from a subscription share one response.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use http_server::{HeaderValue, Response, ResponseBody, StatusCode};
+use locks::Mutex;
 use model::{Error, Text, TypedRead};
 use rpc::{
     CacheControl, Cluster, List, ListBody, ListStream, Listed, ReadOptions, Subscribed, WithMeta,
@@ -171,7 +172,7 @@ async fn share<
 fn place_of(list: &List, variant: Vec<u8>) -> Option<Arc<OnceCell<Rendered>>> {
     let variants =
         list.derived.get_or_init(|| Box::<Variants>::default()).downcast_ref::<Variants>()?;
-    let mut variants = variants.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut variants = variants.lock();
     if let Some((_, place)) = variants.iter().find(|(known, _)| *known == variant) {
         return Some(Arc::clone(place));
     }

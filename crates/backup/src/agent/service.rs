@@ -8,10 +8,10 @@
 //! disappear with the service.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use client::{CheckStatus, Client, Error, NewService, NewTtlCheck};
+use locks::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -139,7 +139,7 @@ impl CheckReports {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<CheckKind, Report>> {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reports.lock()
     }
 }
 

@@ -1,10 +1,11 @@
 //! Verifies an archive while it is streamed elsewhere.
 
 use std::io::Read;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::StreamExt;
+use locks::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -32,7 +33,7 @@ impl VerifierInput {
         let sending = match self {
             Self::Thread(sender) => Some((sender.clone(), piece.clone())),
             Self::InPlace(all) => {
-                let mut all = all.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut all = all.lock();
                 all.extend_from_slice(piece);
                 None
             }
@@ -90,8 +91,7 @@ impl<T: Send + 'static> StreamVerifier<T> {
                 },
             },
             Self::InPlace { archive, work } => {
-                let all =
-                    std::mem::take(&mut *archive.lock().unwrap_or_else(PoisonError::into_inner));
+                let all = std::mem::take(&mut *archive.lock());
                 work(Box::new(all.reader()))
             }
         }

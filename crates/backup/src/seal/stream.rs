@@ -1,13 +1,14 @@
 //! Encrypts a stream of bytes.
 
 use std::io::{self, Write};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use age::stream::StreamWriter;
 use age::{EncryptError, Encryptor};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream;
+use locks::Mutex;
 
 use super::Recipient;
 use crate::stores::Content;
@@ -104,14 +105,14 @@ struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
 impl SharedBuffer {
     fn take(&self) -> Bytes {
-        let mut written = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = self.0.lock();
         std::mem::take(&mut *written).into()
     }
 }
 
 impl Write for SharedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let mut written = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = self.0.lock();
         written.extend_from_slice(bytes);
         Ok(bytes.len())
     }

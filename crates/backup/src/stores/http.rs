@@ -3,8 +3,8 @@
 use std::error::Error as StdError;
 use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use futures::stream::{self, BoxStream, Stream, StreamExt};
 use http::header::CONTENT_LENGTH;
 use http::{HeaderValue, Method};
 use hyper::body::{Body, Frame};
+use locks::Mutex;
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
@@ -233,7 +234,7 @@ impl Body for ResponseBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
-        let pieces = self.pieces.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let pieces = self.pieces.get_mut();
         let piece = match pieces.poll_next_unpin(context) {
             Poll::Ready(Some(Ok(piece))) => piece,
             Poll::Ready(Some(Err(reason))) => return Poll::Ready(Some(Err(reason))),

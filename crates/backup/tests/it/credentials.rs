@@ -1,10 +1,11 @@
 //! Temporary credentials from roles, tokens, containers and instances, according to the public API documentation.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use backup::stores::{S3, Store, StoreSettings, open_with};
 use futures::StreamExt;
 use http::{Extensions, HeaderMap, Method, StatusCode, Uri};
+use locks::Mutex;
 use s3s::route::S3Route;
 use s3s::{Body, S3Request, S3Response, S3Result, s3_error};
 
@@ -37,7 +38,7 @@ impl S3Route for Sts {
             "Action=AssumeRoleWithWebIdentity" => form.contains("&WebIdentityToken=to%2Fken"),
             _ => false,
         };
-        self.asked.lock().unwrap().push(format!("{} {form}", caller.unwrap_or_default()));
+        self.asked.lock().push(format!("{} {form}", caller.unwrap_or_default()));
         if !has_proof {
             return Err(s3_error!(AccessDenied, "no proof"));
         }
@@ -85,7 +86,7 @@ async fn assumes_a_role_with_keys() {
     uses_temporary_keys(&*store, &server).await;
     // The credentials were requested once.
     assert_eq!(
-        *sts.asked.lock().unwrap(),
+        *sts.asked.lock(),
         [
             "AKIATEST Action=AssumeRole&Version=2011-06-15&RoleArn=arn%3Aaws%3Aiam%3A%3A1%3Arole%2Fbackup&\
              RoleSessionName=nightly&DurationSeconds=3600"
@@ -130,7 +131,7 @@ async fn assumes_a_role_with_a_web_identity_token() {
     // The token file is read each time, so a corrected token is used.
     std::fs::write(&file, "to/ken\n").unwrap();
     uses_temporary_keys(&*store, &server).await;
-    let asked = sts.asked.lock().unwrap();
+    let asked = sts.asked.lock();
     assert_eq!(asked.len(), 2);
     assert!(asked[1].starts_with(" Action=AssumeRoleWithWebIdentity&"), "{asked:?}");
     assert!(asked[1].contains("RoleSessionName=consul-snapshot"), "{asked:?}");
@@ -213,8 +214,8 @@ async fn assumes_a_role_with_instance_credentials() {
     };
     let store = open_with(&StoreSettings::S3(settings), &|_| None, timeouts()).unwrap();
     uses_temporary_keys(&*store, &server).await;
-    assert_eq!(sts.asked.lock().unwrap().len(), 1);
-    assert!(sts.asked.lock().unwrap()[0].starts_with(TEMPORARY_KEYS.0));
+    assert_eq!(sts.asked.lock().len(), 1);
+    assert!(sts.asked.lock()[0].starts_with(TEMPORARY_KEYS.0));
 }
 
 #[tokio::test]

@@ -2,12 +2,13 @@
 //! if it is installed.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use backup::stores::{Azure, Gcs, StoreSettings, open_with};
 use bytes::Bytes;
 use futures::StreamExt;
 use http::{Response, StatusCode};
+use locks::Mutex;
 use ring::hmac;
 use s3s::Body;
 
@@ -70,7 +71,7 @@ async fn azure_server_with(container: Container) -> Server {
         let container = Arc::clone(&container);
         Box::pin(async move {
             let pieces: Vec<_> = request.into_body().map(|piece| piece.unwrap()).collect().await;
-            azure_answer(&seen, pieces.concat().into(), &mut container.lock().unwrap())
+            azure_answer(&seen, pieces.concat().into(), &mut container.lock())
         })
     }))
     .await

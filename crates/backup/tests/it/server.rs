@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use backup::stores::{S3, Store, StoreError, StoreSettings, Timeouts, open_with};
@@ -14,6 +14,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use locks::Mutex;
 use s3s::auth::{S3Auth, SecretKey};
 use s3s::service::S3ServiceBuilder;
 use s3s::{Body, S3Result, s3_error};
@@ -108,17 +109,17 @@ impl Server {
 
     /// Replaces the rule that selects faults.
     pub(crate) fn fault(&self, rule: impl FnMut(&SeenRequest) -> Option<Fault> + Send + 'static) {
-        *self.rule.lock().unwrap() = Box::new(rule);
+        *self.rule.lock() = Box::new(rule);
     }
 
     /// Returns the number of requests with this method and this text in the query.
     pub(crate) fn count(&self, method: &str, query: &str) -> usize {
-        let seen = self.seen.lock().unwrap();
+        let seen = self.seen.lock();
         seen.iter().filter(|seen| seen.is(method, query)).count()
     }
 
     pub(crate) fn seen(&self) -> Vec<SeenRequest> {
-        self.seen.lock().unwrap().clone()
+        self.seen.lock().clone()
     }
 
     async fn answer(
@@ -132,8 +133,8 @@ impl Server {
             query: request.uri().query().unwrap_or_default().to_owned(),
             headers: request.headers().clone(),
         };
-        self.seen.lock().unwrap().push(seen.clone());
-        let fault = (self.rule.lock().unwrap())(&seen);
+        self.seen.lock().push(seen.clone());
+        let fault = (self.rule.lock())(&seen);
         let request = request.map(Body::from);
         let answer = match fault {
             Some(Fault::Answer(status, body)) => {

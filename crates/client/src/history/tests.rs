@@ -1,10 +1,11 @@
 //! The requests of history, and the outcomes of their responses.
 
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use locks::Mutex;
 use model::Uuid;
 
 use super::*;
@@ -20,7 +21,7 @@ struct Agent(u16, Headers, String, Arc<Mutex<String>>);
 
 impl Transport for Agent {
     fn send(&self, request: Request) -> BoxFuture<'_, io::Result<Response>> {
-        *self.3.lock().unwrap() = request.uri().path_and_query().unwrap().to_string();
+        *self.3.lock() = request.uri().path_and_query().unwrap().to_string();
         let head = http::Response::builder().status(self.0);
         let head = self.1.iter().fold(head, |head, (name, value)| head.header(*name, *value));
         let body = Pieces::new(futures::stream::iter([Ok(self.2.clone().into())]));
@@ -75,7 +76,7 @@ async fn a_missing_key_differs_from_a_missing_route() {
     let options = QueryOptions::default();
     let (client, target) = agent(404, &[("X-Consul-Index", "5")], "");
     assert_eq!(client.history_kv(&read, &options).await.unwrap(), Ok(Vec::new()));
-    assert_eq!(*target.lock().unwrap(), "/v1/history/kv/a%20b?at=1970-01-01T00%3A00%3A01.5Z");
+    assert_eq!(*target.lock(), "/v1/history/kv/a%20b?at=1970-01-01T00%3A00%3A01.5Z");
     let older = agent(404, &[], "").0;
     assert!(matches!(older.history_kv(&read, &options).await, Err(Error::NoHistory)));
     assert!(matches!(older.history_status(&options).await, Err(Error::NoHistory)));
@@ -99,7 +100,7 @@ async fn an_export_reports_positions_and_waits_without_an_index() {
     assert_eq!(export.unwrap(), Ok(expected));
     let stored = format!("{}%2C1%2C2%2C3%2C4%2Cd", Uuid::nil());
     let query = format!("wait=1000ms&after=-60000ms&upto=9&stored={stored}");
-    assert_eq!(*target.lock().unwrap(), format!("/v1/history/export?{query}"));
+    assert_eq!(*target.lock(), format!("/v1/history/export?{query}"));
 }
 
 #[tokio::test]

@@ -1,8 +1,8 @@
 use std::collections::VecDeque;
-use std::sync::Mutex;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use locks::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -28,7 +28,7 @@ struct FakeState {
 
 impl Transport for FakeAgent {
     fn send(&self, request: Request) -> BoxFuture<'_, std::io::Result<Response>> {
-        let mut state = self.0.lock().unwrap();
+        let mut state = self.0.lock();
         state.requests.push(request.uri().path_and_query().unwrap().to_string());
         let ((name, value), body) = state.responses.pop_front().unwrap();
         let body = Pieces::new(futures::stream::iter([Ok(Bytes::from(body))]));
@@ -43,12 +43,12 @@ impl FakeAgent {
         let name =
             if plan.name() == "agent_service" { "x-consul-contenthash" } else { "x-consul-index" };
         let responses = responses.iter().map(|(value, body)| ((name, *value), (*body).to_owned()));
-        self.0.lock().unwrap().responses.extend(responses);
+        self.0.lock().responses.extend(responses);
         JsonWatch::new(Client::with_transport(self.clone(), Config::default()).unwrap(), plan)
     }
 
     fn requests(&self) -> Vec<String> {
-        self.0.lock().unwrap().requests.clone()
+        self.0.lock().requests.clone()
     }
 }
 
@@ -332,8 +332,8 @@ struct Script {
 impl Source for &Script {
     async fn ask(&self, _: &Plan, index: u64) -> Result<Answer<Watched>, Error> {
         let second = self.start.elapsed().as_secs();
-        self.queries.lock().unwrap().push((second, index));
-        let next = self.answers.lock().unwrap().pop_front();
+        self.queries.lock().push((second, index));
+        let next = self.answers.lock().pop_front();
         match next {
             Some(answer) => answer,
             None => std::future::pending().await,
@@ -392,7 +392,7 @@ async fn continues_after_failures() {
     cut.await.unwrap_err();
     let cut = tokio::time::timeout(Duration::from_secs(9), watch.next());
     cut.await.unwrap_err();
-    let queries = std::mem::take(&mut *script.queries.lock().unwrap());
+    let queries = std::mem::take(&mut *script.queries.lock());
     let expected = [
         (0, 0),
         (0, 4),

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::{Client, Config};
+use locks::{Condvar, Mutex, MutexGuard};
 use serde_json::{Value, json};
 
 /// Far longer than anything here takes.
@@ -78,7 +79,7 @@ impl Servers {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.0.lock().unwrap()
+        self.state.0.lock()
     }
 
     fn changed(&self, state: &mut State) -> u64 {
@@ -262,7 +263,7 @@ impl Servers {
         let mut state = self.state();
         while state.index <= after && Instant::now() < deadline {
             let left = deadline.saturating_duration_since(Instant::now());
-            state = self.state.1.wait_timeout(state, left).unwrap().0;
+            state = self.state.1.wait_timeout(state, left).0;
         }
         let is_list = query.contains_key("recurse");
         let found: Vec<Value> = state

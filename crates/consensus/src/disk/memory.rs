@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use locks::{Mutex, MutexGuard};
 
 use super::{Disk, File, Workers};
 
@@ -35,7 +37,7 @@ struct Content {
 
 /// Locks a mutex, even after a panic of another holder: the maps stay usable.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 fn missing(name: &str) -> io::Error {

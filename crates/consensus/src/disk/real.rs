@@ -5,8 +5,9 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
+use locks::{Mutex, MutexGuard};
 use rustix::fs::{FallocateFlags, FlockOperation};
 
 use super::reclaim::Reclaimer;
@@ -55,7 +56,7 @@ impl RealDisk {
     }
 
     fn files(&self) -> MutexGuard<'_, OpenFiles> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+        self.files.lock()
     }
 
     fn open_shared(&self, name: &str) -> io::Result<Arc<RealFile>> {
@@ -85,7 +86,7 @@ impl OpenFiles {
 
 impl Disk for RealDisk {
     fn lock(&self) -> io::Result<()> {
-        let mut lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lock = self.lock.lock();
         if lock.is_some() {
             // A second open file of this process couldn't take the lock.
             return Ok(());

@@ -6,8 +6,10 @@
 use std::collections::VecDeque;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
+
+use locks::{Mutex, MutexGuard};
 
 use super::pacing::paced;
 
@@ -32,7 +34,7 @@ struct State {
 
 impl Reclaimer {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Takes the last handle of a removed file.

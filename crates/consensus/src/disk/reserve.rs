@@ -1,9 +1,11 @@
 //! The reserve: a file without content, which gives up its space when a write finds the disk full.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use locks::{Mutex, MutexGuard};
 
 use super::{Disk, File, Workers, is_out_of_space};
 
@@ -29,7 +31,7 @@ impl Reserve {
     }
 
     fn file(&self) -> MutexGuard<'_, Option<Arc<dyn File>>> {
-        self.file.lock().unwrap_or_else(PoisonError::into_inner)
+        self.file.lock()
     }
 
     /// Returns the bytes that it holds.

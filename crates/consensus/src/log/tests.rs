@@ -1,10 +1,11 @@
 //! Tests of log recovery, with truncation and corruption at every byte.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Condvar, Mutex};
 
 use bytes::Bytes;
+use locks::{Condvar, Mutex};
 
 use super::record::{self, Decoded, Record};
 use super::recover::{RecoverError, recover};
@@ -367,12 +368,12 @@ impl Disk for NearlyFullDisk {
         let is_first = !self.list()?.iter().any(|name| name.starts_with("log-"));
         if name == "roll.tmp" && self.fails_segments && !is_first {
             // The preallocation thread may be slow to start.
-            let count = self.rejections.0.lock().unwrap();
+            let count = self.rejections.0.lock();
             let none = |_: &mut usize| self.preallocations.load(Ordering::Relaxed) == 0;
-            drop(self.rejections.1.wait_while(count, none).unwrap());
+            drop(self.rejections.1.wait_while(count, none));
         }
         if name == "roll.tmp" && self.fails_segments && self.inner.open("spare").is_ok() {
-            *self.rejections.0.lock().unwrap() += 1;
+            *self.rejections.0.lock() += 1;
             self.rejections.1.notify_all();
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -380,7 +381,7 @@ impl Disk for NearlyFullDisk {
         if name != "spare" {
             return Ok(file);
         }
-        let count = self.rejections.0.lock().unwrap();
+        let count = self.rejections.0.lock();
         self.preallocations.fetch_add(1, Ordering::Relaxed);
         self.rejections.1.notify_all();
         drop(count);
@@ -425,8 +426,8 @@ impl File for NearlyFullFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.file.write_at(offset, &bytes[..bytes.len() / 2])?;
         if let Some(refusals) = &self.waits_for {
-            let count = refusals.0.lock().unwrap();
-            drop(refusals.1.wait_while(count, |count| *count == 0).unwrap());
+            let count = refusals.0.lock();
+            drop(refusals.1.wait_while(count, |count| *count == 0));
         }
         Err(io::ErrorKind::StorageFull.into())
     }
@@ -462,7 +463,7 @@ fn a_new_segment_takes_the_space_of_a_failed_preallocation() {
         }
         close(log, tasks).await;
     });
-    assert!(*disk.rejections.0.lock().unwrap() > 0);
+    assert!(*disk.rejections.0.lock() > 0);
     let names = disk.list().unwrap();
     assert!(!names.contains(&String::from("spare")), "{names:?}");
 }

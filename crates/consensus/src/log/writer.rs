@@ -6,7 +6,7 @@
 
 use std::io;
 use std::mem;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -100,24 +100,20 @@ impl Writer {
         loop {
             let next = {
                 let shared: &Shared = &self.log.shared;
-                let mut state = shared.state.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut state = shared.state.lock();
                 loop {
                     if let Some(next) = state.next() {
                         break next;
                     }
                     state.is_writer_idle = true;
                     if state.awaits_mark(self.last_commit_mark) {
-                        let (woken, timeout) = shared
-                            .wake_thread
-                            .wait_timeout(state, IDLE_TIMEOUT)
-                            .unwrap_or_else(PoisonError::into_inner);
+                        let (woken, timeout) = shared.wake_thread.wait_timeout(state, IDLE_TIMEOUT);
                         state = woken;
                         if timeout.timed_out() && state.queue.is_empty() && !state.is_closing {
                             break Wakeup::Idle;
                         }
                     } else {
-                        state =
-                            shared.wake_thread.wait(state).unwrap_or_else(PoisonError::into_inner);
+                        state = shared.wake_thread.wait(state);
                     }
                 }
             };

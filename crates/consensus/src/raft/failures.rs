@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use locks::Mutex;
 use tokio::time::Instant;
 
 use crate::peer::{NodeId, Peer};
@@ -30,7 +31,7 @@ struct Streak {
 impl Failures {
     /// Records the outcome of sending entries or a checkpoint. Returns whether it was logged.
     pub(crate) fn record(&self, peer: &Peer, error: Option<&impl Display>) -> bool {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         let Some(error) = error else {
             peers.remove(&peer.id);
             return false;

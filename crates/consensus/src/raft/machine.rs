@@ -1,9 +1,10 @@
 //! Adapter from the Raft library to the caller's state machine, and the state of the current checkpoint.
 
 use std::io::{self, Read};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
+use locks::{Mutex, MutexGuard};
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::{Notify, OwnedRwLockWriteGuard};
@@ -66,11 +67,11 @@ impl IncomingFile {
 
     /// Holds the lock until the state machine receives the checkpoint, or the checkpoint is dropped.
     pub(crate) fn hold_lock(&self, append_lock: AppendLock) {
-        *self.append_lock.lock().unwrap_or_else(PoisonError::into_inner) = Some(append_lock);
+        *self.append_lock.lock() = Some(append_lock);
     }
 
     fn release_lock(&self) {
-        *self.append_lock.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.append_lock.lock() = None;
     }
 }
 
@@ -132,7 +133,7 @@ impl CheckpointTracker {
     }
 
     fn state(&self) -> MutexGuard<'_, TrackerState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns the last entry in the current checkpoint.
@@ -250,7 +251,7 @@ impl Machine {
     }
 
     fn machine(&mut self) -> &mut Option<Box<dyn StateMachine>> {
-        self.machine.get_mut().unwrap_or_else(PoisonError::into_inner)
+        self.machine.get_mut()
     }
 
     /// Restores the state machine from the newest valid checkpoint, if there is one.

@@ -4,10 +4,11 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::Stream;
 use futures::stream;
+use locks::Mutex;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
@@ -44,7 +45,7 @@ impl Storage {
 
     /// Writes the last vote again.
     pub(crate) fn rewrite_vote(&self) {
-        if let Some(vote) = *self.vote.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(vote) = *self.vote.lock() {
             self.log.replace(durable::VOTE_FILE, codec::encode_vote(&vote), Box::new(drop));
         }
     }
@@ -147,7 +148,7 @@ impl RaftLogReader<Types> for Storage {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(*self.vote.lock().unwrap_or_else(PoisonError::into_inner))
+        Ok(*self.vote.lock())
     }
 }
 
@@ -169,7 +170,7 @@ impl RaftLogStorage<Types> for Storage {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (done, saved) = completion();
         // Set first, so that `rewrite_vote` can't queue an older one behind it. The library reads it only at its start.
-        *self.vote.lock().unwrap_or_else(PoisonError::into_inner) = Some(*vote);
+        *self.vote.lock() = Some(*vote);
         self.log.replace(durable::VOTE_FILE, codec::encode_vote(vote), done);
         saved.await
     }

@@ -1,23 +1,47 @@
 //! A watch channel that wakes its receivers in the order in which they began to wait.
 //!
 //! Tokio's watch channel distributes its receivers over shards with a random generator that can't be seeded, so a simulation
-//! couldn't be replayed.
+//! couldn't be replayed. This one can also hand out its value without a lock, which [`Published`] does for Raft's metrics.
 
 use std::ops::Deref;
 use std::pin::pin;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
+use locks::{RwLock, RwLockReadGuard};
 use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
-use openraft::{OptionalSend, OptionalSync};
+use openraft::{OptionalSend, OptionalSync, RaftMetrics};
 use tokio::sync::Notify;
+
+use super::{Raft, Types};
+
+/// Raft's status as one immutable value.
+pub(crate) trait Published {
+    /// Returns the latest metrics. Unlike a borrow of their channel, the result blocks no other thread.
+    fn latest(&self) -> Arc<RaftMetrics<Types>>;
+}
+
+impl Published for Receiver<RaftMetrics<Types>> {
+    fn latest(&self) -> Arc<RaftMetrics<Types>> {
+        self.shared.is_immutable.store(true, Ordering::Relaxed);
+        Arc::clone(&self.shared.read())
+    }
+}
+
+impl Published for Raft {
+    fn latest(&self) -> Arc<RaftMetrics<Types>> {
+        self.metrics().latest()
+    }
+}
 
 /// Watch channel with ordered wakeups.
 #[derive(Debug)]
 pub(crate) struct OrderedWatch;
 
 struct Shared<T> {
-    value: RwLock<T>,
+    value: RwLock<Arc<T>>,
+    /// Whether the value is handed out, so that it may only be replaced.
+    is_immutable: AtomicBool,
     /// Counts changes.
     version: AtomicU64,
     senders: AtomicUsize,
@@ -26,8 +50,8 @@ struct Shared<T> {
 }
 
 impl<T> Shared<T> {
-    fn read(&self) -> RwLockReadGuard<'_, T> {
-        self.value.read().unwrap_or_else(PoisonError::into_inner)
+    fn read(&self) -> RwLockReadGuard<'_, Arc<T>> {
+        self.value.read()
     }
 
     fn notify(&self) {
@@ -44,7 +68,7 @@ pub(crate) struct Receiver<T> {
 }
 
 /// Borrowed value, which can't change while this is held.
-pub(crate) struct Ref<'a, T>(RwLockReadGuard<'a, T>);
+pub(crate) struct Ref<'a, T>(RwLockReadGuard<'a, Arc<T>>);
 
 impl<T> Deref for Ref<'_, T> {
     type Target = T;
@@ -96,7 +120,8 @@ impl Watch for OrderedWatch {
 
     fn channel<T: OptionalSend + OptionalSync>(init: T) -> (Sender<T>, Receiver<T>) {
         let shared = Shared {
-            value: RwLock::new(init),
+            value: RwLock::new(Arc::new(init)),
+            is_immutable: AtomicBool::new(false),
             version: AtomicU64::new(0),
             senders: AtomicUsize::new(1),
             receivers: AtomicUsize::new(0),
@@ -113,7 +138,7 @@ impl<T: OptionalSend + OptionalSync> WatchSender<OrderedWatch, T> for Sender<T> 
         if self.0.receivers.load(Ordering::Relaxed) == 0 {
             return Err(SendError(value));
         }
-        *self.0.value.write().unwrap_or_else(PoisonError::into_inner) = value;
+        *self.0.value.write() = Arc::new(value);
         self.0.notify();
         Ok(())
     }
@@ -122,7 +147,11 @@ impl<T: OptionalSend + OptionalSync> WatchSender<OrderedWatch, T> for Sender<T> 
     where
         F: FnOnce(&mut T) -> bool,
     {
-        let is_modified = modify(&mut self.0.value.write().unwrap_or_else(PoisonError::into_inner));
+        // Checked apart from `get_mut`, so that any test fails if the library begins to change its metrics in place.
+        assert!(!self.0.is_immutable.load(Ordering::Relaxed), "a published value was modified");
+        let is_modified = modify(
+            Arc::get_mut(&mut self.0.value.write()).expect("only immutable values are handed out"),
+        );
         if is_modified {
             self.0.notify();
         }

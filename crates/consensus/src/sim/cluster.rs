@@ -5,10 +5,11 @@
 //! replaces the old one. At most one server at a time has lost acknowledged entries, since Raft can't tolerate more.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use locks::Mutex;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::task::JoinSet;
@@ -157,7 +158,7 @@ impl Clients {
     }
 
     fn with<T>(&self, access: impl FnOnce(&mut ClientsState) -> T) -> T {
-        access(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        access(&mut self.state.lock())
     }
 
     /// Returns the index of the last acknowledged entry.

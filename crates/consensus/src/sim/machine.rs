@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use locks::{Mutex, MutexGuard};
 
 use super::Trace;
 use crate::machine::{
@@ -49,7 +50,7 @@ impl AgreementChecker {
     }
 
     fn violation_slot(&self) -> MutexGuard<'_, Option<String>> {
-        self.violation.lock().unwrap_or_else(PoisonError::into_inner)
+        self.violation.lock()
     }
 
     /// Records a violation, and returns the error that stops the server.
@@ -65,7 +66,7 @@ impl AgreementChecker {
         };
         self.trace
             .event("apply", &[&entry.index.to_le_bytes(), &entry.term.to_le_bytes(), &command]);
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock();
         let written =
             entries.entry(entry.index).or_insert_with(|| (entry.term, entry.payload.clone()));
         if *written == (entry.term, entry.payload.clone()) {
@@ -83,7 +84,7 @@ impl ListMachine {
     }
 
     fn with<T>(&self, access: impl FnOnce(&mut ListState) -> T) -> T {
-        access(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        access(&mut self.state.lock())
     }
 
     /// Creates an empty list whose entries are compared with those of other servers.

@@ -1,9 +1,10 @@
 //! Simulated operator, who changes the members of a cluster: one job at a time, each repeated until it succeeds.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use locks::{Mutex, MutexGuard};
 use tokio::time::sleep;
 
 use super::Trace;
@@ -48,7 +49,7 @@ impl Operator {
     }
 
     fn state(&self) -> MutexGuard<'_, OperatorState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn submit(&self, job: MembershipJob) {

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use openraft::ServerState;
-use openraft::async_runtime::WatchReceiver;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -21,6 +20,7 @@ use crate::raft::Raft;
 use crate::raft::codec::Request;
 use crate::raft::machine::CheckpointTracker;
 use crate::raft::network::{Network, to_peer};
+use crate::raft::watch::Published;
 use crate::tasks::{self, Stop};
 
 /// Time between two checks of the reserve, and between two notices. Each new segment causes a check, too.
@@ -129,8 +129,7 @@ impl Keeper {
     async fn hand_over(&self, space: Space) {
         let (id, health) = (self.network.local.id, &self.network.health);
         let (term, successor) = {
-            let metrics = self.raft.metrics();
-            let metrics = metrics.borrow_watched();
+            let metrics = self.raft.latest();
             if metrics.state != ServerState::Leader || !health.may_lead(metrics.current_term) {
                 return;
             }
@@ -153,7 +152,7 @@ impl Keeper {
                 changed.notified().await;
             }
             let (node, space) = (self.network.local.id, self.state().local());
-            let membership = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
+            let membership = Arc::clone(&self.raft.latest().membership_config);
             let others = membership.membership().nodes().filter(|(id, _)| **id != node);
             let peers: Vec<_> = others.map(|(id, address)| to_peer(*id, address)).collect();
             // Older releases refuse the notice, and a lost one is repeated or expires.

@@ -1,7 +1,7 @@
 //! Tests of membership and leadership changes on the simulated network.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use consensus::{
     Config, Consensus, MembershipError, NodeId, Peer, ProposeError, State, Transport,
     TransportFuture,
 };
+use locks::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 fn peer(id: NodeId) -> Peer {
@@ -31,7 +32,7 @@ struct RecordingTransport {
 
 impl Transport for RecordingTransport {
     fn call(&self, peer: Peer, message: Bytes) -> TransportFuture {
-        let mut called = self.called.lock().unwrap();
+        let mut called = self.called.lock();
         called.insert(peer.id, peer.address.clone());
         self.inner.call(peer, message)
     }
@@ -238,14 +239,14 @@ fn a_moved_member_is_reached_at_its_new_address() {
         consensus.update_peer(peer(77)).await.unwrap();
         assert_eq!(consensus.status().last_log_index, written);
         sleep(Duration::from_secs(1)).await;
-        assert_eq!(world.called.lock().unwrap()[&moved], new.address);
+        assert_eq!(world.called.lock()[&moved], new.address);
         // The other members use the new address too when they stand for election.
-        world.called.lock().unwrap().clear();
+        world.called.lock().clear();
         let term = consensus.status().term;
         world.network.disconnect(consensus.id());
         consensus.shutdown().await;
         let next = self::leader(&places, Some(term)).await;
-        let called = world.called.lock().unwrap().get(&moved).cloned();
+        let called = world.called.lock().get(&moved).cloned();
         assert!(called == Some(new.address) || places[next].consensus.id() == moved);
     });
 }

@@ -1,12 +1,13 @@
 //! Tests of checkpoint transfers to lagging servers.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::sim::{ListMachine, SimNetwork, SimTransport, Storage, Trace};
 use consensus::{Config, Consensus, NodeId, Peer, Transport, TransportFuture};
+use locks::Mutex;
 use tokio::time::{sleep, timeout};
 
 fn peer(id: NodeId) -> Peer {
@@ -44,7 +45,7 @@ impl Transport for MeteredTransport {
         Box::pin(async move {
             let answer = call.await?;
             meter.bytes.fetch_add(length, Ordering::Relaxed);
-            let mut senders = meter.senders.lock().unwrap();
+            let mut senders = meter.senders.lock();
             if length > 1000 && senders.last() != Some(&from) {
                 senders.push(from);
             }
@@ -185,7 +186,7 @@ fn a_new_leader_resumes_the_transfer() {
         servers[0].0.transfer_leadership(2).await.unwrap();
         until(|| machine.commands().len() == 80).await;
         let _ = adding.join_next().await;
-        assert_eq!(*world.meter.senders.lock().unwrap(), [1, 2]);
+        assert_eq!(*world.meter.senders.lock(), [1, 2]);
         assert!(world.sent() < CHECKPOINT_BYTES * 5 / 4, "{} bytes were sent", world.sent());
     });
 }

@@ -5,9 +5,11 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
+
+use locks::Mutex;
 
 /// A recorded request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -131,7 +133,7 @@ impl MockAgent {
 
     /// Takes the requests recorded since the last call.
     pub(crate) fn requests(&self) -> Vec<ReceivedRequest> {
-        std::mem::take(&mut self.received.lock().unwrap())
+        std::mem::take(&mut self.received.lock())
     }
 
     /// Takes the request lines recorded since the last call.
@@ -160,7 +162,7 @@ fn serve(
     let mut input = BufReader::new(input);
     while let Some(received) = read_request(&mut input) {
         let reply = answer(&received);
-        log.lock().unwrap().push(received);
+        log.lock().push(received);
         let mut text =
             format!("HTTP/1.1 {} Status\r\nContent-Length: {}\r\n", reply.status, reply.body.len());
         for (name, value) in reply.headers {

@@ -7,7 +7,8 @@ use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Mutex;
+
+use locks::Mutex;
 
 const PORTS: Range<u16> = 10_000..32_000;
 const BLOCK_SIZE: u16 = 100;
@@ -57,7 +58,7 @@ impl Reservation {
 pub(crate) fn free_ports<const N: usize>() -> [u16; N] {
     static RESERVATION: Mutex<Reservation> = Mutex::new(Reservation::new());
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("ports");
-    let mut reservation = RESERVATION.lock().unwrap();
+    let mut reservation = RESERVATION.lock();
     [(); N].map(|()| reservation.take(&directory))
 }
 

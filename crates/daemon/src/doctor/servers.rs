@@ -1,7 +1,7 @@
 //! Makes this agent's report, and fetches those of the servers. None of this needs a leader.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use doctor::facts::{History, Membership, Observed, Peer, Port, Probe, Raft, Repo
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture, join_all};
 use gossip::{Gossip, Member, Status};
+use locks::Mutex;
 use protocol::FeatureLevel;
 use rpc::{Pool, PoolConfig, ServerAddress};
 use tls::Tls;
@@ -95,7 +96,7 @@ impl Reporter {
     }
 
     pub(crate) fn set_tls_config(&self, config: tls::Config) {
-        *self.tls_config.lock().unwrap_or_else(PoisonError::into_inner) = config;
+        *self.tls_config.lock() = config;
     }
 
     /// Returns the response to a message on a Raft connection, if it requests the report.
@@ -232,7 +233,7 @@ impl Reporter {
             .filter(|it| it.rpc.node != self.node)
             .map(|it| probe(&pool, &self.gossip, it).boxed())
             .collect();
-        let tls = self.tls_config.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let tls = self.tls_config.lock().clone();
         let clients =
             self.consensus.is_some().then(|| probes::clients(&self.gossip, requester).boxed());
         let remote = self

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use agent::{Agent, ControlRequest, EventBuffer, GossipPool, LocalState, Parts, RemoteExec};
 use api::Router;
 use config::Settings;
+use locks::watch;
 use tls::Tls;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::local::{self, LocalTasks};

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use config::Settings;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use gossip::{Encounter, Gate, Gossip, Member, PoolKind, Status};
+use locks::{Mutex, MutexGuard};
 use netrpc::PeersError;
 use platform::file::{Readers, replace};
 use rpc::Dialer;
@@ -105,7 +106,7 @@ impl Guards {
     }
 
     fn verdict(&self) -> MutexGuard<'_, Option<Verdict>> {
-        self.verdict.lock().unwrap_or_else(PoisonError::into_inner)
+        self.verdict.lock()
     }
 
     /// Returns the LAN pool, and then the WAN pool.

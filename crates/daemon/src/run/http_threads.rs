@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::thread;
 
 use http_server::{Listener, Server};
-use tokio::sync::{oneshot, watch};
+use locks::watch;
+use tokio::sync::oneshot;
 
 /// The handles of the additional HTTP threads.
 pub(super) struct HttpThreads(Vec<thread::JoinHandle<()>>);

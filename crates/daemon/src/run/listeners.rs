@@ -11,9 +11,9 @@ use config::settings::NetworkConfig;
 use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, select_all};
 use http_server::{Listener, UnixSocketOptions};
+use locks::watch;
 use tls::Tls;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::components::Components;

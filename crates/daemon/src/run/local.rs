@@ -7,10 +7,11 @@ use agent::{
     RemoteExecConfig, TokenKind, acl,
 };
 use config::{Listener, Settings};
+use locks::watch;
 use model::{BehaviorChange, Service, Text, TextMap};
 use rpc::Cluster;
 use tls::Tls;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::node::Node;

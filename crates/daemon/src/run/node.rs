@@ -1,7 +1,7 @@
 //! The parts of an agent that talk to other members, started in order and stopped in reverse.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use config::Settings;
 use config::settings::GossipConfig;
 use consensus::{Disk, FastFailover, MemoryDisk, RealDisk};
 use gossip::Gossip;
+use locks::{Mutex, watch};
 use rpc::{Cluster, ListenerConfig, Pool, PoolConfig, RemoteBackend, ServerList};
 use server::{Dependencies, GossipContext, PoolTransport, Server, SystemClock};
 use spans::Tracer;
 use tls::Tls;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::guards::Guards;
@@ -213,7 +213,7 @@ impl Node {
             Keeper::new(settings, enrolled, tls, &node, tokens.shared(TokenKind::Agent))?
         {
             let task = spawn_until(&stopped, Box::pin(keeper.run()));
-            node.tasks.lock().unwrap_or_else(PoisonError::into_inner).push(task);
+            node.tasks.lock().push(task);
         }
         Ok(node)
     }
@@ -244,7 +244,7 @@ impl Node {
     /// Stops all tasks and waits until the state is on disk.
     pub(super) async fn shutdown(&self) {
         self.stop.send_replace(true);
-        let tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let tasks = std::mem::take(&mut *self.tasks.lock());
         for task in tasks {
             if task.await.is_err() {
                 tracing::error!("a task of this agent panicked");

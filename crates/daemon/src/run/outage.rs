@@ -5,7 +5,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use locks::watch;
 use tokio::time::Instant;
 
 use super::node::Role;

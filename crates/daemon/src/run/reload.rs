@@ -39,7 +39,7 @@ pub(super) struct Reload<'a> {
     pub(super) api: Router,
     pub(super) journal: Option<server::Journal>,
     pub(super) watches: Watches,
-    pub(super) dns: tokio::sync::watch::Sender<dns::Config>,
+    pub(super) dns: locks::watch::Sender<dns::Config>,
 }
 
 impl Reload<'_> {

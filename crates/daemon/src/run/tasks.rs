@@ -1,6 +1,6 @@
 //! Stopping and awaiting background tasks.
 
-use tokio::sync::watch;
+use locks::watch;
 use tokio::task::JoinHandle;
 
 /// Completes when the stop flag is set.

@@ -13,7 +13,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use client::{Address, Client, JsonChange, JsonWatch, Tls, Webhook};
 use config::{Handler, Listener, Settings, WatchDefinition};
-use tokio::sync::{Mutex, watch};
+use locks::watch;
+use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
 use self::program::Program;

@@ -114,7 +114,7 @@ impl Resolver {
 
     /// Says now and then that ACLs make a service look absent.
     fn warn_of_token(&self) {
-        let mut last = self.token_warned.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut last = self.token_warned.lock();
         if last.is_none_or(|at| at.elapsed() >= TOKEN_WARNING_INTERVAL) {
             *last = Some(tokio::time::Instant::now());
             tracing::warn!(

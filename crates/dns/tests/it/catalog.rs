@@ -1,10 +1,11 @@
 //! A mock cluster with an in-memory catalog.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use locks::Mutex;
 use model::{
     AddressOwner, Command, CommandResponse, DualStack, Endpoint, Error, ExecuteOptions, Lacks,
     NodeLookup, OlderServer, Operation, OperationResponse, PreparedQuery, QueryExecute,
@@ -62,8 +63,8 @@ impl Catalog {
         Cluster::new(self.clone())
     }
 
-    pub(crate) fn state(&self) -> std::sync::MutexGuard<'_, State> {
-        self.0.lock().unwrap()
+    pub(crate) fn state(&self) -> locks::MutexGuard<'_, State> {
+        self.0.lock()
     }
 
     pub(crate) fn node(&self, name: &str, address: &str) -> &Self {

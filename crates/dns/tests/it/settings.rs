@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dns::{Config, Listener, SoaTimes};
+use locks::watch;
 use model::{BehaviorVersion, Text};
-use tokio::sync::watch;
 
 use crate::catalog::Catalog;
 use crate::client::{TestServer, check};

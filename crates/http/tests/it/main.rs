@@ -14,8 +14,9 @@ use http_server::{
     Body, BodyError, Config, Listener, Request, Response, Server, Service, ServiceResponse,
     StatusCode, UnixSocketOptions,
 };
+use locks::watch;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, timeout};
 

@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use locks::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{Filter, Permissions, Row, Text};
@@ -37,7 +38,7 @@ impl ServiceTags {
     }
 
     fn visible_to(&self, permissions: &Permissions) -> Self {
-        let cache = || self.0.filtered.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = || self.0.filtered.lock();
         if let Some((_, list)) = cache().iter().find(|(known, _)| known == permissions) {
             return list.clone();
         }
@@ -135,6 +136,6 @@ mod tests {
             assert_eq!(&*list, std::slice::from_ref(entry));
             assert!(Arc::ptr_eq(&list.0, &filtered(&entry.0).0));
         }
-        assert_eq!(all.0.filtered.lock().unwrap().len(), FILTERED_MAX);
+        assert_eq!(all.0.filtered.lock().len(), FILTERED_MAX);
     }
 }

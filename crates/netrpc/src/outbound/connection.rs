@@ -1,11 +1,12 @@
 //! The task of a connection to a HashiCorp server, with one stream of yamux for each running call.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use locks::Mutex;
 use rpc::CallError;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{mpsc, oneshot};
@@ -59,7 +60,7 @@ pub(super) async fn run(
     last_received: LastReceived,
 ) -> String {
     let now = Instant::now();
-    *last_received.lock().unwrap_or_else(PoisonError::into_inner) = Some(now);
+    *last_received.lock() = Some(now);
     let mut tick = tokio::time::interval_at(now + TICK, TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut connection = Connection {
@@ -119,7 +120,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
             self.link.read(cx, |session, event| self.calls.handle(session, event))? > 0;
         if has_progress {
             let now = Some(self.link.last_received());
-            *self.last_received.lock().unwrap_or_else(PoisonError::into_inner) = now;
+            *self.last_received.lock() = now;
         }
         for _ in 0..ROUND_COMMANDS_MAX {
             let Poll::Ready(command) = commands.poll_recv(cx) else { break };

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use locks::{Mutex, MutexGuard};
 use rpc::{CallError, Dialer, HashicorpProtocol, MaybeTlsStream, ServerAddress};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -51,7 +51,7 @@ impl Drop for CancelOnDrop {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl Pool {

@@ -1,8 +1,8 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::Mutex;
 
 use bytes::Bytes;
+use locks::Mutex;
 use model::{
     Access, AclLink, AclObject, AclObjects, AclPolicy, AclVersion, CatalogNode, CatalogNodes,
     CatalogServices, Command, CommandResponse, CoordinateNodes, Error, GLOBAL_MANAGEMENT_ID, Grant,
@@ -63,8 +63,8 @@ impl Scripted {
         let requests = Arc::new(Mutex::new(Vec::new()));
         let (steps, received) = (Arc::clone(&script), Arc::clone(&requests));
         let dispatch: crate::transport::Dispatch = Arc::new(move |method, body, _| {
-            received.lock().unwrap().push(body);
-            let step = steps.lock().unwrap().pop_front_if(|(expected, _)| *expected == method);
+            received.lock().push(body);
+            let step = steps.lock().pop_front_if(|(expected, _)| *expected == method);
             let response = step.map_or_else(|| Err(format!("unexpected {method}")), |it| it.1);
             Box::pin(std::future::ready(response))
         });
@@ -94,9 +94,9 @@ impl Scripted {
 
     /// Sends a request, which must make exactly the calls of the script.
     async fn run(&self, request: Request, script: Vec<Step>) -> Result<Response, Error> {
-        self.script.lock().unwrap().extend(script);
+        self.script.lock().extend(script);
         let result = self.client.call(&self.server, Hop::First, request).await;
-        let left: Vec<_> = self.script.lock().unwrap().drain(..).map(|it| it.0).collect();
+        let left: Vec<_> = self.script.lock().drain(..).map(|it| it.0).collect();
         assert!(left.is_empty(), "{left:?} are left after {result:?}");
         result.map_err(CallError::into_cause)
     }
@@ -132,7 +132,7 @@ impl Scripted {
     }
 
     fn last_request<T: codec::Value>(&self) -> T {
-        codec::decode(self.requests.lock().unwrap().last().unwrap()).unwrap()
+        codec::decode(self.requests.lock().last().unwrap()).unwrap()
     }
 }
 

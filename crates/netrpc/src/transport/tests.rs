@@ -2,6 +2,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use futures::future::join_all;
+use locks::watch;
 use rpc::{
     CallError, Dialer, Listener, ListenerConfig, Meta, RestoreOptions, RestoreSummary, SaveOptions,
     ServerAddress,
@@ -11,7 +12,6 @@ use tls::Tls;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use wire::msgpack::Encoder;

@@ -4,9 +4,10 @@
 //! the first server of the list, which forwards them. A task finds the leader, and watches it while calls are pending.
 
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use locks::{Mutex, MutexGuard};
 use model::{Error, Operation, OperationResponse};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -68,7 +69,7 @@ pub(super) struct Direct<'a> {
 
 impl LeaderPath {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns the way to the leader of the agent's datacenter, if the request needs that and there is one.

@@ -26,12 +26,12 @@ enum Outcome {
 
 impl ScriptedClient {
     fn then(self, after: Duration, end: Outcome) -> Self {
-        self.0.lock().unwrap().ends.push_back((after, end));
+        self.0.lock().ends.push_back((after, end));
         self
     }
 
     fn asked(&self) -> Vec<(String, Option<Duration>)> {
-        std::mem::take(&mut self.0.lock().unwrap().asked)
+        std::mem::take(&mut self.0.lock().asked)
     }
 }
 
@@ -47,7 +47,7 @@ impl RpcClient for ScriptedClient {
             Request::Read(_, options) => Some(options.wait),
             _ => None,
         };
-        let mut state = self.0.lock().unwrap();
+        let mut state = self.0.lock();
         state.asked.push((server.node.clone(), wait));
         state.hops.push(hop);
         let end = state.ends.pop_front();

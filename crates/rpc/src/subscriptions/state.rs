@@ -1,9 +1,10 @@
 //! What the readers and the task of one subscription share.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use locks::{Mutex, MutexGuard};
 use model::subscription::{ListQuery, ListVersion};
 use model::{Error, Index};
 use tokio::sync::Notify;
@@ -150,7 +151,7 @@ impl Subscription {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns when its last read ended; `None` during a read.

@@ -1,9 +1,9 @@
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
+use locks::watch;
 use model::subscription::{ListOutcome, ListUpdate, ListVersion, Recency};
 use model::{Command, CommandResponse, KvKeys, Operation, OperationResponse, ReadRequest};
 use protocol::subscription::Published;
-use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::*;

@@ -20,7 +20,7 @@ async fn the_context_of_a_request_reaches_the_server() {
     ] {
         let call = async { forward(&pool, &listening.server, Hop::First, request).await };
         with_source(sent.clone(), span.scope(|| call)).await.unwrap();
-        let received = listening.member.0.envelope.lock().unwrap().clone();
+        let received = listening.member.0.envelope.lock().clone();
         let (source, trace) = (source.cloned(), Some(span));
         assert_eq!(received, Envelope { source, trace, ..Envelope::default() });
     }

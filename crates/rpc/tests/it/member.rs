@@ -32,7 +32,7 @@ pub(crate) struct Echo {
     /// Number of snapshot chunks sent.
     pub(crate) pieces: AtomicUsize,
     /// The context in which the last request ran.
-    pub(crate) envelope: std::sync::Mutex<rpc::Envelope>,
+    pub(crate) envelope: locks::Mutex<rpc::Envelope>,
 }
 
 struct WaitGuard(Arc<Echo>);
@@ -74,8 +74,7 @@ impl RpcHandler for Member {
         let echo = Arc::clone(&self.0);
         Box::pin(async move {
             let (source, trace) = (rpc::current_source(), spans::SpanContext::current());
-            *echo.envelope.lock().unwrap() =
-                rpc::Envelope { source, trace, level: rpc::sender_level() };
+            *echo.envelope.lock() = rpc::Envelope { source, trace, level: rpc::sender_level() };
             match request {
                 Request::Read(ReadRequest::KvGet(KvGet { key }), options) => {
                     if options.index > 0 {

@@ -92,5 +92,5 @@ async fn an_older_caller_needs_no_handshake() {
     let (_, answer) = receive(&mut stream).await.unwrap();
     let answer: Result<Response, ServerError> = compact::from_slice(&answer).unwrap();
     assert!(matches!(answer, Ok(Response::Write(_))), "{answer:?}");
-    assert_eq!(listening.member.0.envelope.lock().unwrap().level, FeatureLevel::One);
+    assert_eq!(listening.member.0.envelope.lock().level, FeatureLevel::One);
 }

@@ -1,11 +1,12 @@
 //! The totals of CPU time. Overlapping recordings share them, and the end of the last one frees them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use locks::{Mutex, MutexGuard};
 use rustix::time::{ClockId, clock_gettime};
 
 pub(super) const RECORDINGS_MAX: usize = 16;
@@ -39,7 +40,7 @@ impl Totals {
 }
 
 fn totals() -> MutexGuard<'static, Option<Totals>> {
-    TOTALS.lock().unwrap_or_else(PoisonError::into_inner)
+    TOTALS.lock()
 }
 
 fn read(clock: ClockId) -> Duration {

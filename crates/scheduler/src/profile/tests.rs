@@ -1,6 +1,6 @@
-use std::sync::Mutex;
 use std::time::Duration;
 
+use locks::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::recording::{ORIGINS_MAX, RECORDINGS_MAX};
@@ -27,7 +27,7 @@ fn request(client: impl ToString) -> RequestLabel {
 
 #[test]
 fn time_counts_for_the_innermost_label_and_follows_work_to_other_threads() {
-    let _turn = TURN.lock().unwrap();
+    let _turn = TURN.lock();
     let recording = Recording::start().unwrap();
     spin(40);
     let offloaded = {
@@ -55,7 +55,7 @@ fn time_counts_for_the_innermost_label_and_follows_work_to_other_threads() {
 
 #[test]
 fn recordings_are_bounded_and_leave_nothing_behind() {
-    let _turn = TURN.lock().unwrap();
+    let _turn = TURN.lock();
     let recordings: Vec<_> = std::iter::from_fn(Recording::start).take(99).collect();
     assert_eq!(recordings.len(), RECORDINGS_MAX);
     (0..ORIGINS_MAX + 7).map(request).for_each(drop);
@@ -67,7 +67,7 @@ fn recordings_are_bounded_and_leave_nothing_behind() {
 
 #[test]
 fn the_label_of_a_thread_counts_until_its_end() {
-    let _turn = TURN.lock().unwrap();
+    let _turn = TURN.lock();
     let recording = Recording::start().unwrap();
     let work = || {
         label_thread("compress");
@@ -79,7 +79,7 @@ fn the_label_of_a_thread_counts_until_its_end() {
 
 #[test]
 fn time_between_labels_counts_for_the_thread_but_not_between_recordings() {
-    let _turn = TURN.lock().unwrap();
+    let _turn = TURN.lock();
     let work = || {
         for _ in 0..2 {
             spin(40);

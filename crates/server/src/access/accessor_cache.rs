@@ -1,7 +1,8 @@
 //! A cache of the accessors of legacy tokens, which are hashes of their secrets.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use locks::Mutex;
 use model::{AclToken, Uuid};
 use store::View;
 
@@ -17,7 +18,7 @@ impl AccessorCache {
         if let Some(details) = &row.details {
             return details.accessor;
         }
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.lock();
         let address = Arc::as_ptr(row).addr();
         entries.find(&address, |(_, accessor)| Some(*accessor)).unwrap_or_else(|| {
             let accessor = View::accessor_of(row);

@@ -1,8 +1,9 @@
 //! A cache of the compiled rules of legacy tokens, so that requests do not parse them again.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use acl::legacy;
+use locks::Mutex;
 use model::{AclToken, DefaultPolicy, Error, Permissions};
 
 use super::generations::Generations;
@@ -60,8 +61,8 @@ impl PolicyCache {
         permissions
     }
 
-    fn generations(&self) -> std::sync::MutexGuard<'_, Generations<RowAddress, CachedPolicy>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn generations(&self) -> locks::MutexGuard<'_, Generations<RowAddress, CachedPolicy>> {
+        self.0.lock()
     }
 }
 

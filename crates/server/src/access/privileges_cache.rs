@@ -4,9 +4,10 @@
 //! sources have changed, and once for all tokens with the same sources.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use acl::RuleSources;
+use locks::{Mutex, MutexGuard};
 use model::{AclToken, DefaultPolicy, Error, Index, Permissions, Privileges, Rule, Text};
 use store::{AclDefinitions, View};
 
@@ -110,7 +111,7 @@ impl PrivilegesCache {
     }
 
     fn entries(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -4,9 +4,8 @@
 //! in the background, whether they are in use or not, so an outage doesn't revive rights that were revoked long before.
 //! After a failed lookup, `acl_down_policy` applies without waiting until a probe succeeds.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use futures::future::{join, join_all};
+use locks::{Mutex, MutexGuard};
 use model::{
     Access, AclKey, DownPolicy, Error, Grant, Operation, OperationResponse, Permissions,
     ReadResponse, Retention, Text, TokenId, TokenSelf, Uuid,
@@ -59,7 +58,7 @@ enum LookupError {
 
 impl RemoteTokens {
     fn outage(&self) -> MutexGuard<'_, Option<Outage>> {
-        self.outage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.outage.lock()
     }
 
     /// Returns the accessor of a global token that was resolved while history was enabled.

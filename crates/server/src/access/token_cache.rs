@@ -1,8 +1,8 @@
 //! A cache of tokens resolved by the ACL datacenter.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use locks::{Mutex, MutexGuard};
 use model::{Error, Index, Permissions, Text, Uuid};
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Duration, Instant};
@@ -124,7 +124,7 @@ impl TokenCache {
     }
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<Digest, CachedToken>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,8 +1,8 @@
 //! The digests that this server had at recent log indexes. Under load, no two servers are at the same index at once.
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
 
+use locks::Mutex;
 use store::{Digest, View};
 
 use super::lock;

@@ -1,9 +1,10 @@
 //! A server's own part: it reports its digests, and obeys the leader's verdict.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{Consensus, NodeId};
+use locks::Mutex;
 use model::{DigestReport, DigestRequest, Operation, OperationResponse, RepairPhase, Verdict};
 use protocol::FeatureLevel;
 use rpc::{Hop, OperateOptions, Request, Response};

@@ -4,9 +4,10 @@
 //! most [`PROBE_INTERVAL`] + [`SILENCE_MAX`] for a dead link, however many servers are behind it.
 //! Only probes decide the health: a request may take any time.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use locks::Mutex;
 use model::{Operation, OperationResponse, ServerRole, Text};
 use rpc::{
     CallError, Hop, OperateOptions, Request, Response, RpcClient, ServerAddress, ServerError,

@@ -1,11 +1,11 @@
 //! The positions of continuous backups. Snapshot agents report them to any server, which passes them to the leader's memory.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
 use journal::{Item, Order, Place};
+use locks::{Mutex, MutexGuard};
 use model::history::{Archive, ArchivePosition, ChangeFilter};
 use model::{Operation, Text};
 use rpc::{OperateOptions, Request};
@@ -49,7 +49,7 @@ struct Report {
 
 impl Archives {
     fn reports(&self) -> MutexGuard<'_, BTreeMap<Text, Report>> {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reports.lock()
     }
 
     /// Takes the positions that an agent with this token, or else another server, has reported.

@@ -1,9 +1,9 @@
 //! The tokens of authors: from the state, and for deleted ones from the journal.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use journal::{Item, Order, Place};
+use locks::{Mutex, MutexGuard};
 use model::history::{Change, ChangeFilter, Image, Kind, Slot};
 use model::{AclToken, Index, Text, Uuid, parse_uuid};
 
@@ -100,7 +100,7 @@ impl DeletedTokens {
         let state = lookup.reader.state();
         let purged = state.purges.last().map_or(0, |purge| purge.index);
         let generation = (state.since, purged, lookup.reader.coverage().gaps.len());
-        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.0.lock();
         if cache.0 != generation {
             *cache = (generation, Tokens::new());
         }

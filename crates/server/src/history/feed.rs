@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use journal::{Item, Order, Place, Reader};
+use locks::{Mutex, MutexGuard};
 use model::history::{ChangeFilter, Cursor, Kind};
 use model::{Index, Text};
 use scheduler::Priority;
@@ -67,7 +67,7 @@ impl Drop for Registration<'_> {
 
 impl Feed {
     fn waiters(&self) -> MutexGuard<'_, Waiters> {
-        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiters.lock()
     }
 
     /// Waits until a record after `cursor` may match the filter. Returns the cursor at which the read continues.

@@ -3,11 +3,12 @@
 //! `peers.rs` makes the resulting changes of the Raft configuration.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{NodeId, Peer};
 use gossip::{Gossip, Member, Status};
+use locks::{Mutex, MutexGuard};
 use model::{AutopilotConfig, ClusterHealth, RaftServer, ServerHealth, StateLookup as _};
 use tokio::time::Instant;
 
@@ -64,7 +65,7 @@ impl Autopilot {
     }
 
     fn changes(&self) -> MutexGuard<'_, BTreeMap<NodeId, Change>> {
-        self.changes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.changes.lock()
     }
 
     /// Returns the rules that an operator has written, or else those of this server's configuration.

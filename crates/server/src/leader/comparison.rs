@@ -1,11 +1,11 @@
 //! Compares the states of the servers, periodically and on request. [`crate::comparison`] describes the protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use consensus::{NodeId, Peer};
 use futures::future::join_all;
+use locks::Mutex;
 use model::{
     ComparedServer, DigestReport, DigestRequest, Error, NotCompared, Operation, RaftServer,
     StateComparison, StateStatus, Uuid, Verdict,

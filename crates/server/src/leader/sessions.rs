@@ -22,11 +22,12 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use locks::{Mutex, MutexGuard};
 use model::{
     Command, CommandResponse, Error, Permissions, ReadResponse, Session, Uuid, authorize_session,
 };
@@ -159,7 +160,7 @@ fn update_gauge(table: &TimerTable) {
 
 impl SessionTimers {
     fn lock(&self) -> MutexGuard<'_, TimerTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// Starts a new session's timer. Call this before the session becomes visible.

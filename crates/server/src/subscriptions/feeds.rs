@@ -1,10 +1,11 @@
 //! The feeds of a server: which one a subscriber reads, and their limits.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use locks::{Mutex, MutexGuard};
 use model::subscription::{ListChanges, ListQuery};
 use model::{Access, Index, Permissions, Resource};
 use store::View;
@@ -49,7 +50,7 @@ struct Slot {
 
 impl Feeds {
     fn lock(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// Reads the feed for permissions that were resolved when the ACLs had this index.

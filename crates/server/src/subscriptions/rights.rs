@@ -1,9 +1,10 @@
 //! The tokens of waiting subscribers. After a change of ACLs each is resolved once, however many subscribers have it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use futures::FutureExt as _;
+use locks::{Mutex, MutexGuard};
 use model::{Permissions, Text, TokenCheck};
 use store::StoreReader;
 use tokio::sync::Semaphore;
@@ -36,7 +37,7 @@ pub(super) struct Rights(Mutex<ByToken>);
 
 impl Rights {
     fn lock(&self) -> MutexGuard<'_, ByToken> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Watches the permissions of a token while the result lives.

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use locks::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rpc::{
@@ -64,47 +65,47 @@ impl RpcNetwork {
 
     pub(crate) fn connect(&self, address: SocketAddr, handler: Arc<dyn RpcHandler>) {
         let gone = Arc::new(Notify::new());
-        self.0.lock().unwrap().endpoints.insert(address, Endpoint { handler, gone });
+        self.0.lock().endpoints.insert(address, Endpoint { handler, gone });
     }
 
     /// Stops listening at `address` and fails in-flight calls.
     pub(crate) fn disconnect(&self, address: SocketAddr) {
-        let endpoint = self.0.lock().unwrap().endpoints.remove(&address);
+        let endpoint = self.0.lock().endpoints.remove(&address);
         if let Some(endpoint) = endpoint {
             endpoint.gone.notify_waiters();
         }
     }
 
     pub(crate) fn cut(&self, from: SocketAddr, to: SocketAddr) {
-        self.0.lock().unwrap().cut.insert((from, to));
+        self.0.lock().cut.insert((from, to));
     }
 
     /// Drops all messages in one direction. Unlike after [`Self::cut`], callers never get an error.
     pub(crate) fn swallow(&self, from: SocketAddr, to: SocketAddr) {
-        self.0.lock().unwrap().swallowed.insert((from, to));
+        self.0.lock().swallowed.insert((from, to));
     }
 
     /// Delays all messages behind a long transfer, whose bytes keep arriving.
     pub(crate) fn congest(&self, delay: Duration) {
-        self.0.lock().unwrap().congestion = delay;
+        self.0.lock().congestion = delay;
     }
 
     async fn hang_if_swallowed(&self, from: SocketAddr, to: SocketAddr) {
-        let is_swallowed = self.0.lock().unwrap().swallowed.contains(&(from, to));
+        let is_swallowed = self.0.lock().swallowed.contains(&(from, to));
         if is_swallowed {
             std::future::pending::<()>().await;
         }
     }
 
     pub(crate) fn set_quality(&self, loss: f64, delay_max: Duration) {
-        let mut state = self.0.lock().unwrap();
+        let mut state = self.0.lock();
         state.loss = loss;
         state.delay_max = delay_max;
     }
 
     pub(crate) fn heal(&self) {
-        self.0.lock().unwrap().cut.clear();
-        self.0.lock().unwrap().swallowed.clear();
+        self.0.lock().cut.clear();
+        self.0.lock().swallowed.clear();
         self.set_quality(0.0, Duration::from_millis(2));
     }
 
@@ -115,7 +116,7 @@ impl RpcNetwork {
 
     /// How many calls have reached this server from other callers than these.
     pub(crate) fn reached_except(&self, address: SocketAddr, callers: &[SocketAddr]) -> u64 {
-        let state = self.0.lock().unwrap();
+        let state = self.0.lock();
         let counts = state.reached.iter();
         let counted = counts.filter(|((from, to), _)| *to == address && !callers.contains(from));
         counted.map(|(_, count)| count).sum()
@@ -123,7 +124,7 @@ impl RpcNetwork {
 
     /// Returns the delay of a message, or `None` if it is lost.
     fn sample_delay(&self, from: SocketAddr, to: SocketAddr) -> Option<Duration> {
-        let mut guard = self.0.lock().unwrap();
+        let mut guard = self.0.lock();
         let state = &mut *guard;
         let is_lost = state.rng.random_bool(state.loss);
         let most = u64::try_from(state.delay_max.as_micros()).unwrap();
@@ -151,7 +152,7 @@ impl RpcNetwork {
         act: impl FnOnce(Arc<dyn RpcHandler>) -> BoxFuture<'static, Result<T, rpc::ServerError>>,
     ) -> Result<T, CallError> {
         self.hang_if_swallowed(from, to).await;
-        let is_cut = self.0.lock().unwrap().cut.contains(&(from, to));
+        let is_cut = self.0.lock().cut.contains(&(from, to));
         if is_cut {
             sleep(REQUEST_TIMEOUT).await;
             return Err(CallError::not_sent(format!("{to}: no route")));
@@ -163,7 +164,7 @@ impl RpcNetwork {
         };
         sleep(delay).await;
         let endpoint = {
-            let mut state = self.0.lock().unwrap();
+            let mut state = self.0.lock();
             *state.reached.entry((from, to)).or_default() += 1;
             state.endpoints.get(&to).cloned()
         };
@@ -221,7 +222,7 @@ impl RpcClient for SimRpcClient {
     }
 
     fn last_received(&self, _: &ServerAddress) -> Option<Instant> {
-        let is_congested = !self.rpc_network.0.lock().unwrap().congestion.is_zero();
+        let is_congested = !self.rpc_network.0.lock().congestion.is_zero();
         is_congested.then(Instant::now)
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use consensus::sim::{SimNetwork, SimTransport, Storage, Trace};
 use consensus::{NodeId, Peer, Transport, TransportError, TransportFuture};
 use gossip::Gossip;
 use gossip::sim::Net;
+use locks::Mutex;
 use model::{Command, CommandResponse, Error, Index, Operation, OperationResponse, TypedRead};
 use rpc::{
     Cluster, Consistency, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary, WithMeta,
@@ -61,12 +62,12 @@ struct ByAddress {
 
 impl Transport for ByAddress {
     fn call(&self, peer: Peer, mut message: Bytes) -> TransportFuture {
-        if let Some((right, wrong)) = self.falsified.lock().unwrap().get(&peer.id)
+        if let Some((right, wrong)) = self.falsified.lock().get(&peer.id)
             && let Some(at) = message.windows(4).position(|bytes| bytes == right)
         {
             message = [&message[..at], wrong, &message[at + 4..]].concat().into();
         }
-        let found = self.listening.lock().unwrap().get(&peer.address).copied();
+        let found = self.listening.lock().get(&peer.address).copied();
         match found {
             Some(id) => self.inner.call(Peer { id, ..peer }, message),
             None => Box::pin(async { Err(TransportError::Unreachable(peer.address)) }),
@@ -295,7 +296,7 @@ impl TestServers {
         let server = Box::pin(Server::start(config, log, dependencies, start)).await.unwrap();
         self.network.connect(server.consensus());
         let listening = (at.to_string(), raft_id);
-        self.listening.lock().unwrap().extend([listening]);
+        self.listening.lock().extend([listening]);
         self.rpc_network.connect(at, server.serve());
         self.servers.insert(id, server);
     }
@@ -304,7 +305,7 @@ impl TestServers {
     pub(crate) async fn kill(&mut self, id: NodeId) {
         self.network.disconnect(self.id(id));
         let at = self.at[&id];
-        self.listening.lock().unwrap().remove(&at.to_string());
+        self.listening.lock().remove(&at.to_string());
         self.rpc_network.disconnect(at);
         if let Some(net) = &self.net {
             net.kill(self.pool_address(id));
@@ -321,7 +322,7 @@ impl TestServers {
 
     /// Replaces bytes in the Raft messages to a server, or ends that.
     pub(crate) fn falsify(&self, id: NodeId, change: Option<([u8; 4], [u8; 4])>) {
-        let mut falsified = self.falsified.lock().unwrap();
+        let mut falsified = self.falsified.lock();
         falsified.remove(&id);
         falsified.extend(change.map(|change| (id, change)));
     }

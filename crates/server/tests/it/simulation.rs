@@ -3,11 +3,12 @@
 //! `SIM_SEEDS=from..to` selects the seeds. A failure prints the seed that reproduces it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::sim::{DiskFault, SimNetwork, Storage, Trace};
 use consensus::{NodeId, Peer};
+use locks::Mutex;
 use model::{CommandResponse, Error, Index, KvList, Text};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -44,7 +45,7 @@ struct SkewedClock {
 
 impl WallClock for SkewedClock {
     fn now_ms(&self) -> u64 {
-        let off = self.rng.lock().unwrap().random_range(0..5_000);
+        let off = self.rng.lock().random_range(0..5_000);
         1_700_000_000_000 + u64::try_from(self.begun.elapsed().as_millis()).unwrap() + off
     }
 }
@@ -154,7 +155,7 @@ async fn simulate(seed: u64, servers: u64) -> Report {
     }
     simulation.inject_faults().await;
     simulation.end_faults().await;
-    simulation.world.lock().unwrap().is_stopping = true;
+    simulation.world.lock().is_stopping = true;
     while let Some(ended) = clients.join_next().await {
         ended.unwrap_or_else(|error| panic!("{}: {error}", simulation.label));
     }
@@ -195,7 +196,7 @@ impl Simulation {
             .unwrap_or_else(|error| panic!("{}: server {id} cannot start: {error}", self.label));
         self.network.connect(server.consensus());
         self.rpc_network.connect(address(id), server.serve());
-        let mut world = self.world.lock().unwrap();
+        let mut world = self.world.lock();
         world.starts += 1;
         let incarnation = world.starts;
         world.incarnations.insert(id, incarnation);
@@ -215,7 +216,7 @@ impl Simulation {
         storage.crash(others_are_whole);
         self.network.disconnect(*id);
         self.rpc_network.disconnect(address(*id));
-        self.world.lock().unwrap().clusters.remove(id);
+        self.world.lock().clusters.remove(id);
         if let Some(server) = server.take() {
             server.shutdown().await;
         }
@@ -277,8 +278,7 @@ impl Simulation {
 
     /// Waits until the servers converge after a final write, and returns their state.
     async fn settle(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
-        let clusters: Vec<Cluster> =
-            self.world.lock().unwrap().clusters.values().cloned().collect();
+        let clusters: Vec<Cluster> = self.world.lock().clusters.values().cloned().collect();
         loop {
             sleep(Duration::from_millis(50)).await;
             let mut written = false;
@@ -310,7 +310,7 @@ impl Simulation {
 
     fn check(&self, state: &[(Vec<u8>, Vec<u8>)]) {
         one_generation(&self.label, state);
-        let world = self.world.lock().unwrap();
+        let world = self.world.lock();
         let last_restore = world.restores.iter().map(|(_, ended)| *ended).max();
         for write in &world.writes {
             // A concurrent or later restore may have overwritten the write.
@@ -344,7 +344,7 @@ impl Simulation {
                 server.shutdown().await;
             }
         }
-        let world = self.world.lock().unwrap();
+        let world = self.world.lock();
         Report {
             hash: self.trace.hash(),
             acknowledged: world.writes.len(),
@@ -374,13 +374,13 @@ async fn everything(cluster: &Cluster) -> (Index, Vec<model::KvEntry>) {
 /// Picks a random running server.
 fn any(world: &Shared, rng: &mut StdRng) -> Option<Cluster> {
     let draw: usize = rng.random_range(0..64);
-    let world = world.lock().unwrap();
+    let world = world.lock();
     let count = world.clusters.len().max(1);
     world.clusters.values().nth(draw % count).cloned()
 }
 
 fn is_stopping(world: &Shared) -> bool {
-    world.lock().unwrap().is_stopping
+    world.lock().is_stopping
 }
 
 /// Writes increasing counters to this writer's keys and records the acknowledged writes.
@@ -399,7 +399,7 @@ async fn run_writer(number: u64, world: Shared, mut rng: StdRng) {
         let answer = timeout(REQUEST_TIMEOUT, write).await;
         if let Ok(Ok(reply)) = answer {
             assert_eq!(reply, CommandResponse::Applied(true));
-            world.lock().unwrap().writes.push(Write { key, count, started, ended: Instant::now() });
+            world.lock().writes.push(Write { key, count, started, ended: Instant::now() });
         }
         // A write with an unknown outcome may still apply, but its count exceeds all earlier ones.
     }
@@ -418,7 +418,7 @@ async fn run_restorer(world: Shared, mut rng: StdRng) {
         let started = Instant::now();
         let restore = cluster.restore(RestoreOptions::default(), stream(archive));
         let done = timeout(REQUEST_TIMEOUT, restore).await;
-        let mut world = world.lock().unwrap();
+        let mut world = world.lock();
         match done {
             Ok(Ok(_)) => {
                 world.restored += 1;
@@ -440,7 +440,7 @@ async fn run_reader(id: NodeId, label: String, world: Shared, mut rng: StdRng) {
     while !is_stopping(&world) {
         sleep(Duration::from_millis(rng.random_range(5..60))).await;
         let running = {
-            let world = world.lock().unwrap();
+            let world = world.lock();
             world.clusters.get(&id).cloned().zip(world.incarnations.get(&id).copied())
         };
         let Some((cluster, incarnation)) = running else {

@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use agent::Severity;
+use locks::Mutex;
 
 use crate::StartError;
 
@@ -144,7 +144,7 @@ impl Syslog {
     /// Queues a line without blocking. Drops it if the queue is full.
     pub fn send(&self, level: Severity, text: &str) {
         let line = line(self.0.facility, level, text);
-        let lines = self.0.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let lines = self.0.lines.lock();
         if let Some(lines) = &*lines
             && lines.try_send(line).is_err()
         {
@@ -154,10 +154,10 @@ impl Syslog {
 
     /// Closes the queue and waits a bounded time for it to drain.
     pub fn finish(&self) {
-        let mut lines = self.0.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lines = self.0.lines.lock();
         drop(lines.take());
         drop(lines);
-        let done = self.0.done.lock().unwrap_or_else(PoisonError::into_inner);
+        let done = self.0.done.lock();
         let waited = done.recv_timeout(WRITE_TIMEOUT);
         debug_assert!(waited != Err(RecvTimeoutError::Disconnected) || thread::panicking());
     }

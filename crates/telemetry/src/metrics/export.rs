@@ -4,12 +4,13 @@
 //! instruments, so a full queue delays them but loses none. Samples that do not fit are dropped and
 //! counted.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use locks::{Condvar, Mutex, MutexGuard};
 use metrics::Counter;
 
 use super::instrument::{Instrument, Kind};
@@ -84,10 +85,8 @@ impl ExportQueue {
     /// Waits for an entry and then for `flush_interval`, and moves all entries into `batch`.
     /// Returns whether the queue is closed.
     fn take(&self, flush_interval: Duration, batch: &mut Vec<Entry>) -> bool {
-        let wait = |state, condition: fn(&mut State) -> bool| {
-            let waited = self.wake.wait_while(state, condition);
-            waited.unwrap_or_else(PoisonError::into_inner)
-        };
+        let wait =
+            |state, condition: fn(&mut State) -> bool| self.wake.wait_while(state, condition);
         let mut state = wait(self.state(), |state| state.entries.is_empty() && !state.is_closed);
         let deadline = Instant::now() + flush_interval;
         loop {
@@ -95,8 +94,7 @@ impl ExportQueue {
             if state.is_closed || left.is_zero() {
                 break;
             }
-            let waited = self.wake.wait_timeout(state, left);
-            (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+            (state, _) = self.wake.wait_timeout(state, left);
         }
         // Swapping reuses both allocations.
         std::mem::swap(&mut state.entries, batch);
@@ -104,7 +102,7 @@ impl ExportQueue {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

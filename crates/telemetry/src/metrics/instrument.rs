@@ -1,9 +1,10 @@
 //! The storage of a single counter, gauge or histogram.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use locks::{Mutex, MutexGuard};
 use metrics::{CounterFn, GaugeFn, HistogramFn, Key};
 
 use super::aggregate::Aggregate;
@@ -185,7 +186,7 @@ impl Instrument {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

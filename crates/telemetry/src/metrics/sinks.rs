@@ -9,11 +9,13 @@ use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use locks::{Condvar, Mutex, MutexGuard};
 
 use super::config::Address;
 use super::export::statsd_type;
@@ -279,9 +281,8 @@ impl Shared {
 
     /// Waits for the next batch. Returns `None` once the sink is closed and drained.
     fn next(&self) -> Option<String> {
-        let waited =
+        let mut state =
             self.wake.wait_while(self.state(), |state| state.chunks.is_empty() && !state.is_closed);
-        let mut state = waited.unwrap_or_else(PoisonError::into_inner);
         let chunk = state.chunks.pop_front()?;
         state.bytes -= chunk.len();
         Some(chunk)
@@ -295,11 +296,11 @@ impl Shared {
     /// Sleeps for `delay` or until the sink is closed. Returns whether it is closed.
     fn pause(&self, delay: Duration) -> bool {
         let waited = self.wake.wait_timeout_while(self.state(), delay, |state| !state.is_closed);
-        waited.unwrap_or_else(PoisonError::into_inner).0.is_closed
+        waited.0.is_closed
     }
 
     fn state(&self) -> MutexGuard<'_, Backlog> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

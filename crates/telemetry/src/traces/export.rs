@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use client::WebhookResponse;
+use locks::watch;
 use serde_json::Value;
 use spans::SpanData;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::otlp;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -14,6 +14,7 @@ use client::{
     QueryOptions, Semaphore, SemaphoreOptions, Wait, WriteOptions,
 };
 use cluster::{Cluster, ClusterConfig, TIMEOUT, wait_until};
+use locks::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 
 fn client(address: SocketAddr) -> Client {
@@ -55,7 +56,7 @@ impl Contender {
         let reader = std::thread::spawn(move || {
             // Stop at the first read error.
             for line in lines.map_while(Result::ok) {
-                let mut report = thread_report.lock().unwrap();
+                let mut report = thread_report.lock();
                 let fields: Vec<&str> = line.split(' ').collect();
                 match fields.as_slice() {
                     ["held", fence, time] => {
@@ -70,7 +71,7 @@ impl Contender {
     }
 
     fn report(&self) -> Report {
-        self.report.lock().unwrap().clone()
+        self.report.lock().clone()
     }
 
     fn signal(&self, signal: Signal) {
@@ -262,7 +263,7 @@ impl Worker {
             index = seen.meta.index;
             for job in seen.value {
                 if job.value == "todo" && self.claim(&job).await {
-                    *self.done.lock().unwrap().entry(job.key.clone()).or_default() += 1;
+                    *self.done.lock().entry(job.key.clone()).or_default() += 1;
                     self.remove(&job.key).await;
                     // The listing is stale, so the next read must not block.
                     index = 0;
@@ -346,12 +347,12 @@ fn every_job_of_a_queue_is_done_once_although_the_leader_dies() {
         })
     };
     wait_until(TIMEOUT, "some jobs are done", || {
-        let count = done.lock().unwrap().len();
+        let count = done.lock().len();
         (count >= JOBS / 4).then_some(()).ok_or(count)
     });
     cluster.agents[leader].kill();
     working.join().unwrap();
-    let done = done.lock().unwrap();
+    let done = done.lock();
     assert_eq!(done.len(), JOBS);
     assert!(done.values().all(|times| *times == 1), "{done:?}");
 }

@@ -4,12 +4,13 @@ use std::fs::File;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use cluster::{Cluster, ClusterConfig, consul, program, wait_until};
+use locks::Mutex;
 use testkit::Process;
 
 /// The snapshot interval, and its tolerance: IDs come from the wall clock, but timers use the
@@ -70,7 +71,7 @@ impl Watcher {
         let thread = std::thread::spawn(move || {
             while !thread_stop.load(Ordering::Relaxed) {
                 let present = ids(&dir);
-                let mut seen = thread_seen.lock().unwrap();
+                let mut seen = thread_seen.lock();
                 for id in &present {
                     if !seen.contains(id) {
                         seen.push(*id);
@@ -91,7 +92,7 @@ impl Watcher {
     }
 
     fn seen(&self) -> Vec<u64> {
-        self.seen.lock().unwrap().clone()
+        self.seen.lock().clone()
     }
 
     /// Waits for `new` more snapshots.

@@ -1,10 +1,11 @@
 //! The workload of one agent: seeded changes to its services and checks, and faults of the agent.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use agent::definition::{CheckDefinition, CheckKind, ServiceDefinition, Status};
 use agent::{Definitions, LocalError};
+use locks::{Mutex, MutexGuard};
 use model::{Service, Text, TextMap};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -64,7 +65,7 @@ pub(super) enum Expectation {
 
 impl SharedState {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn counts(&self) -> Counts {

@@ -6,7 +6,7 @@
 
 use std::fmt;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use agent::{
     AclResolver, ControlRequest, EventBuffer, LogBuffer, Member, Membership, MetricsSnapshot,
@@ -18,6 +18,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use http::{HeaderName, HeaderValue};
 use http_server::{ResponseBody, Service, ServiceResponse};
+use locks::Mutex;
 use model::TextMap;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -53,7 +54,7 @@ impl Host {
     }
 
     fn running<T>(&self, access: impl FnOnce(&mut Option<Running>) -> T) -> T {
-        access(&mut self.running.lock().unwrap_or_else(PoisonError::into_inner))
+        access(&mut self.running.lock())
     }
 
     /// Starts the Consul agent, with no registrations.

@@ -1,8 +1,10 @@
 //! A simulated operating system process that can be suspended, resumed and killed.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+
+use locks::{Mutex, MutexGuard};
 
 use super::logs;
 
@@ -30,7 +32,7 @@ impl Process {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Suspends the process until [`Self::resume`].

@@ -1,10 +1,11 @@
 //! What the operator and the applicants were told, and the rules that follow from it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use authority::join_token::Invitation;
+use locks::Mutex;
 use model::trust::{JoinToken, TrustRequest, TrustResponse};
 use model::{Error, Operation, OperationResponse, Text};
 use rpc::OperateOptions;
@@ -51,7 +52,7 @@ impl Ledger {
     }
 
     pub(super) fn with<T>(&self, access: impl FnOnce(&mut Entries) -> T) -> T {
-        access(&mut self.entries.lock().unwrap_or_else(PoisonError::into_inner))
+        access(&mut self.entries.lock())
     }
 
     pub(super) fn count(&self, case: &str) {

@@ -3,10 +3,11 @@
 //! The entries form a tree, because `peers.json` gives up the end of a log and a rebuilt cluster begins another.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use consensus::Disk;
 use consensus::sim::Storage;
+use locks::Mutex;
 use model::history::{
     Cursor, HistoryOp, Image, Kind, Origin, Purge, RowChange, Slot, Stamp, Timeline,
 };
@@ -290,7 +291,7 @@ impl Run {
     }
 
     pub(super) fn truth<T>(&self, access: impl FnOnce(&mut Truth) -> T) -> T {
-        access(&mut self.truth.lock().unwrap_or_else(PoisonError::into_inner))
+        access(&mut self.truth.lock())
     }
 
     pub(super) fn count(&self, case: &str) {

@@ -1,8 +1,9 @@
 //! Every state of the cluster, and what a server would answer from it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use locks::Mutex;
 use model::subscription::Recency;
 use model::{
     Access, Index, LogEntry, Node, Permissions, Policy, ReadRequest, ReadResponse, Resource, Text,
@@ -85,7 +86,7 @@ impl Oracle {
     }
 
     pub(super) fn with<T>(&self, access: impl FnOnce(&mut States) -> T) -> T {
-        access(&mut self.states.lock().unwrap_or_else(PoisonError::into_inner))
+        access(&mut self.states.lock())
     }
 
     pub(super) fn begin(&self, phase: Phase) {

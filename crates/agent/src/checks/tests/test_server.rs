@@ -2,10 +2,11 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use locks::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinHandle;
@@ -122,7 +123,7 @@ impl TestServer {
 
     /// The requests received so far.
     pub(super) fn requests(&self) -> Vec<ReceivedRequest> {
-        self.log.received.lock().unwrap().clone()
+        self.log.received.lock().clone()
     }
 
     /// The number of bytes that clients have read of endless responses.
@@ -149,7 +150,7 @@ async fn serve(mut stream: impl Connection, log: &Log, reply: &Handler) -> Optio
         }
     };
     let actions = reply(&received);
-    log.received.lock().unwrap().push(received);
+    log.received.lock().push(received);
     for action in actions {
         match action {
             Action::Send(bytes) => {

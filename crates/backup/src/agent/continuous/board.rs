@@ -1,8 +1,8 @@
 //! What the loops of continuous backup and the leader's schedule tell each other.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use locks::{Mutex, MutexGuard};
 use model::Index;
 use model::history::{Cursor, RecordId};
 use store::history::RecordedDigest;
@@ -94,7 +94,7 @@ impl Board {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Records whether this instance holds the lock.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use client::{Body, Client, Config, Pieces, Request, Response, Transport};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use http::Method;
+use locks::{Mutex, MutexGuard};
 use model::KvParts;
 use model::history::{Cursor, Origin};
 use serde_json::{Value, json};
@@ -129,7 +130,7 @@ impl Cluster {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap()
+        self.state.lock()
     }
 
     fn node<T>(&self, node: &str, change: impl FnOnce(&mut Node) -> T) -> T {

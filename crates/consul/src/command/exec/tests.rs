@@ -1,4 +1,4 @@
-use std::sync::Mutex;
+use locks::Mutex;
 
 use super::*;
 use crate::command::mock_agent::{MockAgent, MockResponse, ReceivedRequest};
@@ -42,7 +42,7 @@ fn agent(looks: KeyPolls, rejection: Option<(&'static str, u16, &'static str)>) 
             );
         }
         if line.starts_with("GET /v1/kv/_rexec/s/?keys=") {
-            let mut looked = looked.lock().unwrap();
+            let mut looked = looked.lock();
             let at = usize::min(*looked, looks.len() - 1);
             *looked += 1;
             let mut keys = vec!["_rexec/s/job".to_owned()];

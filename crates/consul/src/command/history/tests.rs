@@ -1,7 +1,6 @@
 //! The commands of history against a mock of an agent.
 
-use std::sync::Mutex;
-
+use locks::Mutex;
 use serde_json::{Value, json};
 
 use crate::command::mock_agent::{MockAgent, MockResponse};
@@ -10,7 +9,7 @@ use crate::console::tests::{Output, consul};
 /// An agent that gives these responses in turn.
 fn agent(responses: impl IntoIterator<Item = (u16, Value)>) -> MockAgent {
     let responses = Mutex::new(Vec::from_iter(responses).into_iter());
-    MockAgent::tcp(move |_| match responses.lock().unwrap().next() {
+    MockAgent::tcp(move |_| match responses.lock().next() {
         Some((status, Value::String(text))) => MockResponse::status(status, &text),
         Some((status, json)) => MockResponse::status(status, &json.to_string()),
         None => MockResponse::status(400, "one request too many"),

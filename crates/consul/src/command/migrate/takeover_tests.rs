@@ -1,7 +1,8 @@
 use std::fs;
 use std::net::TcpListener;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use locks::Mutex;
 use serde_json::{Value, json};
 
 use crate::command::mock_agent::{MockAgent, MockResponse};
@@ -175,7 +176,7 @@ impl Scene {
         let world = Arc::new(Mutex::new(world));
         let [old, new] = ["old", "new"].map(|node| {
             let world = Arc::clone(&world);
-            MockAgent::tcp(move |request| world.lock().unwrap().answer(node, &request.line))
+            MockAgent::tcp(move |request| world.lock().answer(node, &request.line))
         });
         Self { dir, world, old, new }
     }
@@ -328,7 +329,7 @@ fn a_repetition_goes_on_unless_the_old_servers_have_written_since() {
             printed.status == 1 && printed.stdout.contains("The new servers have the state"),
             "{printed:?}"
         );
-        let mut world = scene.world.lock().unwrap();
+        let mut world = scene.world.lock();
         (world.refuses_joins, world.raft) = (false, raft("Candidate", 1, committed));
         drop(world);
         let printed = scene.takeover(&[]);
@@ -336,7 +337,7 @@ fn a_repetition_goes_on_unless_the_old_servers_have_written_since() {
         // Going on restores again, since sessions have expired meanwhile.
         let restores = scene.changes().iter().filter(|it| *it == "snapshot").count();
         assert_eq!(restores, if committed == 9 { 2 } else { 1 });
-        assert_eq!(scene.world.lock().unwrap().is_joined, committed == 9);
+        assert_eq!(scene.world.lock().is_joined, committed == 9);
         if committed == 0 {
             assert_eq!((printed.status, scene.takeover(&["-dry-run"]).status), (2, 2));
             assert_eq!(scene.takeover(&["-accept-losses"]).status, 2);
@@ -351,7 +352,7 @@ fn empty_servers_in_the_old_pool_do_not_keep_an_outdated_snapshot_valid() {
     let scene = Scene::new(|it| it.refuses_joins = true);
     assert_eq!(scene.takeover(&[]).status, 1);
     scene.edit_plan("Restored", "Saved");
-    let mut world = scene.world.lock().unwrap();
+    let mut world = scene.world.lock();
     (world.is_joined, world.raft) = (true, raft("Candidate", 1, 10));
     drop(world);
     let printed = scene.takeover(&[]);
@@ -365,7 +366,7 @@ fn there_is_no_way_back_from_servers_that_were_never_used() {
     assert_eq!(scene.takeover(&[]).status, 1);
     let is_refused = || scene.run(&["back"]).stderr.contains("the old ones have the last state");
     assert!(is_refused());
-    scene.world.lock().unwrap().is_joined = true;
+    scene.world.lock().is_joined = true;
     assert!(!is_refused());
     for (from, to) in [("Restored", "Saved"), ("Saved", "Checked")] {
         scene.edit_plan(from, to);
@@ -385,7 +386,7 @@ fn a_repetition_never_restores_over_servers_that_may_be_in_use() {
     for (change, status, expected) in cases {
         let scene = Scene::new(|it| it.refuses_joins = true);
         assert_eq!(scene.takeover(&[]).status, 1);
-        change(&mut scene.world.lock().unwrap());
+        change(&mut scene.world.lock());
         let printed = scene.takeover(&[]);
         assert_eq!(printed.status, status, "{printed:?}");
         assert!(printed.stderr.contains(expected), "{printed:?}");
@@ -398,7 +399,7 @@ fn a_repetition_never_restores_over_servers_that_may_be_in_use() {
 fn old_servers_that_run_beside_the_new_ones_are_never_a_success() {
     let scene = Scene::new(|_| ());
     assert_eq!(scene.takeover(&[]).status, 0);
-    let address = scene.world.lock().unwrap().address.clone();
+    let address = scene.world.lock().address.clone();
     scene.edit_plan("Done", "Joined");
     let follower = TcpListener::bind(address).unwrap();
     let first = scene.takeover(&[]);
@@ -429,12 +430,12 @@ fn the_operator_is_told_to_kill_a_leader_that_does_not_leave() {
 fn an_old_server_that_runs_after_the_end_is_reported_and_bars_the_way_back() {
     let scene = Scene::new(|it| it.peer_address = Some("127.0.0.1:3"));
     assert_eq!(scene.takeover(&[]).status, 0);
-    let _follower = TcpListener::bind(&scene.world.lock().unwrap().address).unwrap();
+    let _follower = TcpListener::bind(&scene.world.lock().address).unwrap();
     let printed = scene.takeover(&["-dry-run"]);
     assert!(printed.status == 2 && printed.stdout.contains("have run beside"), "{printed:?}");
 
     let peer = TcpListener::bind("127.0.0.77:0").unwrap();
-    scene.world.lock().unwrap().peer_address = Some(peer.local_addr().unwrap().to_string().leak());
+    scene.world.lock().peer_address = Some(peer.local_addr().unwrap().to_string().leak());
     let snapshot = format!("-snapshot={}/last.snap", scene.dir.path().display());
     for printed in [scene.run(&["back"]), scene.run(&["back", &snapshot])] {
         assert!(
@@ -449,7 +450,7 @@ fn an_old_server_that_runs_after_the_end_is_reported_and_bars_the_way_back() {
 fn the_way_back_does_not_freeze_hashicorps_servers() {
     let scene = Scene::new(|_| ());
     assert_eq!(scene.takeover(&[]).status, 0);
-    let _follower = TcpListener::bind(&scene.world.lock().unwrap().address).unwrap();
+    let _follower = TcpListener::bind(&scene.world.lock().address).unwrap();
     let dir = format!("-dir={}", scene.dir.path().display());
     let printed =
         consul(&["migrate", "back", &dir, &format!("-http-addr={}", scene.old.address)], b"", &[]);
@@ -471,7 +472,7 @@ fn the_directory_of_another_cluster_is_refused_and_left_alone() {
     let scene = Scene::new(|_| ());
     assert_eq!(scene.takeover(&[]).status, 0);
     let (plan, address) = {
-        let world = scene.world.lock().unwrap();
+        let world = scene.world.lock();
         (world.plan.clone(), world.address.clone())
     };
     let before = fs::read(&plan).unwrap();
@@ -491,11 +492,11 @@ fn the_directory_of_another_cluster_is_refused_and_left_alone() {
     assert!(printed.status == 0 && printed.stdout.contains("is complete"), "{printed:?}");
 
     let _peer = TcpListener::bind(address).unwrap();
-    scene.world.lock().unwrap().new_ids = ["c", "d"];
+    scene.world.lock().new_ids = ["c", "d"];
     is_refused(scene.run(&["back"]), "has made it");
     is_refused(scene.takeover(&[]), "has made it");
     is_refused(scene.run(&["back", "-snapshot=other.snap", "-datacenter=dc3"]), "are in dc3");
-    scene.world.lock().unwrap().datacenter = "dc2";
+    scene.world.lock().datacenter = "dc2";
     for printed in [scene.takeover(&[]), scene.takeover(&["-dry-run"]), scene.run(&["back"])] {
         is_refused(printed, "the new servers are in dc2");
     }
@@ -524,7 +525,7 @@ fn the_way_back_to_servers_without_ids_is_written_for_0_7_1() {
     assert!(back(&["-server=127.0.0.1:1", "-for=0.7.1"]).stdout.contains("for Consul 0.7.1."));
 
     scene.edit_plan(IDS[0], "127.0.0.1:1");
-    scene.edit_plan(IDS[1], &scene.world.lock().unwrap().address);
+    scene.edit_plan(IDS[1], &scene.world.lock().address);
     assert!(back(&[]).stdout.contains("0.7.1 would make them voters"));
     assert!(back(&["-for=current"]).stdout.contains("for a current Consul."));
 }
@@ -542,7 +543,7 @@ fn a_repeated_way_back_points_to_what_is_written() {
     assert!(printed.status == 1 && printed.stderr.contains("An earlier run"), "{printed:?}");
 
     // The old servers run again, and are taken over once more.
-    let mut world = scene.world.lock().unwrap();
+    let mut world = scene.world.lock();
     fs::remove_file(&world.plan).unwrap();
     (world.is_joined, world.follower) = (false, Some(TcpListener::bind(&world.address).unwrap()));
     drop(world);
@@ -562,8 +563,8 @@ fn a_refusal_by_the_new_server_names_its_cause() {
 fn a_dry_run_does_not_touch_the_plan_of_a_running_command() {
     let scene = Scene::new(|it| it.refuses_joins = true);
     assert_eq!(scene.takeover(&[]).status, 1);
-    scene.world.lock().unwrap().raft = raft("Candidate", 1, 10);
-    let _running = super::journal::Journal(scene.dir.path().to_owned()).lock().unwrap();
+    scene.world.lock().raft = raft("Candidate", 1, 10);
+    let _running = super::journal::Journal(scene.dir.path().to_owned()).lock();
     let printed = scene.takeover(&["-dry-run"]);
     assert!(printed.stderr.contains("another command is using"), "{printed:?}");
     assert!(printed.stdout.contains("The new servers have the state"), "{printed:?}");

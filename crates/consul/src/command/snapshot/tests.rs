@@ -5,8 +5,9 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use locks::Mutex;
 use serde_json::json;
 
 use super::*;
@@ -561,7 +562,7 @@ fn bucket() -> (MockAgent, Objects) {
     let mock = MockAgent::tcp(move |received| {
         let (method, target) = received.line.split_once(' ').unwrap();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let mut held = held.lock().unwrap();
+        let mut held = held.lock();
         match (method, held.get(path)) {
             ("PUT", _) => {
                 held.insert(path.to_owned(), received.body.clone());
@@ -622,12 +623,12 @@ fn reads_and_writes_cloud_storage() {
     let printed = with(Some(&broken), &["save", url]);
     assert_eq!(printed.status, 1);
     assert!(printed.error().starts_with("Error verifying snapshot file: "), "{}", printed.error());
-    assert!(objects.lock().unwrap().is_empty());
+    assert!(objects.lock().is_empty());
 
     let mock = saving(MockResponse::ok(archive.clone()));
     let printed = with(Some(&mock), &["save", url]);
     assert_eq!((printed.text(), printed.status), ("Saved and verified snapshot to index 68\n", 0));
-    assert_eq!(objects.lock().unwrap()["/backups/a/b.snap"], archive);
+    assert_eq!(objects.lock()["/backups/a/b.snap"], archive);
 
     let plain = fixture("full-0.7.1.snap");
     let plain = plain.to_str().unwrap();
@@ -651,7 +652,7 @@ fn reads_and_writes_cloud_storage() {
     assert_eq!(listed.lines().count(), 2, "{listed}");
     assert!(listed.contains("consul-1479503772206993731.snap"), "{listed}");
 
-    objects.lock().unwrap().insert("/backups/consul-snapshot/consul-7.snap".to_owned(), archive);
+    objects.lock().insert("/backups/consul-snapshot/consul-7.snap".to_owned(), archive);
     assert!(with(None, &["list", "s3://backups"]).stdout.contains("consul-7.snap"));
     for words in [
         &["s3://backups"][..],

@@ -11,11 +11,11 @@ use authority::certificates::BACKDATING;
 use authority::directory::{Directory, Identity};
 use config::Settings;
 use gossip::{Gossip, Member, Status};
+use locks::watch;
 use model::trust::{ClusterSettings, RootsVersion};
 use rpc::enrollment::Failure;
 use server::{Server, TrustTable};
 use tls::Tls;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::apply::{self, Grant};

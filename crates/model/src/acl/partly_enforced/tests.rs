@@ -1,7 +1,6 @@
 //! Compares partly enforced rules with a model that tries every subset of the unenforced rules.
 
-use std::sync::Mutex;
-
+use locks::Mutex;
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -37,9 +36,9 @@ fn observe<T>(
     let reported = Arc::new(Mutex::new(BTreeSet::new()));
     let shared = Arc::clone(&reported);
     let result = check(&permissions.observed(Box::new(move |it, _| {
-        shared.lock().unwrap().insert(it.policy.clone());
+        shared.lock().insert(it.policy.clone());
     })));
-    (result, reported.lock().unwrap().clone())
+    (result, reported.lock().clone())
 }
 
 proptest! {

@@ -1,7 +1,6 @@
 //! The status of ACL replication, and its warnings.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use locks::{Mutex, MutexGuard};
 use model::{AclReplicationStatus, AclVersion, DefaultPolicy, Error};
 use tokio::time::{Duration, Instant};
 
@@ -21,7 +20,7 @@ impl Progress {
     }
 
     fn lock(&self) -> MutexGuard<'_, AclReplicationStatus> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

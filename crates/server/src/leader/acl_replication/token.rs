@@ -1,7 +1,8 @@
 //! The replication token, which can be replaced while the server runs.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use locks::Mutex;
 use model::{Text, TokenId};
 
 /// The token with which a server replicates ACLs. Clones share it.
@@ -15,10 +16,10 @@ impl ReplicationToken {
 
     /// Replaces the token. An empty one stops replication, and any other starts it.
     pub fn set(&self, token: &str) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = TokenId(token.into());
+        *self.0.lock() = TokenId(token.into());
     }
 
     pub(crate) fn get(&self) -> Text {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).0.clone()
+        self.0.lock().0.clone()
     }
 }

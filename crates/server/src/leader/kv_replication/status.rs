@@ -1,9 +1,9 @@
 //! The progress of key replications, for the status endpoint, the metrics and the log.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use locks::{Mutex, MutexGuard};
 use metrics::gauge;
 use model::{Error, Filter, Index, KvReplicationState, KvReplicationStatus, Permissions, Text};
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ pub(crate) struct ProgressTable(Mutex<BTreeMap<Text, Progress>>);
 
 impl ProgressTable {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Text, Progress>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns the replications that write to the source of the one with this target prefix.

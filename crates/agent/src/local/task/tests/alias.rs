@@ -60,7 +60,7 @@ fn push_node(fake: &FakeCluster, service_id: Option<&str>, checks: &[(&str, &str
 async fn remote_aliases_query_the_catalog_with_their_token() {
     let (fake, shared) = (FakeCluster::new(), LocalState::new(config()).0.shared);
     let definition = CheckDefinition { token: "own".into(), ..alias("c", "", "n2", "db") };
-    shared.state.write().unwrap().register_check(definition, Instant::now()).unwrap();
+    shared.state.write().register_check(definition, Instant::now()).unwrap();
     let fail = || fake.push_response(FakeResponse::Error(Error::NoServers));
     push_node(&fake, Some("db"), &[("db", "passing"), ("other", "critical")]);
     fail();
