@@ -77,6 +77,9 @@ declare! {
         /// [threads](../internals/scheduling.md#threads) for DNS and the requests between members, 0 to 64; by default they
         /// follow the cores
         performance_worker_threads "performance.worker_threads": Int => restart!(process.worker_threads);
+        /// how long the event loop may [stand still](../guides/troubleshooting.md#an-agent-hangs) before the agent exits; at
+        /// least `5s`, or `0s` for no limit
+        watchdog_timeout: Duration = "1m" => restart!(process.watchdog_timeout);
         /// the [Consul version](../guides/cluster.md#version) that the agent announces; `0.7.1` gives the responses of that
         /// release
         compatible_version: Text = COMPATIBLE_VERSION => restart!(api.compatible_version);

@@ -45,6 +45,7 @@ mod stats;
 mod tasks;
 mod thread_cpu;
 mod tokens;
+mod watchdog;
 mod watches;
 mod workers;
 
@@ -73,6 +74,7 @@ struct Process<'a> {
     /// The limit on open file descriptors.
     open_files: usize,
     workers: workers::Workers,
+    progress: watchdog::Progress,
 }
 
 /// Runs an agent until it stops, and returns the exit status.
@@ -103,7 +105,8 @@ pub fn agent(settings: Settings, arguments: &Arguments) -> anyhow::Result<u8> {
     let traces =
         Exporter::start(&settings.traces, &node.name, &node.datacenter, crate::release::BUILD)?;
     let tracer = traces.as_ref().map(|traces| traces.tracer.clone());
-    let status = event_loop::run(async {
+    let progress = watchdog::start(settings.process.watchdog_timeout)?;
+    let status = event_loop::run(progress.clone(), async {
         // Install the handlers first, so that a signal during startup is not lost.
         let signals = Signals::listen(metrics.clone())?;
         let notifier = Notifier::from_environment();
@@ -116,6 +119,7 @@ pub fn agent(settings: Settings, arguments: &Arguments) -> anyhow::Result<u8> {
             notifier,
             open_files,
             workers,
+            progress,
         };
         Box::pin(run(settings, arguments, &mut process)).await
     })?;
@@ -172,6 +176,7 @@ async fn run(
         return Ok(EXIT_STOPPED);
     };
 
+    process.progress.started();
     let _pid_file = settings.process.pid_file.as_deref().map(PidFile::write).transpose()?;
     banner::print(&settings, &components.node, &tls);
     process.log.release();

@@ -5,6 +5,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
+use crate::disk_wait;
+
 /// Who may read a new file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Readers {
@@ -22,7 +24,7 @@ pub enum Readers {
 /// Those of the file system. The temporary file is removed.
 pub fn replace(path: &Path, content: &[u8], readers: Readers) -> io::Result<()> {
     replace_in_batch(path, content, readers)?;
-    File::open(parent(path))?.sync_all()
+    disk_wait::during(|| File::open(parent(path))?.sync_all())
 }
 
 /// Like [`replace`], for a caller that syncs the directory once after several files. Until then the rename is not durable.
@@ -42,7 +44,7 @@ pub fn replace_in_batch(path: &Path, content: &[u8], readers: Readers) -> io::Re
         Readers::All => 0o644,
     };
     let mut file = File::options().write(true).create_new(true).mode(mode).open(&temporary)?;
-    let mut write = || {
+    let write = || {
         if readers == Readers::All {
             file.set_permissions(Permissions::from_mode(mode))?;
         }
@@ -50,7 +52,7 @@ pub fn replace_in_batch(path: &Path, content: &[u8], readers: Readers) -> io::Re
         file.sync_all()?;
         fs::rename(&temporary, path)
     };
-    write().inspect_err(|_| drop(fs::remove_file(&temporary)))
+    disk_wait::during(write).inspect_err(|_| drop(fs::remove_file(&temporary)))
 }
 
 /// Creates the missing directories above a file, accessible to their owner only.

@@ -2,6 +2,7 @@
 //!
 //! The modules of both systems have the same functions. `docs/start/install.md` lists what macOS lacks.
 
+pub mod disk_wait;
 pub mod file;
 #[cfg(target_os = "linux")]
 mod linux;

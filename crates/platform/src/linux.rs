@@ -66,6 +66,14 @@ pub fn is_signal_ignored(number: i32) -> bool {
     (1..=64).contains(&number) && mask >> (number - 1) & 1 == 1
 }
 
+/// Returns whether a thread of this process is in state `D` of proc_pid_stat(5), as it is while a local disk works for it.
+pub(crate) fn has_uninterruptible_thread() -> bool {
+    let threads = fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    let mut stats =
+        threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
+    stats.any(|stat| stat.rsplit_once(')').is_some_and(|(_, rest)| rest.starts_with(" D")))
+}
+
 /// Makes this process the parent of its orphaned descendants.
 pub fn become_subreaper() -> io::Result<()> {
     Ok(process::set_child_subreaper(Some(process::getpid()))?)

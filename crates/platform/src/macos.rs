@@ -25,6 +25,11 @@ pub fn time_awake() -> Duration {
     read_clock(CLOCK_UPTIME_RAW)
 }
 
+/// Returns `false`: the states of threads need calls that have no safe binding.
+pub(crate) fn has_uninterruptible_thread() -> bool {
+    false
+}
+
 fn read_clock(id: clockid_t) -> Duration {
     ClockId::from_raw(id).now().expect("macOS has had this clock since 10.12").into()
 }

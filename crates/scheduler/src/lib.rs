@@ -8,6 +8,7 @@
 //! work is a step of its own on the caller's runtime, so that a seed still decides the order of everything.
 
 pub mod backlog;
+pub mod current_task;
 pub mod grid;
 mod offload;
 mod pool;

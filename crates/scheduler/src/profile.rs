@@ -111,6 +111,7 @@ impl<N: Display, F: Future> Future for Labeled<N, F> {
     #[inline]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let this = self.project();
+        let _task = crate::current_task::enter(this.name);
         let _scope = enter(&*this.name);
         this.future.poll(cx)
     }

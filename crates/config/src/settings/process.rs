@@ -1,6 +1,7 @@
 //! Logging, the PID file and the reaction to signals.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use telemetry::logging::{Facility, LogFileConfig, LogLevel};
 
@@ -24,6 +25,8 @@ pub struct ProcessConfig {
     pub auto_reload: bool,
     /// The threads for DNS and the requests between members. Default: by the number of cores.
     pub worker_threads: Option<usize>,
+    /// How long the event loop may stand still before the process exits; `None` if for ever. Default: a minute.
+    pub watchdog_timeout: Option<Duration>,
     /// Whether SIGTERM leaves the cluster instead of just stopping. Default: only clients do.
     pub leave_on_terminate: bool,
     /// Whether SIGINT just stops instead of leaving the cluster. Default: only servers do.
@@ -45,6 +48,7 @@ pub(super) fn read(values: &Values<'_>, dev: bool, server: bool) -> Result<Proce
         syslog: values.enable_syslog.get().then_some(facility),
         pid_file: values.pid_file.to_path(),
         worker_threads: worker_threads(values)?,
+        watchdog_timeout: watchdog_timeout(values)?,
         leave_on_terminate: values.leave_on_terminate.given().unwrap_or(!server),
         skip_leave_on_interrupt: values.skip_leave_on_interrupt.given().unwrap_or(server),
     })
@@ -56,6 +60,19 @@ fn worker_threads(values: &Values<'_>) -> Result<Option<usize>, Problem> {
         None => Ok(None),
         Some(Ok(count @ ..=64)) => Ok(Some(count)),
         Some(_) => Err(count.problem("performance.worker_threads must be 0 to 64")),
+    }
+}
+
+fn watchdog_timeout(values: &Values<'_>) -> Result<Option<Duration>, Problem> {
+    // An idle event loop turns only every two seconds.
+    const MIN: Duration = Duration::from_secs(5);
+    let timeout = values.watchdog_timeout;
+    match timeout.get() {
+        Duration::ZERO => Ok(None),
+        time if time < MIN => {
+            Err(timeout.problem("watchdog_timeout must be at least 5s, or 0s for no limit"))
+        }
+        time => Ok(Some(time)),
     }
 }
 

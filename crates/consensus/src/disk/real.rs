@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
 
 use locks::{Mutex, MutexGuard};
+use platform::disk_wait;
 use rustix::fs::{FallocateFlags, FlockOperation};
 
 use super::reclaim::Reclaimer;
@@ -154,7 +155,7 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        self.directory.sync_all()
+        disk_wait::during(|| self.directory.sync_all())
     }
 
     fn location(&self) -> String {
@@ -195,11 +196,11 @@ impl File for RealFile {
     }
 
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(out, offset)
+        disk_wait::during(|| self.file.read_exact_at(out, offset))
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(bytes, offset)
+        disk_wait::during(|| self.file.write_all_at(bytes, offset))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -233,7 +234,7 @@ impl File for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.file.sync_data()
+        disk_wait::during(|| self.file.sync_data())
     }
 }
 

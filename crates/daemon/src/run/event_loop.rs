@@ -18,6 +18,8 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::watchdog::Progress;
+
 /// The most sockets that one poll of the kernel wakes. tokio polls after every 61 tasks, so with fewer events than that a
 /// burst of thousands of requests queues in the kernel, and not in front of timers and the Raft log's tasks.
 const IO_EVENTS_MAX: usize = 48;
@@ -37,14 +39,15 @@ const TURNS_MAX: usize = 8;
 /// The busy time from which a period is recorded, so that an agent at rest sends no stream of samples.
 const NOTABLE: Duration = Duration::from_millis(1);
 
-/// The longest time for which a loop can be busy unnoticed, if its work has arrived during an empty turn.
+/// The longest time for which a loop can be busy unnoticed, if its work has arrived during an empty turn. It is
+/// also the longest time between two reports to the watchdog.
 const UNWATCHED_MAX: Duration = Duration::from_secs(2);
 
 /// The upper bounds of the buckets in milliseconds. They include the targets: 5 for a step, 20 for the delay.
 const BOUNDS_MS: [u64; 13] = [1, 2, 3, 5, 10, 15, 20, 30, 50, 100, 200, 500, 1000];
 
-/// Runs `main` on a measured event loop on this thread.
-pub(super) fn run<T>(main: impl Future<Output = T>) -> io::Result<T> {
+/// Runs `main` on a measured event loop on this thread, which reports its turns to `progress`.
+pub(super) fn run<T>(progress: Progress, main: impl Future<Output = T>) -> io::Result<T> {
     let unparked = Arc::new(Notify::new());
     let notifier = Arc::clone(&unparked);
     scheduler::grid::start();
@@ -58,7 +61,7 @@ pub(super) fn run<T>(main: impl Future<Output = T>) -> io::Result<T> {
     let output = runtime.block_on(async {
         tokio::select! {
             biased;
-            never = measure(&unparked) => match never {},
+            never = measure(&unparked, &progress) => match never {},
             output = main.select_next_some() => output,
         }
     });
@@ -68,11 +71,12 @@ pub(super) fn run<T>(main: impl Future<Output = T>) -> io::Result<T> {
 }
 
 /// Follows the loop while it is busy, and otherwise waits until something else wakes it.
-async fn measure(unparked: &Notify) -> Infallible {
+async fn measure(unparked: &Notify, progress: &Progress) -> Infallible {
     let mut meter = Meter::new();
     let (mut unwatched, mut period) = (pin!(sleep(UNWATCHED_MAX)), pin!(sleep(PERIOD)));
     let has_parked = || unparked.notified().now_or_never().is_some();
     loop {
+        progress.turn();
         let mut is_busy = true;
         for _ in 0..TURNS_MAX {
             is_busy = meter.follow(next_turn()).await >= EMPTY_TURN;
@@ -82,6 +86,7 @@ async fn measure(unparked: &Notify) -> Infallible {
         }
         if is_busy {
             while !has_parked() {
+                progress.turn();
                 meter.follow(sleep_until(Instant::now() + TICK)).await;
             }
             // The loop has just woken up.
@@ -235,7 +240,7 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         };
-        metrics::with_local_recorder(&registry, || run(main)).unwrap();
+        metrics::with_local_recorder(&registry, || run(Progress::default(), main)).unwrap();
         let samples = registry.snapshot().totals.samples;
         let sum = |name: &str| samples.iter().find(|total| total.name == name).unwrap().sum;
         assert!(sum("consul.runtime.longest_step") >= 29.0);

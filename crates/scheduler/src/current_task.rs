@@ -1,0 +1,96 @@
+//! The name of the task that the event loop runs, for a thread that must report it without taking a lock.
+//!
+//! It is the outermost [label](crate::profile::label) of the poll.
+
+use std::cell::Cell;
+use std::fmt::{self, Display, Write as _};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering::Relaxed};
+
+/// Longer names are cut.
+const NAME_BYTES_MAX: usize = 32;
+
+static NAME: [AtomicU8; NAME_BYTES_MAX] = [const { AtomicU8::new(0) }; NAME_BYTES_MAX];
+static LENGTH: AtomicUsize = AtomicUsize::new(0);
+static IS_RUNNING: AtomicBool = AtomicBool::new(false);
+
+thread_local! {
+    static IS_FOLLOWED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The last labeled task of the followed thread.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LastTask {
+    /// Its label.
+    pub name: String,
+    /// Whether its poll has not returned. Otherwise the thread has gone on to code without a label.
+    pub is_running: bool,
+}
+
+/// Records the tasks of the calling thread from now on. Only one thread of a process may call this.
+pub fn follow_this_thread() {
+    IS_FOLLOWED.set(true);
+}
+
+/// Returns the last task. Its name is reliable only while the followed thread stands still.
+pub fn last() -> Option<LastTask> {
+    let bytes = Vec::from_iter(NAME[..LENGTH.load(Relaxed)].iter().map(|byte| byte.load(Relaxed)));
+    let name = String::from_utf8_lossy(&bytes).into_owned();
+    (!name.is_empty()).then(|| LastTask { name, is_running: IS_RUNNING.load(Relaxed) })
+}
+
+/// A poll that has not returned.
+pub(crate) struct Running(());
+
+/// Records the start of a poll, unless it is on another thread or within another poll.
+#[inline]
+pub(crate) fn enter(name: &dyn Display) -> Option<Running> {
+    (IS_FOLLOWED.get() && !IS_RUNNING.load(Relaxed)).then(|| record(name))
+}
+
+fn record(name: &dyn Display) -> Running {
+    let mut writer = NameWriter { length: 0 };
+    // The writer does not fail.
+    let _ = write!(writer, "{name}");
+    LENGTH.store(writer.length, Relaxed);
+    IS_RUNNING.store(true, Relaxed);
+    Running(())
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        IS_RUNNING.store(false, Relaxed);
+    }
+}
+
+struct NameWriter {
+    length: usize,
+}
+
+impl fmt::Write for NameWriter {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        for (slot, byte) in NAME[self.length..].iter().zip(text.bytes()) {
+            slot.store(byte, Relaxed);
+            self.length += 1;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_outermost_label_of_the_followed_thread_is_kept() {
+        let task = |name: &str, is_running| Some(LastTask { name: name.to_owned(), is_running });
+        follow_this_thread();
+        let (outer, inner) = (enter(&"leader"), enter(&"sessions"));
+        drop(inner);
+        assert_eq!(last(), task("leader", true));
+        drop(outer);
+        std::thread::spawn(|| drop(enter(&"dns"))).join().unwrap();
+        assert_eq!(last(), task("leader", false));
+        drop(enter(&"x".repeat(40)));
+        assert_eq!(last(), task(&"x".repeat(NAME_BYTES_MAX), false));
+    }
+}
