@@ -238,6 +238,10 @@ fn write_acls(state: &State, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
     for row in state.acls.iter() {
         write_token(row, out)?;
     }
+    // Any other token says the same when it is loaded.
+    if state.acls.was_bootstrapped && state.acls.iter().all(|token| token.id == model::ANONYMOUS) {
+        out.echoed(&Echoed::Bootstrapped)?;
+    }
     if state.acl_replica.modify_index > 0 {
         out.record(kind::ACL_REPLICA, &state.acl_replica)?;
     }
@@ -364,6 +368,7 @@ fn restore_echoed(state: &mut State, value: &Echoed) {
                 state.acls.insert(token);
             }
         }
+        Echoed::Bootstrapped => state.acls.was_bootstrapped = true,
         Echoed::UpgradeMigrationDisabled(index) => {
             if let Some(rules) = state.autopilot.as_mut().filter(|it| it.modify_index == index) {
                 Arc::make_mut(rules).disable_upgrade_migration = true;
@@ -523,6 +528,26 @@ mod tests {
         // A server that has applied the entries with an older release lacks the values.
         let older = state(model::TimeDetail::default(), false);
         assert_eq!(View::new(0, loaded).digest(), View::new(0, older).digest());
+    }
+
+    #[test]
+    fn a_bootstrap_is_remembered_without_tokens() {
+        let set = |id: &str| {
+            let kind = model::TokenKind::Client;
+            Command::AclSet(Box::new(AclToken { id: id.into(), kind, ..AclToken::default() }))
+        };
+        let mut store = Store::new();
+        let commands =
+            [set(model::ANONYMOUS), set("t"), Command::AclDelete(model::TokenId("t".into()))];
+        for (index, command) in (1..).zip(commands) {
+            store.apply(index, 1, LogEntry::new(1, command)).result.unwrap();
+            let mut state = store.freeze().state().clone();
+            assert_eq!(read(&mut &written(&state)[..]).unwrap().acls.was_bootstrapped, index > 1);
+            // An older release has written the checkpoint.
+            state.acls.was_bootstrapped = false;
+            let older = read(&mut &written(&state)[..]).unwrap();
+            assert_eq!(View::new(0, older).is_bootstrapped(), index > 1);
+        }
     }
 
     #[test]

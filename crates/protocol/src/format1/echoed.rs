@@ -93,6 +93,8 @@ pub enum Echoed {
     },
     /// The rules of autopilot with this modify index have [`AutopilotConfig::disable_upgrade_migration`].
     UpgradeMigrationDisabled(Index),
+    /// The ACLs were bootstrapped, although no token is left. Format 2 has it here too, since 0.4.0 refuses unknown records.
+    Bootstrapped,
 }
 
 impl Echoed {

@@ -14,7 +14,7 @@ use crate::local::LocalServer;
 /// The most bytes that are read from the reset file.
 const RESET_FILE_MAX: u64 = 64;
 
-/// Fails while a token can manage ACLs, unless the reset file allows it. Returns the index of the ACLs that it checked.
+/// Fails if a token has ever managed ACLs, unless the reset file allows it. Returns the index of the ACLs that it checked.
 pub(super) async fn check(local: &LocalServer) -> Result<Index, Error> {
     let view = local.state.view();
     let datacenter = Text::from(local.config.datacenter.as_str());
@@ -22,10 +22,12 @@ pub(super) async fn check(local: &LocalServer) -> Result<Index, Error> {
     // The configured token is missing for a moment after a restore.
     let configured = (!local.config.acl.master_token.is_empty()).then(|| view.index());
     let work = move || {
-        if let Some(reset_index) = newest_manager(&view, &datacenter).or(configured) {
+        let acl_index = view.acl_index(&mut WatchSet::disabled());
+        let former = view.is_bootstrapped().then_some(acl_index);
+        if let Some(reset_index) = newest_manager(&view, &datacenter).or(configured).or(former) {
             consume_reset_file(reset_file.as_deref(), reset_index)?;
         }
-        Ok(view.acl_index(&mut WatchSet::disabled()))
+        Ok(acl_index)
     };
     scheduler::offload(Priority::Low, work).await
 }

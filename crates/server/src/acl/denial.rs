@@ -1,6 +1,6 @@
 //! The texts with which a current Consul denies reads of tokens, policies and roles. Tools that bootstrap match them.
 
-use model::{ANONYMOUS, BehaviorChange, Error, NOT_BOOTSTRAPPED, ReadRequest};
+use model::{BehaviorChange, Error, NOT_BOOTSTRAPPED, ReadRequest};
 use rpc::ReadOptions;
 use store::View;
 
@@ -29,9 +29,7 @@ pub(crate) fn reword(
         return error;
     }
     Error::PermissionDeniedBecause(match error {
-        Error::AclNotFound if view.tokens().all(|it| it.id == ANONYMOUS) => {
-            NOT_BOOTSTRAPPED.to_owned()
-        }
+        Error::AclNotFound if !view.is_bootstrapped() => NOT_BOOTSTRAPPED.to_owned(),
         Error::PermissionDeniedBecause(_) if options.token.is_empty() => ANONYMOUS_READ.to_owned(),
         error => return error,
     })

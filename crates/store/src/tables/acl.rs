@@ -14,9 +14,11 @@ use crate::changes::ChangeKind;
 use crate::digest::{RowSum, hash_token};
 use crate::history::RowKey;
 use crate::restore::deletes_missing;
+use crate::state::State;
 use crate::tables::Table;
 use crate::tables::acl_accessor::accessor;
 use crate::tables::acl_replica::AclReplica;
+use crate::view::View;
 
 /// The tokens, by id.
 #[derive(Debug, Clone, Default)]
@@ -31,6 +33,8 @@ pub(crate) struct Acls {
     expiring: OrdMap<(bool, u64, Digest), Arc<AclToken>>,
     /// The digest of the rows.
     pub(crate) sum: RowSum,
+    /// Whether it has ever had a token besides the anonymous one. The digest omits this, since older releases lack it.
+    pub(crate) was_bootstrapped: bool,
 }
 
 /// The SHA-256 hash of a token's id.
@@ -45,6 +49,7 @@ impl Acls {
     pub(crate) fn insert(&mut self, token: AclToken) {
         self.remove(&token.id);
         self.sum.add(hash_token(&token));
+        self.was_bootstrapped |= token.id != ANONYMOUS;
         let (digest, token) = (digest(&token.id), Arc::new(token));
         self.by_digest.insert(digest, Arc::clone(&token));
         self.accessors.insert((accessor(&token), digest));
@@ -92,6 +97,24 @@ impl Acls {
     pub(crate) fn expiring(&self, is_local: bool) -> impl Iterator<Item = (u64, &Arc<AclToken>)> {
         let range = (is_local, 0_u64, [0_u8; 32])..=(is_local, u64::MAX, [u8::MAX; 32]);
         self.expiring.range(range).map(|((_, at_ms, _), token)| (*at_ms, token))
+    }
+}
+
+impl View {
+    /// Returns whether the cluster has ever had a token that manages ACLs. Neither deletions nor restores undo that.
+    ///
+    /// Only such a token creates others, and policies. So they prove it in the state of an older release, as does a
+    /// deletion after the creation of the anonymous token. An authority and a restore raise the same index, and prove nothing.
+    pub fn is_bootstrapped(&self) -> bool {
+        let State { acls, trust, indexes, restore_index, .. } = self.state();
+        let has_deleted = |anonymous: &Arc<AclToken>| {
+            trust.authority().is_none()
+                && indexes.get(Table::Acls) > anonymous.modify_index.max(*restore_index)
+        };
+        acls.was_bootstrapped
+            || trust.cluster().is_some()
+            || self.stored_acl_definitions().next().is_some()
+            || acls.get(ANONYMOUS.as_bytes()).is_some_and(has_deleted)
     }
 }
 

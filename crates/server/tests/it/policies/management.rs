@@ -158,6 +158,29 @@ async fn bootstrap_works_once_and_again_with_the_reset_file() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn bootstrap_stays_closed_without_a_management_token() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("acl-bootstrap-reset");
+    let acl =
+        Acl { master_token: String::new(), bootstrap_reset_file: Some(file.clone()), ..settings() };
+    let (_server, anyone) = start(acl).await;
+    let bootstrap = || AclOp::Bootstrap { token: Token::default(), checked_at: 0 };
+    for _ in 0..2 {
+        let first = anyone.token(bootstrap()).await;
+        let brief = create(linking(&["global-management"]), Some(Duration::from_secs(61)));
+        let brief = anyone.with(&first).token(brief).await;
+        anyone.with(&brief).apply(AclOp::TokenDelete(first.details.accessor)).await;
+        sleep(Duration::from_secs(75)).await;
+        let refusal = anyone.write(Command::Acl(Box::new(bootstrap()))).await.unwrap_err();
+        let refusal = refusal.to_string();
+        let (_, index) = refusal.split_once("no longer allowed (reset index: ").unwrap();
+        let index: u64 = index.trim_end_matches(')').parse().unwrap();
+        assert!(index > brief.create_index, "the token has expired");
+        std::fs::write(&file, index.to_string()).unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn recursive_reads_need_list_if_configured() {
     for enable_key_list_policy in [false, true] {
         let (_server, root) = start(Acl { enable_key_list_policy, ..settings() }).await;
