@@ -49,6 +49,11 @@ impl Directory {
         &self.0
     }
 
+    /// Returns what an agent has to give up before it joins again. The data of a server is never used without its identity.
+    pub fn to_discard(&self, is_server: bool) -> &Path {
+        self.0.parent().filter(|_| is_server).unwrap_or(&self.0)
+    }
+
     /// Returns the PEM file with the trusted roots.
     pub fn ca_file(&self) -> PathBuf {
         self.0.join("ca.pem")

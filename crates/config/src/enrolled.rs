@@ -134,7 +134,7 @@ pub(super) fn enforce(
             return Err(ConfigError::Invalid(format!(
                 "this agent has joined with the {what} {joined:?}, but is configured with {configured:?}; correct that, or \
                  remove {} and join with a new token",
-                directory.path().display()
+                directory.to_discard(member.is_server).display()
             )));
         }
     }

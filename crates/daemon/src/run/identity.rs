@@ -4,6 +4,7 @@ mod apply;
 mod first;
 pub(super) mod keeper;
 mod restore;
+pub(super) mod secured;
 
 use std::io;
 use std::path::Path;
@@ -80,9 +81,11 @@ fn issue_own(
 pub(super) fn open(settings: &Settings) -> anyhow::Result<Option<Identity>> {
     let Some(data_dir) = &settings.node.data_dir else { return Ok(None) };
     let directory = Directory::of(data_dir);
-    let Some(mut identity) = directory.load().context("reading the agent's identity")? else {
-        return Ok(None);
-    };
+    let identity = directory.load().context("reading the agent's identity")?;
+    if settings.server.enabled && !settings.identity.is_enrolled {
+        secured::check_file(data_dir)?;
+    }
+    let Some(mut identity) = identity else { return Ok(None) };
     let Some(member) = &identity.membership else {
         return Ok(Some(identity).filter(|_| settings.identity.auto_encrypt));
     };

@@ -22,6 +22,7 @@ use tokio::task::JoinHandle;
 
 use super::guards::Guards;
 use super::identity::keeper::Keeper;
+use super::identity::secured;
 use super::outage::{self, Outage};
 use super::pools::BoundPool;
 use super::runtime_metrics::{self, CountingHandler};
@@ -429,12 +430,20 @@ async fn start_server(
         wan,
     };
     let started = Server::start(config, log, dependencies, start).await;
-    started.map_err(|error| match (error, &settings.node.data_dir) {
+    let server = started.map_err(|error| match (error, &settings.node.data_dir) {
         // An I/O error, such as a full disk, does not include the path.
         (server::StartError::Log(consensus::StartError::Io(reason)), Some(data_dir)) => {
             let log_dir = data_dir.join(LOG_DIR);
             anyhow::Error::from(reason).context(format!("opening {}", log_dir.display()))
         }
         (error, _) => error.into(),
-    })
+    })?;
+    if let Some(data_dir) = &settings.node.data_dir
+        && let Err(error) =
+            secured::check_state(data_dir, settings.identity.is_enrolled, &server, gossip).await
+    {
+        server.shutdown().await;
+        return Err(error);
+    }
+    Ok(server)
 }

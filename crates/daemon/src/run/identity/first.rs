@@ -16,7 +16,7 @@ use model::trust::{Authority, ClusterSettings, Credential, Enrollment, JoinRole,
 use rpc::enrollment::{Expected, Failure};
 
 use super::apply::{self, Grant};
-use super::{issue_own, now_ms, restore, wanted_names};
+use super::{issue_own, now_ms, restore, secured, wanted_names};
 use crate::run::notify::Notifier;
 use crate::run::pools::{LAN_KEYRING_FILE, WAN_KEYRING_FILE};
 use crate::run::tokens::TokenStore;
@@ -55,6 +55,9 @@ pub fn prepare(settings: &Settings, snapshot: Option<SnapshotSource<'_>>) -> Res
         _ => {}
     }
     restore::discard_unfinished(dir)?;
+    if settings.server.enabled {
+        secured::check_file(dir)?;
+    }
     let has_log = fs::read_dir(dir.join("raft")).is_ok_and(|mut files| files.next().is_some());
     ensure!(
         !has_log || wanted.auto_encrypt,

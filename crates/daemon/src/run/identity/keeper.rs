@@ -295,7 +295,7 @@ impl Keeper {
             Err(Failure::Refused(cause)) if self.identity.membership.is_some() => {
                 anyhow::bail!(
                     "{cause}; to join again, remove {} and start with a join token",
-                    directory.path().display()
+                    directory.to_discard(settings.server.enabled).display()
                 )
             }
             issued => issued?,

@@ -15,7 +15,7 @@ use rpc::enrollment::{Connection, Expected};
 use rpc::{DisconnectedClient, RestoreOptions, StreamError};
 use server::{BootstrapMode, Dependencies, NoPeers, Server, SystemClock, TrustTable};
 
-use super::{now_ms, write_private};
+use super::{now_ms, secured, write_private};
 use crate::run::data_dir;
 use crate::run::node::{HISTORY_DIR, LOG_DIR, open_history, raft_config, server_config};
 
@@ -47,6 +47,7 @@ pub(super) fn finish(dir: &Path) -> Result<()> {
 pub(super) async fn restore(settings: &Settings, dir: &Path, file: File) -> Result<TrustTable> {
     write_private(&marker(dir), b"")?;
     let restored = async {
+        secured::record(dir, true)?;
         let table = load(settings, dir, file).await?;
         refuse_running(&table).await.map(|()| table)
     };

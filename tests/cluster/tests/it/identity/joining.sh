@@ -44,6 +44,16 @@ start other 9 -server -init
 eventually test -e other/admin.env
 crash other
 fails 'another authority' consul agent -server -join-token="$servers" -node=other -data-dir=other -bind=127.0.0.9
+
+# A server doesn't start without its identity, also if an older release has written its data.
+needs_identity() {
+  mv s2/identity kept
+  fails 'but no identity' timeout 60 "$CONSUL" agent -server -node=s2 -data-dir=s2 -bind=127.0.0.2 -client=127.0.0.2
+  rm s2/raft/security
+  fails 'but no identity' timeout 60 "$CONSUL" agent -server -node=s2 -data-dir=s2 -bind=127.0.0.2 -client=127.0.0.2
+  mv kept s2/identity
+}
+needs_identity
 start s1 1 -server -init
 start s2 2 -server -join-token="$servers"
 eventually prints 1 consul kv get a
@@ -70,3 +80,13 @@ gzip -dc redacted.snap > redacted
 for secret in "$CONSUL_HTTP_TOKEN" "$servers" "$(jq -r '.[0]' s1/serf/local.keyring)"; do
   fails '' grep -aF -- "$secret" ./*.log changes redacted
 done
+
+# A restore changes neither whether a cluster is secured, nor whether it is open.
+crash s2
+needs_identity
+start plain 8 -server -bootstrap
+eventually at 8 consul snapshot restore before.snap
+crash plain
+rm plain/raft/security
+start plain 8 -server -bootstrap
+CONSUL_HTTP_TOKEN='' eventually at 8 prints 1 consul kv get a
