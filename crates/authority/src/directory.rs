@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use model::Text;
 use model::trust::{Authority, Membership, Roots, TrustChange};
 use platform::file::{Readers, create_parents, replace};
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,9 @@ pub struct Identity {
     pub founding: Option<TrustChange>,
     /// Whether `-restore` has filled the directory.
     pub is_restored: bool,
+    /// The hashes of the keys of revoked servers, as of its last certificate from another agent.
+    #[serde(default)]
+    pub revoked_servers: Vec<Text>,
 }
 
 /// The directory. Each file is replaced atomically, and that of the [`Identity`] last.

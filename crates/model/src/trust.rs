@@ -84,6 +84,9 @@ impl RootsVersion {
     }
 }
 
+/// The gossip tag in which a server announces how many servers are revoked. An agent that knows fewer renews its certificate.
+pub const REVOKED_SERVERS_TAG: &str = "_revoked";
+
 /// A certificate authority.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Authority {

@@ -97,6 +97,11 @@ impl Connection {
         Ok(Self(stream))
     }
 
+    /// Returns whether the server has one of these keys, which are given as SHA-256 hashes.
+    pub fn has_key_of(&self, key_hashes: &[Text]) -> bool {
+        self.0.peer_key_hash().is_some_and(|hash| key_hashes.contains(&hash.into()))
+    }
+
     /// Sends an application, and returns the response.
     ///
     /// # Errors

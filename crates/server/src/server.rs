@@ -280,6 +280,33 @@ impl Server {
         self.core.local.state.view().trust().clone()
     }
 
+    /// Returns that table as soon as it differs from `known`.
+    pub async fn changed_trust(&self, known: &store::TrustTable) -> store::TrustTable {
+        let state = &self.core.local.state;
+        loop {
+            let mut subscription = {
+                let (view, mut watch) = (state.view(), store::WatchSet::enabled());
+                if !view.trust().is_same(known) {
+                    return view.trust().clone();
+                }
+                view.acl_index(&mut watch);
+                state.subscribe(&view, &watch)
+            };
+            subscription.changed().await;
+        }
+    }
+
+    /// Announces to the agents how many servers are revoked.
+    pub fn announce_revoked_servers(&self, count: usize) {
+        let local = &self.core.local;
+        let tag = [(model::trust::REVOKED_SERVERS_TAG, (count > 0).then(|| count.to_string()))];
+        if let Some(pool) = &local.gossip
+            && let Err(error) = crate::directory::update_tags(local, pool, tag)
+        {
+            tracing::debug!("cannot announce the revoked servers: {error}");
+        }
+    }
+
     /// Announces in both pools under which roots this server has its certificate.
     pub fn announce_roots(&self, version: model::trust::RootsVersion) {
         let local = &self.core.local;

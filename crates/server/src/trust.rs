@@ -119,6 +119,11 @@ pub(crate) async fn execute(
     status(local).map(TrustResponse::Status)
 }
 
+/// Returns whether the node with this name is revoked. A snapshot may bring revocations to a cluster that uses none.
+pub(crate) fn is_barred(local: &LocalServer, name: &str) -> bool {
+    local.config.trust.is_enrolled && local.state.view().trust().is_barred(name)
+}
+
 fn internal(error: authority::Error) -> Error {
     Error::Internal(error.to_string())
 }

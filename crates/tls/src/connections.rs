@@ -11,6 +11,7 @@ mod config;
 mod handshake;
 mod identity;
 mod material;
+mod stream;
 #[cfg(test)]
 mod tests;
 
@@ -29,11 +30,10 @@ use rustls_pki_types::{ServerName, UnixTime};
 use crate::{Authorities, Certificate, ClientVerifier, ExpectedName, ServerVerifier, provider};
 
 pub use config::{Config, MinVersion, UnknownVersion};
-pub use handshake::{
-    Acceptor, Connector, HANDSHAKE_TIMEOUT, HandshakeError, Stream, connect_unverified,
-};
+pub use handshake::{Acceptor, Connector, HANDSHAKE_TIMEOUT, HandshakeError, connect_unverified};
 pub use identity::PeerIdentity;
 pub use material::{FileProblem, TlsError, Warning, WarningKind};
+pub use stream::Stream;
 
 use handshake::Handshakes;
 use material::Material;
@@ -53,7 +53,7 @@ struct Inner {
     /// Handshakes with agents that ask for a certificate.
     applicant_handshakes: Arc<Handshakes>,
     /// The hashes of the public keys that are barred.
-    revoked: watch::Sender<BTreeSet<Vec<u8>>>,
+    revoked: watch::Sender<stream::RevokedKeys>,
 }
 
 /// The configurations of new connections, built from the files.
@@ -155,7 +155,7 @@ impl Tls {
         Some(Acceptor::applicants(self.clone()))
     }
 
-    /// Replaces the barred keys, as SHA-256 hashes of their SubjectPublicKeyInfo.
+    /// Replaces the barred keys, as SHA-256 hashes of their SubjectPublicKeyInfo. All streams to and from their holders fail.
     pub fn set_revoked(&self, hashes: BTreeSet<Vec<u8>>) {
         if *self.0.revoked.borrow() != hashes {
             self.0.revoked.send_replace(hashes);
@@ -165,8 +165,7 @@ impl Tls {
     /// Completes when the peer's key is barred.
     pub async fn revoked(&self, peer: &PeerIdentity) {
         let Some(hash) = peer.key_hash() else { return std::future::pending().await };
-        // The sender lives as long as `self`.
-        let _ = self.0.revoked.subscribe().wait_for(|revoked| revoked.contains(&hash)).await;
+        stream::revoked(self.0.revoked.subscribe(), hash).await;
     }
 
     /// Returns the acceptor for HTTPS connections; `None` if [`Config::https`] is not set.

@@ -4,6 +4,7 @@ mod apply;
 mod first;
 pub(super) mod keeper;
 mod restore;
+pub(super) mod revocations;
 pub(super) mod secured;
 
 use std::io;

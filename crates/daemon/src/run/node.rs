@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 
 use super::guards::Guards;
 use super::identity::keeper::Keeper;
-use super::identity::secured;
+use super::identity::{revocations, secured};
 use super::outage::{self, Outage};
 use super::pools::BoundPool;
 use super::runtime_metrics::{self, CountingHandler};
@@ -108,6 +108,7 @@ impl Node {
                 data_dir::create_private(&data_dir.join(dir))?;
             }
         }
+        revocations::enforce(tls, enrolled.as_ref(), &server::TrustTable::default());
         // Bind first: a port in use is the most likely failure.
         let listener = bind_rpc(settings, rpc_config, &workers).await?;
         let lan = BoundPool::lan(settings, identity.member(reported).tags).await?;
@@ -148,6 +149,12 @@ impl Node {
             let server =
                 start_server(settings, enrolled.as_ref(), &gossip, wan.clone(), (&pool, &calls))
                     .await?;
+            let server = Arc::new(server);
+            if settings.identity.is_enrolled || settings.identity.allows_auto_encrypt {
+                let follow =
+                    revocations::follow(tls.clone(), enrolled.clone(), Arc::clone(&server));
+                tasks.push(spawn_until(&stopped, follow));
+            }
             let fetcher = agent::checks::Fetcher::new(
                 settings.local.enable_link_local_checks,
                 workers.clone(),
@@ -165,7 +172,6 @@ impl Node {
             let serving =
                 listener.with_hashicorp(theirs).serve(counted, Some(tls.clone()), until(&stopped));
             tasks.push(workers.spawn(serving));
-            let server = Arc::new(server);
             tasks.push(spawn_until(&stopped, guards.watch(Arc::downgrade(&server))));
             tasks.push(spawn_until(
                 &stopped,

@@ -136,6 +136,9 @@ pub struct Issued {
     pub membership: Option<Membership>,
     /// For a server, which signs its later certificates itself.
     pub authority: Option<Authority>,
+    /// The SHA-256 hashes of the keys of revoked servers, to which the agent must not connect.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub revoked_servers: Vec<Text>,
 }
 
 /// The request for a join token.

@@ -2,7 +2,7 @@
 //!
 //! An alive server joins as a learner, catches up, and becomes a voter. A server that lost its disk
 //! returns under its old name or address with a new id, and replaces the old id in a single change.
-//! A server that left or was reaped is removed. A failed server stays, because it may return with
+//! A server that left, or was reaped or revoked, is removed. A failed server stays, because it may return with
 //! its log, until a new server takes its vote (`promotion.rs`).
 //!
 //! The plan depends only on the current state, so it can be recomputed after any failure.
@@ -19,10 +19,10 @@ use rpc::{CallError, Hop, OperateOptions, Request, Response};
 use super::promotion::{self, PromotionError};
 use super::reconcile::Catalog;
 use super::{INTERVAL, RETRY};
-use crate::BootstrapMode;
 use crate::directory::{self, ServerInfo};
 use crate::leader::autopilot::Autopilot;
 use crate::local::LocalServer;
+use crate::{BootstrapMode, trust};
 
 /// The pause after a change, which may make another one due, and while a promotion waits.
 const SOON: Duration = Duration::from_secs(1);
@@ -129,7 +129,9 @@ impl PeerReconciler<'_> {
             address: self.local.config.raft_address(),
             name: self.local.config.node_name.clone(),
         };
-        let servers = directory::servers(gossip, &self.local.config.datacenter);
+        let mut servers = directory::servers(gossip, &self.local.config.datacenter);
+        // Its proof of being a server may be older than its revocation.
+        servers.retain(|server| !trust::is_barred(self.local, &server.name));
         let status = self.local.consensus.status();
         let members = Members {
             me: &me,
@@ -145,7 +147,10 @@ impl PeerReconciler<'_> {
         let mut steps = if self.local.consensus.is_changing_voters() {
             vec![Step::Finish]
         } else {
-            plan(&members, &servers, &self.reaped)
+            // An older release may have added a revoked server again.
+            let barred = members.all().filter(|peer| trust::is_barred(self.local, &peer.name));
+            let gone = barred.map(|peer| peer.id).chain(self.reaped.iter().copied());
+            plan(&members, &servers, &gone.collect())
         };
         // Steps that wait for a server to catch up come last.
         steps.sort_by_key(|step| match step {
@@ -215,7 +220,7 @@ impl PeerReconciler<'_> {
             Step::Remove(peer) => {
                 let voters = members.voters.iter().filter(|voter| voter.id != peer.id);
                 tracing::info!(
-                    "removing server '{}' at {}, which left or was reaped; {} voters remain",
+                    "removing server '{}' at {}, which left, or was reaped or revoked; {} voters remain",
                     peer.name,
                     peer.address,
                     voters.count()

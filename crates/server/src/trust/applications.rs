@@ -53,6 +53,7 @@ pub(super) async fn answer(core: &Core, signed: &SignedApplication) -> Result<Is
         local.config.trust.certificate_ttl,
         local.clock.now_ms(),
     );
+    let is_enrolled = local.config.trust.is_enrolled;
     let sign = move || {
         let Application { names, public_key, .. } = &applicant;
         let subject = Subject {
@@ -70,6 +71,7 @@ pub(super) async fn answer(core: &Core, signed: &SignedApplication) -> Result<Is
             certificate,
             membership,
             authority: is_server.then_some(signer),
+            revoked_servers: table.revoked_servers().filter(|_| is_enrolled).cloned().collect(),
         })
     };
     scheduler::offload(Priority::Low, sign).await

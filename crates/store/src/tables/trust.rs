@@ -90,6 +90,16 @@ impl TrustTable {
         rows.map_while(|row| if let TrustRow::Revoked(it) = row { Some(it) } else { None })
     }
 
+    /// Returns the hashes of the keys of revoked servers.
+    pub fn revoked_servers(&self) -> impl Iterator<Item = &Text> {
+        self.revoked().filter(|it| it.is_server).map(|it| &it.key_hash)
+    }
+
+    /// Returns whether a node with this name was revoked, and none has joined under it since.
+    pub fn is_barred(&self, name: &str) -> bool {
+        self.node(name).is_none() && self.revoked().any(|it| it.node.eq_ignore_ascii_case(name))
+    }
+
     /// Returns whether the rows are as a change expects them.
     pub fn permits(&self, change: &TrustChange) -> bool {
         change.rows.iter().all(|row| self.get(&row.name) == row.before.as_ref())

@@ -11,9 +11,9 @@ use rustls_pki_types::{CertificateDer, IpAddr, Ipv4Addr, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 use tokio::time::timeout;
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use super::{PeerIdentity, Tls};
+use super::{PeerIdentity, Stream, Tls};
 
 /// The timeout of a handshake, as client and as server.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -21,9 +21,6 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of concurrent incoming handshakes of one kind. Each uses about 20 kB, and normally
 /// takes milliseconds.
 pub(super) const HANDSHAKES_MAX: usize = 512;
-
-/// A TLS stream, as client or as server.
-pub type Stream<T> = tokio_rustls::TlsStream<T>;
 
 /// Why a TLS handshake failed.
 #[derive(Debug, thiserror::Error)]
@@ -95,8 +92,7 @@ impl Acceptor {
                 .map_err(|_| HandshakeError::TimedOut)?
                 .map_err(HandshakeError::Failed)?,
         };
-        let identity = PeerIdentity::from_chain(stream.get_ref().1.peer_certificates());
-        Ok((Stream::Server(stream), identity))
+        admit(&self.tls, stream.into())
     }
 
     fn parts(&self) -> (Option<Arc<ServerConfig>>, &Arc<Handshakes>) {
@@ -151,9 +147,16 @@ impl Connector {
             .await
             .map_err(|_| HandshakeError::TimedOut)?
             .map_err(HandshakeError::Failed)?;
-        let identity = PeerIdentity::from_chain(stream.get_ref().1.peer_certificates());
-        Ok((Stream::Client(stream), identity))
+        admit(&self.tls, stream.into())
     }
+}
+
+/// Completes a handshake, unless the peer is revoked.
+fn admit<T>(tls: &Tls, stream: TlsStream<T>) -> Result<(Stream<T>, PeerIdentity), HandshakeError> {
+    let mut stream = Stream::new(stream, tls.0.revoked.subscribe());
+    stream.check().map_err(HandshakeError::Failed)?;
+    let identity = stream.peer();
+    Ok((stream, identity))
 }
 
 /// Performs a handshake that only proves that the server has the key of its certificate, and returns its chain.
@@ -181,7 +184,7 @@ where
             .map_err(|_| HandshakeError::TimedOut)?
             .map_err(HandshakeError::Failed)?;
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-    Ok((Stream::Client(stream), chain))
+    Ok((Stream::unchecked(stream), chain))
 }
 
 /// The incoming handshakes of one kind, oldest first.

@@ -641,3 +641,35 @@ async fn https_has_its_own_certificate_and_verification() {
         "VerifyIncoming set, and no CA certificate provided!"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_revocation_ends_the_connections_of_both_directions() {
+    for revokes_caller in [true, false] {
+        let authority = Authority::new();
+        let [from, to] = ["a", "b"]
+            .map(|name| Tls::load(server(&authority, &authority.sign(name, SERVER))).unwrap());
+        let (near, far) = duplex(64 << 10);
+        let (connector, acceptor) = (from.connector().unwrap(), to.acceptor().unwrap());
+        let (near, far) = tokio::join!(connector.connect(near, "dc1"), acceptor.accept(far));
+        let (near, far) = (near.unwrap().0, far.unwrap().0);
+        let (judge, mut own, mut theirs) =
+            if revokes_caller { (&to, far, near) } else { (&from, near, far) };
+
+        judge.set_revoked([b"another key".to_vec()].into());
+        own.write_u8(1).await.unwrap();
+        assert_eq!(theirs.read_u8().await.unwrap(), 1);
+
+        let key = own.peer_key_hash().unwrap();
+        let waiting = tokio::spawn(async move { (own.read_u8().await, own) });
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        judge.set_revoked([key].into());
+        let (read, mut own) =
+            tokio::time::timeout(Duration::from_secs(1), waiting).await.unwrap().unwrap();
+        let (calls, takes) = run_handshake(&from, &to).await;
+        let handshake = if revokes_caller { takes } else { calls };
+        let (read, write) = (read.unwrap_err(), own.write_u8(2).await.unwrap_err());
+        for error in [read.to_string(), write.to_string(), handshake.unwrap_err()] {
+            assert!(error.contains("revoked node"), "{error}");
+        }
+    }
+}

@@ -22,25 +22,27 @@ pub(super) struct Grant {
     pub(super) roots: Roots,
     pub(super) membership: Option<Membership>,
     pub(super) authority: Option<Authority>,
+    pub(super) revoked_servers: Vec<Text>,
 }
 
 impl From<Issued> for Grant {
-    fn from(Issued { roots, certificate, membership, authority }: Issued) -> Self {
+    fn from(Issued { roots, certificate, membership, authority, revoked_servers }: Issued) -> Self {
         Self {
             chain: authority::roots::chain_pem(&certificate, &roots),
             roots,
             membership,
             authority,
+            revoked_servers,
         }
     }
 }
 
-/// Sends an application to the first of the servers that answers.
+/// Sends an application to the first of the servers that answers, is as expected and has none of the revoked keys.
 ///
 /// The failure is [`Failure::Untrusted`] only if all of them are.
 pub(super) async fn apply(
     addresses: &[String],
-    expected: Expected<'_>,
+    (expected, revoked): (Expected<'_>, &[Text]),
     credential: Credential,
     key: &PrivateKey,
     settings: &Settings,
@@ -63,6 +65,9 @@ pub(super) async fn apply(
     let (mut causes, mut are_untrusted) = (Vec::new(), !addresses.is_empty());
     while let Some((address, opened)) = connections.next().await {
         let outcome = match opened {
+            Ok(Issuer::Own(connection)) if connection.has_key_of(revoked) => {
+                Err(Failure::Untrusted("it is revoked".to_owned()))
+            }
             Ok(Issuer::Own(connection)) => connection.apply(&signed).await.map(Grant::from),
             Ok(Issuer::Hashicorp(stream)) => {
                 let place = (&*settings.node.datacenter, &*settings.dns.domain);
@@ -72,6 +77,7 @@ pub(super) async fn apply(
                     roots,
                     membership: None,
                     authority: None,
+                    revoked_servers: Vec::new(),
                 })
             }
             Err(failure) => Err(failure),
@@ -99,6 +105,7 @@ pub(super) fn hashes(roots: &Roots) -> Vec<Text> {
 /// Asks for a certificate with `auto_encrypt`, at `known` servers and those of the join addresses.
 pub(super) async fn auto_encrypt(
     known: Vec<String>,
+    revoked: &[Text],
     token: Text,
     key: &PrivateKey,
     settings: &Settings,
@@ -125,7 +132,8 @@ pub(super) async fn auto_encrypt(
         tls.connector().ok_or_else(|| Failure::Refused("TLS is not configured".to_owned()))?;
     let expected = Expected::Configured(&connector, &settings.node.datacenter);
     let addresses = with_join_targets(known, settings).await;
-    apply(&addresses, expected, Credential::AutoEncrypt(TokenId(token)), key, settings).await
+    apply(&addresses, (expected, revoked), Credential::AutoEncrypt(TokenId(token)), key, settings)
+        .await
 }
 
 /// Asks for a new certificate with the key and the token of a node that has joined.
@@ -149,7 +157,14 @@ pub(super) async fn renew(
     );
     let addresses = with_join_targets(known, settings).await;
     let expected = Expected::Roots { hashes, name, now_ms: now_ms() };
-    apply(&addresses, expected, Credential::Renewal(member.token.clone()), key, settings).await
+    apply(
+        &addresses,
+        (expected, &identity.revoked_servers),
+        Credential::Renewal(member.token.clone()),
+        key,
+        settings,
+    )
+    .await
 }
 
 /// Adds the server ports of the machines in `retry_join` and `start_join`.

@@ -130,7 +130,7 @@ impl Enrolling<'_> {
         if settings.identity.auto_encrypt {
             let token = TokenStore::open(&settings.acl, Some(dir))?.shared(TokenKind::Agent).get();
             let issued = persist(async || {
-                apply::auto_encrypt(Vec::new(), token.clone(), key, settings).await
+                apply::auto_encrypt(Vec::new(), &[], token.clone(), key, settings).await
             })
             .await?;
             return self.save(issued, Vec::new());
@@ -224,12 +224,19 @@ impl Enrolling<'_> {
 
     fn save(
         &self,
-        Grant { chain, roots, membership, authority }: Grant,
+        Grant { chain, roots, membership, authority, revoked_servers }: Grant,
         contacts: Vec<String>,
     ) -> Result<()> {
         let names = wanted_names(self.settings);
-        let identity =
-            Identity { roots, names, membership, contacts, authority, ..Identity::default() };
+        let identity = Identity {
+            roots,
+            names,
+            membership,
+            contacts,
+            authority,
+            revoked_servers,
+            ..Identity::default()
+        };
         Ok(self.directory.save_certificate(&chain, &identity)?)
     }
 
@@ -250,7 +257,7 @@ impl Enrolling<'_> {
             };
             apply::apply(
                 &addresses,
-                expected,
+                (expected, &[]),
                 Credential::JoinToken(token.secret.clone()),
                 key,
                 settings,

@@ -12,14 +12,14 @@ use authority::directory::{Directory, Identity};
 use config::Settings;
 use gossip::{Gossip, Member, Status};
 use locks::watch;
-use model::trust::{ClusterSettings, RootsVersion};
+use model::trust::{ClusterSettings, REVOKED_SERVERS_TAG, RootsVersion};
 use rpc::enrollment::Failure;
 use server::{Server, TrustTable};
 use tls::Tls;
 use tokio::time::Instant;
 
 use super::apply::{self, Grant};
-use super::{issue_own, now_ms, wanted_names, write_admin_file};
+use super::{issue_own, now_ms, revocations, wanted_names, write_admin_file};
 use crate::run::node::{Node, Role};
 use crate::run::outage::Outage;
 
@@ -54,6 +54,8 @@ pub(in crate::run) struct Keeper {
     agent_token: SharedToken,
     /// The server's table when it was last followed.
     followed: TrustTable,
+    /// The number of revoked servers in it.
+    revoked_servers: usize,
     /// When the next request may be sent, while one is needed, and the pause after it.
     next_request: Option<(Instant, Duration)>,
 }
@@ -94,6 +96,7 @@ impl Keeper {
             outage: node.outage.clone(),
             agent_token,
             followed: TrustTable::default(),
+            revoked_servers: 0,
             next_request: None,
         }))
     }
@@ -124,6 +127,7 @@ impl Keeper {
         if let Some(table) =
             self.server.as_ref().map(|it| it.trust()).filter(|it| !it.is_same(&self.followed))
         {
+            self.revoked_servers = table.revoked_servers().count();
             self.follow(&table).await?;
             self.followed = table;
         }
@@ -179,9 +183,8 @@ impl Keeper {
         Ok(())
     }
 
-    /// Takes revocations and a newer authority from this server's state.
+    /// Takes a newer authority from this server's state.
     async fn follow(&mut self, table: &TrustTable) -> Result<()> {
-        self.files.tls.set_revoked(table.revoked().map(|it| it.key_hash.to_vec()).collect());
         let Some(authority) = table.authority() else { return Ok(()) };
         let mut new = self.identity.clone();
         if new.membership.is_none() && new.roots != authority.roots {
@@ -234,10 +237,15 @@ impl Keeper {
             .collect()
     }
 
-    /// Returns whether a server announces newer roots.
+    /// Returns whether a server announces newer roots, or revocations that this client agent doesn't know.
     fn is_behind(&self) -> bool {
         let announced = |it: &Member| RootsVersion::from_tag(it.tags.get(RootsVersion::TAG)?);
-        self.other_servers().iter().any(|it| announced(it) > Some(self.identity.roots.version()))
+        let revoked = |it: &Member| it.tags.get(REVOKED_SERVERS_TAG)?.parse::<usize>().ok();
+        self.other_servers().iter().any(|it| {
+            announced(it) > Some(self.identity.roots.version())
+                || (self.server.is_none()
+                    && revoked(it) > Some(self.identity.revoked_servers.len()))
+        })
     }
 
     /// Returns whether the servers are out of reach. Their addresses, keys or roots may have changed, or they have revoked this node.
@@ -279,6 +287,7 @@ impl Keeper {
             None => {
                 apply::auto_encrypt(
                     self.server_addresses().0,
+                    &self.identity.revoked_servers,
                     self.agent_token.get(),
                     key,
                     settings,
@@ -286,7 +295,7 @@ impl Keeper {
                 .await
             }
         };
-        let Grant { chain, roots, membership, authority } = match issued {
+        let Grant { chain, roots, membership, authority, revoked_servers } = match issued {
             // The log already says that the servers are away.
             Err(Failure::Unavailable(cause)) if !self.is_due() => {
                 tracing::debug!("no server renews this agent's certificate: {cause}");
@@ -300,6 +309,12 @@ impl Keeper {
             }
             issued => issued?,
         };
+        // A leader of an older release sends none.
+        if !revoked_servers.is_empty() {
+            self.identity.revoked_servers = revoked_servers;
+            let table = self.server.as_ref().map(|it| it.trust()).unwrap_or_default();
+            revocations::enforce(&self.files.tls, Some(&self.identity), &table);
+        }
         let new = Identity {
             roots,
             names: wanted_names(settings),
@@ -366,6 +381,9 @@ impl Keeper {
     fn announce(&self) {
         let version = self.identity.roots.version();
         if let Some(server) = &self.server {
+            if self.identity.membership.is_some() {
+                server.announce_revoked_servers(self.revoked_servers);
+            }
             return server.announce_roots(version);
         }
         let mut tags = self.lan.local().tags;

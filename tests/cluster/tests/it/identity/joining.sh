@@ -81,6 +81,22 @@ for secret in "$CONSUL_HTTP_TOKEN" "$servers" "$(jq -r '.[0]' s1/serf/local.keyr
   fails '' grep -aF -- "$secret" ./*.log changes redacted
 done
 
+# A revoked server that returns is refused by servers and by client agents.
+crash s3
+is_removed() { consul force-leave s3 && voters 2; }
+eventually is_removed
+eventually consul tls revoke s3
+key_hash=$(openssl pkey -in s3/identity/key.pem -pubout -outform der | sha256sum | cut -c-64)
+is_told() { [[ $(od -An -v -tx1 c2/identity/state | tr -d ' \n') == *$key_hash* ]]; }
+eventually is_told
+consul kv put later written-after-the-revocation
+start s3 3 -server
+eventually grep -q "member 's3'.*revoked node" s1.log
+eventually grep -q "member 's3'.*revoked node" s2.log
+eventually grep -q "member 's3'.*revoked node" c2.log
+fails '' grep -r written-after-the-revocation s3
+voters 2
+
 # A restore changes neither whether a cluster is secured, nor whether it is open.
 crash s2
 needs_identity
