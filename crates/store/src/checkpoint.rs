@@ -238,8 +238,7 @@ fn write_acls(state: &State, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
     for row in state.acls.iter() {
         write_token(row, out)?;
     }
-    // Any other token says the same when it is loaded.
-    if state.acls.was_bootstrapped && state.acls.iter().all(|token| token.id == model::ANONYMOUS) {
+    if state.acls.was_bootstrapped && !state.proves_bootstrap() {
         out.echoed(&Echoed::Bootstrapped)?;
     }
     if state.acl_replica.modify_index > 0 {
@@ -351,6 +350,8 @@ pub(crate) fn read(source: &mut dyn Read) -> Result<State, LoadError> {
         return Err(LoadError::Incomplete(number));
     }
     state.catalog = catalog.build();
+    // Later changes may remove the proof.
+    state.acls.was_bootstrapped |= state.proves_bootstrap();
     // An older release may have moved a value before its row.
     for value in &echoed {
         restore_echoed(&mut state, value);
@@ -546,8 +547,12 @@ mod tests {
             // An older release has written the checkpoint.
             state.acls.was_bootstrapped = false;
             let older = read(&mut &written(&state)[..]).unwrap();
-            assert_eq!(View::new(0, older).is_bootstrapped(), index > 1);
+            assert_eq!(older.acls.was_bootstrapped, index > 1);
         }
+        // A restore has left no trace of it.
+        let mut restored = State::default();
+        restored.acls.was_bootstrapped = true;
+        assert!(read(&mut &written(&restored)[..]).unwrap().acls.was_bootstrapped);
     }
 
     #[test]

@@ -9,7 +9,6 @@ use sha2::{Digest, Sha256};
 
 use crate::archive::{INDEX_MAX, Loader};
 use crate::state::State;
-use crate::view::View;
 
 mod part;
 
@@ -118,7 +117,7 @@ impl OpenRestore {
             state.trust = live.trust.clone();
             state.acls = live.trust.keep_tokens(&live.acls, &state.acls);
         }
-        state.acls.was_bootstrapped |= View::new(0, live.clone()).is_bootstrapped();
+        state.acls.was_bootstrapped |= live.acls.was_bootstrapped || live.proves_bootstrap();
         state.lane_limits = live.lane_limits;
         state.history.clone_from(&live.history);
         state.format = state.format.max(live.format);

@@ -100,21 +100,28 @@ impl Acls {
     }
 }
 
+impl State {
+    /// Returns whether rows and indexes alone prove a bootstrap, as they must in the checkpoint of an older release.
+    ///
+    /// Only a token that manages ACLs creates other tokens and policies, and deletes them after the creation of the anonymous
+    /// token. An authority and a restore raise the same index as a deletion, and prove nothing.
+    pub(crate) fn proves_bootstrap(&self) -> bool {
+        let Self { acls, acl_definitions, trust, indexes, restore_index, .. } = self;
+        let anonymous = acls.get(ANONYMOUS.as_bytes()).map_or(0, |it| it.modify_index);
+        let has_deleted =
+            trust.authority().is_none() && indexes.get(Table::Acls) > anonymous.max(*restore_index);
+        has_deleted
+            || acls.iter().any(|token| token.id != ANONYMOUS)
+            || trust.cluster().is_some()
+            || acl_definitions.policies.stored().next().is_some()
+            || acl_definitions.roles.stored().next().is_some()
+    }
+}
+
 impl View {
     /// Returns whether the cluster has ever had a token that manages ACLs. Neither deletions nor restores undo that.
-    ///
-    /// Only such a token creates others, and policies. So they prove it in the state of an older release, as does a
-    /// deletion after the creation of the anonymous token. An authority and a restore raise the same index, and prove nothing.
     pub fn is_bootstrapped(&self) -> bool {
-        let State { acls, trust, indexes, restore_index, .. } = self.state();
-        let has_deleted = |anonymous: &Arc<AclToken>| {
-            trust.authority().is_none()
-                && indexes.get(Table::Acls) > anonymous.modify_index.max(*restore_index)
-        };
-        acls.was_bootstrapped
-            || trust.cluster().is_some()
-            || self.stored_acl_definitions().next().is_some()
-            || acls.get(ANONYMOUS.as_bytes()).is_some_and(has_deleted)
+        self.state().acls.was_bootstrapped || self.state().proves_bootstrap()
     }
 }
 
