@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use model::{BehaviorVersion, Text};
+use model::{BehaviorChange, BehaviorVersion, Text};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -86,7 +86,7 @@ pub struct Config {
     pub discards_output: bool,
     /// The agent's TLS files, if checks trust its authorities and present its certificate. Default: no.
     pub agent_tls: Option<::tls::Tls>,
-    /// Whether the timeout of a network check is at most its interval, as in the original. Default: no.
+    /// Whether the timeout of a network check is at most its interval also with behaviour 1.22. Default: no.
     pub has_legacy_timeouts: bool,
     /// The release of Consul to follow.
     pub behavior: BehaviorVersion,
@@ -259,8 +259,8 @@ fn exit_status(code: Option<i64>) -> Status {
 
 /// The timeout of a network check.
 fn network_timeout(timing: &Timing, config: &Config) -> Duration {
-    let limit =
-        if config.has_legacy_timeouts { timing.interval.max(INTERVAL_MIN) } else { Duration::MAX };
+    let is_limited = config.has_legacy_timeouts || !config.behavior.has(BehaviorChange::Checks);
+    let limit = if is_limited { timing.interval.max(INTERVAL_MIN) } else { Duration::MAX };
     if timing.timeout > Duration::ZERO && timing.timeout < limit {
         timing.timeout
     } else {

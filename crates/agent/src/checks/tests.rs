@@ -131,7 +131,8 @@ async fn ttl_checks_do_not_probe() {
 #[test]
 fn probe_timeouts() {
     let second = Duration::from_secs(1);
-    let legacy = Config { has_legacy_timeouts: true, ..Config::default() };
+    let current = Config { behavior: model::BehaviorVersion::V1_22, ..Config::default() };
+    let legacy = Config { has_legacy_timeouts: true, ..current.clone() };
     for (interval, timeout, network, legacy_network, script) in [
         (30, 0, 10, 10, 30),
         (5, 0, 10, 5, 30),
@@ -141,8 +142,10 @@ fn probe_timeouts() {
         (5, 6, 6, 5, 6),
     ] {
         let timing = Timing { interval: interval * second, timeout: timeout * second };
-        assert_eq!(network_timeout(&timing, &Config::default()), network * second, "{timing:?}");
-        assert_eq!(network_timeout(&timing, &legacy), legacy_network * second, "{timing:?}");
+        assert_eq!(network_timeout(&timing, &current), network * second, "{timing:?}");
+        for config in [&Config::default(), &legacy] {
+            assert_eq!(network_timeout(&timing, config), legacy_network * second, "{timing:?}");
+        }
         assert_eq!(script_timeout(&timing), script * second, "{timing:?}");
     }
 }
