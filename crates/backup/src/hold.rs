@@ -1,8 +1,10 @@
 //! Decides which snapshots rotation must not remove until an operator releases them.
 //!
-//! The newest snapshot stands for the cluster as it is now. An older one is held if it is of another cluster, or if the cluster
-//! has lost most of its state since. Only notes and file sizes are used, so every instance of the agent and the command line
-//! come to the same result, also for encrypted snapshots.
+//! The newest snapshot stands for the cluster as it is now. An older one is held if it is of another cluster, or if it is
+//! one of a [few](losses) since which the cluster has lost most of its state. Only notes and file sizes are used, so every
+//! instance of the agent and the command line come to the same result, also for encrypted snapshots.
+
+mod losses;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,6 +13,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+pub use self::losses::Loss;
+use self::losses::Losses;
 use crate::{ItemKind, Listed, Name, Note, NoteState, Summary};
 
 /// Why a snapshot is held.
@@ -35,10 +39,24 @@ impl fmt::Display for HoldReason {
 /// What a note records about a hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hold {
-    /// The snapshot stays held, whatever later snapshots contain.
+    /// The snapshot stays held, whatever later snapshots contain. Only release 0.4.0 records a loss in this way, which then
+    /// holds all earlier snapshots too.
     Held(HoldReason),
+    /// The snapshot precedes a loss, and stays held until larger and later losses take its place.
+    BeforeLoss(Loss),
     /// An operator has released the snapshot; it is never held again.
     Released,
+}
+
+impl Hold {
+    /// Returns why the snapshot is held; `None` after a release.
+    pub(crate) fn reason(self) -> Option<HoldReason> {
+        match self {
+            Self::Held(reason) => Some(reason),
+            Self::BeforeLoss(_) => Some(HoldReason::StateLoss),
+            Self::Released => None,
+        }
+    }
 }
 
 /// The objects that make up the state. Sessions, checks and coordinates come and go with them.
@@ -72,6 +90,12 @@ const BASELINE_AGE_MAX: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// Returns the held snapshots of a store. `listed` is ordered from oldest to newest.
 pub fn find_holds(listed: &[Listed]) -> BTreeMap<Name, HoldReason> {
+    let holds = holds_to_record(listed).into_iter();
+    holds.filter_map(|(name, hold)| Some((name, hold.reason()?))).collect()
+}
+
+/// Returns the held snapshots, each with what its note should record.
+pub(crate) fn holds_to_record(listed: &[Listed]) -> BTreeMap<Name, Hold> {
     let mut holds = BTreeMap::new();
     let Some((newest, older)) = listed.split_last() else {
         return holds;
@@ -82,7 +106,8 @@ pub fn find_holds(listed: &[Listed]) -> BTreeMap<Name, HoldReason> {
     let since = cluster.map_or(0, |cluster| cluster.since);
     // The index of the next newer snapshot, if that is of this cluster.
     let mut next_index = Some(newest.summary().map_or(u64::MAX, |summary| summary.index));
-    let mut is_before_loss = false;
+    let mut holds_all_earlier = false;
+    let mut losses = Losses::new(newest);
     for snapshot in older.iter().rev() {
         let note = snapshot.note.present();
         let index = snapshot.summary().map(|summary| summary.index);
@@ -96,18 +121,30 @@ pub fn find_holds(listed: &[Listed]) -> BTreeMap<Name, HoldReason> {
         };
         next_index = if is_own { index.or(next_index) } else { None };
         let recorded = match note.and_then(|note| note.hold) {
-            Some(Hold::Released) => continue,
             Some(Hold::Held(reason)) => Some(reason),
-            None => None,
+            Some(Hold::BeforeLoss(_)) | None => None,
+            Some(Hold::Released) => {
+                if is_own {
+                    losses.close();
+                }
+                continue;
+            }
         };
-        is_before_loss |=
-            is_own && (recorded == Some(HoldReason::StateLoss) || has_lost_most(snapshot, newest));
-        let found = if is_own {
-            is_before_loss.then_some(HoldReason::StateLoss)
-        } else {
+        holds_all_earlier |= is_own && recorded == Some(HoldReason::StateLoss);
+        // A note that can't be read may record a hold.
+        let is_unknown = matches!(snapshot.note, NoteState::Unreadable(_));
+        let found = if !is_own {
             Some(HoldReason::OtherCluster)
+        } else if holds_all_earlier || (is_unknown && has_lost_most(snapshot, newest)) {
+            Some(HoldReason::StateLoss)
+        } else {
+            losses.add(snapshot);
+            recorded
         };
-        holds.extend(found.or(recorded).map(|reason| (snapshot.stored.name, reason)));
+        holds.extend(found.map(|reason| (snapshot.stored.name, Hold::Held(reason))));
+    }
+    for (name, loss) in losses.held() {
+        holds.entry(name).or_insert(Hold::BeforeLoss(loss));
     }
     holds
 }
@@ -119,7 +156,13 @@ pub fn find_holds(listed: &[Listed]) -> BTreeMap<Name, HoldReason> {
 pub(crate) fn baseline(listed: &[Listed], holds: &BTreeMap<Name, HoldReason>) -> Option<Name> {
     let (newest, older) = listed.split_last()?;
     let now = newest.summary()?;
-    let candidates = older.iter().filter(|snapshot| {
+    // What precedes a known loss would stand in for the state that the cluster can still lose.
+    let is_before_loss = |snapshot: &Listed| {
+        holds.get(&snapshot.stored.name) == Some(&HoldReason::StateLoss)
+            || snapshot.note.present().is_some_and(|note| note.hold == Some(Hold::Released))
+    };
+    let first = older.iter().rposition(is_before_loss).map_or(0, |last| last + 1);
+    let candidates = older[first..].iter().filter(|snapshot| {
         let name = snapshot.stored.name;
         let age = Duration::from_nanos(newest.stored.name.id.saturating_sub(name.id));
         age <= BASELINE_AGE_MAX
@@ -232,10 +275,16 @@ mod tests {
             ("a:100 b:100 a:100 b:100", "o.o."),
             ("a:100 b:3 a:100", ".o."),
             // A loss, at once and in steps, and after the cluster has grown again.
-            ("a:10 a:100 a:49", "ll."),
+            ("a:10 a:100 a:49", ".l."),
+            ("a:100 a:200 a:100 a:100 a:100 a:100 a:3", ".l..ll."),
             ("a:100 a:95 a:70", "b.."),
             ("a:100 a:70 a:45", "lb."),
+            ("a:100 a:100 a:100 a:40 a:30", ".llb."),
+            // Release 0.4.0 has recorded the hold.
             ("a:10 a:100! a:3 a:300", "ll.."),
+            ("a:9! a:9! a:9! a:9! a:1 a:100 a:3", "llll.l."),
+            // A release covers the losses of earlier snapshots.
+            ("a:100 a:100+ a:3", "..."),
             ("a:100+ b:100+ a:3", "..."),
             ("a:100+ a:100 a:3", ".l."),
             // Notes of earlier releases.
@@ -246,7 +295,7 @@ mod tests {
             ("a:100 -:100", "o."),
             // No notes.
             ("?:100 a:100 ?:100 a:100", "o..."),
-            ("a:3 ?:100 a:3", "ll."),
+            ("a:3 ?:100 a:3", ".l."),
             ("a:100 ?:3", "l."),
         ] {
             let listed = store(snapshots);
@@ -260,6 +309,35 @@ mod tests {
             };
             assert_eq!(listed.iter().map(letter).collect::<String>(), expected, "{snapshots}");
         }
+    }
+
+    /// Rotates after each snapshot with `retain = 2`, and returns the numbers of keys in what stays.
+    fn rotate(keys: impl Iterator<Item = u64>) -> Vec<u64> {
+        let all = store(&Vec::from_iter(keys.map(|keys| format!("a:{keys}"))).join(" "));
+        let mut listed: Vec<Listed> = Vec::new();
+        for snapshot in all {
+            listed.push(snapshot);
+            let holds = holds_to_record(&listed);
+            let newest = listed[listed.len().saturating_sub(2)].stored.name;
+            listed.retain(|it| it.stored.name >= newest || holds.contains_key(&it.stored.name));
+            for snapshot in &mut listed {
+                let Some(&hold) = holds.get(&snapshot.stored.name) else { continue };
+                let note = snapshot.note_with(hold, Timestamp::UNIX_EPOCH).unwrap();
+                snapshot.note = NoteState::Present(Box::new(note));
+            }
+        }
+        listed.iter().map(|it| it.summary().unwrap().counts["keys"]).collect()
+    }
+
+    #[test]
+    fn the_last_snapshot_before_the_largest_loss_outlasts_all_smaller_ones() {
+        let batches = || (10..40).flat_map(|keys| [keys, 1]);
+        // The fullest one, the one before the largest loss, those before the two latest losses, and the newest.
+        let kept = rotate(batches().chain([502, 500, 1]).chain(batches()));
+        assert_eq!(kept, [502, 500, 38, 39, 1]);
+        // The cluster grows beyond its former size, and then has smaller losses.
+        let kept = rotate([500, 1].into_iter().chain((0..9).flat_map(|at| [600 + at, 290])));
+        assert_eq!(kept, [500, 607, 608, 290]);
     }
 
     #[test]

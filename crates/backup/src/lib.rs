@@ -45,7 +45,7 @@ pub use decode::{DecodeError, decode};
 pub use diff::diff;
 pub use digest::{Digest, SnapshotDigest, Verification, digest, verify, verify_restore};
 pub use expiry::{Expiry, predict_expiry};
-pub use hold::{Hold, HoldReason, find_holds};
+pub use hold::{Hold, HoldReason, Loss, find_holds};
 pub use inspect::{KeyDetails, Options, Report, Usage, inspect};
 pub use items::{SnapshotError, has_data};
 pub use listing::{Listed, NoteState};

@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use uuid::Uuid;
 
 use crate::stores::StoredSnapshot;
-use crate::{Hold, HoldReason, Retention, SnapshotDigest};
+use crate::{Hold, HoldReason, Loss, Retention, SnapshotDigest};
 
 /// The metadata of a stored snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -134,6 +134,9 @@ struct NoteJson {
     rules: Option<RulesJson>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     held: Option<HoldReason>,
+    /// Makes the hold one that can end. Release 0.4.0 skips it, and keeps the snapshot until it is released.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    loss: Option<Loss>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     released: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -238,9 +241,10 @@ impl Note {
             verified: self.failure.is_none(),
             failure: self.failure.clone().unwrap_or_default(),
             rules: self.rules.map(RulesJson::from),
-            held: match self.hold {
-                Some(Hold::Held(reason)) => Some(reason),
-                Some(Hold::Released) | None => None,
+            held: self.hold.and_then(Hold::reason),
+            loss: match self.hold {
+                Some(Hold::BeforeLoss(loss)) => Some(loss),
+                Some(Hold::Held(_) | Hold::Released) | None => None,
             },
             released: self.hold == Some(Hold::Released),
             timeline: self.history.map(|place| place.timeline.to_string()),
@@ -271,7 +275,11 @@ impl Note {
             checked_at: read.checked_at.parse().map_err(no_time)?,
             failure: (!read.verified).then_some(read.failure),
             rules: read.rules.map(Rules::try_from).transpose()?,
-            hold: if read.released { Some(Hold::Released) } else { read.held.map(Hold::Held) },
+            hold: if read.released {
+                Some(Hold::Released)
+            } else {
+                read.loss.map(Hold::BeforeLoss).or(read.held.map(Hold::Held))
+            },
             // What a later release writes here must not hide the rest of the note.
             history: (read.cursor.zip(read.origin))
                 .and_then(|(cursor, origin)| HistoryPlace::parse(&cursor, &origin)),
@@ -312,6 +320,10 @@ mod tests {
             }),
         };
         assert_eq!(Note::decode(&note.encode()).unwrap(), note);
+        let bounded = Note { hold: Some(Hold::BeforeLoss(Loss::default())), ..note.clone() };
+        assert_eq!(Note::decode(&bounded.encode()).unwrap(), bounded);
+        let json: serde_json::Value = serde_json::from_slice(&bounded.encode()).unwrap();
+        assert_eq!(json["Held"], "state-loss", "release 0.4.0 reads only this field");
         let wrong = Note {
             failure: Some("it is \"another\"".to_owned()),
             rules: Some(Rules {

@@ -14,7 +14,7 @@ use super::take::{DestinationError, LONG_STORE_TIMEOUT, STORE_TIMEOUT, with_time
 use super::verify::read_stored;
 use super::{Destination, VerifyMode, identity};
 use crate::digest::verify_with;
-use crate::hold::baseline;
+use crate::hold::{baseline, holds_to_record};
 use crate::seal::{DecryptionError, SnapshotReader};
 use crate::stores::{StoreError, StoredSnapshot};
 use crate::{Hold, HoldReason, Listed, Name, Note, NoteState, SnapshotError, Summary, find_holds};
@@ -100,7 +100,7 @@ impl Rotation<'_> {
             }
         }
         // Until the holds are recorded, the snapshots that show the loss must stay too.
-        match self.record(&listed, &holds).await {
+        match self.record(&listed).await {
             Ok(()) => failures.extend(self.remove(expired).await),
             Err(error) => failures.push(error),
         }
@@ -202,20 +202,19 @@ impl Rotation<'_> {
     /// Records the holds that later snapshots wouldn't show any more, once the cluster has grown.
     ///
     /// The notes of a cluster with another identity stay as they are: its own agent may be rotating them.
-    async fn record(
-        &self,
-        listed: &[Listed],
-        holds: &BTreeMap<Name, HoldReason>,
-    ) -> Result<(), DestinationError> {
-        for snapshot in listed.iter().rev() {
-            let Some(&reason) = holds.get(&snapshot.stored.name) else { continue };
+    /// The oldest come first, since a recorded loss says that the snapshots before it were measured.
+    async fn record(&self, listed: &[Listed]) -> Result<(), DestinationError> {
+        let holds = holds_to_record(listed);
+        for snapshot in listed {
+            let Some(&hold) = holds.get(&snapshot.stored.name) else { continue };
             let is_evident = snapshot.note.present().is_some_and(|note| {
-                note.hold.is_some()
-                    || (reason == HoldReason::OtherCluster && note.cluster.is_some())
+                note.hold == Some(hold)
+                    || matches!(note.hold, Some(Hold::Held(_)))
+                    || (hold == Hold::Held(HoldReason::OtherCluster) && note.cluster.is_some())
             });
             if !is_evident
                 && self.lock.is_held()
-                && let Some(note) = snapshot.note_with(Hold::Held(reason), self.now)
+                && let Some(note) = snapshot.note_with(hold, self.now)
             {
                 self.write_note(snapshot.stored.name, &note).await?;
             }

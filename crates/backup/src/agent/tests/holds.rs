@@ -102,6 +102,27 @@ async fn a_loss_in_steps_is_held_also_after_the_cluster_has_grown() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn keys_that_come_and_go_neither_fill_the_store_nor_push_out_a_disaster() {
+    let (fixture, store) = (with_keys(), Memory::new("shelf"));
+    let settings = settings(&[&store]);
+    save(&fixture, &settings, 3).await;
+    let whole = store.names()[2];
+    delete(&fixture.cluster, 0..100);
+    for _ in 0..12 {
+        save(&fixture, &settings, 1).await;
+        write(&fixture.cluster, "app", 10);
+        save(&fixture, &settings, 1).await;
+        delete(&fixture.cluster, 0..10);
+    }
+    save(&fixture, &settings, 4).await;
+    // It stays with those before the last two batches, beside the three of the retention.
+    assert_eq!((store.names()[0], store.names().len()), (whole, 6));
+    release(&store).await;
+    save(&fixture, &settings, 1).await;
+    assert_eq!(store.names().len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
 async fn snapshots_without_an_identity_rotate_only_in_their_own_cluster() {
     for (has_notes, is_rebuilt) in [(true, false), (true, true), (false, false), (false, true)] {
         let (fixture, store) = (with_keys(), Memory::new("shelf"));
