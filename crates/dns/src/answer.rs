@@ -6,9 +6,9 @@ mod service;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use model::{AddressOwner, DualStack, Endpoint, Node, ServiceEndpoints, Text};
+use model::{AddressOwner, DualStack, Endpoint, Node, Precedence, ServiceEndpoints, Text};
 
-pub(crate) use self::service::host_names;
+pub(crate) use self::service::{host_names, narrow};
 use crate::message::{Message, Record, RecordData, RecordType, ResponseCode};
 use crate::name::Name;
 use crate::zone::{UdpLimit, Zone};
@@ -36,6 +36,7 @@ pub(crate) struct AnswerSource<'a> {
     pub(crate) datacenter: &'a Text,
     /// Whether nodes are returned with their WAN address.
     pub(crate) prefer_wan: bool,
+    pub(crate) precedence: Precedence,
 }
 
 /// Returns the filter for service instances that have records of this type.
@@ -108,7 +109,7 @@ impl Zone {
                 continue;
             };
             let glue = Owner { name: &target, ttl: self.node_ttl };
-            let addresses = DualStack::of_node(node, false);
+            let addresses = DualStack::of_node(node, false, self.precedence);
             message.additional.extend(glue.addresses(addresses, RecordType::Any));
             let record = zone.record(RecordData::Ns(target));
             if record.data.matches(query.record_type) {
@@ -133,7 +134,7 @@ impl Zone {
     ) -> Message {
         let mut message = Message::new(ResponseCode::NoError);
         let owner = Owner { name: query.name, ttl: self.node_ttl };
-        let addresses = DualStack::of_node(node, source.prefer_wan);
+        let addresses = DualStack::of_node(node, source.prefer_wan, source.precedence);
         match alias(addresses, query.record_type) {
             Some(target) => message.answers = owner.cname_chain(target, chains),
             None => message.answers.extend(owner.addresses(addresses, query.record_type)),

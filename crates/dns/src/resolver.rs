@@ -327,7 +327,7 @@ impl Resolver {
                     let exists = self.nodes(scope).await.is_some_and(|it| it.has_below(&name));
                     return Ok(if exists { zone.no_data(query) } else { zone.nx_domain(query) });
                 };
-                let addresses = DualStack::of_node(&node, source.prefer_wan);
+                let addresses = DualStack::of_node(&node, source.prefer_wan, source.precedence);
                 let host_name = answer::alias(addresses, query.record_type);
                 let chains = self.resolve_hosts(host_name, query, limits).await;
                 zone.node(query, &node, source, &chains)
@@ -344,7 +344,8 @@ impl Resolver {
                     limit: self.limit(query),
                     seed: self.next_seed(),
                 };
-                let instances = self.read_service(request, scope).await?;
+                let mut instances = self.read_service(request, scope).await?;
+                answer::narrow(&mut instances, query, source, self.limit(query));
                 let has_names_below = !instances.has_healthy
                     && match &tag {
                         // `_tcp`, above `_web._tcp`.
@@ -397,6 +398,8 @@ impl Resolver {
                     return Ok(Message::new(ResponseCode::ServFail));
                 };
                 let source = self.source(Some(&result.datacenter));
+                let instances = &mut instances.clone();
+                answer::narrow(instances, query, source, self.limit(query).max(1));
                 let host_names = answer::host_names(query, instances, source);
                 let chains = self.resolve_hosts(host_names, query, limits).await;
                 let ttl = zone.query_ttl(&result);
@@ -462,6 +465,7 @@ impl Resolver {
         AnswerSource {
             datacenter,
             prefer_wan: self.zone.translate_wan_addrs && *datacenter != self.zone.datacenter,
+            precedence: self.zone.precedence,
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gocompat::GoDuration;
-use model::{BehaviorChange, QueryResult, Text};
+use model::{BehaviorChange, Precedence, QueryResult, Text};
 
 use crate::message::{self, Record, RecordData, RecordType, Request, Soa, UDP_PAYLOAD_DEFAULT};
 use crate::name::Name;
@@ -49,6 +49,7 @@ pub(crate) struct Zone {
     is_compressed: bool,
     /// Whether [`BehaviorChange::Dns`] applies.
     pub(crate) is_current: bool,
+    pub(crate) precedence: Precedence,
     pub(crate) additional_node_meta: bool,
     pub(crate) enable_truncate: bool,
     pub(crate) translate_wan_addrs: bool,
@@ -80,6 +81,7 @@ impl Zone {
         let is_current = config.behavior.has(BehaviorChange::Dns);
         Self {
             is_current,
+            precedence: Precedence::of(config.behavior),
             is_compressed: !config.disable_compression,
             additional_node_meta: config.additional_node_meta,
             prefix_ttl: by_prefix.into_iter().collect(),

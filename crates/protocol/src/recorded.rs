@@ -506,6 +506,7 @@ pub(crate) fn answers() -> Vec<ReadResponse> {
         ReadResponse::ReverseLookup(Some(AddressOwner {
             node: "web1".into(),
             service: "api".into(),
+            needs_tags: false,
         })),
         ReadResponse::ServiceLookup(placements()),
         ReadResponse::KvChanges(kv_page()),

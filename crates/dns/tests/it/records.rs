@@ -43,6 +43,34 @@ async fn a_name_has_addresses_or_one_alias() {
 }
 
 #[tokio::test]
+async fn the_behavior_version_decides_between_an_address_and_its_tag() {
+    for (behavior, address) in
+        [(model::BehaviorVersion::V0_7, "10.0.0.2"), (model::BehaviorVersion::V1_22, "10.0.0.1")]
+    {
+        let catalog = Catalog::default();
+        let tagged = map(&[("lan_ipv4", "10.0.0.1"), ("lan_ipv6", "fd00::1")]);
+        catalog.node("n", "10.0.0.2").edit_node(|node| node.tagged_addresses = Some(tagged));
+        catalog.service("n", "web", "", 80);
+        let server = TestServer::new(&catalog, Config { behavior, ..Config::default() });
+        let transcript = format!(
+            "
+            ? n.node.consul A
+            noerror qr aa rd
+            n.node.consul. 0 A {address}
+
+            ? _web._tcp.consul SRV
+            noerror qr aa rd
+            _web._tcp.consul. 0 SRV 1 1 80 n.node.dc1.consul.
+            additional n.node.dc1.consul. 0 A {address}
+            additional n.node.dc1.consul. 0 AAAA fd00::1
+            "
+        );
+        check(&server, &transcript).await;
+        server.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn tagged_addresses_give_both_families() {
     let catalog = Catalog::default();
     let tagged = map(&[("lan_ipv6", "fd00::1"), ("wan", "192.0.2.1"), ("wan_ipv6", "fd00::2")]);

@@ -55,6 +55,20 @@ impl Service {
         self.set_tagged_addresses(addresses);
     }
 
+    /// Removes the tagged addresses that responses have added to the previous version, if all of them have come back.
+    ///
+    /// They would keep a service at its old address after a client has read it, changed `Address` and registered it.
+    pub fn remove_family_tags_of(&mut self, previous: &Self) {
+        let mut addresses = self.tagged_addresses().clone();
+        let is_echo = previous.derived_addresses().all(|(tag, derived)| {
+            previous.tagged_addresses().contains_key(tag.as_bytes())
+                || addresses.remove(tag.as_bytes()) == Some(derived)
+        });
+        if is_echo {
+            self.set_tagged_addresses(addresses);
+        }
+    }
+
     fn completed_addresses(&self) -> Cow<'_, ServiceAddresses> {
         let mut addresses = Cow::Borrowed(self.tagged_addresses());
         for (tag, derived) in self.derived_addresses() {
@@ -113,6 +127,23 @@ mod tests {
             shown.remove_family_tags();
             assert_eq!(shown, stored);
         }
+    }
+
+    #[test]
+    fn a_moved_service_loses_the_tags_of_its_old_address() {
+        let old = Arc::new(Service { address: "10.0.0.1".into(), port: 80, ..Service::default() });
+        let read = old.with_family_tags();
+        let mut moved = Service { address: "::1".into(), ..Service::clone(&read) };
+        let mut dual = moved.clone();
+        moved.remove_family_tags_of(&old);
+        assert!(moved.tagged_addresses().is_empty());
+
+        // One tag alone isn't what was read, so it is meant.
+        let mut tags = read.tagged_addresses().clone();
+        tags.remove("wan_ipv4".as_bytes());
+        dual.set_tagged_addresses(tags.clone());
+        dual.remove_family_tags_of(&old);
+        assert_eq!(*dual.tagged_addresses(), tags);
     }
 
     #[test]

@@ -28,9 +28,10 @@ impl Read for AddressLookup {
 impl Read for ReverseLookup {
     fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let owners = cx.budget.take(view.state().catalog.address_owners(self.first..=self.last));
-        let mut owners = owners.map(|(node, service)| AddressOwner {
-            node: node.name.clone(),
-            service: service.map(|it| it.name.clone()).unwrap_or_default(),
+        let mut owners = owners.map(|owner| AddressOwner {
+            node: owner.node.name.clone(),
+            service: owner.service.map(|it| it.name.clone()).unwrap_or_default(),
+            needs_tags: owner.needs_tags,
         });
         let owner = owners.find(|owner| owner.is_visible(cx.permissions));
         IndexedResponse::for_tables(view, cx.watch, &[Table::Nodes, Table::Services], owner)

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::{Service, Text};
+use model::{BehaviorChange, Service, Text};
 use tokio::time::Instant;
 
 use super::service_checks::keys_if_named;
@@ -94,6 +94,11 @@ impl State {
         }
         (service.create_index, service.modify_index) = (0, 0);
         if self.node.adds_family_tags() {
+            if !self.behavior.has(BehaviorChange::Dns)
+                && let Some(previous) = self.services.get(&service.id.to_lowercase())
+            {
+                service.remove_family_tags_of(&previous.service);
+            }
             service.remove_family_tags();
         }
         validate_service(&service)?;
