@@ -2,6 +2,8 @@
 //!
 //! `fixtures/data` has one archive per release, with the agents' last API responses.
 
+mod format2;
+
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -41,13 +43,31 @@ const VOLATILE_FIELDS: [&str; 3] = ["TTLLeft", "CreateIndex", "ModifyIndex"];
 const KEEPS_INDEXES: [&str; 5] =
     ["kv__recurse", "kv_lock_leader", "session_list", "acl_list", "query"];
 
-fn unpack(fixture: &Fixture) -> TempDir {
+/// Unpacks an archive. The stored results of its TTL checks then last for a day.
+fn unpack(archive: &str) -> TempDir {
     let root = tempfile::tempdir().unwrap();
-    let archive =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fixtures/data").join(fixture.archive);
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fixtures/data").join(archive);
     let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(root.path()).status();
     assert!(unpacked.unwrap().success());
+    renew_check_results(root.path());
     root
+}
+
+fn renew_check_results(directory: &Path) {
+    for path in std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            renew_check_results(&path);
+        } else if directory.ends_with("checks/state") {
+            let mut result: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+            result["Expires"] = json!(now() + 86_400);
+            std::fs::write(path, result.to_string()).unwrap();
+        }
+    }
+}
+
+/// Returns the seconds since 1970.
+fn now() -> i64 {
+    std::time::UNIX_EPOCH.elapsed().unwrap().as_secs().try_into().unwrap()
 }
 
 /// Creates an agent on a fixture directory, with its original configuration but new ports.
@@ -158,7 +178,7 @@ fn three_servers_and_a_client_agent_open_release_0_3_2() {
 }
 
 fn open_single_server(fixture: &Fixture) {
-    let root = unpack(fixture);
+    let root = unpack(fixture.archive);
     let settings = settings(fixture, &json!({"bootstrap": true}));
     let mut agent = agent(root.path(), "old1", 1, &root.path().join("single"), &settings);
     agent.start();
@@ -166,7 +186,7 @@ fn open_single_server(fixture: &Fixture) {
 }
 
 fn open_cluster(fixture: &Fixture) {
-    let root = unpack(fixture);
+    let root = unpack(fixture.archive);
     let directory = |name: &str| root.path().join("cluster").join(name);
     let names = [("s2", 2), ("s3", 3), ("s4", 4), ("c5", 5)];
     let mut agents: Vec<Agent> = names
