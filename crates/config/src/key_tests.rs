@@ -34,6 +34,7 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("protocol", json!(3)),
         alone("pid_file", json!("/run/consul.pid")),
         alone("performance.worker_threads", json!(2)),
+        alone("performance.cores", json!(8)),
         alone("watchdog_timeout", json!("0s")),
         alone("performance.raft_multiplier", json!(1)),
         alone("log_level", json!("warn")),

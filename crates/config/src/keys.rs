@@ -77,6 +77,9 @@ declare! {
         /// [threads](../internals/scheduling.md#threads) for DNS and the requests between members, 0 to 64; by default they
         /// follow the cores
         performance_worker_threads "performance.worker_threads": Int => restart!(process.worker_threads);
+        /// the number of cores that the agent plans its [threads](../internals/scheduling.md#threads) for, 1 to 1024; by
+        /// default those that it may use
+        performance_cores "performance.cores": Int => restart!(process.assumed_cores);
         /// how long the event loop may [stand still](../guides/troubleshooting.md#an-agent-hangs) before the agent exits; at
         /// least `5s`, or `0s` for no limit
         watchdog_timeout: Duration = "1m" => restart!(process.watchdog_timeout);

@@ -186,7 +186,7 @@ async fn run(
     }
 
     let dns = locks::watch::Sender::new(listeners::dns_config(&settings));
-    let servers = listeners.serve(&dns, &components);
+    let servers = listeners.serve(&dns, &components, settings.process.cores());
     let mut reload = Reload {
         current: settings.clone(),
         arguments,

@@ -25,12 +25,22 @@ pub struct ProcessConfig {
     pub auto_reload: bool,
     /// The threads for DNS and the requests between members. Default: by the number of cores.
     pub worker_threads: Option<usize>,
+    /// The number of cores that the agent plans its threads for. Default: those that it may use.
+    pub assumed_cores: Option<usize>,
     /// How long the event loop may stand still before the process exits; `None` if for ever. Default: a minute.
     pub watchdog_timeout: Option<Duration>,
     /// Whether SIGTERM leaves the cluster instead of just stopping. Default: only clients do.
     pub leave_on_terminate: bool,
     /// Whether SIGINT just stops instead of leaving the cluster. Default: only servers do.
     pub skip_leave_on_interrupt: bool,
+}
+
+impl ProcessConfig {
+    /// Returns the number of cores that the agent plans its threads for.
+    pub fn cores(&self) -> usize {
+        let available = || std::thread::available_parallelism().map_or(1, usize::from);
+        self.assumed_cores.unwrap_or_else(available)
+    }
 }
 
 pub(super) fn read(values: &Values<'_>, dev: bool, server: bool) -> Result<ProcessConfig, Problem> {
@@ -48,6 +58,7 @@ pub(super) fn read(values: &Values<'_>, dev: bool, server: bool) -> Result<Proce
         syslog: values.enable_syslog.get().then_some(facility),
         pid_file: values.pid_file.to_path(),
         worker_threads: worker_threads(values)?,
+        assumed_cores: assumed_cores(values)?,
         watchdog_timeout: watchdog_timeout(values)?,
         leave_on_terminate: values.leave_on_terminate.given().unwrap_or(!server),
         skip_leave_on_interrupt: values.skip_leave_on_interrupt.given().unwrap_or(server),
@@ -60,6 +71,15 @@ fn worker_threads(values: &Values<'_>) -> Result<Option<usize>, Problem> {
         None => Ok(None),
         Some(Ok(count @ ..=64)) => Ok(Some(count)),
         Some(_) => Err(count.problem("performance.worker_threads must be 0 to 64")),
+    }
+}
+
+fn assumed_cores(values: &Values<'_>) -> Result<Option<usize>, Problem> {
+    let count = values.performance_cores;
+    match count.given().map(usize::try_from) {
+        None => Ok(None),
+        Some(Ok(count @ 1..=1024)) => Ok(Some(count)),
+        Some(_) => Err(count.problem("performance.cores must be 1 to 1024")),
     }
 }
 

@@ -16,8 +16,8 @@ impl HttpThreads {
         server: &Arc<Server<api::Router>>,
         listeners: &[Listener],
         stopped: &watch::Receiver<bool>,
+        cores: usize,
     ) -> Self {
-        let cores = thread::available_parallelism().map_or(1, usize::from);
         let count = (cores / 2).saturating_sub(1).min(7);
         let start = |number| {
             let (server, listeners, mut stopped) =

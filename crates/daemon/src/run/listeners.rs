@@ -53,10 +53,11 @@ impl Listeners {
         self,
         dns: &watch::Sender<dns::Config>,
         components: &Components,
+        cores: usize,
     ) -> Servers {
         let stopped = components.stop.subscribe();
         let server = Arc::clone(&components.http);
-        let http_threads = HttpThreads::start(&server, &self.http, &stopped);
+        let http_threads = HttpThreads::start(&server, &self.http, &stopped, cores);
         let serve_dns = |listener: dns::Listener| {
             let token = components.tokens.shared(agent::TokenKind::Dns);
             let cluster = components.node.cluster.clone();

@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use agent::join::{JoinAddress, JoinHost};
@@ -330,7 +329,7 @@ pub(super) fn server_config(
         behavior: settings.behavior,
         autopilot: settings.server.autopilot,
         replace_dead_servers: settings.server.replace_dead_servers,
-        compress_threads: thread::available_parallelism().map_or(1, usize::from).min(2),
+        compress_threads: settings.process.cores().min(2),
         snapshot_execution: server::SnapshotExecution::OnAThread,
         step_rows_max: server::Config::STEP_ROWS_MAX,
         seed: None,

@@ -1,7 +1,6 @@
 //! Threads for the connections of members and for DNS, which only read immutable views or pass requests on.
 
 use std::io;
-use std::thread;
 
 use config::Settings;
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -14,7 +13,7 @@ pub(super) struct Workers(Option<Runtime>);
 
 impl Workers {
     pub(super) fn start(settings: &Settings) -> io::Result<Self> {
-        let cores = thread::available_parallelism().map_or(1, usize::from);
+        let cores = settings.process.cores();
         let count = settings.process.worker_threads;
         let count = count.unwrap_or_else(|| default_count(cores, settings.server.enabled));
         let start = || {
