@@ -10,17 +10,14 @@
 //! | TLS certificates | [`Authority`] |
 //! | the stable encoding of messages | [`assert_recorded`] |
 //! | names that users depend on | [`released`] |
-//! | the program as a process, and requests to it | [`Process`], [`http`] |
 //!
-//! Only tests may depend on this crate.
+//! Only tests may depend on this crate. The crate `harness` runs the program as a process.
 
 pub mod catalog;
 mod certificates;
 mod fake_cluster;
 mod fake_server;
-pub mod http;
 mod log;
-mod process;
 mod recorded;
 pub mod released;
 mod skip;
@@ -31,7 +28,6 @@ pub use certificates::{Authority, CertificateFiles, Validity};
 pub use fake_cluster::{FakeCluster, FakeResponse, ReceivedRequest};
 pub use fake_server::FakeServer;
 pub use log::Log;
-pub use process::Process;
 pub use recorded::{assert_recorded, name_variants};
 pub use skip::skip;
 pub use suite::{TestCluster, cluster_suite};

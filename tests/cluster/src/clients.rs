@@ -15,10 +15,7 @@ use simulation::history::{
     Row, SessionNumber, StateSample,
 };
 
-use crate::cluster::Cluster;
-use crate::rng::Rng;
-use crate::wait::{TIMEOUT, wait_until};
-use testkit::http::{Client as Connection, Response};
+use crate::{Client as Connection, Cluster, Response, Rng, TIMEOUT, wait_until};
 
 /// The request timeout. It exceeds the time that a server holds a request without a leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

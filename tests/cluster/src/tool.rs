@@ -1,9 +1,9 @@
 //! Finds and runs third-party programs for interoperability tests.
 
 use std::ffi::OsStr;
-use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+
+use harness::{Process, command};
 
 /// Directories of system daemons, which a user's `PATH` may lack.
 const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/sbin:/sbin";
@@ -17,6 +17,13 @@ pub fn tool(name: &str) -> Option<PathBuf> {
     found
 }
 
+/// Runs the current test in [namespaces of its own](harness::namespace::run_test), or skips it if the script `probe` fails there.
+pub fn in_namespaces(probe: &str, test: impl FnOnce()) {
+    if let Err(error) = harness::namespace::run_test(probe, test) {
+        testkit::skip(format!("no network namespaces on this machine: {error:#}"));
+    }
+}
+
 fn find(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = std::env::split_paths(&path).chain(std::env::split_paths(SYSTEM_PATH));
@@ -25,10 +32,7 @@ fn find(name: &str) -> Option<PathBuf> {
 
 /// A program that runs until it is dropped.
 #[derive(Debug)]
-pub struct Tool {
-    child: Child,
-    log: PathBuf,
-}
+pub struct Tool(Process);
 
 impl Tool {
     /// Spawns the program in `dir` and logs its output there, without waiting for readiness.
@@ -38,21 +42,12 @@ impl Tool {
     pub fn start<W: AsRef<OsStr>>(program: &Path, args: &[W], dir: &Path) -> Self {
         let name = program.file_name().unwrap_or_default();
         let log = dir.join(name).with_extension("log");
-        let file = File::create(&log).expect("creating the log file");
-        let child = Command::new(program)
-            .args(args)
-            .current_dir(dir)
-            .stdin(Stdio::null())
-            .stderr(file.try_clone().expect("duplicating the log file handle"))
-            .stdout(file)
-            .spawn();
-        Self { child: child.expect("starting an installed program"), log }
+        Self(Process::start(command(program).args(args).current_dir(dir), log))
     }
 
     /// The program's output so far.
     pub fn log(&self) -> String {
-        let text = std::fs::read(&self.log).unwrap_or_default();
-        format!("-- {} --\n{}\n", self.log.display(), String::from_utf8_lossy(&text))
+        self.0.log()
     }
 
     /// Asserts that the program is still running.
@@ -60,16 +55,8 @@ impl Tool {
     /// # Panics
     /// If it has exited.
     pub fn assert_running(&mut self) {
-        let status = self.child.try_wait().expect("polling the child process");
+        let status = self.0.status();
         assert!(status.is_none(), "the program exited with {status:?}\n{}", self.log());
-    }
-}
-
-impl Drop for Tool {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

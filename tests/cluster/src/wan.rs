@@ -62,7 +62,7 @@ const FULL: Limits =
 pub fn run_transcript(text: &str) {
     let steps = transcript::parse(text);
     if ["curl", "dig", "jq"].iter().all(|name| tool(name).is_some()) {
-        in_namespaces(&router::probe(), || run_steps(&steps));
+        in_namespaces(&harness::namespace::Router::probe(), || run_steps(&steps));
     }
 }
 

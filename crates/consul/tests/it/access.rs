@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
+use harness::http::Response;
 use serde_json::json;
-use testkit::http::Response;
 
 use crate::process::Agent;
 

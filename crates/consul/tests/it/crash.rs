@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::process::{Agent, TIMEOUT};
-use testkit::http::Client;
+use harness::http::Client;
 
 const WRITERS: usize = 4;
 /// Number of keys per writer that are written one by one.

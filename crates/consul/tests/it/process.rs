@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use testkit::http::{Client, Response};
+use harness::http::{Client, Response};
 
 use crate::ports::free_ports;
 

@@ -10,8 +10,8 @@
 
 use std::path::Path;
 
+use harness::http::Response;
 use serde_json::Value;
-use testkit::http::Response;
 
 use crate::process::Agent;
 

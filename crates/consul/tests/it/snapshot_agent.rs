@@ -4,9 +4,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use harness::{Process, wait_for};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use testkit::Process;
 
 use crate::process::{Agent, TIMEOUT};
 
@@ -19,7 +19,7 @@ struct SnapshotAgent(Process);
 impl SnapshotAgent {
     /// Starts a snapshot agent that uses `agent`. `name` is the name of its log file.
     fn start(agent: &Agent, dir: &Path, name: &str, args: &[&str]) -> Self {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_consul"));
+        let mut command = harness::command(env!("CARGO_BIN_EXE_consul"));
         command
             .args(["snapshot", "agent"])
             .arg(format!("-http-addr={}", agent.address))
@@ -33,11 +33,7 @@ impl SnapshotAgent {
     }
 
     fn wait_for_log_within(&self, text: &str, time: Duration) {
-        let deadline = Instant::now() + time;
-        while !self.log().contains(text) {
-            assert!(Instant::now() < deadline, "timed out waiting for {text:?}:\n{}", self.log());
-            std::thread::park_timeout(Duration::from_millis(2));
-        }
+        self.0.wait_for_log(text, time);
     }
 
     fn wait_for_log(&self, text: &str) {
@@ -45,19 +41,12 @@ impl SnapshotAgent {
     }
 
     fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.0.child), signal).unwrap();
+        self.0.signal(signal).unwrap();
     }
 
     /// Waits until it exits; returns its exit status and its output.
     fn wait_for_exit(mut self) -> (Option<i32>, String) {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            if let Some(status) = self.0.child.try_wait().unwrap() {
-                return (status.code(), self.log());
-            }
-            assert!(Instant::now() < deadline, "the snapshot agent did not exit:\n{}", self.log());
-            std::thread::park_timeout(Duration::from_millis(2));
-        }
+        (self.0.wait(TIMEOUT).unwrap().code(), self.log())
     }
 }
 
@@ -97,15 +86,6 @@ fn checks(agent: &Agent, service: &str) -> Vec<(String, String)> {
 fn sessions(agent: &Agent) -> usize {
     let all = agent.request("GET", "/v1/session/list", b"").json();
     all.as_array().unwrap().len()
-}
-
-/// Waits until a condition is true.
-fn wait_for(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "{what}");
-        std::thread::park_timeout(Duration::from_millis(5));
-    }
 }
 
 #[test]

@@ -2,24 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
+use harness::Process;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use testkit::{Authority, Process};
+use testkit::Authority;
 
-use super::router::{Router, Subnet, host_script};
-use crate::{Agent, AgentSpec, Ports, TIMEOUT, program, sh, wait_until};
-
-/// The default ports, which are free in a new namespace.
-const PORTS: Ports = Ports { http: 8500, server: 8300, serf: 8301, wan: 8302, dns: 8600 };
+use super::router::{Network, Subnet};
+use crate::{Agent, AgentSpec, Ports, TIMEOUT, program, quick_settings, wait_until};
 
 /// All hosts. A host is created when it is first named.
 #[derive(Debug)]
 pub(super) struct Hosts {
     agents: BTreeMap<String, Agent>,
-    router: Router,
+    router: Network,
     authority: Authority,
     root: TempDir,
 }
@@ -28,11 +25,13 @@ impl Hosts {
     pub(super) fn new() -> Self {
         let root = tempfile::tempdir().expect("creating a temporary directory");
         std::os::unix::fs::symlink(program(), root.path().join("consul")).expect("creating a link");
-        Self { agents: BTreeMap::new(), router: Router::start(), authority: Authority::new(), root }
+        Self { agents: BTreeMap::new(), router: Network::new(), authority: Authority::new(), root }
     }
 
     fn agent(&mut self, name: &str) -> &mut Agent {
-        self.agents.entry(name.to_owned()).or_insert_with(|| new_host(self.root.path(), name))
+        self.agents
+            .entry(name.to_owned())
+            .or_insert_with(|| new_host(self.root.path(), &self.router, name))
     }
 
     /// Executes a line that begins with `!`.
@@ -101,7 +100,7 @@ impl Hosts {
         let prefix = self.agent(host).spec.command_prefix.clone();
         let root = self.root.path();
         let path = std::env::var("PATH").unwrap_or_default();
-        let mut shell = Command::new(&prefix[0]);
+        let mut shell = harness::command(&prefix[0]);
         shell.args(&prefix[1..]).args([
             "sh",
             "-c",
@@ -110,9 +109,7 @@ impl Hosts {
         // The user's proxies and `CONSUL_*` variables would redirect requests.
         shell.current_dir(root).env_clear().env("PATH", format!("{}:{path}", root.display()));
         let mut process = Process::start(&mut shell, root.join("output"));
-        let (status, _) = wait_until(TIMEOUT, command, || {
-            process.child.try_wait().expect("polling the shell").ok_or_else(|| process.log())
-        });
+        let status = process.wait(TIMEOUT).unwrap_or_else(|error| panic!("{command}: {error:#}"));
         match status.code().unwrap_or(-1) {
             0 => process.log(),
             code => format!("{}\n[exit {code}]", process.log()),
@@ -131,17 +128,13 @@ impl Hosts {
     }
 }
 
-fn new_host(root: &Path, name: &str) -> Agent {
-    sh(&host_script(name)).expect("the probe ran the same script");
+fn new_host(root: &Path, router: &Network, name: &str) -> Agent {
     let address = Subnet::named(name).address;
     let [_, _, datacenter, number] = address.octets();
     let spec = AgentSpec {
-        name: name.to_owned(),
-        address,
-        ports: PORTS,
         is_server: !name.ends_with('c'),
-        settings: serde_json::Map::new(),
-        command_prefix: vec!["nsenter".to_owned(), format!("--net=/run/netns/{name}")],
+        command_prefix: router.add_host(name),
+        ..AgentSpec::new(program(), name, address, Ports::DEFAULT)
     };
     let join = Vec::from_iter((number != 1).then(|| format!("10.99.{datacenter}.1")));
     let settings = json!({
@@ -154,7 +147,7 @@ fn new_host(root: &Path, name: &str) -> Agent {
         "retry_join": join,
         "retry_interval": "100ms",
     });
-    let mut agent = Agent::new(root, spec);
+    let mut agent = Agent::new(root, spec.with(&quick_settings()));
     set(&mut agent, &settings);
     agent
 }

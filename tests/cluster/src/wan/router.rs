@@ -3,10 +3,9 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use super::delay::Delay;
-use crate::sh;
+use harness::namespace::Router;
 
-const SETUP: &str = "ip addr add 10.99.0.1/32 dev lo; echo 1 > /proc/sys/net/ipv4/ip_forward";
+use super::delay::Delay;
 
 /// The addresses of a datacenter or of one host.
 #[derive(Debug, Clone, Copy)]
@@ -37,24 +36,34 @@ impl Subnet {
     }
 }
 
-/// The faults that are in effect.
+/// The router, and the delays that are in effect.
 #[derive(Debug)]
-pub(super) struct Router {
-    rules: Vec<String>,
+pub(super) struct Network {
+    router: Router,
     delays: Vec<Delay>,
 }
 
-impl Router {
-    pub(super) fn start() -> Self {
-        sh(SETUP).expect("the probe ran the same script");
-        Self { rules: Vec::new(), delays: Vec::new() }
+impl Network {
+    pub(super) fn new() -> Self {
+        Self { router: Router::start().expect("the probe ran the same script"), delays: Vec::new() }
+    }
+
+    /// Creates the namespace of a host, and returns the command that runs a program in it.
+    ///
+    /// Host 10.99.X.Y also has the address 10.98.X.Y, for `advertise_addr_wan`.
+    pub(super) fn add_host(&self, name: &str) -> Vec<String> {
+        let prefix = self.router.add_host(name).expect("the probe ran the same script");
+        let [_, _, datacenter, host] = Subnet::named(name).address.octets();
+        for network in [99, 98] {
+            let address = Ipv4Addr::new(10, network, datacenter, host);
+            self.router.add_address(name, address).expect("adding an address");
+        }
+        prefix
     }
 
     /// Discards packets without an ICMP error.
     pub(super) fn discard(&mut self, from: Subnet, to: Subnet) {
-        let rule = format!("from {} to {} blackhole", from.cidr(), to.cidr());
-        sh(&format!("ip rule add {rule}")).expect("adding a routing rule");
-        self.rules.push(rule);
+        self.router.discard(&from.cidr(), &to.cidr()).expect("adding a routing rule");
     }
 
     /// Forwards packets after `time`, until [`Self::heal`].
@@ -64,33 +73,7 @@ impl Router {
     }
 
     pub(super) fn heal(&mut self) {
-        for rule in self.rules.drain(..) {
-            sh(&format!("ip rule del {rule}")).expect("deleting a routing rule");
-        }
+        self.router.heal().expect("deleting routing rules");
         self.delays.clear();
     }
-}
-
-/// A script that creates the namespace of a host and links it to the router.
-///
-/// Host 10.99.X.Y also has the address 10.98.X.Y, for `advertise_addr_wan`. Segmentation offload
-/// is off, because [`Delay`] cannot send packets above the MTU.
-pub(super) fn host_script(name: &str) -> String {
-    let [_, _, datacenter, host] = Subnet::named(name).address.octets();
-    format!(
-        "ip netns add {name}
-         ip link add to-{name} up type veth peer name eth0 gso_max_segs 1 netns {name}
-         ip -n {name} link set lo up
-         ip -n {name} link set eth0 up
-         for address in 10.99.{datacenter}.{host} 10.98.{datacenter}.{host}; do
-           ip -n {name} addr add $address/32 dev eth0
-           ip route add $address dev to-{name}
-         done
-         ip -n {name} route add default via 10.99.0.1 dev eth0 onlink"
-    )
-}
-
-/// A script that fails if the kernel cannot be such a router.
-pub(super) fn probe() -> String {
-    format!("{SETUP}\n{}\nip rule add to 10.99.1.1 blackhole", host_script("a1"))
 }

@@ -4,8 +4,8 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use cluster::{Agent, Cluster, ClusterConfig, Ports, wait_until};
+use harness::http::{Response, request};
 use serde_json::{Value, json};
-use testkit::http::{Response, request};
 
 const TIMEOUT: Duration = Duration::from_secs(45);
 
@@ -70,7 +70,7 @@ fn default_deny_requires_a_token_for_every_request() {
         "acl_agent_token": AGENTS,
         "acl_agent_master_token": AGENT_MASTER,
     });
-    let mut cluster = Cluster::new(&ClusterConfig::servers(3).clients(1).with(&settings));
+    let mut cluster = Cluster::new(&ClusterConfig::servers(3).plain().clients(1).with(&settings));
     // Listen on all interfaces, to exercise the restriction on script checks.
     let client = &mut cluster.agents[3].spec;
     client.ports = Ports::free(Ipv4Addr::UNSPECIFIED);

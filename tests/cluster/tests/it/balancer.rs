@@ -265,7 +265,7 @@ fn haproxy_follows_registrations_and_health() {
         return;
     };
     let settings = json!({"dns_config": {"udp_answer_limit": 8, "enable_truncate": true}});
-    let cluster = Cluster::form(&ClusterConfig::servers(1).clients(1).with(&settings));
+    let cluster = Cluster::form(&ClusterConfig::servers(1).plain().clients(1).with(&settings));
     let [server, client] = [0, 1].map(|index| cluster.agents[index].spec.address);
     // Two backends share the server's address, one has its own, and two share the client's.
     let backends = [
@@ -334,7 +334,7 @@ fn haproxy_follows_http_checks_and_reloads() {
         })
     });
     let cluster =
-        Cluster::form(&ClusterConfig::servers(1).with(&json!({"services": [defined[0]]})));
+        Cluster::form(&ClusterConfig::servers(1).plain().with(&json!({"services": [defined[0]]})));
     let mut fixture = Fixture {
         balancer: Balancer::start(&program, "udp", "", &cluster.agents),
         backends: backends.into(),
@@ -373,7 +373,7 @@ fn haproxy_follows_many_changes_over_tcp() {
         return;
     };
     let mut rng = Rng::seeded();
-    let cluster = Cluster::form(&ClusterConfig::servers(1).clients(1));
+    let cluster = Cluster::form(&ClusterConfig::servers(1).plain().clients(1));
     // More instances than a UDP response may list.
     let backends = (0..16).map(|number| {
         let index = number % 2;

@@ -4,7 +4,7 @@ use cluster::{Cluster, ClusterConfig};
 
 #[test]
 fn three_servers_form_a_cluster_and_take_writes_through_each() {
-    let cluster = Cluster::form(&ClusterConfig::servers(3));
+    let cluster = Cluster::form(&ClusterConfig::servers(3).plain());
     cluster.wait_for_voters(&[0, 1, 2]);
     cluster.leader();
     for index in 0..3 {
@@ -23,7 +23,7 @@ fn three_servers_form_a_cluster_and_take_writes_through_each() {
 
 #[test]
 fn a_fourth_server_joins_as_a_voter_and_bootstraps_nothing() {
-    let mut cluster = Cluster::form(&ClusterConfig::servers(3));
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3).plain());
     cluster.agents[0].request_ok("PUT", "/v1/kv/old", b"x");
     // The new server also has `bootstrap_expect`, but finds an existing cluster.
     let fourth = cluster.add("s3", true, &serde_json::json!({"bootstrap_expect": 3}));

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 #[test]
 fn a_client_agent_forwards_every_kind_of_request() {
-    let cluster = Cluster::form(&ClusterConfig::servers(3).clients(1));
+    let cluster = Cluster::form(&ClusterConfig::servers(3).plain().clients(1));
     cluster.wait_for_catalog(&["c0", "s0", "s1", "s2"]);
     let client = &cluster.agents[3];
     let put = |path: &str, body: Value| {
@@ -79,7 +79,7 @@ fn a_client_agent_forwards_every_kind_of_request() {
 
 #[test]
 fn a_client_agent_survives_the_loss_of_each_server() {
-    let mut cluster = Cluster::form(&ClusterConfig::servers(3).clients(1));
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3).plain().clients(1));
     cluster.wait_for_voters(&[0, 1, 2]);
     for victim in 0..3 {
         cluster.agents[victim].kill();

@@ -14,7 +14,7 @@ fn run(cluster: &Cluster, index: usize, args: &[&str], rest: &[&str]) -> Command
 
 #[test]
 fn commands_for_members_and_operators() {
-    let mut cluster = Cluster::form(&ClusterConfig::servers(3).clients(1));
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3).plain().clients(1));
     cluster.wait_for_voters(&[0, 1, 2]);
     let members = run(&cluster, 3, &["members"], &[]).out;
     for name in ["s0", "s1", "s2", "c0"] {
@@ -59,7 +59,7 @@ fn commands_for_members_and_operators() {
 
 #[test]
 fn monitor_streams_the_log() {
-    let cluster = Cluster::form(&ClusterConfig::servers(1));
+    let cluster = Cluster::form(&ClusterConfig::servers(1).plain());
     let address = format!("-http-addr={}", cluster.agents[0].spec.http());
     let mut monitor = std::process::Command::new(cluster::program())
         .args(["monitor", &address, "-log-level=debug"])

@@ -4,7 +4,7 @@ use cluster::{Cluster, ClusterConfig};
 
 #[test]
 fn all_members_detect_a_killed_agent() {
-    let mut cluster = Cluster::form(&ClusterConfig::servers(3).clients(2));
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3).plain().clients(2));
     cluster.wait_for_catalog(&["c0", "c1", "s0", "s1", "s2"]);
     cluster.agents[4].kill();
     let elapsed = cluster.wait_for_state(4, "failed");

@@ -9,7 +9,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use cluster::{Agent, AgentSpec, Ports, TIMEOUT, wait_until};
+use cluster::{Agent, AgentSpec, Ports, TIMEOUT, program, quick_settings, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -73,17 +73,9 @@ fn now() -> i64 {
 /// Creates an agent on a fixture directory, with its original configuration but new ports.
 fn agent(root: &Path, name: &str, number: u8, directory: &Path, settings: &Value) -> Agent {
     let address = Ipv4Addr::new(127, 0, 0, number);
-    let agent = Agent::new(
-        root,
-        AgentSpec {
-            name: name.to_owned(),
-            address,
-            ports: Ports::free(address),
-            is_server: !name.starts_with('c'),
-            settings: settings.as_object().unwrap().clone(),
-            command_prefix: Vec::new(),
-        },
-    );
+    let spec = AgentSpec::new(program(), name, address, Ports::free(address));
+    let spec = AgentSpec { is_server: !name.starts_with('c'), ..spec };
+    let agent = Agent::new(root, spec.with(&quick_settings()).with(settings));
     std::fs::rename(directory, agent.data_dir()).unwrap();
     agent
 }

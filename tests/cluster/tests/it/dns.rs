@@ -37,7 +37,7 @@ fn queries() -> Vec<Value> {
 
 /// Starts a server with the test data and waits until its local service resolves.
 fn start_server(dig: &Dig, settings: &Value) -> (Cluster, Dig) {
-    let cluster = Cluster::form(&ClusterConfig::servers(1).with(settings));
+    let cluster = Cluster::form(&ClusterConfig::servers(1).plain().with(settings));
     let agent = &cluster.agents[0];
     for row in catalog() {
         put(agent, "/v1/catalog/register", &row);

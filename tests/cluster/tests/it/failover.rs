@@ -5,7 +5,7 @@ use cluster::{Clients, Cluster, ClusterConfig, Rng, Workload};
 #[test]
 fn a_killed_leader_costs_no_acknowledged_write_and_no_error() {
     let mut rng = Rng::seeded();
-    let mut cluster = Cluster::form(&ClusterConfig::servers(3));
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3).plain());
     cluster.wait_for_voters(&[0, 1, 2]);
     let clients = Clients::start(&cluster.addresses(), 3, Workload::KEYS, &mut rng);
     clients.wait_for_writes(200 + rng.between(0, 100));
@@ -27,7 +27,7 @@ fn a_killed_leader_costs_no_acknowledged_write_and_no_error() {
 #[test]
 fn a_server_that_lost_its_disk_comes_back_as_a_new_voter() {
     let mut rng = Rng::seeded();
-    let mut cluster = Cluster::form(&ClusterConfig::servers(3));
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3).plain());
     cluster.wait_for_voters(&[0, 1, 2]);
     let clients = Clients::start(&cluster.addresses(), 3, Workload::KEYS, &mut rng);
     clients.wait_for_writes(100);
@@ -56,7 +56,7 @@ fn a_server_that_lost_its_disk_comes_back_as_a_new_voter() {
 #[test]
 fn a_paused_leader_is_replaced_and_steps_down_on_resume() {
     let mut rng = Rng::seeded();
-    let mut cluster = Cluster::form(&ClusterConfig::servers(3));
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3).plain());
     cluster.wait_for_voters(&[0, 1, 2]);
     let clients = Clients::start(&cluster.addresses(), 3, Workload::KEYS, &mut rng);
     clients.wait_for_writes(100);

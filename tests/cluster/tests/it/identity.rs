@@ -4,7 +4,6 @@
 use std::io;
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
-use std::process::Command;
 
 use cluster::{in_namespaces, program, tool};
 use manual::Item;
@@ -25,7 +24,7 @@ fn run_after(prepare: fn() -> String, script: &str) {
     in_namespaces("true", || {
         let dir = tempfile::tempdir().unwrap();
         let script = read("tests/it/identity/prelude.sh") + &prepare() + script;
-        let mut shell = Command::new("bash");
+        let mut shell = harness::command("bash");
         shell.args(["-c", &script]).current_dir(dir.path()).env("CONSUL", program());
         shell.env("FIXTURES", Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fixtures"));
         let output = shell.output().unwrap();

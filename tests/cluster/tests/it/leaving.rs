@@ -7,7 +7,7 @@ fn writes_continue_while_a_follower_and_the_leader_leave() {
     let mut rng = Rng::seeded();
     // By default, servers do not leave on `SIGINT`.
     let settings = serde_json::json!({"skip_leave_on_interrupt": false});
-    let mut cluster = Cluster::form(&ClusterConfig::servers(3).with(&settings));
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3).plain().with(&settings));
     cluster.wait_for_voters(&[0, 1, 2]);
     let clients = Clients::start(&cluster.addresses(), 3, Workload::KEYS, &mut rng);
     clients.wait_for_writes(100);
@@ -37,7 +37,7 @@ fn writes_continue_while_a_follower_and_the_leader_leave() {
 
 #[test]
 fn leave_and_force_leave_deregister_client_agents() {
-    let mut cluster = Cluster::form(&ClusterConfig::servers(1).clients(2));
+    let mut cluster = Cluster::form(&ClusterConfig::servers(1).plain().clients(2));
     cluster.wait_for_catalog(&["c0", "c1", "s0"]);
     cluster.agents[1].interrupt();
     assert_eq!(cluster.agents[1].wait_for_exit(), Exit::Exited(0));

@@ -9,7 +9,7 @@ use serde_json::json;
 #[test]
 fn a_streamed_list_equals_the_leaders_or_is_aborted() {
     let settings = json!({"performance": {"worker_threads": 2}});
-    let mut cluster = Cluster::form(&ClusterConfig::servers(3).clients(1).with(&settings));
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3).plain().clients(1).with(&settings));
     cluster.wait_for_voters(&[0, 1, 2]);
     cluster.wait_for_catalog(&["c0", "s0", "s1", "s2"]);
     let (at, follower) = (cluster.leader(), cluster.follower());

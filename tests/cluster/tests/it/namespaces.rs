@@ -47,7 +47,7 @@ fn inside() {
         }
     });
     let mut rng = Rng::seeded();
-    let cluster = Cluster::form(&ClusterConfig::servers(3).on_hosts(hosts.collect()));
+    let cluster = Cluster::form(&ClusterConfig::servers(3).plain().on_hosts(hosts.collect()));
     cluster.wait_for_voters(&[0, 1, 2]);
     let clients = Clients::start(&cluster.addresses(), 3, Workload::KEYS, &mut rng);
     clients.wait_for_writes(100);

@@ -6,7 +6,7 @@ use cluster::{Clients, Cluster, ClusterConfig, Rng, Workload};
 #[test]
 fn a_partitioned_leader_is_replaced_without_stale_reads() {
     let mut rng = Rng::seeded();
-    let cluster = Cluster::form(&ClusterConfig::servers(3).with_relays());
+    let cluster = Cluster::form(&ClusterConfig::servers(3).plain().with_relays());
     cluster.wait_for_voters(&[0, 1, 2]);
     let relays = cluster.relays.as_ref().unwrap();
     let clients = Clients::start(&cluster.addresses(), 3, Workload::KEYS, &mut rng);
@@ -51,7 +51,7 @@ fn a_leader_that_cannot_receive_steps_down() {
 
 fn one_way(drop_inbound: bool) {
     let mut rng = Rng::seeded();
-    let cluster = Cluster::form(&ClusterConfig::servers(3).with_relays());
+    let cluster = Cluster::form(&ClusterConfig::servers(3).plain().with_relays());
     cluster.wait_for_voters(&[0, 1, 2]);
     let relays = cluster.relays.as_ref().expect("a cluster with relays");
     let clients = Clients::start(&cluster.addresses(), 3, Workload::KEYS, &mut rng);
@@ -74,7 +74,7 @@ fn one_way(drop_inbound: bool) {
 #[test]
 fn a_lossy_network_causes_no_errors() {
     let mut rng = Rng::seeded();
-    let cluster = Cluster::form(&ClusterConfig::servers(3).with_relays());
+    let cluster = Cluster::form(&ClusterConfig::servers(3).plain().with_relays());
     let relays = cluster.relays.as_ref().unwrap();
     relays.set_all(Link::LOSSY);
     let clients = Clients::start(&cluster.addresses(), 3, Workload::KEYS, &mut rng);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
@@ -44,7 +44,7 @@ struct Report {
 
 impl Contender {
     fn start(address: SocketAddr, key: &str, ttl: Duration, lock_delay: Duration) -> Self {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_contender"))
+        let mut child = harness::command(env!("CARGO_BIN_EXE_contender"))
             .args([&address.to_string(), key])
             .args([ttl, lock_delay].map(|time| time.as_millis().to_string()))
             .stdout(Stdio::piped())
@@ -105,7 +105,7 @@ impl Drop for Contender {
 fn a_killed_or_paused_lock_holder_is_replaced() {
     const TTL: Duration = Duration::from_secs(10);
     const LOCK_DELAY: Duration = Duration::from_millis(500);
-    let cluster = Cluster::form(&ClusterConfig::servers(1));
+    let cluster = Cluster::form(&ClusterConfig::servers(1).plain());
     let address = cluster.agents[0].spec.http();
     // Two elections at a time, since most of this is waiting.
     let mut elections: Vec<(Signal, Contender, Contender)> = Vec::new();
@@ -193,7 +193,7 @@ where
 
 #[test]
 fn each_of_200_contenders_gets_the_lock_once() {
-    let cluster = Cluster::form(&ClusterConfig::servers(1));
+    let cluster = Cluster::form(&ClusterConfig::servers(1).plain());
     let client = client(cluster.agents[0].spec.http());
     let section = Arc::<CriticalSection>::default();
     run(async {
@@ -216,7 +216,7 @@ fn each_of_200_contenders_gets_the_lock_once() {
 
 #[test]
 fn of_50_contenders_5_hold_the_semaphore() {
-    let cluster = Cluster::form(&ClusterConfig::servers(1));
+    let cluster = Cluster::form(&ClusterConfig::servers(1).plain());
     let client = client(cluster.agents[0].spec.http());
     let section = Arc::<CriticalSection>::default();
     let contend = || {
@@ -316,7 +316,7 @@ impl Worker {
 
 #[test]
 fn every_job_of_a_queue_is_done_once_although_the_leader_dies() {
-    let mut cluster = Cluster::form(&ClusterConfig::servers(3));
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3).plain());
     cluster.wait_for_voters(&[0, 1, 2]);
     for job in 0..JOBS {
         cluster.agents[0].request_ok("PUT", &format!("/v1/kv/queue/{job:03}"), b"todo");

@@ -125,7 +125,7 @@ fn start_server(settings: &serde_json::Value) -> Cluster {
     for (name, value) in settings.as_object().into_iter().flatten() {
         all[name] = value.clone();
     }
-    let cluster = Cluster::form(&ClusterConfig::servers(1).with(&all));
+    let cluster = Cluster::form(&ClusterConfig::servers(1).plain().with(&all));
     let agent = &cluster.agents[0];
     register(
         agent,

@@ -24,7 +24,7 @@ fn generation(agent: &Agent) -> u64 {
 #[test]
 fn a_restore_whose_leader_dies_leaves_the_old_state_or_the_new_one_everywhere() {
     let mut rng = Rng::seeded();
-    let mut cluster = Cluster::form(&ClusterConfig::servers(3));
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3).plain());
     cluster.wait_for_voters(&[0, 1, 2]);
     let timeout = Duration::from_secs(30);
     let start = Instant::now();

@@ -46,7 +46,8 @@ fn history_is_consistent_under_random_faults() {
 }
 
 fn run_round(rng: &mut Rng, servers: usize) {
-    let mut cluster = Cluster::form(&ClusterConfig::servers(servers).clients(1).with_relays());
+    let mut cluster =
+        Cluster::form(&ClusterConfig::servers(servers).plain().clients(1).with_relays());
     let all: Vec<usize> = (0..servers).collect();
     cluster.wait_for_voters(&all);
     let clients = Clients::start(&cluster.addresses(), servers, Workload::ALL, rng);

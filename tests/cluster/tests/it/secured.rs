@@ -20,7 +20,7 @@ fn an_encrypted_cluster_rotates_keys_and_rejects_the_old_key() {
         "cert_file": pair.certificate,
         "key_file": pair.key,
     });
-    let mut cluster = Cluster::form(&ClusterConfig::servers(3).clients(1).with(&settings));
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3).plain().clients(1).with(&settings));
     cluster.wait_for_voters(&[0, 1, 2]);
     let client = &cluster.agents[3];
     client.request_ok("PUT", "/v1/kv/secret", b"x");

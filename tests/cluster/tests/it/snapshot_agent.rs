@@ -3,15 +3,14 @@
 use std::fs::File;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use cluster::{Cluster, ClusterConfig, consul, program, wait_until};
+use harness::Process;
 use locks::Mutex;
-use testkit::Process;
 
 /// The snapshot interval, and its tolerance: IDs come from the wall clock, but timers use the
 /// monotonic clock.
@@ -30,7 +29,7 @@ struct SnapshotAgent(Process);
 
 impl SnapshotAgent {
     fn start(cluster: &Cluster, index: usize, root: &Path) -> Self {
-        let mut command = Command::new(program());
+        let mut command = harness::command(program());
         command
             .args(["snapshot", "agent", "-interval=2s"])
             .arg(format!("-retain={RETAIN}"))
@@ -160,7 +159,7 @@ fn one_snapshot_per_interval_despite_failures() {
     std::fs::create_dir(root.join("kept")).unwrap();
     File::create(root.join("no-folder")).unwrap();
     point_store_at(root, "kept");
-    let mut cluster = Cluster::form(&ClusterConfig::servers(3));
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3).plain());
     cluster.wait_for_voters(&[0, 1, 2]);
     let watcher = Watcher::start(root.join("kept"));
     let mut agents: Vec<SnapshotAgent> =

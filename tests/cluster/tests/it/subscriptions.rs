@@ -10,7 +10,7 @@ fn register(agent: &Agent, node: &str, address: &str) {
 
 #[test]
 fn an_agent_answers_as_the_leader_does() {
-    let cluster = Cluster::form(&ClusterConfig::servers(3).clients(1));
+    let cluster = Cluster::form(&ClusterConfig::servers(3).plain().clients(1));
     cluster.wait_for_catalog(&["c0", "s0", "s1", "s2"]);
     let (leader, client) = (&cluster.agents[cluster.leader()], &cluster.agents[3]);
     // The list takes several pieces between members, and several chunks in HTTP.
@@ -52,7 +52,7 @@ fn an_agent_answers_as_the_leader_does() {
 #[test]
 fn only_cached_reads_outlast_the_servers() {
     let settings = json!({"behavior_version": "1.22", "dns_config": {"use_cache": true}});
-    let mut cluster = Cluster::form(&ClusterConfig::servers(1).clients(1).with(&settings));
+    let mut cluster = Cluster::form(&ClusterConfig::servers(1).plain().clients(1).with(&settings));
     let dig = Dig::find().map(|dig| dig.with_server(cluster.agents[1].spec.dns()));
     let resolves_to = |expected: &[&str]| {
         for (dig, name) in dig.iter().flat_map(|dig| [(dig, "web.service"), (dig, "one.node")]) {

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use cluster::{Agent, AgentSpec, Ports, TIMEOUT, consul, in_namespaces, tool, wait_until};
+use cluster::{Agent, AgentSpec, Ports, TIMEOUT, consul, in_namespaces, program, tool, wait_until};
 use serde_json::{Map, Value, json};
 use tempfile::TempDir;
 
@@ -63,14 +63,10 @@ impl Recording {
         if let Some(file) = settings.get_mut("join_token_file") {
             *file = json!(self.path(file.as_str().unwrap()));
         }
-        let spec = AgentSpec {
-            name: settings["node_name"].as_str().unwrap().to_owned(),
-            address: settings["bind_addr"].as_str().unwrap().parse().unwrap(),
-            ports: Ports { http: 8500, server: 8300, serf: 8301, wan: 8302, dns: 8600 },
-            is_server: settings.contains_key("server"),
-            settings,
-            command_prefix: self.clock.clone(),
-        };
+        let name = settings["node_name"].as_str().unwrap();
+        let address = settings["bind_addr"].as_str().unwrap().parse().unwrap();
+        let spec = AgentSpec::new(program(), name, address, Ports::DEFAULT).with(&settings.into());
+        let spec = AgentSpec { command_prefix: self.clock.clone(), ..spec };
         let agent = Agent::new(self.root.path(), spec);
         if directory.exists() {
             let copied = Command::new("cp").arg("-a").arg(directory).arg(agent.data_dir()).status();
@@ -237,8 +233,8 @@ fn a_cluster_is_rebuilt_from_a_store_of_release_0_4_0() {
         recording.token = recording.read("admin.token");
         let mut server = recording.agent("i6");
         server.wipe();
-        let flags = "exec \"$0\" \"$@\" -restore=../stores/encrypted -identity=../backup.key";
-        server.spec.command_prefix.extend(["sh", "-c", flags].map(str::to_owned));
+        let flags = ["-restore=../stores/encrypted", "-identity=../backup.key"];
+        server.spec.flags = flags.map(str::to_owned).to_vec();
         server.start();
         recording.expect_point(&server, "after");
         recording.expect_point(&recording.start("i9"), "after");

@@ -9,19 +9,19 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use locks::{Mutex, MutexGuard, watch};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::sleep;
 
-use crate::agent::{AgentSpec, Ports};
+use crate::agent::AgentSpec;
 use crate::cluster::random_loopback;
+use crate::ports::Ports;
 use crate::rng::{Rng, random_u64};
 
 /// The maximum number of datagrams in flight. Further ones are dropped, as under congestion.
@@ -101,7 +101,7 @@ struct Shared {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The link between two agents. Unknown senders get an open link.

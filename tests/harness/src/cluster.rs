@@ -2,17 +2,32 @@
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::time::Duration;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
+use anyhow::{Context, Result, ensure};
 use serde_json::{Map, Value, json};
 use tempfile::TempDir;
 
-use crate::agent::{Agent, AgentSpec, Ports};
+use crate::agent::{Agent, AgentSpec, merge};
+use crate::ports::{Ports, free_ports};
+use crate::program::program;
 use crate::relay::Relays;
 use crate::rng::random_u64;
-use crate::wait::{TIMEOUT, wait_until};
+use crate::wait::{TIMEOUT, or_panic, retry};
+
+/// The number of cores that agents of the production set-up assume, so that they start worker threads on any machine.
+const CORES: u32 = 8;
+
+/// Returns the settings of a [plain](ClusterConfig::plain) cluster: quick elections, and a detailed log.
+pub fn quick_settings() -> Value {
+    json!({"log_level": "debug", "performance": {"raft_multiplier": 1}})
+}
 
 /// The size and settings of a cluster.
+///
+/// The default is the production set-up: the first server has `-init` and the other agents join with tokens, which brings TLS,
+/// gossip encryption, ACLs that deny by default and history. They have the default timing and the threads of eight cores.
 #[derive(Debug, Clone)]
 pub struct ClusterConfig {
     /// The number of servers.
@@ -21,6 +36,10 @@ pub struct ClusterConfig {
     pub clients: usize,
     /// Whether traffic between agents passes through [`Relays`].
     pub uses_relays: bool,
+    /// Whether the cluster is [plain](Self::plain).
+    pub is_plain: bool,
+    /// The binaries of the first agents. The others run [the one that was built](program).
+    pub programs: Vec<PathBuf>,
     /// Additional configuration for every agent.
     pub settings: Map<String, Value>,
     /// The hosts of the first agents. The others get a random loopback address each.
@@ -43,12 +62,41 @@ impl Host {
         let address = random_loopback();
         Self { address, ports: Ports::free(address), command_prefix: Vec::new() }
     }
+
+    fn spec(self, program: PathBuf, name: &str, is_server: bool, is_plain: bool) -> AgentSpec {
+        let Self { address, ports, command_prefix } = self;
+        let spec = AgentSpec {
+            is_server,
+            command_prefix,
+            ..AgentSpec::new(program, name, address, ports)
+        };
+        if is_plain {
+            return spec.with(&quick_settings());
+        }
+        let [https] = free_ports(Ipv4Addr::LOCALHOST);
+        AgentSpec { cores: Some(CORES), ..spec }.with(&json!({"ports": {"https": https}}))
+    }
 }
 
 impl ClusterConfig {
-    /// A cluster of `servers` servers with default settings.
+    /// A cluster of `servers` servers in the production set-up.
     pub fn servers(servers: usize) -> Self {
-        Self { servers, clients: 0, uses_relays: false, settings: Map::new(), hosts: Vec::new() }
+        let (programs, settings, hosts) = Default::default();
+        Self { servers, clients: 0, uses_relays: false, is_plain: false, programs, settings, hosts }
+    }
+
+    /// Asks for a cluster from `bootstrap_expect`, without TLS and ACLs, with [`quick_settings`] and the cores of this machine.
+    #[must_use]
+    pub fn plain(mut self) -> Self {
+        self.is_plain = true;
+        self
+    }
+
+    /// Sets the binaries of the first agents.
+    #[must_use]
+    pub fn running(mut self, programs: Vec<PathBuf>) -> Self {
+        self.programs = programs;
+        self
     }
 
     /// Sets the hosts of the first agents.
@@ -89,6 +137,7 @@ pub struct Cluster {
     pub servers: usize,
     /// The relays between the agents, if configured.
     pub relays: Option<Relays>,
+    is_plain: bool,
     root: TempDir,
 }
 
@@ -102,17 +151,14 @@ impl Cluster {
         let names = (0..config.servers).map(|index| (format!("s{index}"), true));
         let names = names.chain((0..config.clients).map(|index| (format!("c{index}"), false)));
         let mut hosts = config.hosts.iter().cloned();
+        let mut programs = config.programs.iter().cloned();
         let mut specs: Vec<AgentSpec> = names
             .map(|(name, is_server)| {
                 let host = hosts.next().unwrap_or_else(Host::loopback);
-                AgentSpec {
-                    name,
-                    address: host.address,
-                    ports: host.ports,
-                    is_server,
-                    settings: config.settings.clone(),
-                    command_prefix: host.command_prefix,
-                }
+                let program = programs.next().unwrap_or_else(program);
+                let mut spec = host.spec(program, &name, is_server, config.is_plain);
+                merge(&mut spec.settings, &config.settings);
+                spec
             })
             .collect();
         let relays = config.uses_relays.then(|| Relays::start(&specs));
@@ -122,17 +168,21 @@ impl Cluster {
         };
         let join_addresses: Vec<String> =
             addresses[..config.servers].iter().map(|(serf, _)| serf.to_string()).collect();
-        for (spec, (serf, server)) in specs.iter_mut().zip(&addresses) {
+        for (index, (spec, (serf, server))) in specs.iter_mut().zip(&addresses).enumerate() {
             let settings = &mut spec.settings;
             let mut set = |name: &str, value: Value| {
                 settings.entry(name).or_insert(value);
             };
-            set("retry_join", json!(join_addresses));
-            set("retry_interval", json!("300ms"));
-            if spec.is_server && config.servers > 1 {
-                set("bootstrap_expect", json!(config.servers));
-            } else if spec.is_server {
-                set("bootstrap", json!(true));
+            if config.is_plain {
+                set("retry_join", json!(join_addresses));
+                set("retry_interval", json!("300ms"));
+                if spec.is_server && config.servers > 1 {
+                    set("bootstrap_expect", json!(config.servers));
+                } else if spec.is_server {
+                    set("bootstrap", json!(true));
+                }
+            } else if index == 0 {
+                set("init", json!(true));
             }
             if config.uses_relays {
                 set(
@@ -142,7 +192,7 @@ impl Cluster {
             }
         }
         let agents = specs.into_iter().map(|spec| Agent::new(root.path(), spec)).collect();
-        Self { agents, servers: config.servers, relays, root }
+        Self { agents, servers: config.servers, relays, is_plain: config.is_plain, root }
     }
 
     /// Starts all agents and waits until writes succeed and membership has converged.
@@ -153,35 +203,66 @@ impl Cluster {
         }
         cluster.wait_until_writable();
         cluster.wait_for_members(cluster.agents.len());
+        if !config.is_plain {
+            cluster.wait_for_voters(&Vec::from_iter(0..config.servers));
+        }
         cluster
     }
 
     /// Adds a stopped agent that is configured to join the servers, and returns its index.
     pub fn add(&mut self, name: &str, is_server: bool, settings: &Value) -> usize {
-        let host = Host::loopback();
-        let mut all = self.agents[0].spec.settings.clone();
-        all.remove("bootstrap_expect");
-        all.remove("bootstrap");
-        all.remove("advertise_addrs");
-        all.extend(settings.as_object().cloned().unwrap_or_default());
-        let spec = AgentSpec {
-            name: name.to_owned(),
-            address: host.address,
-            ports: host.ports,
-            is_server,
-            settings: all,
-            command_prefix: host.command_prefix,
-        };
-        self.agents.push(Agent::new(self.root.path(), spec));
+        let first = &self.agents[0];
+        let mut inherited = first.spec.settings.clone();
+        for own in ["bootstrap_expect", "bootstrap", "init", "advertise_addrs", "ports"] {
+            inherited.remove(own);
+        }
+        let mut spec =
+            Host::loopback().spec(first.spec.program.clone(), name, is_server, self.is_plain);
+        merge(&mut spec.settings, &inherited);
+        spec.settings.extend(settings.as_object().cloned().unwrap_or_default());
+        let mut agent = Agent::new(self.root.path(), spec);
+        agent.token.clone_from(&first.token);
+        self.agents.push(agent);
         self.agents.len() - 1
     }
 
-    /// Starts the agent at `index`.
+    /// Starts the agent at `index`. In the production set-up the first server comes first, and one without an identity gets
+    /// a join token.
     pub fn start(&mut self, index: usize) {
+        let agent = &self.agents[index];
+        let is_new = !self.is_plain && !agent.data_dir().join("identity").exists();
+        let is_founder = is_new && self.token().is_none();
+        if is_new && !is_founder {
+            let token = self.join_token(agent.spec.is_server);
+            let settings = &mut self.agents[index].spec.settings;
+            settings.remove("init");
+            settings.insert("join_token".to_owned(), token);
+        }
         self.agents[index].start();
         if let (Some(relays), Some(process)) = (&self.relays, self.agents[index].pid()) {
             relays.set_pid(index, process);
         }
+        if is_founder {
+            let (token, _) = self.wait_with_logs("the first server has a token", || {
+                self.agents[index].initial_token().map_err(|error| error.to_string())
+            });
+            self.agents.iter_mut().for_each(|agent| agent.token = Some(token.clone()));
+        }
+    }
+
+    /// The management token, which the agents' methods send. A plain cluster has none.
+    pub fn token(&self) -> Option<&str> {
+        self.agents[0].token.as_deref()
+    }
+
+    fn join_token(&self, is_server: bool) -> Value {
+        let body = json!({"Server": is_server}).to_string();
+        let (token, _) = self.wait_with_logs("a server makes a join token", || {
+            let server = &self.agents[*self.running().first().ok_or("no server runs")?];
+            let made = server.try_request("PUT", "/v1/operator/join-token", body.as_bytes());
+            Ok(made.map_err(|error| error.to_string())?.json()["Token"].take())
+        });
+        token
     }
 
     /// The indexes of the running servers.
@@ -202,36 +283,21 @@ impl Cluster {
     fn wait_with_logs<T>(
         &self,
         what: &str,
-        mut poll: impl FnMut() -> Result<T, String>,
+        poll: impl FnMut() -> Result<T, String>,
     ) -> (T, Duration) {
-        let deadline = std::time::Instant::now() + TIMEOUT;
-        wait_until(TIMEOUT + Duration::from_secs(15), what, || {
-            poll().map_err(|seen| {
-                if std::time::Instant::now() > deadline {
-                    // Logs can be long, so read them only on timeout.
-                    panic!(
-                        "timed out after waiting {TIMEOUT:?} for: {what}. Last state: {seen}\n{}",
-                        self.logs()
-                    );
-                }
-                seen
-            })
-        })
+        let start = Instant::now();
+        // Logs can be long, so read them only on timeout.
+        (or_panic(retry(TIMEOUT, what, poll).with_context(|| self.logs())), start.elapsed())
     }
 
     /// Waits until every running server accepts a write, and returns the elapsed time.
     pub fn wait_until_writable(&self) -> Duration {
         let mut elapsed = Duration::ZERO;
         for index in self.running() {
-            let address = self.agents[index].spec.http();
             let (_, waited) = self.wait_with_logs("a server takes writes", || {
-                let body = b"x";
-                let timeout = Duration::from_secs(12);
-                match testkit::http::request(address, "PUT", "/v1/kv/ready", body, timeout) {
-                    Ok(response) if response.status == 200 => Ok(()),
-                    Ok(response) => Err(format!("{}: {}", response.status, response.text())),
-                    Err(error) => Err(error.to_string()),
-                }
+                self.agents[index]
+                    .try_request("PUT", "/v1/kv/ready", b"x")
+                    .map_err(|error| error.to_string())
             });
             elapsed += waited;
         }
@@ -241,24 +307,9 @@ impl Cluster {
     /// Waits until all running servers agree on a leader, and returns its index.
     pub fn leader(&self) -> usize {
         let (leader, _) = self.wait_with_logs("the servers agree on a leader", || {
-            let mut leaders = BTreeSet::new();
-            for index in self.running() {
-                let leader = self.agents[index].try_get_json("/v1/status/leader")?;
-                leaders.insert(leader.as_str().unwrap_or_default().to_owned());
-            }
-            let addresses: Vec<String> = leaders.into_iter().collect();
-            match addresses.as_slice() {
-                [leader] if !leader.is_empty() => {
-                    let index = self.index_of(leader);
-                    let index = index.ok_or_else(|| format!("{leader} is not a known agent"))?;
-                    if self.agents[index].is_running() {
-                        Ok(index)
-                    } else {
-                        Err(format!("{leader} is not running"))
-                    }
-                }
-                _ => Err(format!("{addresses:?}")),
-            }
+            let running = self.running();
+            let leader = leader_of(running.iter().map(|index| &self.agents[*index]));
+            leader.map(|position| running[position]).map_err(|error| error.to_string())
         });
         leader
     }
@@ -268,16 +319,6 @@ impl Cluster {
         let leader = self.leader();
         let mut running = self.running().into_iter();
         running.find(|index| *index != leader).expect("more than one server runs")
-    }
-
-    /// The index of the agent with this RPC address.
-    fn index_of(&self, address: &str) -> Option<usize> {
-        let addresses = self.relays.as_ref().map(Relays::addresses);
-        self.agents.iter().enumerate().position(|(index, agent)| {
-            let relayed = addresses.as_ref().and_then(|addresses| addresses.get(index));
-            agent.spec.server().to_string() == address
-                || relayed.is_some_and(|(_, server)| server.to_string() == address)
-        })
     }
 
     /// Waits until every running agent sees `count` members alive.
@@ -375,7 +416,33 @@ impl Cluster {
     }
 }
 
+/// Returns the position of the server that all of these name as their leader.
+///
+/// # Errors
+/// If one doesn't answer, they disagree, or none of them leads.
+pub fn leader_of<'a>(servers: impl Iterator<Item = &'a Agent> + Clone) -> Result<usize> {
+    let ask = |server: &Agent| Ok(server.try_request("GET", "/v1/status/leader", b"")?.json());
+    let named: Vec<Value> = servers.clone().map(ask).collect::<Result<_>>()?;
+    ensure!(named.windows(2).all(|pair| pair[0] == pair[1]), "the servers follow {named:?}");
+    let leads = |(server, leader): (&Agent, &Value)| {
+        let advertised = server.spec.settings.get("advertise_addrs").and_then(|all| all.get("rpc"));
+        advertised == Some(leader) || *leader == server.spec.server().to_string()
+    };
+    servers.zip(&named).position(leads).with_context(|| format!("the servers follow {named:?}"))
+}
+
 impl Agent {
+    /// The management token that `-init` has written.
+    ///
+    /// # Errors
+    /// If it is not there yet.
+    pub fn initial_token(&self) -> Result<String> {
+        let file = std::fs::read_to_string(self.data_dir().join("admin.env"))?;
+        let token =
+            file.split_once("CONSUL_HTTP_TOKEN='").and_then(|(_, rest)| rest.split_once('\''));
+        Ok(token.context("admin.env has no token")?.0.to_owned())
+    }
+
     /// The names of the members that this agent sees in `state`.
     ///
     /// # Errors

@@ -13,6 +13,8 @@ pub struct Client {
     /// Received bytes that no response has used yet.
     buffer: Vec<u8>,
     deadline: Instant,
+    /// The header with the token of all requests, or nothing.
+    token_header: String,
 }
 
 /// A complete response.
@@ -72,7 +74,19 @@ impl Client {
     pub fn connect(address: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect_timeout(&address, Duration::from_secs(5))?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream, buffer: Vec::new(), deadline: Instant::now() })
+        Ok(Self {
+            stream,
+            buffer: Vec::new(),
+            deadline: Instant::now(),
+            token_header: String::new(),
+        })
+    }
+
+    /// Sends a token with all requests.
+    #[must_use]
+    pub fn with_token(self, token: Option<&str>) -> Self {
+        let token_header = token.map(|token| format!("X-Consul-Token: {token}\r\n"));
+        Self { token_header: token_header.unwrap_or_default(), ..self }
     }
 
     /// Sends a request and reads the response. After an error the connection can't be used again.
@@ -89,7 +103,8 @@ impl Client {
         self.deadline = Instant::now() + timeout;
         self.stream.set_write_timeout(Some(timeout))?;
         let head = format!(
-            "{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n",
+            "{method} {path} HTTP/1.1\r\nHost: localhost\r\n{}Content-Length: {}\r\n\r\n",
+            self.token_header,
             body.len()
         );
         let mut request = head.into_bytes();

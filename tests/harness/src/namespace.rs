@@ -1,0 +1,168 @@
+//! Runs a test or a drill in namespaces of its own, where it may use the default ports and configure the network.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::process::{Process, command, output};
+use crate::wait::or_panic;
+
+/// Set when the program has re-executed itself inside the namespaces.
+const INSIDE: &str = "HARNESS_INSIDE";
+
+/// A script that makes `ip netns` usable.
+const PREPARE: &str = "mount -t tmpfs none /run; mkdir /run/netns; ip link set lo up";
+
+/// The longest time of a test. Its own waits fail much earlier.
+const TEST_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+/// Returns the command for new namespaces. With the PID namespace, all their processes end with this one.
+fn unshare() -> Command {
+    let mut unshare = command("setpriv");
+    unshare.args(["--pdeathsig", "KILL", "--", "unshare"]);
+    unshare.args(["-rnm", "--pid", "--kill-child", "--mount-proc"]);
+    unshare
+}
+
+/// Returns this program in new namespaces.
+fn this_program() -> Result<Command> {
+    let mut unshare = unshare();
+    unshare.arg(std::env::current_exe().context("finding this program")?).env(INSIDE, "1");
+    Ok(unshare)
+}
+
+/// Runs a shell script that stops at its first failing command.
+///
+/// # Errors
+/// If it fails, with its standard error.
+pub fn sh(script: &str) -> Result<()> {
+    run(&mut command("sh"), script)
+}
+
+fn run(shell: &mut Command, script: &str) -> Result<()> {
+    let ended = output(shell.args(["-ec", script]))?;
+    ensure!(ended.code == 0, "{script}: {}", ended.err.trim());
+    Ok(())
+}
+
+/// Returns whether this process is the one inside of the namespaces.
+pub fn is_inside() -> bool {
+    std::env::var_os(INSIDE).is_some()
+}
+
+/// Returns true inside of the namespaces. Outside, it runs this program again in new ones, and then returns false.
+///
+/// # Errors
+/// If that run fails.
+pub fn enter() -> Result<bool> {
+    if is_inside() {
+        return sh(PREPARE).map(|()| true);
+    }
+    let status =
+        this_program()?.args(std::env::args_os().skip(1)).status().context("running unshare")?;
+    ensure!(status.success(), "the drill has ended with {status}");
+    Ok(false)
+}
+
+/// Re-executes the current test as root of new namespaces, and calls `test` there.
+///
+/// # Errors
+/// If the script `probe` fails, which tries the kernel features that the test needs in namespaces that are then discarded.
+///
+/// # Panics
+/// If the test fails.
+#[allow(clippy::print_stdout, reason = "the output explains why a test has failed")]
+pub fn run_test(probe: &str, test: impl FnOnce()) -> Result<()> {
+    if is_inside() {
+        or_panic(sh(PREPARE));
+        test();
+        return Ok(());
+    }
+    run(unshare().arg("sh"), &format!("{PREPARE}\n{probe}"))?;
+    let thread = std::thread::current();
+    let name = thread.name().expect("the thread of a test has its name");
+    let log = tempfile::NamedTempFile::new().expect("creating a temporary file");
+    let mut again = or_panic(this_program());
+    let mut process =
+        Process::start(again.args(["--exact", name, "--nocapture"]), log.path().to_owned());
+    or_panic(process.wait(TEST_TIMEOUT));
+    let report = process.log();
+    println!("{report}");
+    // The status would also be 0 if the name matched no test.
+    assert!(report.contains("ok. 1 passed"), "the test has failed in its namespaces");
+    Ok(())
+}
+
+/// Routes between network namespaces, so that it can cut them off from each other. It reaches all of them at any time.
+///
+/// Loopback addresses won't do: an agent's outgoing connections don't carry its own address.
+#[derive(Debug)]
+pub struct Router {
+    rules: Vec<String>,
+}
+
+impl Router {
+    /// The script that makes this namespace a router.
+    const SETUP: &str = "ip addr add 10.99.0.1/32 dev lo; echo 1 > /proc/sys/net/ipv4/ip_forward";
+
+    /// Returns a script that fails if the kernel cannot be such a router.
+    pub fn probe() -> String {
+        format!("{}\n{}\nip rule add to 10.99.1.1 blackhole", Self::SETUP, host_script("probe"))
+    }
+
+    /// Makes this namespace a router.
+    ///
+    /// # Errors
+    /// If the kernel refuses.
+    pub fn start() -> Result<Self> {
+        sh(Self::SETUP).map(|()| Self { rules: Vec::new() })
+    }
+
+    /// Creates the namespace of a host, and returns the command that runs a program in it.
+    ///
+    /// # Errors
+    /// If the kernel refuses.
+    pub fn add_host(&self, name: &str) -> Result<Vec<String>> {
+        sh(&host_script(name))?;
+        Ok(vec!["nsenter".to_owned(), format!("--net=/run/netns/{name}")])
+    }
+
+    /// Gives a host an address. Its first one is that of its outgoing connections.
+    ///
+    /// # Errors
+    /// If the kernel refuses.
+    pub fn add_address(&self, name: &str, address: std::net::Ipv4Addr) -> Result<()> {
+        sh(&format!(
+            "ip -n {name} addr add {address}/32 dev eth0; ip route add {address} dev to-{name}"
+        ))
+    }
+
+    /// Discards the packets from one network to another, without an ICMP error.
+    ///
+    /// # Errors
+    /// If the kernel refuses.
+    pub fn discard(&mut self, from: &str, to: &str) -> Result<()> {
+        let rule = format!("from {from} to {to} blackhole");
+        sh(&format!("ip rule add {rule}")).map(|()| self.rules.push(rule))
+    }
+
+    /// Forwards all packets again.
+    ///
+    /// # Errors
+    /// If the kernel refuses.
+    pub fn heal(&mut self) -> Result<()> {
+        sh(&String::from_iter(self.rules.drain(..).map(|rule| format!("ip rule del {rule}\n"))))
+    }
+}
+
+/// Segmentation offload is off, so that a test can forward single packets through raw sockets.
+fn host_script(name: &str) -> String {
+    format!(
+        "ip netns add {name}
+         ip link add to-{name} up type veth peer name eth0 gso_max_segs 1 netns {name}
+         ip -n {name} link set lo up
+         ip -n {name} link set eth0 up
+         ip -n {name} route add default via 10.99.0.1 dev eth0 onlink"
+    )
+}
