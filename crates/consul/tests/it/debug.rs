@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
-use std::process::Command;
 
 use flate2::read::MultiGzDecoder;
 use serde_json::{Value, json};
@@ -32,7 +31,7 @@ fn unpack(archive: &mut dyn Read) -> BTreeMap<String, String> {
 /// Returns the errors and the files of a run that must end with this status.
 fn debug(agent: &Agent, token: &str, status: i32) -> (String, BTreeMap<String, String>) {
     let dir = tempfile::tempdir().unwrap();
-    let output = Command::new(env!("CARGO_BIN_EXE_consul"))
+    let output = crate::process::program()
         .args(["debug", "-duration=500ms", "-output=ticket", "-token", token])
         .arg(format!("-http-addr={}", agent.address))
         .current_dir(dir.path())
@@ -150,7 +149,7 @@ fn the_profile_names_the_work_on_snapshots() {
 fn an_unusable_temporary_directory_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let agent = Agent::start(dir.path());
-    let output = Command::new(env!("CARGO_BIN_EXE_consul"))
+    let output = crate::process::program()
         .args(["debug", "-capture=state", &format!("-http-addr={}", agent.address)])
         .env("TMPDIR", dir.path().join("absent"))
         .current_dir(dir.path())

@@ -10,8 +10,6 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::{Duration, Instant};
 
 use tempfile::tempdir;
 use testkit::{Authority, Validity};
@@ -22,7 +20,7 @@ use crate::process::{Agent, TIMEOUT};
 fn doctor(flags: &[&str]) -> (i32, String) {
     let has_settings = flags.iter().any(|it| it.starts_with("-hcl") || it.starts_with("-config"));
     let ports = has_settings.then(ports);
-    let mut program = Command::new(env!("CARGO_BIN_EXE_consul"));
+    let mut program = crate::process::program();
     let output = program
         .env_clear()
         .args(["doctor", "-sample=0s"])
@@ -35,18 +33,16 @@ fn doctor(flags: &[&str]) -> (i32, String) {
 
 /// Repeats the diagnosis until it has this exit status and text, and returns it.
 fn wait_for(flags: &[&str], status: i32, text: &str) -> String {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        let (found, output) = doctor(flags);
-        if found == status && output.contains(text) {
-            return output;
-        }
-        assert!(
-            Instant::now() < deadline,
-            "expected {status} and {text:?}, got {found}:\n{output}"
-        );
-        std::thread::park_timeout(Duration::from_millis(100));
-    }
+    let (output, _) =
+        harness::wait_until(TIMEOUT, &format!("status {status} and {text:?}"), || {
+            let (found, output) = doctor(flags);
+            if found == status && output.contains(text) {
+                Ok(output)
+            } else {
+                Err(format!("{found}:\n{output}"))
+            }
+        });
+    output
 }
 
 /// Returns a flag with ports that the doctor can bind.
@@ -108,7 +104,7 @@ fn operator_recover_makes_the_remaining_server_lead() {
 
     let data = format!("-data-dir={}", dirs[0].path().join("data").display());
     let recover = || {
-        let mut program = Command::new(env!("CARGO_BIN_EXE_consul"));
+        let mut program = crate::process::program();
         program.args(["operator", "recover", &data, "a"]).output().unwrap().status.code()
     };
     assert_eq!(recover(), Some(1), "the server still runs");

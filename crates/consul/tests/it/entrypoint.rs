@@ -1,10 +1,8 @@
 //! The container entry point as the parent of other processes.
 
-use std::process::Command;
-
 /// Runs a shell script under the entry point, for at most a minute.
 fn exit_status(script: &str) -> Option<i32> {
-    let mut command = Command::new("timeout");
+    let mut command = harness::command("timeout");
     command.args(["--signal=KILL", "60", env!("CARGO_BIN_EXE_consul"), "_entrypoint"]);
     command.args(["sh", "-c", script]).status().unwrap().code()
 }

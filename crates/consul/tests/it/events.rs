@@ -4,12 +4,12 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
-use std::time::Instant;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::process::{Agent, TIMEOUT};
+use harness::{wait_for, wait_for_child, wait_until};
 
 /// Long enough for a busy machine to send the next result.
 const WAIT_FLAG: &str = "-wait=5s";
@@ -23,7 +23,7 @@ struct Ended {
 }
 
 fn command(agent: &Agent, words: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_consul"));
+    let mut command = crate::process::program();
     command
         .arg(words[0])
         .arg(format!("-http-addr={}", agent.address))
@@ -130,16 +130,11 @@ fn events_reach_the_selected_agents() {
     // A restarted agent doesn't receive old events again.
     let file = two.path().join("data/serf/local.snapshot");
     let newest = all[1]["LTime"].as_u64().unwrap();
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
+    wait_for("the snapshot has the clock of the last event", || {
         let known = std::fs::read_to_string(&file).unwrap_or_default();
         let clocks = known.lines().filter_map(|line| line.strip_prefix("event-clock: "));
-        if clocks.filter_map(|clock| clock.parse::<u64>().ok()).any(|clock| clock > newest) {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{known}");
-        thread::park_timeout(std::time::Duration::from_millis(2));
-    }
+        clocks.filter_map(|clock| clock.parse::<u64>().ok()).any(|clock| clock > newest)
+    });
     client.kill();
     let client = start_two(two.path(), &server);
     server.request_ok("PUT", "/v1/event/fire/later", b"");
@@ -201,7 +196,7 @@ fn interrupted_remote_exec_cleans_up() {
         assert!(out.read_line(&mut read).unwrap() > 0, "{read}");
     }
     kill_process(Pid::from_child(&child), Signal::INT).unwrap();
-    assert_eq!(child.wait().unwrap().code(), Some(1));
+    assert_eq!(wait_for_child(&mut child, TIMEOUT).unwrap().code(), Some(1));
     out.read_to_string(&mut read).unwrap();
     assert!(!read.contains("completed / acknowledged"), "{read}");
     server.wait_for_response("/v1/session/list", "shows no session", |response| {
@@ -212,22 +207,14 @@ fn interrupted_remote_exec_cleans_up() {
     });
 
     // The remote command keeps running until its agent stops.
-    let deadline = Instant::now() + TIMEOUT;
-    let pid = loop {
-        if let Ok(text) = std::fs::read_to_string(&note) {
-            break text.trim().to_owned();
-        }
-        assert!(Instant::now() < deadline);
-        thread::park_timeout(std::time::Duration::from_millis(2));
-    };
+    let (pid, _) = wait_until(TIMEOUT, "the command has started", || {
+        std::fs::read_to_string(&note).map(|text| text.trim().to_owned())
+    });
     let is_running = || {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         stat.contains("(sleep) S") || stat.contains("(sh) S")
     };
     client.signal(Signal::TERM);
     client.wait_for_exit();
-    while is_running() {
-        assert!(Instant::now() < deadline);
-        thread::park_timeout(std::time::Duration::from_millis(2));
-    }
+    wait_for("the command has ended", || !is_running());
 }

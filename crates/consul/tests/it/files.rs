@@ -27,7 +27,7 @@ fn connections_leave_file_descriptors_for_the_log() {
 
 #[test]
 fn a_result_that_cannot_be_written_is_a_failure() {
-    let mut version = std::process::Command::new(env!("CARGO_BIN_EXE_consul"));
+    let mut version = crate::process::program();
     let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
     let output = version.arg("version").stdout(full).output().unwrap();
     assert_eq!(output.status.code(), Some(1));

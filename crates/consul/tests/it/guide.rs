@@ -104,7 +104,7 @@ impl Sandbox {
         let mut path = self.folder.path().join(".bin").into_os_string();
         path.push(":");
         path.push(std::env::var_os("PATH").unwrap_or_default());
-        let mut shell = Command::new("sh");
+        let mut shell = harness::command("sh");
         shell
             .args(["-eu", "-c", script])
             .current_dir(self.folder.path())

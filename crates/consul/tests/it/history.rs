@@ -3,16 +3,16 @@
 use std::fs::File;
 use std::path::Path;
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
 use crate::acl_commands::{self, ROOT};
 use crate::ports::free_ports;
 use crate::process::{Agent, TIMEOUT};
+use harness::{wait_for, wait_for_child};
 
 fn command(agent: &Agent, line: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_consul"));
+    let mut command = crate::process::program();
     command.env("CONSUL_HTTP_ADDR", agent.address.to_string()).env("CONSUL_HTTP_TOKEN", ROOT);
     command.args(line.split(' '));
     command
@@ -95,14 +95,6 @@ impl Drop for Follower {
     }
 }
 
-fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        std::thread::park_timeout(Duration::from_millis(2));
-    }
-}
-
 fn names(trail: &Path) -> Vec<String> {
     let text = std::fs::read_to_string(trail).unwrap();
     let changes = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
@@ -129,16 +121,16 @@ fn the_audit_trail_outlasts_a_restart_and_ends_at_a_restore() {
     let line = format!("history follow -prefix=audit/ -cursor-file={}", cursor.display());
     let output = File::create(&trail).unwrap();
     let mut follower = Follower(command(&agent, &line).stdout(output).spawn().unwrap());
-    wait_until("the cursor file", || cursor.exists());
+    wait_for("the cursor file", || cursor.exists());
     consul(&agent, 0, "kv put audit/1");
     agent.kill();
 
     let agent = start();
     consul(&agent, 0, "kv put audit/2");
-    wait_until("two lines", || names(&trail).len() >= 2);
+    wait_for("two lines", || names(&trail).len() >= 2);
     let route = format!("/v1/snapshot?token={ROOT}");
     agent.request_ok("PUT", &route, &agent.request_ok("GET", &route, b""));
-    wait_until("the end of the command", || follower.0.try_wait().unwrap().is_some());
-    assert_eq!(follower.0.wait().unwrap().code(), Some(3));
+    wait_for("the end of the command", || follower.0.try_wait().unwrap().is_some());
+    assert_eq!(wait_for_child(&mut follower.0, TIMEOUT).unwrap().code(), Some(3));
     assert_eq!(names(&trail), ["audit/1", "audit/2"]);
 }

@@ -4,7 +4,6 @@
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::Path;
-use std::process::Command;
 
 use testkit::Authority;
 
@@ -74,7 +73,7 @@ fn the_configuration_of_a_current_guide_starts_unchanged() {
     }
 
     // HTTPS needs no client certificate, although calls between members do.
-    let put = Command::new(env!("CARGO_BIN_EXE_consul"))
+    let put = crate::process::program()
         .env_clear()
         .args(["kv", "put", "-token", TOKEN, "-ca-file"])
         .arg(authority.ca_file())

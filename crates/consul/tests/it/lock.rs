@@ -2,7 +2,7 @@
 
 use std::io::{BufRead as _, BufReader, Seek as _, Write as _};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ struct Ended {
 impl Running {
     /// Starts `consul lock` with these arguments.
     fn start(agent: &Agent, words: &[&str]) -> Self {
-        Self::start_by(Command::new(env!("CARGO_BIN_EXE_consul")), agent, words)
+        Self::start_by(crate::process::program(), agent, words)
     }
 
     fn start_by(mut program: Command, agent: &Agent, words: &[&str]) -> Self {
@@ -287,11 +287,7 @@ fn is_alive(process: &str) -> bool {
 
 /// Waits until a process has exited.
 fn ends_soon(process: &str) {
-    let deadline = Instant::now() + TIMEOUT;
-    while is_alive(process) {
-        assert!(Instant::now() < deadline, "process {process} is still running");
-        std::thread::park_timeout(Duration::from_millis(2));
-    }
+    harness::wait_for(&format!("process {process} ends"), || !is_alive(process));
 }
 
 #[test]
@@ -342,7 +338,7 @@ fn all_descendants_end_with_the_command() {
 fn an_ignored_sighup_stays_ignored() {
     let dir = tempfile::tempdir().unwrap();
     let agent = Agent::start(dir.path());
-    let mut command = Command::new("sh");
+    let mut command = harness::command("sh");
     // Like nohup.
     command.args(["-c", "trap '' HUP; exec \"$0\" \"$@\""]);
     command.arg(env!("CARGO_BIN_EXE_consul"));
@@ -380,7 +376,7 @@ fn exit_statuses() {
     // Without an agent the command fails at once.
     let address = agent.address;
     agent.kill();
-    let output = Command::new(env!("CARGO_BIN_EXE_consul"))
+    let output = crate::process::program()
         .args(["lock", &format!("-http-addr={address}"), "p", "echo never"])
         .output()
         .unwrap();

@@ -1,14 +1,12 @@
 //! The version, autopilot, limits and log file of a running agent.
 
-use std::process::Command;
-
 use serde_json::{Value, json};
 
 use crate::process::{Agent, LEGACY};
 
 /// Returns the result of a command, or its error.
 fn consul(agent: &Agent, line: &str) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_consul"));
+    let mut command = crate::process::program();
     command.env("CONSUL_HTTP_ADDR", agent.address.to_string()).args(line.split(' '));
     let output = command.output().unwrap();
     String::from_utf8(if output.status.success() { output.stdout } else { output.stderr }).unwrap()

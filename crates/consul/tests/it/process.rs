@@ -1,20 +1,13 @@
-//! Runs the built program as a process on free ports.
+//! The single agents of these tests: without TLS and ACLs unless their flags ask for them, and ready when they are returned.
 
-use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::process::Command;
 
 use harness::http::{Client, Response};
+use harness::{AgentSpec, Exit, Ports, Signal, wait_until};
 
-use crate::ports::free_ports;
-
-/// Timeout for everything that an agent does, on a machine that is busy with other tests.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Maximum attempts to start an agent if another process takes one of its ports before it does.
-const STARTS_MAX: usize = 5;
+pub(crate) use harness::TIMEOUT;
 
 /// The flag for the responses of the original.
 pub(crate) const LEGACY: &str = "-compatible-version=0.7.1";
@@ -22,39 +15,52 @@ pub(crate) const LEGACY: &str = "-compatible-version=0.7.1";
 /// Flags of a single-server cluster.
 const SERVER: &[&str] = &["-server", "-bootstrap"];
 
-/// Flags of a server that cannot elect itself.
-const JOINING_SERVER: &[&str] = &["-server"];
-const LONE_CLIENT: &[&str] = &["-server=false"];
+/// The requests that show that an agent accepts writes, and that it responds. No test depends on this key.
+const WRITES: [&str; 2] = ["PUT", "/v1/kv/ready"];
+const RESPONDS: [&str; 2] = ["GET", "/v1/agent/self"];
 
-fn program() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_consul"))
+const PROGRAM: &str = env!("CARGO_BIN_EXE_consul");
+
+/// Returns a command of the built program.
+pub(crate) fn program() -> Command {
+    harness::command(PROGRAM)
 }
 
-fn program_with_env(variables: &[(&str, &str)]) -> Command {
-    let mut program = program();
-    program.envs(variables.iter().copied());
-    program
+fn spec(node: &str, role: &[&str], flags: &[&str]) -> AgentSpec {
+    let ip = Ipv4Addr::LOCALHOST;
+    let flags = ["-log-level=info"].iter().chain(role).chain(flags).map(|&flag| flag.to_owned());
+    AgentSpec { flags: flags.collect(), ..AgentSpec::new(PROGRAM, node, ip, Ports::free(ip)) }
 }
 
-/// Returns the program with a limit on the size of files, in blocks of 512 bytes.
-fn program_with_size_limit(blocks: u32) -> Command {
-    let mut shell = Command::new("sh");
+fn wrapped(wrapper: &[&str], spec: AgentSpec) -> AgentSpec {
+    AgentSpec { command_prefix: wrapper.iter().map(|&word| word.to_owned()).collect(), ..spec }
+}
+
+fn with_env(variables: &[(&str, &str)], spec: AgentSpec) -> AgentSpec {
+    let pairs = variables.iter().map(|(name, value)| format!("{name}={value}"));
+    AgentSpec { command_prefix: ["env".to_owned()].into_iter().chain(pairs).collect(), ..spec }
+}
+
+/// Returns a server that starts after a command of the shell.
+fn server_after(script: &str) -> AgentSpec {
+    wrapped(&["sh", "-c", &format!("{script} && exec \"$0\" \"$@\"")], spec("one", SERVER, &[]))
+}
+
+/// Returns a server with a limit on the size of files, in blocks of 512 bytes.
+fn server_with_size_limit(blocks: u32) -> AgentSpec {
     // With SIGXFSZ ignored, writing more is an error.
-    let limit = format!("trap '' XFSZ; ulimit -f {blocks} && exec \"$0\" \"$@\"");
-    shell.args(["-c", &limit, env!("CARGO_BIN_EXE_consul")]);
-    shell
+    server_after(&format!("trap '' XFSZ; ulimit -f {blocks}"))
 }
 
 /// A running agent. Killed when dropped.
 #[derive(Debug)]
 pub(crate) struct Agent {
-    child: Child,
+    inner: harness::Agent,
     pub(crate) address: SocketAddr,
     /// Address for RPC from other members.
     pub(crate) rpc_address: SocketAddr,
     /// Address of its DNS server.
     pub(crate) dns_address: SocketAddr,
-    log: PathBuf,
 }
 
 impl Agent {
@@ -65,217 +71,117 @@ impl Agent {
 
     /// Starts a server with this node name and additional flags.
     pub(crate) fn start_as(dir: &Path, node: &str, flags: &[&str]) -> Self {
-        Self::start_program(program, dir, node, SERVER, flags)
+        Self::spawn(dir, spec(node, SERVER, flags)).until(WRITES)
     }
 
     /// Starts a server that needs others for a cluster, and waits until it responds.
     pub(crate) fn start_without_leader(dir: &Path, node: &str, flags: &[&str]) -> Self {
-        Self::start_program(program, dir, node, JOINING_SERVER, flags)
+        Self::spawn(dir, spec(node, &["-server"], flags)).until(RESPONDS)
     }
 
     /// Starts a client agent that joins `server`, and waits until it accepts writes.
     pub(crate) fn start_client(dir: &Path, node: &str, server: &Self, flags: &[&str]) -> Self {
-        let own = server.request("GET", "/v1/agent/self", b"").json();
-        let contact = format!("-join=127.0.0.1:{}", own["Config"]["Ports"]["SerfLan"]);
-        let flags: Vec<&str> = [contact.as_str()].iter().chain(flags).copied().collect();
-        Self::start_program(program, dir, node, &[], &flags)
+        let contact = format!("-join={}", server.inner.spec.serf());
+        Self::spawn(dir, spec(node, &[&contact], flags)).until(WRITES)
     }
 
     /// Starts a server that fails to start; returns its exit status and its output.
     pub(crate) fn start_failing(dir: &Path) -> (Option<i32>, String) {
-        Self::start_failing_program(program, dir)
+        Self::spawn(dir, spec("one", SERVER, &[])).wait_for_exit()
     }
 
     /// Like [`Self::start_failing`], with a limit on the size of files.
     pub(crate) fn start_failing_with_size_limit(dir: &Path, blocks: u32) -> (Option<i32>, String) {
-        Self::start_failing_program(|| program_with_size_limit(blocks), dir)
-    }
-
-    fn start_failing_program(program: impl Fn() -> Command, dir: &Path) -> (Option<i32>, String) {
-        for _ in 0..STARTS_MAX {
-            let (status, log) = Self::spawn(program(), dir, "one", SERVER, &[]).wait_for_exit();
-            if !log.to_lowercase().contains("address already in use") {
-                return (status, log);
-            }
-        }
-        panic!("other processes took the free ports {STARTS_MAX} times in a row");
+        Self::spawn(dir, server_with_size_limit(blocks)).wait_for_exit()
     }
 
     /// Starts a server with a limit on open files.
     pub(crate) fn start_with_file_limit(dir: &Path, files: u32) -> Self {
-        let program = || {
-            let mut shell = Command::new("sh");
-            let limit = format!("ulimit -n {files} && exec \"$0\" \"$@\"");
-            shell.args(["-c", &limit, env!("CARGO_BIN_EXE_consul")]);
-            shell
-        };
-        Self::start_program(program, dir, "one", SERVER, &[])
+        Self::spawn(dir, server_after(&format!("ulimit -n {files}"))).until(WRITES)
     }
 
     /// Starts a server with a limit on the size of files.
     pub(crate) fn start_with_size_limit(dir: &Path, blocks: u32) -> Self {
-        Self::start_program(|| program_with_size_limit(blocks), dir, "one", SERVER, &[])
+        Self::spawn(dir, server_with_size_limit(blocks)).until(WRITES)
     }
 
     /// Starts a server with additional environment variables.
     pub(crate) fn start_with_env(dir: &Path, variables: &[(&str, &str)]) -> Self {
-        Self::start_program(|| program_with_env(variables), dir, "one", SERVER, &[])
+        Self::spawn(dir, with_env(variables, spec("one", SERVER, &[]))).until(WRITES)
     }
 
     /// Starts a client agent that joins no server, with additional environment variables.
     #[cfg(target_os = "linux")]
     pub(crate) fn start_lone_client(dir: &Path, variables: &[(&str, &str)]) -> Self {
-        Self::start_program(|| program_with_env(variables), dir, "client", LONE_CLIENT, &[])
+        Self::spawn(dir, with_env(variables, spec("client", &[], &[]))).until(RESPONDS)
     }
 
     /// Starts a server through a command that executes its last arguments.
     #[cfg(target_os = "linux")]
     pub(crate) fn start_wrapped(dir: &Path, wrapper: &[&str], flags: &[&str]) -> Self {
-        let program = || {
-            let mut program = Command::new(wrapper[0]);
-            program.args(&wrapper[1..]).arg(env!("CARGO_BIN_EXE_consul"));
-            program
-        };
-        Self::start_program(program, dir, "one", SERVER, flags)
+        Self::spawn(dir, wrapped(wrapper, spec("one", SERVER, flags))).until(WRITES)
+    }
+
+    /// Starts an agent in `dir` with nothing but its `consul.d`, which sets this address and the HTTP, RPC and DNS ports.
+    pub(crate) fn spawn_configured(
+        dir: &Path,
+        ip: Ipv4Addr,
+        [http, server, dns]: [u16; 3],
+    ) -> Self {
+        let ports = Ports { http, server, dns, ..Ports::DEFAULT };
+        let mut agent = Self::new(dir, AgentSpec::new(PROGRAM, "the agent", ip, ports));
+        agent.inner.try_start_with("-config-dir=consul.d").unwrap();
+        agent
+    }
+
+    fn new(dir: &Path, spec: AgentSpec) -> Self {
+        let (address, rpc_address, dns_address) = (spec.http(), spec.server(), spec.dns());
+        Self { inner: harness::Agent::in_dir(dir, spec), address, rpc_address, dns_address }
+    }
+
+    fn spawn(dir: &Path, spec: AgentSpec) -> Self {
+        let mut agent = Self::new(dir, spec);
+        agent.inner.start();
+        agent
+    }
+
+    fn until(mut self, [method, path]: [&str; 2]) -> Self {
+        self.inner.wait_until_answers(method, path).unwrap();
+        self
     }
 
     #[cfg(target_os = "linux")]
     pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    fn start_program(
-        program: impl Fn() -> Command,
-        dir: &Path,
-        node: &str,
-        role: &[&str],
-        flags: &[&str],
-    ) -> Self {
-        for _ in 0..STARTS_MAX {
-            let mut agent = Self::spawn(program(), dir, node, role, flags);
-            if agent.wait_until_ready(role != JOINING_SERVER && role != LONE_CLIENT) {
-                return agent;
-            }
-        }
-        panic!("other processes took the free ports {STARTS_MAX} times in a row");
-    }
-
-    fn spawn(mut program: Command, dir: &Path, node: &str, role: &[&str], flags: &[&str]) -> Self {
-        let [http, rpc, serf_lan, serf_wan, dns] = free_ports();
-        let configuration = dir.join("agent.json");
-        let ports = format!(
-            r#"{{"ports": {{"http": {http}, "server": {rpc}, "serf_lan": {serf_lan}, "serf_wan": {serf_wan}, "dns": {dns}}}}}"#
-        );
-        std::fs::write(&configuration, ports).expect("writing the configuration");
-        program
-            .args(["agent", "-log-level=info"])
-            .args(role)
-            .arg(format!("-node={node}"))
-            .args(["-bind=127.0.0.1", "-client=127.0.0.1"])
-            .arg(format!("-data-dir={}", dir.join("data").display()))
-            .arg(format!("-config-file={}", configuration.display()))
-            .args(flags);
-        Self::launch(&mut program, dir, Ipv4Addr::LOCALHOST, [http, rpc, dns])
-    }
-
-    /// Starts an agent in `dir` with nothing but its `consul.d`, which sets this address and the HTTP, RPC and DNS ports.
-    pub(crate) fn spawn_configured(dir: &Path, ip: Ipv4Addr, ports: [u16; 3]) -> Self {
-        Self::launch(
-            program().current_dir(dir).args(["agent", "-config-dir=consul.d"]),
-            dir,
-            ip,
-            ports,
-        )
-    }
-
-    fn launch(program: &mut Command, dir: &Path, ip: Ipv4Addr, [http, rpc, dns]: [u16; 3]) -> Self {
-        let log = dir.join("agent.log");
-        let output = File::create(&log).expect("creating the log");
-        let child = program
-            .stdin(Stdio::null())
-            .stderr(output.try_clone().expect("duplicating the log file handle"))
-            .stdout(output)
-            .spawn()
-            .expect("starting the program");
-        Self {
-            child,
-            address: SocketAddr::from((ip, http)),
-            rpc_address: SocketAddr::from((ip, rpc)),
-            dns_address: SocketAddr::from((ip, dns)),
-            log,
-        }
-    }
-
-    /// Waits until the agent responds, with `needs_leader` to a write. Returns false if another process has taken one of its ports.
-    fn wait_until_ready(&mut self, needs_leader: bool) -> bool {
-        // No test depends on this key.
-        let (method, path) =
-            if needs_leader { ("PUT", "/v1/kv/ready") } else { ("GET", "/v1/agent/self") };
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            let ready = Client::connect(self.address)
-                .and_then(|mut client| client.request(method, path, b"", TIMEOUT));
-            if let Some(status) = self.child.try_wait().expect("polling the child process") {
-                let log = self.log();
-                assert!(
-                    log.to_lowercase().contains("address already in use"),
-                    "the agent ended with {status}:\n{log}"
-                );
-                return false;
-            }
-            if ready.as_ref().is_ok_and(|response| response.status == 200) {
-                return true;
-            }
-            assert!(
-                Instant::now() < deadline,
-                "the agent accepts no writes ({ready:?}):\n{}",
-                self.log()
-            );
-            // There is no event for a process that starts to listen, so poll.
-            std::thread::park_timeout(Duration::from_millis(2));
-        }
+        self.inner.process().id()
     }
 
     /// Returns the agent's output.
     pub(crate) fn log(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap_or_default()
+        self.inner.process().log()
     }
 
     pub(crate) fn client(&self) -> Client {
-        match Client::connect(self.address) {
-            Ok(client) => client,
-            Err(error) => panic!("connecting: {error}\n{}", self.log()),
-        }
+        self.inner.connect().unwrap_or_else(|error| panic!("connecting: {error}\n{}", self.log()))
     }
 
     /// Sends a request and returns the response.
     pub(crate) fn request(&self, method: &str, path: &str, body: &[u8]) -> Response {
-        match self.client().request(method, path, body, TIMEOUT) {
-            Ok(response) => response,
-            Err(error) => panic!("{method} {path}: {error}\n{}", self.log()),
-        }
+        self.inner.request(method, path, body)
     }
 
     /// Sends a request that must succeed, and returns the body.
     pub(crate) fn request_ok(&self, method: &str, path: &str, body: &[u8]) -> Vec<u8> {
-        let response = self.request(method, path, body);
-        assert_eq!(response.status, 200, "{method} {path}: {}\n{}", response.text(), self.log());
-        response.body
+        self.inner.request_ok(method, path, body).body
     }
 
     /// Sends a signal to the agent.
-    pub(crate) fn signal(&self, signal: rustix::process::Signal) {
-        let pid = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(pid, signal).expect("signalling the agent");
+    pub(crate) fn signal(&self, signal: Signal) {
+        self.inner.signal(signal);
     }
 
     /// Waits until the agent's output contains this text.
     pub(crate) fn wait_for_log(&self, text: &str) {
-        let deadline = Instant::now() + TIMEOUT;
-        while !self.log().contains(text) {
-            assert!(Instant::now() < deadline, "timed out waiting for {text:?}:\n{}", self.log());
-            std::thread::park_timeout(Duration::from_millis(2));
-        }
+        self.inner.process().wait_for_log(text, TIMEOUT);
     }
 
     /// Waits until the response to a `GET` contains this text.
@@ -292,48 +198,28 @@ impl Agent {
         what: &str,
         is_so: impl Fn(&Response) -> bool,
     ) -> Response {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            let response = self.request("GET", path, b"");
-            if is_so(&response) {
-                return response;
-            }
-            assert!(
-                Instant::now() < deadline,
-                "no response to {path} that {what}; the last one: {}\n{}",
-                response.text(),
-                self.log()
-            );
-            std::thread::park_timeout(Duration::from_millis(2));
-        }
+        let (response, _) =
+            wait_until(TIMEOUT, &format!("a response to {path} that {what}"), || {
+                let response = self.request("GET", path, b"");
+                if is_so(&response) {
+                    Ok(response)
+                } else {
+                    Err(format!("{}\n{}", response.text(), self.log()))
+                }
+            });
+        response
     }
 
     /// Waits until the agent exits; returns its exit status and its output.
     pub(crate) fn wait_for_exit(mut self) -> (Option<i32>, String) {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            if let Some(status) = self.child.try_wait().expect("polling the child process") {
-                return (status.code(), self.log());
-            }
-            assert!(Instant::now() < deadline, "the agent did not exit:\n{}", self.log());
-            std::thread::park_timeout(Duration::from_millis(2));
+        match self.inner.wait_for_exit() {
+            Exit::Exited(code) => (Some(code), self.log()),
+            Exit::Killed(_) => (None, self.log()),
         }
     }
 
     /// Kills the agent with SIGKILL.
     pub(crate) fn kill(mut self) {
-        self.end();
-    }
-
-    fn end(&mut self) {
-        // This fails if the agent has exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-impl Drop for Agent {
-    fn drop(&mut self) {
-        self.end();
+        self.inner.kill();
     }
 }

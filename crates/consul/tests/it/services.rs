@@ -1,7 +1,6 @@
 //! Services and checks of a running agent, from files and over HTTP, in the catalog and in DNS.
 
 use std::path::Path;
-use std::process::Command;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -202,7 +201,7 @@ fn invalid_definitions_and_used_ports_prevent_the_start() {
         }
         configuration["ports"] = ports;
         let directory = configure(dir.path(), &configuration);
-        let ended = Command::new(env!("CARGO_BIN_EXE_consul"))
+        let ended = crate::process::program()
             .args(["agent", "-dev", "-config-dir", &directory])
             .output()
             .unwrap();

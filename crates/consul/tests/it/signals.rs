@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use rustix::process::{Pid, Signal};
 
@@ -13,7 +13,7 @@ use crate::process::Agent;
 /// Runs an agent that exits by itself; returns its exit status, and its output followed by its errors.
 fn ends(flags: &[&str], configuration: &Path, text: &str) -> (Option<i32>, String) {
     std::fs::write(configuration, text).unwrap();
-    let ended = Command::new(env!("CARGO_BIN_EXE_consul"))
+    let ended = crate::process::program()
         .args(["agent", "-bind=127.0.0.1", "-client=127.0.0.1"])
         .arg(format!("-config-file={}", configuration.display()))
         .args(flags)
@@ -122,7 +122,7 @@ fn a_signal_stops_an_agent_during_a_join() {
     let configuration = dir.path().join("agent.json");
     let ports = format!(r#"{{"ports": {{"http": -1, "dns": -1, "serf_lan": {serf_lan}}}}}"#);
     std::fs::write(&configuration, ports).unwrap();
-    let mut agent = Command::new(env!("CARGO_BIN_EXE_consul"))
+    let mut agent = crate::process::program()
         .args(["agent", "-bind=127.0.0.1", "-join", &contact])
         .arg(format!("-data-dir={}", dir.path().join("data").display()))
         .arg(format!("-config-file={}", configuration.display()))
@@ -134,7 +134,11 @@ fn a_signal_stops_an_agent_during_a_join() {
     assert!(joins, "it ended before it joined");
     rustix::process::kill_process(Pid::from_child(&agent), Signal::INT).unwrap();
     let rest: Vec<String> = printed.map(Result::unwrap).collect();
-    assert_eq!(agent.wait().unwrap().code(), Some(1), "{rest:?}");
+    assert_eq!(
+        harness::wait_for_child(&mut agent, harness::TIMEOUT).unwrap().code(),
+        Some(1),
+        "{rest:?}"
+    );
     assert_eq!(rest[0], "==> Caught signal: interrupt", "{rest:?}");
     assert!(!rest.iter().any(|line| line.contains("Failed to join")), "{rest:?}");
 }
@@ -156,7 +160,7 @@ fn an_unconfirmed_leave_exits_with_1() {
         r#"{{"ports": {{"http": -1, "dns": -1, "server": {rpc}, "serf_lan": {serf_lan}, "serf_wan": {serf_wan}}}}}"#
     );
     std::fs::write(&configuration, ports).unwrap();
-    let mut two = Command::new(env!("CARGO_BIN_EXE_consul"))
+    let mut two = crate::process::program()
         .args(["agent", "-server", "-node=two", "-bind=127.0.0.1"])
         .args(["-retry-join", &contact])
         .arg(format!("-config-file={}", configuration.display()))

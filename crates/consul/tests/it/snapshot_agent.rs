@@ -1,11 +1,10 @@
 //! `consul snapshot agent` with a real Consul agent.
 
 use std::path::Path;
-use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use harness::{Process, wait_for};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::process::{Agent, TIMEOUT};
@@ -19,7 +18,7 @@ struct SnapshotAgent(Process);
 impl SnapshotAgent {
     /// Starts a snapshot agent that uses `agent`. `name` is the name of its log file.
     fn start(agent: &Agent, dir: &Path, name: &str, args: &[&str]) -> Self {
-        let mut command = harness::command(env!("CARGO_BIN_EXE_consul"));
+        let mut command = crate::process::program();
         command
             .args(["snapshot", "agent"])
             .arg(format!("-http-addr={}", agent.address))
@@ -190,7 +189,7 @@ fn one_shot_mode_saves_one_snapshot_and_rotates() {
     agent.signal(Signal::TERM);
     let address = agent.address;
     agent.wait_for_exit();
-    let output = Command::new(env!("CARGO_BIN_EXE_consul"))
+    let output = crate::process::program()
         .args(["snapshot", "agent", &format!("-http-addr={address}")])
         .args(args)
         .current_dir(dir.path())
@@ -251,7 +250,7 @@ fn a_full_disk_leaves_no_partial_file() {
     .collect();
     agent.request_ok("PUT", "/v1/kv/noise", &value);
     // Limit files to 4 kB; with SIGXFSZ ignored, writing more is an error.
-    let output = Command::new("sh")
+    let output = harness::command("sh")
         .args(["-c", "trap '' XFSZ; ulimit -f 8; exec \"$0\" \"$@\""])
         .arg(env!("CARGO_BIN_EXE_consul"))
         .args(["snapshot", "agent", "-interval=0", "-local-path=kept"])
@@ -419,7 +418,7 @@ fn invalid_settings_print_one_error() {
         ),
     ];
     for (args, line) in cases {
-        let output = Command::new(env!("CARGO_BIN_EXE_consul"))
+        let output = crate::process::program()
             .args(["snapshot", "agent"])
             .args(args)
             .env_remove("AWS_REGION")
@@ -430,10 +429,8 @@ fn invalid_settings_print_one_error() {
         assert_eq!(output.status.code(), Some(1), "{args:?}");
         assert_eq!(String::from_utf8_lossy(&output.stderr), line, "{args:?}");
     }
-    let output = Command::new(env!("CARGO_BIN_EXE_consul"))
-        .args(["snapshot", "agent", "-intervall=1h"])
-        .output()
-        .unwrap();
+    let output =
+        crate::process::program().args(["snapshot", "agent", "-intervall=1h"]).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert_eq!(
         String::from_utf8_lossy(&output.stderr),

@@ -1,7 +1,6 @@
 //! Restores snapshots of the original and compares the responses with those of the original.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use serde_json::Value;
 
@@ -158,7 +157,7 @@ fn near_sorts_by_restored_coordinates() {
 
 /// Counts the records of a snapshot by type and by key.
 fn inspect(file: &Path) -> Value {
-    let output = Command::new(env!("CARGO_BIN_EXE_consul"))
+    let output = crate::process::program()
         .args(["snapshot", "inspect", "-format=json", "-kvdetails", "-kvdepth=100"])
         .arg(file)
         .output()
@@ -259,7 +258,7 @@ fn a_restore_lists_what_it_leaves_out() {
 
 /// Runs `consul snapshot` against an agent; returns exit status and output.
 fn snapshot(agent: &Agent, words: &[&str]) -> (Option<i32>, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_consul"))
+    let output = crate::process::program()
         .arg("snapshot")
         .args(words)
         .env("CONSUL_HTTP_ADDR", agent.address.to_string())

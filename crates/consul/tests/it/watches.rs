@@ -23,18 +23,10 @@ fn configure(dir: &Path, watches: &Value) -> String {
 
 /// Waits until the file contains this text.
 fn wait_for_content(file: &Path, text: &str, agent: &Agent) {
-    let deadline = Instant::now() + TIMEOUT;
-    let content = || std::fs::read_to_string(file).unwrap_or_default();
-    while !content().contains(text) {
-        let content = content();
-        assert!(
-            Instant::now() < deadline,
-            "{} doesn't contain {text:?} but {content:?}:\n{}",
-            file.display(),
-            agent.log()
-        );
-        std::thread::park_timeout(std::time::Duration::from_millis(2));
-    }
+    harness::wait_until(TIMEOUT, &format!("{} contains {text:?}", file.display()), || {
+        let content = std::fs::read_to_string(file).unwrap_or_default();
+        content.contains(text).then_some(()).ok_or_else(|| format!("{content:?}\n{}", agent.log()))
+    });
 }
 
 /// A mock of an HTTP handler.
@@ -210,7 +202,7 @@ fn an_invalid_watch_prevents_the_start() {
     ];
     for (watches, printed) in cases {
         let configuration = configure(dir.path(), &watches);
-        let output = Command::new(env!("CARGO_BIN_EXE_consul"))
+        let output = crate::process::program()
             .args(["agent", "-dev", "-config-file", &configuration])
             .output()
             .unwrap();
@@ -222,7 +214,7 @@ fn an_invalid_watch_prevents_the_start() {
 
 /// Starts `consul watch` with this agent.
 fn watch(agent: &Agent, arguments: &[&str]) -> Child {
-    Command::new(env!("CARGO_BIN_EXE_consul"))
+    crate::process::program()
         .arg("watch")
         .args(arguments)
         .env("CONSUL_HTTP_ADDR", agent.address.to_string())
