@@ -7,7 +7,7 @@ use anyhow::Result;
 
 /// An invalid command line; printed with the usage.
 #[derive(Debug)]
-pub(crate) struct UsageError(String);
+pub struct UsageError(String);
 
 impl fmt::Display for UsageError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -18,14 +18,15 @@ impl fmt::Display for UsageError {
 impl std::error::Error for UsageError {}
 
 impl UsageError {
-    pub(crate) fn new(text: &str) -> Self {
+    /// Creates the error from its message.
+    pub fn new(text: &str) -> Self {
         Self(text.to_owned())
     }
 }
 
 /// The arguments after the subcommand's name.
 #[derive(Debug)]
-pub(crate) struct Arguments {
+pub struct Arguments {
     words: Vec<String>,
 }
 
@@ -39,24 +40,24 @@ impl Arguments {
     }
 
     /// Removes the flag `name` and returns whether it was present.
-    pub(crate) fn switch(&mut self, name: &str) -> bool {
+    pub fn switch(&mut self, name: &str) -> bool {
         let before = self.words.len();
         self.words.retain(|word| word != name);
         self.words.len() < before
     }
 
     /// Removes `--name N` or `--name=N` and returns N.
-    pub(crate) fn number(&mut self, name: &str) -> Result<Option<u64>> {
+    pub fn number(&mut self, name: &str) -> Result<Option<u64>> {
         self.value(name, "a number")?.map(|text| parse_number(&text)).transpose()
     }
 
     /// Removes `--name PATH` or `--name=PATH` and returns the path, made absolute.
-    pub(crate) fn path(&mut self, name: &str) -> Result<Option<PathBuf>> {
+    pub fn path(&mut self, name: &str) -> Result<Option<PathBuf>> {
         Ok(self.value(name, "a path")?.map(std::path::absolute).transpose()?)
     }
 
     /// Takes the value of a flag. `kind` describes it in errors.
-    pub(crate) fn value(&mut self, name: &str, kind: &str) -> Result<Option<String>> {
+    pub fn value(&mut self, name: &str, kind: &str) -> Result<Option<String>> {
         let Some(at) = self.words.iter().position(|word| {
             word == name || word.strip_prefix(name).is_some_and(|rest| rest.starts_with('='))
         }) else {
@@ -72,7 +73,7 @@ impl Arguments {
     }
 
     /// Returns the operands once all known flags are removed. A remaining flag is an error.
-    pub(crate) fn operands(self) -> Result<Vec<String>> {
+    pub fn operands(self) -> Result<Vec<String>> {
         match self.words.iter().find(|word| word.starts_with('-')) {
             Some(flag) => Err(UsageError(format!("unknown flag {flag}")).into()),
             None => Ok(self.words),
@@ -80,7 +81,7 @@ impl Arguments {
     }
 
     /// Fails if there are operands or unknown flags.
-    pub(crate) fn expect_no_operands(self) -> Result<()> {
+    pub fn expect_no_operands(self) -> Result<()> {
         match self.operands()?.first() {
             Some(word) => Err(UsageError(format!("unexpected argument {word:?}")).into()),
             None => Ok(()),
@@ -94,7 +95,7 @@ pub(crate) fn parse_number(text: &str) -> Result<u64> {
 }
 
 /// The error for an operand that isn't one of the known names.
-pub(crate) fn unknown_name(name: &str, known: &[&str]) -> anyhow::Error {
+pub fn unknown_name(name: &str, known: &[&str]) -> anyhow::Error {
     UsageError(format!("unknown name {name:?}; expected one of {}", known.join(", "))).into()
 }
 

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail};
 
 /// Returns the root of the workspace.
-pub(crate) fn root() -> PathBuf {
+pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
         .expect("xtask lies one level below the workspace root")
@@ -15,7 +15,7 @@ pub(crate) fn root() -> PathBuf {
 }
 
 /// Returns a command of the cargo that runs this program, in the root of the workspace.
-pub(crate) fn cargo(words: &[&str]) -> Command {
+pub fn cargo(words: &[&str]) -> Command {
     let program = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(program);
     command.args(words).current_dir(root());
@@ -35,7 +35,7 @@ pub(crate) fn remove_package_variables(command: &mut Command) {
 }
 
 /// Runs a command with inherited standard streams. A failure status is an error.
-pub(crate) fn run(command: &mut Command) -> Result<()> {
+pub fn run(command: &mut Command) -> Result<()> {
     let shown = shown(command);
     let status = command.status().with_context(|| format!("starting {shown}"))?;
     if !status.success() {
@@ -45,7 +45,7 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
 }
 
 /// Runs a command and returns its standard output. A failure status is an error.
-pub(crate) fn output(command: &mut Command) -> Result<String> {
+pub fn output(command: &mut Command) -> Result<String> {
     let shown = shown(command);
     let output =
         command.stderr(Stdio::inherit()).output().with_context(|| format!("starting {shown}"))?;

@@ -41,14 +41,14 @@ pub(crate) fn console(mut arguments: Arguments) -> Result<()> {
 }
 
 /// Returns a command of Node.js whose scripts start `program` as their agent.
-pub(crate) fn node(program: &Path) -> Command {
+pub fn node(program: &Path) -> Command {
     let mut command = Command::new("node");
     command.current_dir(folder()).env("CONSUL_BINARY", program);
     command
 }
 
 /// Installs the locked npm packages, unless the installation is newer than the lock file.
-pub(crate) fn install_packages() -> Result<()> {
+pub fn install_packages() -> Result<()> {
     let modified = |name| folder().join(name).metadata().and_then(|file| file.modified()).ok();
     if modified("node_modules/.package-lock.json") >= modified("package-lock.json") {
         return Ok(());

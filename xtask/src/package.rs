@@ -118,7 +118,7 @@ fn build(target: Target) -> Result<PathBuf> {
 }
 
 /// Builds the program as it is packaged for this machine, and returns its path.
-pub(crate) fn build_for_host() -> Result<PathBuf> {
+pub fn build_for_host() -> Result<PathBuf> {
     build(Target::host()?)
 }
 

@@ -199,7 +199,7 @@ pub(crate) fn build(tree: &Path) -> Result<PathBuf> {
 }
 
 /// Builds an example of the simulation's package, and returns its path.
-pub(crate) fn build_example(tree: &Path, name: &str) -> Result<PathBuf> {
+pub fn build_example(tree: &Path, name: &str) -> Result<PathBuf> {
     Ok(build_target(tree, &["--example", name])?.join("examples").join(name))
 }
 

@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::{RETRY_INTERVAL, TIMEOUT};
-use crate::cargo::output;
+use xtask::cargo::output;
 
 /// The major and the minor number of a release.
 pub(super) type Release = [u32; 2];

@@ -21,9 +21,9 @@ use tempfile::TempDir;
 
 use self::agent::{Agent, Release, release};
 use self::requests::{Exchange, send_all};
-use crate::arguments::{Arguments, UsageError};
 use crate::bench::connection::{once, succeed};
-use crate::cargo::{cargo, root, run};
+use xtask::arguments::{Arguments, UsageError};
+use xtask::cargo::{cargo, root, run};
 
 /// The longest time until all agents are healthy again.
 const TIMEOUT: Duration = Duration::from_secs(150);

@@ -50,9 +50,9 @@ use tempfile::TempDir;
 use self::event_loop::Collector;
 use self::process::Agent;
 use self::table::Measure;
-use crate::arguments::{Arguments, unknown_name};
-use crate::cargo::root;
-use crate::package::build_for_host;
+use xtask::arguments::{Arguments, unknown_name};
+use xtask::build_for_host;
+use xtask::cargo::root;
 
 /// A benchmark, which yields one or more rows of the table.
 struct Benchmark {

@@ -5,8 +5,8 @@ use serde_json::Value;
 
 use super::Setup;
 use super::table::Measure;
-use crate::cargo::output;
-use crate::console::{install_packages, node};
+use xtask::cargo::output;
+use xtask::{install_packages, node};
 
 /// The field of the script's result, and the name, unit and limit of its row.
 const TARGETS: &[(&str, &str, &str, f64)] = &[

@@ -15,8 +15,8 @@ use super::cluster::Cluster;
 use super::connection::succeed;
 use super::process::Agent;
 use super::table::median;
-use crate::arguments::Arguments;
-use crate::package::build_for_host;
+use xtask::arguments::Arguments;
+use xtask::build_for_host;
 
 const MASTER_TOKEN: &str = "root";
 

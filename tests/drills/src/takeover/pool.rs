@@ -17,8 +17,8 @@ use serde_json::json;
 use super::agent::{Agent, items};
 use super::racks::{self, RACKS, Rack};
 use super::{Programs, namespace, retry, with_logs};
-use crate::arguments::Arguments;
 use crate::bench::random::Rng;
+use xtask::arguments::Arguments;
 
 /// The statuses in `/v1/agent/members`.
 const ALIVE: u64 = 1;

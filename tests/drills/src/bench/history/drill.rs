@@ -8,14 +8,14 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
 use super::backup::Store;
-use crate::arguments::Arguments;
 use crate::bench::Setup;
 use crate::bench::cluster::{Cluster, get_json};
 use crate::bench::connection::succeed;
 use crate::bench::kv::load_keys;
 use crate::bench::process::Agent;
 use crate::bench::random::Rng;
-use crate::package::build_for_host;
+use xtask::arguments::Arguments;
+use xtask::build_for_host;
 
 /// The keys that the cluster has before the backup starts.
 const BASE_KEYS: u64 = 10_048;

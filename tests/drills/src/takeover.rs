@@ -21,9 +21,9 @@ use self::federation::{Role, Tokens};
 use self::load::Load;
 use self::operator::{BACK_STEPS, Fault, Operator, TAKEOVER_STEPS};
 use self::site::{Layout, Site};
-use crate::arguments::{Arguments, UsageError, unknown_name};
 use crate::bench::random::Rng;
-use crate::cargo::{cargo, root, run};
+use xtask::arguments::{Arguments, UsageError, unknown_name};
+use xtask::cargo::{cargo, root, run};
 
 /// The longest wait for a condition.
 const TIMEOUT: Duration = Duration::from_secs(180);

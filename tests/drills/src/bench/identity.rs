@@ -12,7 +12,7 @@ use super::load::{Until, run};
 use super::process::{Agent, Ports, READY_KEY};
 use super::table::Measure;
 use super::{Setup, probe};
-use crate::cargo::root;
+use xtask::cargo::root;
 
 const APPLICANTS: usize = 1_000;
 
@@ -74,7 +74,7 @@ impl Founder {
 }
 
 pub(super) fn join(setup: &Setup) -> Result<Vec<Measure>> {
-    let applicants = crate::sim::build_example(&root(), "applicants")?;
+    let applicants = xtask::build_example(&root(), "applicants")?;
     let [first, others @ ..] = Ports::free::<4>()?;
     let start = Instant::now();
     let founder = Founder::start(setup, first)?;

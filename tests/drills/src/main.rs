@@ -1,0 +1,29 @@
+//! The benchmarks and drills of `cargo xtask`, which starts this program. They need epoll or `/proc`, so only Linux has them.
+#![allow(clippy::disallowed_types, reason = "the checked locks are a crate of the program")]
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "a command-line program prints its progress and results"
+)]
+
+#[cfg(target_os = "linux")]
+mod bench;
+#[cfg(target_os = "linux")]
+mod rolling;
+#[cfg(target_os = "linux")]
+mod takeover;
+
+fn main() -> std::process::ExitCode {
+    #[cfg(not(target_os = "linux"))]
+    let drills = [];
+    #[cfg(target_os = "linux")]
+    let drills: [(_, xtask::Run); _] = [
+        ("bench", bench::bench),
+        ("drill", bench::history::drill::drill),
+        ("mixed-pool", takeover::pool::mixed_pool),
+        ("rolling", rolling::rolling),
+        ("soak", bench::soak::soak),
+        ("takeover", takeover::takeover),
+    ];
+    xtask::main(&drills)
+}

@@ -1,0 +1,232 @@
+//! The project's developer commands: checks, simulation, fuzzing, crash tests and benchmarks.
+//!
+//! A command is one file and one entry in [`COMMANDS`]. Benchmarks and drills are in the crate `drills`, and exist only on
+//! Linux.
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "a command-line program prints its progress and results"
+)]
+
+pub mod arguments;
+pub mod cargo;
+
+mod check;
+mod cluster;
+mod console;
+mod docs;
+mod package;
+mod planted;
+mod rounds;
+mod sim;
+mod steps;
+mod tidy;
+
+use std::process::ExitCode;
+
+use anyhow::Result;
+use arguments::{Arguments, UsageError};
+
+pub use self::console::{install_packages, node};
+pub use self::package::build_for_host;
+pub use self::sim::build_example;
+
+/// The function of a command.
+pub type Run = fn(Arguments) -> Result<()>;
+
+/// A subcommand.
+struct Command {
+    name: &'static str,
+    /// The flags and operands that the usage shows.
+    operands: &'static str,
+    about: &'static str,
+    run: Run,
+}
+
+/// All commands, in the order of the usage.
+const COMMANDS: &[Command] = &[
+    Command {
+        name: "check",
+        operands: "",
+        about: "check format, lints, tidy rules, documentation and all tests; change no file",
+        run: check::check,
+    },
+    Command { name: "fix", operands: "", about: "fix lints and format", run: check::fix },
+    Command {
+        name: "tidy",
+        operands: "",
+        about: "check the project's own rules, such as imports between crates and links in documents",
+        run: check::tidy,
+    },
+    Command {
+        name: "docs",
+        operands: "[--serve]",
+        about: "build the manual as a site with search in target/book; requires mdbook; --serve: serve it on localhost, and rebuild it after each change",
+        run: docs::docs,
+    },
+    Command {
+        name: "console",
+        operands: "[TEST…] [--no-build] [--binary PATH]",
+        about: "check the web console: types, lints, and tests in a browser; requires npm and Chromium",
+        run: console::console,
+    },
+    Command {
+        name: "package",
+        operands: "[deb | rpm | tar | image]… [--target TRIPLE] [--binary PATH] [--host-binary PATH] [--output DIRECTORY] [--quick]",
+        about: "make packages and the container image in target/packages; requires Debian's tools and rpmbuild; --host-binary: the same release for this machine, which prints the man pages for another target; --quick: compress lightly",
+        run: package::package,
+    },
+    Command {
+        name: "sim",
+        operands: "[SEED…] [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --subscriptions | --identity | --crowd [--size AGENTS]] [--seeds N] [--minutes M] [--from SEED] [--seconds S] [--no-ledger]",
+        about: "simulate whole clusters: the given seeds with their traces, or the next N seeds after the last one in the ledger (default 200; 100 with --agents, --backups or --overload), or seeds for M minutes; --agents: clusters with client agents, --locks: with clients that take locks, --backups: with snapshot agents, --datacenters: three datacenters, --overload: bulk writers beside sessions, --operator: disasters and their repair, --history: journals, undo and continuous backup, --subscriptions: the lists that agents keep, --identity: joins, renewals and rotations, --crowd: large clusters of agents, with times",
+        run: sim::sim,
+    },
+    Command {
+        name: "planted",
+        operands: "[NAME…] [--seeds N]",
+        about: "activate deliberate bugs one by one and check that each is caught",
+        run: planted::planted,
+    },
+    Command {
+        name: "sim-crates",
+        operands: "[SEED…] [--seeds N] [--release]",
+        about: "run the simulations of single crates with the given seeds, or with N seeds (default 1000)",
+        run: rounds::sim_crates,
+    },
+    Command {
+        name: "crash",
+        operands: "[--rounds N] [--restore-rounds N] [--seed S]",
+        about: "kill agents with SIGKILL under write load (default 200 rounds) and during restores (default 100)",
+        run: rounds::crash,
+    },
+    Command {
+        name: "cluster",
+        operands: "[--rounds N] [--seed S]",
+        about: "run clusters of real processes under random faults (default 20 rounds), and the whole transcripts of several datacenters",
+        run: cluster::cluster,
+    },
+    #[cfg(target_os = "linux")]
+    Command {
+        name: "rolling",
+        operands: "OLD_BINARY [--release] [--no-build] [--binary PATH]",
+        about: "upgrade a cluster from an older binary agent by agent under writes, downgrade a server and a client agent, and compare the responses of every endpoint",
+        run: in_drills,
+    },
+    #[cfg(target_os = "linux")]
+    Command {
+        name: "takeover",
+        operands: "HASHICORP_BINARY [--rounds N] [--kills] [--tls] [--auto-encrypt] [--our-client] [--role primary|secondary] [--clients N] [--seed S] [--jobs N] [--binary PATH]",
+        about: "take a datacenter over from HashiCorp's servers and hand it back, under writes, locks, watches and DNS lookups (default 20 rounds); --kills: kill the command or a server at a random moment; --role: beside another datacenter of HashiCorp's; --jobs: rounds at once",
+        run: in_drills,
+    },
+    #[cfg(target_os = "linux")]
+    Command {
+        name: "mixed-pool",
+        operands: "HASHICORP_BINARY [--minutes M] [--size N] [--seed S] [--binary PATH]",
+        about: "run N client agents of HashiCorp's and N of ours (default 50) in one gossip pool under kills, pauses and partitions (default 10 minutes), and check that they agree and report no healthy member as failed",
+        run: in_drills,
+    },
+    Command {
+        name: "fuzz",
+        operands: "[TARGET…] [--seconds N]",
+        about: "run fuzz targets for N seconds each (default 60); requires cargo-fuzz",
+        run: rounds::fuzz,
+    },
+    Command {
+        name: "compat",
+        operands: "",
+        about: "run the tests against transcripts and snapshot files of Consul 0.7.1",
+        run: rounds::compat,
+    },
+    #[cfg(target_os = "linux")]
+    Command {
+        name: "bench",
+        operands: "[NAME…] [--cluster] [--runs N] [--quick] [--no-build] [--binary PATH] [--original PATH] [--list]",
+        about: "run benchmarks and print a table of targets and measured values; --cluster: only those with several servers",
+        run: in_drills,
+    },
+    #[cfg(target_os = "linux")]
+    Command {
+        name: "soak",
+        operands: "[--minutes M] [--binary PATH]",
+        about: "run a cluster with churn of services, sessions, tokens and leaders (default 30 minutes), and check that memory and open files stop growing",
+        run: in_drills,
+    },
+    #[cfg(target_os = "linux")]
+    Command {
+        name: "drill",
+        operands: "[--rounds N] [--seed S] [--uploader-first] [--binary PATH]",
+        about: "under constant writes, kill all servers and the snapshot agents, delete their disks, and rebuild from an S3 server (default 20 rounds); requires rclone; --uploader-first: a standby has to take over before",
+        run: in_drills,
+    },
+];
+
+/// Replaces this process with the program of the crate `drills`, which gets the same arguments.
+#[cfg(target_os = "linux")]
+fn in_drills(_: Arguments) -> Result<()> {
+    use std::os::unix::process::CommandExt as _;
+
+    let mut drills = cargo::cargo(&["run", "--quiet", "--package", "drills", "--manifest-path"]);
+    drills.arg(cargo::root().join("Cargo.toml")).arg("--").args(std::env::args_os().skip(1));
+    Err(anyhow::Error::new(drills.current_dir(std::env::current_dir()?).exec())
+        .context("starting cargo"))
+}
+
+/// Runs the command that the arguments of this process name. `own` has the functions of those that the caller implements.
+pub fn main(own: &[(&str, Run)]) -> ExitCode {
+    let mut words = std::env::args().skip(1);
+    let Some(name) = words.next() else {
+        eprint!("{}", usage());
+        return ExitCode::from(2);
+    };
+    if matches!(name.as_str(), "help" | "-h" | "--help") {
+        print!("{}", usage());
+        return ExitCode::SUCCESS;
+    }
+    let Some(command) = COMMANDS.iter().find(|command| command.name == name) else {
+        eprintln!("unknown command {name:?}\n");
+        eprint!("{}", usage());
+        return ExitCode::from(2);
+    };
+    let arguments = Arguments::new(words);
+    if arguments.is_help_requested() {
+        println!("usage: cargo xtask {} {}\n\n{}", command.name, command.operands, command.about);
+        return ExitCode::SUCCESS;
+    }
+    let run = own.iter().find(|(other, _)| *other == name).map_or(command.run, |(_, run)| *run);
+    match run(arguments) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) if error.is::<UsageError>() => {
+            eprintln!("{error}\n\nusage: cargo xtask {} {}", command.name, command.operands);
+            ExitCode::from(2)
+        }
+        Err(error) => {
+            eprintln!("{error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn usage() -> String {
+    let mut text = String::from("usage: cargo xtask <command>\n\n");
+    for Command { name, operands, about, .. } in COMMANDS {
+        let call = format!("{name} {operands}");
+        text.push_str(&format!("  {}\n      {about}\n", call.trim_end()));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn usage_names_every_command_once() {
+        let text = usage();
+        for command in COMMANDS {
+            let lines = text.lines().filter(|line| line.split(' ').nth(2) == Some(command.name));
+            assert_eq!(lines.count(), 1, "{}", command.name);
+        }
+    }
+}
