@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use harness::{Ports, leader_of, retry};
 use serde_json::{Value, json};
 
 use super::connection::{Response, once, request, succeed};
 use super::load::{Until, run};
-use super::process::{Agent, Ports};
+use super::process::{Agent, free_ports};
 use super::random::Rng;
 use super::table::Measure;
 use super::{Benchmark, Setup};
@@ -75,7 +76,7 @@ pub(super) struct Cluster {
 
 /// Adds the configuration that all agents of the cluster share.
 fn settings(all: &[Ports], mut settings: Value) -> Value {
-    settings["retry_join"] = all.iter().map(|ports| ports.serf()).collect();
+    settings["retry_join"] = all.iter().map(|ports| format!("127.0.0.1:{}", ports.serf)).collect();
     settings["retry_interval"] = json!("300ms");
     if settings.get("performance").is_none() {
         settings["performance"] = json!({"raft_multiplier": 1});
@@ -92,8 +93,7 @@ impl Cluster {
 
     /// Starts three servers with these further settings, without waiting until they are idle.
     pub(super) fn start_with(setup: &Setup, further: Value) -> Result<Self> {
-        let all = Ports::free::<3>()?;
-        let start = Instant::now();
+        let all = [(); 3].map(|()| free_ports());
         let mut settings = settings(&all, further);
         settings["server"] = json!(true);
         settings["bootstrap_expect"] = json!(all.len());
@@ -103,7 +103,7 @@ impl Cluster {
             servers.push(Agent::launch(setup, &name, ports, &settings)?);
         }
         for server in &mut servers {
-            server.wait_until_ready(start)?;
+            server.wait_until_ready()?;
         }
         let cluster = Self { servers };
         cluster.wait_until_joined()?;
@@ -115,11 +115,11 @@ impl Cluster {
         /// The new servers may have to replay a long log.
         const CATCH_UP_MAX: Duration = Duration::from_secs(300);
         first.put("/v1/kv/replicated", b"")?;
-        let mut settings = settings(&[first.ports], json!({}));
+        let mut settings = settings(&[first.inner.spec.ports], json!({}));
         settings["server"] = json!(true);
         let mut servers = vec![first];
-        for (at, ports) in Ports::free::<2>()?.into_iter().enumerate() {
-            servers.push(Agent::launch(setup, &format!("bench-{at}"), ports, &settings)?);
+        for at in 0..2 {
+            servers.push(Agent::launch(setup, &format!("bench-{at}"), free_ports(), &settings)?);
         }
         let is_voter = |server: &Agent| {
             let path = "/v1/operator/raft/configuration?stale";
@@ -128,13 +128,10 @@ impl Cluster {
         };
         let has_state =
             |server: &Agent| get_json(server.address, "/v1/kv/replicated?stale").is_ok();
-        let start = Instant::now();
-        while !servers.iter().all(|server| is_voter(server) && has_state(server)) {
-            if start.elapsed() > CATCH_UP_MAX {
-                bail!("the new servers didn't catch up within {CATCH_UP_MAX:?}");
-            }
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        retry(CATCH_UP_MAX, "the new servers catch up", || {
+            let lagging = servers.iter().position(|server| !is_voter(server) || !has_state(server));
+            lagging.map_or(Ok(()), |at| Err(format!("server {at} lags")))
+        })?;
         servers.iter().try_for_each(Agent::settle_briefly)?;
         Ok(Self { servers })
     }
@@ -155,42 +152,23 @@ impl Cluster {
 
     /// Waits until all servers know each other.
     fn wait_until_joined(&self) -> Result<()> {
-        let start = Instant::now();
-        loop {
-            let counts = self.servers.iter().map(|server| -> Result<usize> {
-                let members = get_json(server.address, "/v1/agent/members")?;
-                Ok(members.as_array().map_or(0, Vec::len))
-            });
-            let nodes = get_json(self.servers[0].address, "/v1/catalog/nodes")?;
-            let known = nodes.as_array().map_or(0, Vec::len);
-            let counts: Vec<usize> = counts.collect::<Result<_>>()?;
-            if counts.iter().all(|count| *count == 3) && known == 3 {
-                break;
+        retry(TIMEOUT, "all servers have joined", || {
+            let members = self.servers.iter().map(|server| (server, "/v1/agent/members"));
+            for (server, path) in members.chain([(&self.servers[0], "/v1/catalog/nodes")]) {
+                let known = get_json(server.address, path)?.as_array().map_or(0, Vec::len);
+                anyhow::ensure!(known == 3, "{path} of {} has {known}", server.address);
             }
-            if start.elapsed() > TIMEOUT {
-                bail!(
-                    "not all servers have joined: members known to each {counts:?}, nodes in the catalog {known}"
-                );
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     fn leader(&self) -> Result<usize> {
-        let start = Instant::now();
-        loop {
-            let leader = get_json(self.servers[0].address, "/v1/status/leader")?;
-            let leader = leader.as_str().unwrap_or_default();
-            let mut servers = self.servers.iter();
-            if let Some(at) = servers.position(|server| server.ports.server() == leader) {
-                return Ok(at);
-            }
-            if start.elapsed() > TIMEOUT {
-                bail!("no server leads; /v1/status/leader returns {leader:?}");
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        retry(TIMEOUT, "a server leads", || {
+            // Some benchmarks kill a server.
+            let running = self.servers.iter().enumerate().filter(|(_, it)| it.inner.is_running());
+            let position = leader_of(running.clone().map(|(_, server)| &server.inner))?;
+            running.map(|(at, _)| at).nth(position).context("the leader's position")
+        })
     }
 
     /// Returns the HTTP address of the leader or of a follower.
@@ -207,11 +185,10 @@ impl Cluster {
 
     /// Like [`Self::client_agent`], with these further settings.
     pub(super) fn client_agent_with(&self, setup: &Setup, further: Value) -> Result<Agent> {
-        let [ports] = Ports::free()?;
-        let all: Vec<Ports> = self.servers.iter().map(|server| server.ports).collect();
-        let start = Instant::now();
-        let mut client = Agent::launch(setup, "bench-client", ports, &settings(&all, further))?;
-        client.wait_until_ready(start)?;
+        let all: Vec<Ports> = self.servers.iter().map(|server| server.inner.spec.ports).collect();
+        let mut client =
+            Agent::launch(setup, "bench-client", free_ports(), &settings(&all, further))?;
+        client.wait_until_ready()?;
         client.settle()?;
         Ok(client)
     }

@@ -2,14 +2,14 @@
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 
 use super::connection::{request, succeed};
 use super::load::{Until, run};
-use super::process::{Agent, Ports, READY_KEY};
+use super::process::{Agent, READY_KEY, free_ports};
 use super::table::Measure;
 use super::{Setup, probe};
 use xtask::cargo::root;
@@ -22,17 +22,9 @@ const MODULUS: &str = "neC8JYbWKe7PXxyVTdGXGBGGQxfkBwarQCBBqe8A1fb0mp0EF_f922i2T
 /// A JWT of that key for the audience `consul`, with the claim `app`, valid until 2100.
 const JWT: &str = "eyJhbGciOiJSUzI1NiIsImtpZCI6IjEifQ.eyJpYXQiOjE3MDAwMDAwMDAsImV4cCI6NDEwMjQ0NDgwMCwiYXVkIjoiY29uc3VsIiwiYXBwIjoid2ViIn0.K4hSuYdbj8-0-RbnmAfjM8zyHJQ0Fpuxlje8TP1u6A0iA81ogPnV1a7okwRJEQJ1YdMMiVZvX_fyLS1Pk1yYsb9OW1KJlvCA2HPzQwXPC3o5Dw_o1ikU5jRiC_lQ1OUwg7xVtaTgQvb-489GWrmC2I42WfG8WnwUt7dBa_B3QhroM3mN78TTSVlMV-8ShSdGng4RH22oautuPR8xjKQ18_tgX44kLXIPdXpXNwxR2vLsvP3gVcjXpPWXDtD9yJC3kpMe3R3I7xfI9ASwu-M73d7mZghoJ9WZ4eDZZbkK56rkd_aWK3VAckWFnh2eLsLP6Bksi7OLXtyr3deuiYyl9w";
 
-/// Repeats an attempt until it succeeds, for at most 30 s.
-fn eventually<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-    let start = Instant::now();
-    loop {
-        match attempt() {
-            Err(_) if start.elapsed() < Duration::from_secs(30) => {
-                std::thread::sleep(Duration::from_millis(10));
-            }
-            outcome => return outcome,
-        }
-    }
+/// Repeats an attempt until it succeeds.
+fn eventually<T>(attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    harness::retry(harness::TIMEOUT, "the cluster", attempt)
 }
 
 /// The first server of a cluster.
@@ -42,16 +34,14 @@ struct Founder {
 }
 
 impl Founder {
-    fn start(setup: &Setup, ports: Ports) -> Result<Self> {
+    fn start(setup: &Setup) -> Result<Self> {
         let agent = Agent::launch(
             setup,
             "s1",
-            ports,
+            free_ports(),
             &json!({"server": true, "init": true, "ports": {"https": -1}}),
         )?;
-        let file = eventually(|| Ok(std::fs::read_to_string(agent.data_dir().join("admin.env"))?))?;
-        let token = file.split("CONSUL_HTTP_TOKEN='").nth(1).and_then(|it| it.split('\'').next());
-        Ok(Self { token: token.context("admin.env has no token")?.to_owned(), agent })
+        Ok(Self { token: eventually(|| agent.inner.initial_token())?, agent })
     }
 
     fn call(&self, method: &str, path: &str, body: &Value) -> Result<Value> {
@@ -75,14 +65,13 @@ impl Founder {
 
 pub(super) fn join(setup: &Setup) -> Result<Vec<Measure>> {
     let applicants = xtask::build_example(&root(), "applicants")?;
-    let [first, others @ ..] = Ports::free::<4>()?;
     let start = Instant::now();
-    let founder = Founder::start(setup, first)?;
+    let founder = Founder::start(setup)?;
     let mut agents = Vec::new();
-    for (name, ports) in ["s2", "s3", "client"].into_iter().zip(others) {
+    for name in ["s2", "s3", "client"] {
         let is_server = name != "client";
         let settings = json!({"server": is_server, "join_token": founder.join_token(is_server)?, "ports": {"https": -1}});
-        agents.push(Agent::launch(setup, name, ports, &settings)?);
+        agents.push(Agent::launch(setup, name, free_ports(), &settings)?);
     }
     eventually(|| {
         let raft = founder.call("GET", "operator/raft/configuration", &Value::Null)?;
@@ -113,8 +102,7 @@ pub(super) fn join(setup: &Setup) -> Result<Vec<Measure>> {
 }
 
 pub(super) fn login(setup: &Setup) -> Result<Vec<Measure>> {
-    let [ports] = Ports::free()?;
-    let founder = Founder::start(setup, ports)?;
+    let founder = Founder::start(setup)?;
     founder.open_keys()?;
     // The agent's own key/value store serves the key set.
     let keys = json!({"keys": [{"kty": "RSA", "kid": "1", "e": "AQAB", "n": MODULUS}]});

@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use rustix::process::{Pid, Signal, kill_process};
+use harness::{AgentSpec, Ports, Signal};
+use rustix::process::Pid;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::Setup;
-use super::connection::{once, succeed};
+use super::connection::succeed;
 use super::event_loop::{Collector, LoopMetrics};
 
 /// A key that exists on every agent that is ready.
@@ -23,72 +23,36 @@ pub(super) const READY_KEY: &str = "/v1/kv/ready";
 /// A running agent with its own data directory. Killed when dropped.
 #[derive(Debug)]
 pub(crate) struct Agent {
-    child: Child,
+    pub(super) inner: harness::Agent,
     pub(crate) address: SocketAddr,
     /// The time from the start of the process to its first accepted write.
     pub(crate) ready_after: Duration,
-    pub(super) ports: Ports,
-    folder: TempDir,
+    /// Removed after the process has ended.
+    _folder: TempDir,
     /// Receives the metrics before the process is killed.
     collector: Option<Collector>,
 }
 
-/// The ports of one agent.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Ports {
-    http: u16,
-    server: u16,
-    serf: u16,
-    wan: u16,
-    /// The port for commands, which only the original opens.
-    rpc: u16,
-}
-
-impl Ports {
-    /// Finds free ports for N agents.
-    pub(crate) fn free<const N: usize>() -> Result<[Self; N]> {
-        let mut ports = [const { [0; 5] }; N];
-        let found = free_ports(N * 5)?;
-        for (at, port) in found.into_iter().enumerate() {
-            ports[at / 5][at % 5] = port;
-        }
-        Ok(ports.map(|[http, server, serf, wan, rpc]| Self { http, server, serf, wan, rpc }))
-    }
-
-    /// Returns the address of LAN gossip.
-    pub(crate) fn serf(self) -> String {
-        format!("{}:{}", Ipv4Addr::LOCALHOST, self.serf)
-    }
-
-    /// Returns the address of WAN gossip.
-    pub(super) fn wan(self) -> String {
-        format!("{}:{}", Ipv4Addr::LOCALHOST, self.wan)
-    }
-
-    /// Returns the address of server RPC, as `/v1/status/leader` shows it.
-    pub(crate) fn server(self) -> String {
-        format!("{}:{}", Ipv4Addr::LOCALHOST, self.server)
-    }
+/// Reserves the ports of an agent.
+pub(super) fn free_ports() -> Ports {
+    Ports::free(Ipv4Addr::LOCALHOST)
 }
 
 impl Agent {
     /// Starts a single server with these further settings, and waits for its first accepted write.
     pub(super) fn start(setup: &Setup, mut settings: Value) -> Result<Self> {
-        let [ports] = Ports::free()?;
         settings["server"] = json!(true);
         settings["bootstrap"] = json!(true);
         let start = Instant::now();
-        let mut agent = Self::launch(setup, "bench", ports, &settings)?;
-        agent.wait_until_ready(start)?;
+        let mut agent = Self::launch(setup, "bench", free_ports(), &settings)?;
+        agent.wait_until_ready()?;
         agent.ready_after = start.elapsed();
         Ok(agent)
     }
 
     /// Like [`Self::start`], with a DNS server, whose address is returned too.
     pub(super) fn start_with_dns(setup: &Setup) -> Result<(Self, SocketAddr)> {
-        let [names] = free_ports(1)?[..] else {
-            bail!("found no free port");
-        };
+        let [names] = harness::free_ports(Ipv4Addr::LOCALHOST);
         let agent = Self::start(setup, json!({"ports": {"dns": names}}))?;
         Ok((agent, SocketAddr::from((Ipv4Addr::LOCALHOST, names))))
     }
@@ -102,47 +66,32 @@ impl Agent {
     ) -> Result<Self> {
         let folder = TempDir::with_prefix_in("agent-", &setup.scratch)
             .context("creating a data directory")?;
-        let Ports { http, server, serf, wan, rpc } = ports;
-        let mut all = json!({
-            "node_name": name,
-            "log_level": "warn",
-            "disable_update_check": true,
-            "bind_addr": "127.0.0.1",
-            "client_addr": "127.0.0.1",
-            "data_dir": folder.path().join("data"),
-            "ports": {"http": http, "server": server, "serf_lan": serf, "serf_wan": wan, "rpc": rpc, "dns": -1},
-        });
-        for (name, value) in settings.as_object().into_iter().flatten() {
-            match (all[name].as_object_mut(), value.as_object()) {
-                (Some(group), Some(more)) => group.extend(more.clone()),
-                _ => all[name] = value.clone(),
-            }
-        }
+        // Only the original opens the port for commands.
+        let [rpc] = harness::free_ports(Ipv4Addr::LOCALHOST);
+        let own = json!({"log_level": "warn", "disable_update_check": true, "ports": {"rpc": rpc, "dns": -1}});
+        let mut spec = AgentSpec::new(&setup.program, name, Ipv4Addr::LOCALHOST, ports)
+            .with(&own)
+            .with(settings);
+        let mut all = Value::Object(std::mem::take(&mut spec.settings));
         setup.release.adapt(&mut all);
-        let configuration = folder.path().join("agent.json");
-        std::fs::write(&configuration, all.to_string()).context("writing the configuration")?;
-        Ok(Self {
-            child: spawn(&setup.program, folder.path())?,
-            address: SocketAddr::from((Ipv4Addr::LOCALHOST, http)),
-            ready_after: Duration::ZERO,
-            ports,
-            folder,
-            collector: Some(setup.collector.clone()),
-        })
+        let mut inner = harness::Agent::in_dir(folder.path(), spec.with(&all));
+        inner.try_start()?;
+        let (address, collector) = (inner.spec.http(), Some(setup.collector.clone()));
+        Ok(Self { inner, address, ready_after: Duration::ZERO, _folder: folder, collector })
     }
 
     /// Starts a killed agent on its data directory, and waits for its first accepted write.
     pub(super) fn restart(&mut self, setup: &Setup) -> Result<()> {
         let start = Instant::now();
-        self.child = spawn(&setup.program, self.folder.path())?;
+        self.inner.try_start()?;
         self.collector = Some(setup.collector.clone());
-        self.wait_until_ready(start)?;
+        self.wait_until_ready()?;
         self.ready_after = start.elapsed();
         Ok(())
     }
 
     pub(super) fn data_dir(&self) -> PathBuf {
-        self.folder.path().join("data")
+        self.inner.data_dir()
     }
 
     pub(super) fn raft_folder(&self) -> PathBuf {
@@ -150,27 +99,15 @@ impl Agent {
     }
 
     /// Waits for its first accepted write.
-    pub(crate) fn wait_until_ready(&mut self, start: Instant) -> Result<()> {
-        loop {
-            if let Ok(response) = once(self.address, "PUT", READY_KEY, b"")
-                && response.status == 200
-            {
-                return Ok(());
-            }
-            if let Some(status) = self.child.try_wait()? {
-                bail!("the agent exited early with {status}: {}", self.log());
-            }
-            if start.elapsed() > Duration::from_secs(30) {
-                bail!("the agent accepted no write within 30 s: {}", self.log());
-            }
-            std::thread::sleep(Duration::from_millis(1));
-        }
+    pub(crate) fn wait_until_ready(&mut self) -> Result<()> {
+        self.inner.wait_until_answers("PUT", READY_KEY).map(drop)
     }
 
     /// Collects the metrics of the process and kills it with SIGKILL.
     pub(crate) fn kill(&mut self) {
         if let Some(collector) = self.collector.take()
-            && matches!(self.child.try_wait(), Ok(None))
+            && !self.inner.has_exited()
+            && self.inner.is_running()
         {
             collector.add(LoopMetrics::scrape(self.address));
         }
@@ -179,14 +116,12 @@ impl Agent {
 
     /// Kills the process with SIGKILL, without collecting its metrics.
     pub(super) fn kill_at_once(&mut self) {
-        // The process may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.inner.kill();
     }
 
     /// Returns the id of the process.
     pub(super) fn id(&self) -> u32 {
-        self.child.id()
+        self.inner.process().id()
     }
 
     pub(super) fn pid(&self) -> Result<Pid> {
@@ -194,16 +129,12 @@ impl Agent {
     }
 
     pub(super) fn signal(&self, signal: Signal) -> Result<()> {
-        Ok(kill_process(self.pid()?, signal)?)
-    }
-
-    fn log(&self) -> String {
-        std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
+        self.inner.process().signal(signal)
     }
 
     /// Returns the user and system time so far.
     pub(crate) fn cpu(&self) -> Result<Duration> {
-        cpu_of(&format!("/proc/{}/stat", self.child.id()))
+        cpu_of(&format!("/proc/{}/stat", self.id()))
     }
 
     /// Returns the result of short `work` and the agent's CPU time for it. Unlike [`Self::cpu`] it counts nanoseconds
@@ -226,7 +157,7 @@ impl Agent {
 
     /// Returns the CPU time of each thread, in nanoseconds.
     pub(super) fn thread_times(&self) -> Result<BTreeMap<PathBuf, u64>> {
-        let folder = format!("/proc/{}/task", self.child.id());
+        let folder = format!("/proc/{}/task", self.id());
         let mut times = BTreeMap::new();
         for thread in std::fs::read_dir(&folder).with_context(|| format!("listing {folder}"))? {
             let path = thread?.path().join("schedstat");
@@ -244,7 +175,7 @@ impl Agent {
 
     /// Returns the bytes that the process has passed to `write` and its variants.
     pub(super) fn written(&self) -> Result<u64> {
-        let path = format!("/proc/{}/io", self.child.id());
+        let path = format!("/proc/{}/io", self.id());
         let text = std::fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
         let bytes = text.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok());
         bytes.with_context(|| format!("wchar in {path}"))
@@ -262,7 +193,7 @@ impl Agent {
 
     /// Returns the number of open files and sockets.
     pub(super) fn open_files(&self) -> Result<usize> {
-        let folder = format!("/proc/{}/fd", self.child.id());
+        let folder = format!("/proc/{}/fd", self.id());
         Ok(std::fs::read_dir(&folder).with_context(|| format!("listing {folder}"))?.count())
     }
 
@@ -272,7 +203,7 @@ impl Agent {
     }
 
     pub(crate) fn reset_peak(&self) -> Result<()> {
-        let path = format!("/proc/{}/clear_refs", self.child.id());
+        let path = format!("/proc/{}/clear_refs", self.id());
         let mut file =
             File::options().write(true).open(&path).with_context(|| format!("opening {path}"))?;
         // proc(5): 5 resets the peak to the current size.
@@ -280,7 +211,7 @@ impl Agent {
     }
 
     fn status(&self, name: &str) -> Result<f64> {
-        status_of(self.child.id(), name)
+        status_of(self.id(), name)
     }
 
     /// Waits until the server has used less than two percent of a core for a second, so that background work such as a
@@ -326,19 +257,6 @@ impl Drop for Agent {
     }
 }
 
-/// Starts an agent with the configuration in `folder`.
-fn spawn(program: &Path, folder: &Path) -> Result<Child> {
-    let log = File::create(folder.join("log")).context("creating the log")?;
-    Command::new(program)
-        .arg("agent")
-        .arg(format!("-config-file={}", folder.join("agent.json").display()))
-        .stdin(Stdio::null())
-        .stderr(log.try_clone()?)
-        .stdout(log)
-        .spawn()
-        .with_context(|| format!("starting {}", program.display()))
-}
-
 /// Reads a size from the status file of a process, in bytes.
 pub(crate) fn status_of(process: u32, name: &str) -> Result<f64> {
     let path = format!("/proc/{process}/status");
@@ -364,20 +282,6 @@ pub(crate) fn cpu_of(path: &str) -> Result<Duration> {
     Ok(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
 }
 
-/// Finds ports that are free now.
-pub(super) fn free_ports(count: usize) -> Result<Vec<u16>> {
-    // All listeners stay open until the last port is found, so that no two ports are the same.
-    let mut held = Vec::with_capacity(count);
-    let mut ports = Vec::with_capacity(count);
-    while ports.len() < count {
-        let listener =
-            TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("looking for a free port")?;
-        ports.push(listener.local_addr()?.port());
-        held.push(listener);
-    }
-    Ok(ports)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -386,11 +290,5 @@ mod tests {
     fn the_cpu_time_of_this_process_is_readable() {
         cpu_of("/proc/self/stat").unwrap();
         assert!(cpu_of("/proc/self/comm").is_err());
-    }
-
-    #[test]
-    fn free_ports_differ() {
-        let ports = free_ports(2).unwrap();
-        assert_ne!(ports[0], ports[1]);
     }
 }

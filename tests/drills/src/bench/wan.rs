@@ -42,7 +42,7 @@ pub(super) fn datacenters(setup: &Setup) -> Result<Vec<Measure>> {
 
 /// Joins every server to the WAN pool of `other`, as the original requires.
 fn join(cluster: &Cluster, other: &Cluster) -> Result<()> {
-    let path = format!("/v1/agent/join/{}?wan=1", other.servers[0].ports.wan());
+    let path = format!("/v1/agent/join/127.0.0.1:{}?wan=1", other.servers[0].inner.spec.ports.wan);
     let mut joiners = cluster.servers.iter().filter(|it| it.address != other.servers[0].address);
     joiners.try_for_each(|server| server.put(&path, b""))
 }

@@ -60,7 +60,7 @@ impl Site {
     pub(super) fn traffic(&self) -> Result<Traffic> {
         let listed = Command::new("ss").arg("-tinpHO").output().context("running ss")?;
         let servers: Vec<String> =
-            self.cluster.servers.iter().map(|it| it.ports.server()).collect();
+            self.cluster.servers.iter().map(|it| it.inner.spec.server().to_string()).collect();
         let end = |line: &str| {
             let addresses: Vec<&str> = line.split_whitespace().skip(3).take(2).collect();
             addresses.iter().find(|address| servers.iter().any(|server| server == *address))?;

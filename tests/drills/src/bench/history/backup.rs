@@ -2,31 +2,20 @@
 
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
 
 use crate::bench::Setup;
 use crate::bench::cluster::get_json;
-use crate::bench::process::free_ports;
+use harness::{Process, free_ports};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The access key and the secret of the S3 server.
 const CREDENTIAL: &str = "drill";
-
-/// A process that is killed with SIGKILL when dropped.
-pub(super) struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// An empty store with its key.
 pub(super) struct Store {
@@ -52,15 +41,16 @@ impl Store {
     /// Starts `rclone serve s3`, which serves each directory below its root as a bucket.
     pub(super) fn s3(setup: &Setup) -> Result<Self> {
         let store = Self::local(setup)?;
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports(1)?[0]));
-        let server = Command::new("rclone")
+        let address =
+            SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports::<1>(Ipv4Addr::LOCALHOST)[0]));
+        let mut rclone = harness::command("rclone");
+        rclone
             .args(["serve", "s3", "--log-level=ERROR", &format!("--addr={address}")])
             .arg(format!("--auth-key={CREDENTIAL},{CREDENTIAL}"))
-            .arg(store.folder.path().join("root"))
-            .stdin(Stdio::null())
-            .spawn()
-            .context("starting rclone; version 1.65 or later is required")?;
-        let store = Self { server: Some((Process(server), address)), ..store };
+            .arg(store.folder.path().join("root"));
+        let server = Process::try_start(&mut rclone, store.folder.path().join("rclone.log"));
+        let server = server.context("rclone 1.65 or later is required")?;
+        let store = Self { server: Some((server, address)), ..store };
         poll("the S3 server", || Ok(TcpStream::connect(address).ok()))?;
         Ok(store)
     }
@@ -70,7 +60,7 @@ impl Store {
     }
 
     fn command(&self, subcommand: &str) -> Command {
-        let mut command = Command::new(&self.program);
+        let mut command = harness::command(&self.program);
         command.args(["snapshot", subcommand]).stdin(Stdio::null());
         if let Some((_, address)) = &self.server {
             command
@@ -92,7 +82,7 @@ impl Store {
                 .args(["-aws-s3-force-path-style", &format!("-aws-s3-endpoint=http://{address}")]),
             None => command.arg(format!("-local-path={}", self.directory())),
         };
-        Ok(Process(command.stdout(Stdio::null()).spawn().context("starting the snapshot agent")?))
+        Process::try_start(&mut command, self.folder.path().join("snapshot-agent.log"))
     }
 
     /// Returns a command that reads the store at a point, up to its first operand.
@@ -134,12 +124,5 @@ impl Store {
 }
 
 fn poll<T>(what: &str, attempt: impl Fn() -> Result<Option<T>>) -> Result<T> {
-    let start = Instant::now();
-    while start.elapsed() < TIMEOUT {
-        if let Some(value) = attempt()? {
-            return Ok(value);
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    bail!("{what} was not ready within {TIMEOUT:?}")
+    harness::retry(TIMEOUT, what, || attempt()?.context("it is not ready"))
 }
