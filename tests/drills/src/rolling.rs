@@ -9,13 +9,13 @@ mod requests;
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
+use harness::{leader_of, namespace, retry};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -33,9 +33,6 @@ const SETTLING: Duration = Duration::from_secs(5);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The variable that marks the process inside of the new network namespace.
-const INSIDE: &str = "ROLLING_INSIDE";
-
 /// Runs `cargo xtask rolling OLD_BINARY`.
 pub(crate) fn rolling(mut arguments: Arguments) -> Result<()> {
     let binary = arguments.path("--binary")?;
@@ -47,20 +44,12 @@ pub(crate) fn rolling(mut arguments: Arguments) -> Result<()> {
     };
     let folder = if is_release { "release" } else { "debug" };
     let new = binary.unwrap_or_else(|| root().join("target").join(folder).join("consul"));
-    if std::env::var_os(INSIDE).is_some() {
-        run(Command::new("ip").args(["link", "set", "lo", "up"]))?;
-        return upgrade(Path::new(old), &new);
-    }
-    if builds {
+    if builds && !namespace::is_inside() {
         let mut command = cargo(&["build", "-p", "consul", "--locked"]);
         run(command.args(is_release.then_some("--release")))?;
     }
     // All agents use the default ports on their own loopback addresses, so they need their own network namespace.
-    let this = std::env::current_exe().context("finding this program")?;
-    let mut inside = Command::new("unshare");
-    inside.args(["--map-root-user", "--net"]).arg(this).arg("rolling");
-    inside.arg("--binary").arg(new).arg(old);
-    run(inside.env(INSIDE, "1"))
+    if namespace::enter()? { upgrade(Path::new(old), &new) } else { Ok(()) }
 }
 
 /// Three servers and two client agents.
@@ -84,58 +73,46 @@ impl<'a> Cluster<'a> {
                 settings["bootstrap_expect"] = json!(3);
                 settings["acl_master_token"] = json!("root");
             }
-            let mut agent = Agent::new(folder, number, settings)?;
+            let mut agent = Agent::new(folder, number, &settings);
             agent.start(old, false)?;
             agents.push(agent);
         }
         let cluster = Self { old, old_release: release(old)?, new, agents };
         cluster.wait_until_healthy()?;
         // Agents send their coordinates some seconds later.
-        let start = Instant::now();
-        while get_json(&cluster.agents[0], "/v1/coordinate/nodes")? == json!([]) {
-            ensure!(start.elapsed() < TIMEOUT, "the catalog has no coordinates after {TIMEOUT:?}");
-            thread::sleep(RETRY_INTERVAL);
-        }
+        retry(TIMEOUT, "the catalog has coordinates", || {
+            ensure!(
+                get_json(&cluster.agents[0], "/v1/coordinate/nodes")? != json!([]),
+                "it has none"
+            );
+            Ok(())
+        })?;
         Ok(cluster)
     }
 
     /// Waits until every agent sees all agents as healthy and synced, and the servers agree on the leader.
     fn wait_until_healthy(&self) -> Result<()> {
-        let start = Instant::now();
         let sees_all_healthy = |agent: &Agent| {
             let passing = get_json(agent, "/v1/health/state/passing").unwrap_or_default();
             let passing = passing.as_array().map_or(&[][..], Vec::as_slice);
             let members = passing.iter().filter(|check| check["CheckID"] == "serfHealth");
             members.count() == self.agents.len() && synced_nodes(agent) >= self.agents.len()
         };
-        loop {
-            let missing = self.agents.iter().find(|agent| !sees_all_healthy(agent));
-            if missing.is_none() && self.leader().is_ok() {
-                return Ok(());
+        retry(TIMEOUT, "the cluster is healthy", || {
+            for agent in &self.agents {
+                ensure!(
+                    sees_all_healthy(agent),
+                    "{} doesn't see all agents as healthy",
+                    agent.spec.name
+                );
             }
-            if start.elapsed() > TIMEOUT {
-                match missing {
-                    Some(agent) => {
-                        bail!("{} doesn't see all agents as healthy after {TIMEOUT:?}", agent.name)
-                    }
-                    None => bail!("the servers don't agree on a leader after {TIMEOUT:?}"),
-                }
-            }
-            thread::sleep(RETRY_INTERVAL);
-        }
+            self.leader().map(drop)
+        })
     }
 
-    /// Returns the index of the leader.
+    /// Returns the index of the leader. The servers come first.
     fn leader(&self) -> Result<usize> {
-        let servers = self.agents.iter().filter(|agent| agent.is_server);
-        let leaders: Vec<Value> =
-            servers.map(|agent| get_json(agent, "/v1/status/leader")).collect::<Result<_>>()?;
-        ensure!(
-            leaders.iter().all(|other| *other == leaders[0]),
-            "the servers report different leaders"
-        );
-        let is_leader = |agent: &Agent| leaders[0] == format!("{}:8300", agent.ip);
-        self.agents.iter().position(is_leader).context("there is no leader")
+        leader_of(self.agents.iter().map(|agent| &**agent).filter(|agent| agent.spec.is_server))
     }
 
     /// Returns the index of the first agent that matches.
@@ -149,7 +126,7 @@ impl<'a> Cluster<'a> {
     fn replace(&mut self, at: usize, is_new: bool) -> Result<()> {
         let program = if is_new { self.new } else { self.old };
         let agent = &mut self.agents[at];
-        println!("restarting {} with the {} program", agent.name, age(is_new));
+        println!("restarting {} with the {} program", agent.spec.name, age(is_new));
         agent.stop()?;
         agent.start(program, is_new)?;
         self.wait_until_healthy()
@@ -157,19 +134,11 @@ impl<'a> Cluster<'a> {
 
     /// Stops a leader until another server is elected: a leader that restarts at once may stay the leader.
     fn depose(&mut self, at: usize) -> Result<()> {
-        println!("stopping {} until another server leads", self.agents[at].name);
-        let before = json!(format!("{}:8300", self.agents[at].ip));
+        println!("stopping {} until another server leads", self.agents[at].spec.name);
         self.agents[at].stop()?;
-        let other = self.find(|other, agent| agent.is_server && other != at)?;
-        let start = Instant::now();
-        loop {
-            let leader = get_json(&self.agents[other], "/v1/status/leader").unwrap_or_default();
-            if leader != before && leader.as_str().is_some_and(|leader| !leader.is_empty()) {
-                break;
-            }
-            ensure!(start.elapsed() < TIMEOUT, "no other server leads after {TIMEOUT:?}");
-            thread::sleep(RETRY_INTERVAL);
-        }
+        let servers = self.agents.iter().map(|agent| &**agent).filter(|agent| agent.spec.is_server);
+        let others = servers.filter(|server| server.is_running());
+        retry(TIMEOUT, "another server leads", || leader_of(others.clone()))?;
         let is_new = self.agents[at].is_new;
         self.replace(at, is_new)
     }
@@ -177,13 +146,13 @@ impl<'a> Cluster<'a> {
     /// Returns the responses of a follower (`[0]`) and of a client agent (`[1]`).
     fn responses(&self) -> Result<[Vec<Exchange>; 2]> {
         let leader = self.leader()?;
-        let follower = self.find(|at, agent| agent.is_server && at != leader)?;
-        let client = self.find(|_, agent| !agent.is_server)?;
+        let follower = self.find(|at, agent| agent.spec.is_server && at != leader)?;
+        let client = self.find(|_, agent| !agent.spec.is_server)?;
         let send = |at: usize| {
             let agent = &self.agents[at];
             // Sent twice, because what the first pass creates also exists in all later passes.
-            let first = send_all(&agent.name, agent.http(), &[], || false)?;
-            send_all(&agent.name, agent.http(), &first, retries())
+            let first = send_all(&agent.spec.name, agent.http(), &[], || false)?;
+            send_all(&agent.spec.name, agent.http(), &first, retries())
         };
         Ok([send(follower)?, send(client)?])
     }
@@ -228,16 +197,16 @@ fn compare(cluster: &Cluster<'_>, expected: &[Vec<Exchange>; 2]) -> Result<Vec<D
     let leader = cluster.leader()?;
     let mut differences = Vec::new();
     for (_, agent) in cluster.agents.iter().enumerate().filter(|(at, _)| *at != leader) {
-        let kind = usize::from(!agent.is_server);
+        let kind = usize::from(!agent.spec.is_server);
         let description = format!(
             "the {} {} {} with the {} leader",
             age(agent.is_new),
             ["follower", "client agent"][kind],
-            agent.name,
+            agent.spec.name,
             age(cluster.agents[leader].is_new),
         );
         println!("comparing every endpoint through {description}");
-        let exchanges = send_all(&agent.name, agent.http(), &expected[kind], retries())?;
+        let exchanges = send_all(&agent.spec.name, agent.http(), &expected[kind], retries())?;
         for (at, exchange) in exchanges.into_iter().enumerate() {
             if exchange != expected[kind][at] {
                 let (agent, position) = (description.clone(), (kind, at));
@@ -270,15 +239,15 @@ fn write(address: SocketAddr, stop: Arc<AtomicBool>) -> JoinHandle<(Vec<u64>, u6
 
 /// Transfers leadership. While an older server doesn't know the request, the error must name that server.
 fn transfer(cluster: &Cluster<'_>) -> Result<()> {
-    let client = cluster.find(|_, agent| !agent.is_server && agent.is_new)?;
+    let client = cluster.find(|_, agent| !agent.spec.is_server && agent.is_new)?;
     let path = "/v1/operator/raft/transfer-leader?token=root";
     let response = once(cluster.agents[client].http(), "POST", path, b"")?;
     println!("leadership transfer: {}", String::from_utf8_lossy(response.body()));
-    let mut servers = cluster.agents.iter().filter(|agent| agent.is_server);
+    let mut servers = cluster.agents.iter().filter(|agent| agent.spec.is_server);
     let body = String::from_utf8_lossy(response.body()).into_owned();
     let is_expected = match servers.find(|agent| !agent.is_new) {
         Some(older) => {
-            response.status == 200 || body.contains(&format!("; {} is older", older.name))
+            response.status == 200 || body.contains(&format!("; {} is older", older.spec.name))
         }
         None => response.status == 200,
     };
@@ -305,7 +274,7 @@ fn upgrade_in(old: &Path, new: &Path, folder: &Path) -> Result<()> {
 
     // A new follower and a new client agent, with an old leader.
     let leader = cluster.leader()?;
-    let first = cluster.find(|at, agent| agent.is_server && at != leader)?;
+    let first = cluster.find(|at, agent| agent.spec.is_server && at != leader)?;
     cluster.replace(first, true)?;
     cluster.replace(4, true)?;
     if cluster.leader()? == first {
@@ -318,8 +287,9 @@ fn upgrade_in(old: &Path, new: &Path, folder: &Path) -> Result<()> {
 
     // The same requests with a new leader. The transfer has succeeded if the old program knows it.
     let leader = cluster.leader()?;
-    let second = cluster
-        .find(|at, agent| agent.is_server && !agent.is_new && (at == leader || leader == first))?;
+    let second = cluster.find(|at, agent| {
+        agent.spec.is_server && !agent.is_new && (at == leader || leader == first)
+    })?;
     cluster.replace(second, true)?;
     let leader = cluster.leader()?;
     if !cluster.agents[leader].is_new {
@@ -338,7 +308,7 @@ fn upgrade_in(old: &Path, new: &Path, folder: &Path) -> Result<()> {
 
     // A downgrade of one server and one client agent, before the first use of a new feature.
     let leader = cluster.leader()?;
-    let back = cluster.find(|at, agent| agent.is_server && at != leader)?;
+    let back = cluster.find(|at, agent| agent.spec.is_server && at != leader)?;
     cluster.replace(back, false)?;
     cluster.replace(4, false)?;
     differences.extend(compare(&cluster, &before)?);

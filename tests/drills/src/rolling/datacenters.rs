@@ -1,13 +1,11 @@
 //! Requests between a cluster that is partly upgraded and another datacenter.
 
 use std::path::Path;
-use std::thread;
-use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use serde_json::json;
 
-use super::{Agent, Cluster, RETRY_INTERVAL, Release, TIMEOUT, get_json};
+use super::{Agent, Cluster, Release, TIMEOUT, get_json};
 use crate::bench::connection::succeed;
 
 /// The first release whose agents reach other datacenters.
@@ -19,15 +17,15 @@ pub(super) fn federate(cluster: &Cluster<'_>, folder: &Path, number: u8) -> Resu
     println!("writing and reading between dc1 and {datacenter}");
     let old_has_wan = cluster.old_release >= WAN_SINCE;
     let with_wan = || cluster.agents.iter().filter(|agent| agent.is_new || old_has_wan);
-    let servers = || with_wan().filter(|agent| agent.is_server);
+    let servers = || with_wan().filter(|agent| agent.spec.is_server);
     let settings = json!({
         "server": true,
         "bootstrap": true,
         "datacenter": datacenter,
-        "start_join_wan": Vec::from_iter(servers().map(|server| server.ip)),
+        "start_join_wan": Vec::from_iter(servers().map(|server| server.spec.address)),
         "leave_on_terminate": true,
     });
-    let mut remote = Agent::new(folder, number, settings)?;
+    let mut remote = Agent::new(folder, number, &settings);
     remote.start(cluster.new, true)?;
     wait_for_datacenters(&remote, 2)?;
     servers().try_for_each(|server| wait_for_datacenters(server, 2))?;
@@ -38,29 +36,21 @@ pub(super) fn federate(cluster: &Cluster<'_>, folder: &Path, number: u8) -> Resu
 }
 
 fn wait_for_datacenters(server: &Agent, count: usize) -> Result<()> {
-    let start = Instant::now();
-    loop {
-        let listed = get_json(server, "/v1/catalog/datacenters").unwrap_or_default();
-        if listed.as_array().is_some_and(|names| names.len() == count) {
-            return Ok(());
-        }
-        ensure!(
-            start.elapsed() < TIMEOUT,
-            "{} lists {listed}, not {count} datacenters",
-            server.name
-        );
-        thread::sleep(RETRY_INTERVAL);
-    }
+    harness::retry(TIMEOUT, &format!("{} lists {count} datacenters", server.spec.name), || {
+        let listed = get_json(server, "/v1/catalog/datacenters")?;
+        ensure!(listed.as_array().is_some_and(|names| names.len() == count), "{listed}");
+        Ok(())
+    })
 }
 
 fn write_and_read(agent: &Agent, datacenter: &str) -> Result<()> {
     let path = format!("/v1/kv/remote?raw&dc={datacenter}");
-    succeed(agent.http(), "PUT", &path, agent.name.as_bytes())?;
+    succeed(agent.http(), "PUT", &path, agent.spec.name.as_bytes())?;
     let value = succeed(agent.http(), "GET", &path, b"")?.into_body()?;
     ensure!(
-        value == agent.name.as_bytes(),
+        value == agent.spec.name.as_bytes(),
         "{} doesn't read its write to {datacenter}",
-        agent.name
+        agent.spec.name
     );
     Ok(())
 }

@@ -1,11 +1,9 @@
 //! Writes that need all servers on the new release: refused until the upgrade is complete, and kept afterwards.
 
-use std::thread;
-use std::time::Instant;
-
 use anyhow::{Result, ensure};
+use harness::{Exit, retry};
 
-use super::{Agent, Cluster, RETRY_INTERVAL, Release, TIMEOUT, get_json};
+use super::{Agent, Cluster, Release, TIMEOUT, get_json};
 use crate::bench::connection::{once, succeed};
 
 /// A write that earlier releases can't store.
@@ -112,10 +110,15 @@ pub(super) fn expect_refusals(cluster: &Cluster<'_>) -> Result<()> {
         println!("expecting refusals of {}", case.feature);
         for agent in cluster.agents.iter().filter(|agent| agent.is_new) {
             let (is_accepted, body) = case.write(agent)?;
-            let mut older = cluster.agents.iter().filter(|it| it.is_server && !it.is_new);
-            let is_explained =
-                older.any(|server| body.contains(&server.name)) && body.contains(&case.refusal());
-            ensure!(!is_accepted && is_explained, "{} at {}: {body}", case.feature, agent.name);
+            let mut older = cluster.agents.iter().filter(|it| it.spec.is_server && !it.is_new);
+            let is_explained = older.any(|server| body.contains(&server.spec.name))
+                && body.contains(&case.refusal());
+            ensure!(
+                !is_accepted && is_explained,
+                "{} at {}: {body}",
+                case.feature,
+                agent.spec.name
+            );
         }
     }
     Ok(())
@@ -130,7 +133,7 @@ pub(super) fn use_and_downgrade(cluster: &mut Cluster<'_>, last: usize) -> Resul
     for case in new_cases(cluster.old_release) {
         ensure!(!case.is_stored(&cluster.agents[last]), "refused {} were stored", case.feature);
     }
-    let client = cluster.find(|_, agent| !agent.is_server && agent.is_new)?;
+    let client = cluster.find(|_, agent| !agent.spec.is_server && agent.is_new)?;
     for case in new_cases(cluster.old_release) {
         println!("writing {} with the new program", case.feature);
         // The level of the last server arrives by gossip.
@@ -144,10 +147,10 @@ pub(super) fn use_and_downgrade(cluster: &mut Cluster<'_>, last: usize) -> Resul
 
     if new_cases(cluster.old_release).next().is_some() {
         let agent = &mut cluster.agents[last];
-        println!("restarting {} with the old program, which must stop", agent.name);
+        println!("restarting {} with the old program, which must stop", agent.spec.name);
         agent.stop()?;
         agent.start(cluster.old, false)?;
-        wait_until("the downgraded server stops", || agent.has_failed())?;
+        ensure!(agent.exit_within(TIMEOUT)? != Exit::Exited(0), "it has stopped without an error");
     } else {
         cluster.replace(last, false)?;
         expect_stored(cluster)?;
@@ -163,7 +166,7 @@ pub(super) fn use_and_downgrade(cluster: &mut Cluster<'_>, last: usize) -> Resul
 /// Checks that agents with current responses show the writes, and that the others, old ones too, read the instance.
 fn expect_stored(cluster: &Cluster<'_>) -> Result<()> {
     cluster.agents.iter().try_for_each(|agent| {
-        wait_until(&format!("{} shows the writes", agent.name), || {
+        wait_until(&format!("{} shows the writes", agent.spec.name), || {
             Ok(if !agent.is_legacy {
                 CASES.iter().all(|case| case.is_stored(agent))
             } else {
@@ -173,11 +176,10 @@ fn expect_stored(cluster: &Cluster<'_>) -> Result<()> {
     })
 }
 
+/// Waits until a condition is true. An error ends the wait.
 fn wait_until(what: &str, mut condition: impl FnMut() -> Result<bool>) -> Result<()> {
-    let start = Instant::now();
-    while !condition()? {
-        ensure!(start.elapsed() < TIMEOUT, "timed out after {TIMEOUT:?} waiting until {what}");
-        thread::sleep(RETRY_INTERVAL);
-    }
-    Ok(())
+    retry(TIMEOUT, what, || match condition() {
+        Ok(false) => Err("it is not so"),
+        outcome => Ok(outcome.map(drop)),
+    })?
 }
