@@ -4,17 +4,16 @@
 pub(crate) mod agent;
 pub(crate) mod federation;
 pub(crate) mod load;
-mod namespace;
 pub(crate) mod operator;
 pub(crate) mod pool;
-mod racks;
 pub(crate) mod site;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use harness::namespace;
 use tempfile::TempDir;
 
 use self::federation::{Role, Tokens};
@@ -135,12 +134,6 @@ fn with_logs<T>(prefix: &str, work: impl FnOnce(&Path) -> Result<T>) -> Result<T
 }
 
 /// Repeats `attempt` until it succeeds. After [`TIMEOUT`] it returns the last error.
-fn retry<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-    let start = Instant::now();
-    loop {
-        match attempt() {
-            Err(_) if start.elapsed() < TIMEOUT => std::thread::sleep(Duration::from_millis(250)),
-            outcome => return outcome.with_context(|| format!("waiting {TIMEOUT:?} for {what}")),
-        }
-    }
+fn retry<T>(what: &str, attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    harness::retry(TIMEOUT, what, attempt)
 }

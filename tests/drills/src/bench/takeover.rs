@@ -139,7 +139,7 @@ fn their_clients(setup: &Setup) -> Result<Vec<Measure>> {
 }
 
 fn sum(servers: &[Agent], read: impl Fn(u32) -> Result<f64>) -> Result<f64> {
-    servers.iter().map(|server| read(server.id()?)).sum()
+    servers.iter().map(|server| read(server.id())).sum()
 }
 
 /// The CPU time of all servers for a read and for a write, in microseconds.

@@ -1,16 +1,16 @@
 //! The operator: runs `consul migrate takeover` and `back`, and does what they print, also after a fault.
 
-use std::fs::{self, File};
-use std::process::{Command, Stdio};
+use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 
 use super::TIMEOUT;
 use super::agent::Agent;
-use super::namespace::shell;
 use super::site::{MANAGEMENT_TOKEN, Site, TLS_VARIABLES, leader};
 use crate::bench::random::Rng;
+use harness::namespace::sh;
+use harness::{Process, Signal};
 
 /// How often a command is run before the operator gives up.
 const ATTEMPTS_MAX: usize = 5;
@@ -108,7 +108,7 @@ impl<'a, 'b> Operator<'a, 'b> {
                 format!("-from={}", self.site.url(old)),
                 format!("-http-addr={}", self.site.url(&self.site.new[0])),
                 "-from-token-file=old.token".to_owned(),
-                format!("-stop-leader=kill -9 {}", old.id()?),
+                format!("-stop-leader=kill -9 {}", old.id()),
             ];
             let ending = self.run(&words, Side::Old, survivor, fault.take())?;
             self.start_all(Side::New)?;
@@ -147,16 +147,16 @@ impl<'a, 'b> Operator<'a, 'b> {
                 continue;
             }
             let source = self.site.folder.join("consul-takeover/raft");
-            for (at, server) in self.site.old.iter().enumerate() {
+            for (at, server) in self.site.old.iter_mut().enumerate() {
                 // With it, a server asks our killed ones for their peers, and finds no leader for minutes.
-                server.configure(|settings| drop(settings.remove("bootstrap_expect")))?;
+                server.inner.spec.settings.remove("bootstrap_expect");
                 if has_fault && at == 0 {
                     self.events.push(format!("back: forgot the directory of {}", server.name));
                     continue;
                 }
-                let raft = server.data_dir.join("raft");
+                let raft = server.inner.data_dir().join("raft");
                 fs::remove_dir_all(&raft)?;
-                shell(&format!("cp -r '{}' '{}'", source.display(), raft.display()))?;
+                sh(&format!("cp -r '{}' '{}'", source.display(), raft.display()))?;
             }
             self.site.new[survivor].kill()?;
             return self.start_all(Side::Old).map(drop);
@@ -188,9 +188,7 @@ impl<'a, 'b> Operator<'a, 'b> {
     ) -> Result<Ending> {
         self.commands += 1;
         let path = self.site.folder.join(format!("command-{}.log", self.commands));
-        let log = File::create(&path)?;
-        let mut command = Command::new("setpriv");
-        command.args(["--pdeathsig", "KILL", "--"]).arg(&self.site.programs.ours);
+        let mut command = harness::command(&self.site.programs.ours);
         command.arg("migrate").args(words).current_dir(self.site.folder);
         // The operator's own CONSUL_ variables must not redirect it.
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
@@ -198,13 +196,13 @@ impl<'a, 'b> Operator<'a, 'b> {
             Side::Old => self.site.first_token(),
             Side::New => MANAGEMENT_TOKEN,
         };
-        command.env("CONSUL_HTTP_TOKEN", token).stdin(Stdio::null());
+        command.env("CONSUL_HTTP_TOKEN", token);
         command.envs(TLS_VARIABLES.into_iter().filter(|_| self.site.layout.has_tls));
-        let mut child = command.stderr(log.try_clone()?).stdout(log).spawn()?;
+        let mut child = Process::try_start(&mut command, path)?;
         let (start, mut is_frozen, mut origin) = (Instant::now(), false, None);
         loop {
-            let status = child.try_wait()?;
-            let output = fs::read_to_string(&path)?;
+            let status = child.status();
+            let output = child.log();
             if let Some(status) = status {
                 if fault.is_some() {
                     self.events.push(format!("{}: ended before its fault", words[0]));
@@ -231,7 +229,7 @@ impl<'a, 'b> Operator<'a, 'b> {
                     Victim::Survivor | Victim::Ours(_) => Some(&mut self.servers(side)[survivor]),
                 };
                 let name = server.as_ref().map_or("the command", |it| &it.name).to_owned();
-                server.map_or_else(|| Ok(child.kill()?), Agent::kill)?;
+                server.map_or_else(|| child.signal(Signal::KILL), Agent::kill)?;
                 let line = output.lines().last().unwrap_or_default();
                 self.events.push(format!("{}: killed {name} after \"{line:.40}\"", words[0]));
             }

@@ -6,23 +6,27 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use rustix::process::Signal;
+use harness::Signal;
+use harness::namespace::{self, Router};
 use serde_json::json;
 
 use super::agent::{Agent, items};
-use super::racks::{self, RACKS, Rack};
-use super::{Programs, namespace, retry, with_logs};
+use super::{Programs, retry, with_logs};
 use crate::bench::random::Rng;
 use xtask::arguments::Arguments;
 
 /// The statuses in `/v1/agent/members`.
 const ALIVE: u64 = 1;
 const FAILED: u64 = 4;
+
+/// The number of network namespaces. That of rack N has the addresses 10.32.N.0/24.
+const RACKS: u8 = 5;
 
 /// The agents that a kill or a pause hits.
 const VICTIMS: usize = 4;
@@ -39,40 +43,38 @@ pub(crate) fn mixed_pool(mut arguments: Arguments) -> Result<()> {
     if !namespace::enter()? {
         return Ok(());
     }
-    let racks = (0..RACKS).map(Rack::create).collect::<Result<Vec<_>>>()?;
-    with_logs("mixed-pool-", |folder| Pool::start(&programs, folder, &racks, size, rng)?.run(time))
+    with_logs("mixed-pool-", |folder| Pool::start(&programs, folder, size, rng)?.run(time))
 }
 
 /// Agents of HashiCorp's at the even positions, and ours at the odd ones.
 struct Pool {
     agents: Vec<Agent>,
     logs: Vec<BufReader<File>>,
+    router: Router,
     rng: Rng,
     /// The reports of failure about members that the reporter could reach.
     false_reports: usize,
 }
 
 impl Pool {
-    fn start(
-        programs: &Programs,
-        folder: &Path,
-        racks: &[Rack],
-        size: u8,
-        rng: Rng,
-    ) -> Result<Self> {
-        let mut pool = Self { agents: Vec::new(), logs: Vec::new(), rng, false_reports: 0 };
+    fn start(programs: &Programs, folder: &Path, size: u8, rng: Rng) -> Result<Self> {
+        let router = Router::start()?;
+        let racks = (0..RACKS).map(|rack| router.add_host(&format!("rack{rack}")));
+        let racks = racks.collect::<Result<Vec<_>>>()?;
+        let mut pool = Self { agents: Vec::new(), logs: Vec::new(), router, rng, false_reports: 0 };
         for number in 0..2 * size {
             let (program, kind) = [(&programs.hashicorp, "theirs"), (&programs.ours, "ours")]
                 [usize::from(number % 2)];
-            let rack = &racks[usize::from(number % RACKS)];
-            let ip = rack.add_address(number / RACKS)?;
+            let rack = number % RACKS;
+            let ip = Ipv4Addr::new(10, 32, rack, 10 + number / RACKS);
+            pool.router.add_address(&format!("rack{rack}"), ip)?;
             let contacts = Vec::from_iter(pool.agents.iter().rev().take(3).map(|it| it.ip));
             let settings = json!({"retry_join": contacts});
-            let mut agent = Agent::new(program, folder, format!("{kind}-{number}"), ip, settings)?;
-            agent.host = Some(rack.host());
+            let mut agent = Agent::new(program, folder, format!("{kind}-{number}"), ip, &settings)?;
+            agent.inner.spec.command_prefix.clone_from(&racks[usize::from(rack)]);
             agent.start()?;
             agent.wait_until_up()?;
-            pool.logs.push(BufReader::new(File::open(agent.log())?));
+            pool.logs.push(BufReader::new(File::open(agent.inner.log_file())?));
             pool.agents.push(agent);
         }
         Ok(pool)
@@ -121,13 +123,19 @@ impl Pool {
         let mut rack = || u8::try_from(self.rng.below(RACKS.into()));
         let cut = Vec::from_iter(BTreeSet::from([rack()?, rack()?]));
         let time = self.duration();
-        racks::set_cut(&cut, true)?;
+        for inner in &cut {
+            for outer in (0..RACKS).filter(|rack| !cut.contains(rack)) {
+                let [inner, outer] = [*inner, outer].map(|rack| format!("10.32.{rack}.0/24"));
+                self.router.discard(&inner, &outer)?;
+                self.router.discard(&outer, &inner)?;
+            }
+        }
         sleep(time);
         let is_cut = |at| cut.iter().any(|rack| usize::from(*rack) == at % usize::from(RACKS));
         let is_across = |reporter, subject| is_cut(reporter) != is_cut(subject);
         self.false_reports +=
             self.judge(&format!("partition of racks {cut:?} for {time:?}"), is_across)?;
-        racks::set_cut(&cut, false)?;
+        self.router.heal()?;
         self.recover("its end", is_across)
     }
 

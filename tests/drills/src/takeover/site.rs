@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::agent::{Agent, call, items};
 use super::federation::Role;
-use super::namespace::shell;
 use super::{Programs, retry};
+use harness::namespace::sh;
 
 /// The token of requests to servers.
 pub(super) const MANAGEMENT_TOKEN: &str = "00000000-0000-0000-0000-00000000aaaa";
@@ -81,7 +81,7 @@ impl<'a> Site<'a> {
         };
         if layout.has_tls {
             let tls = format!("'{}' tls", programs.hashicorp.display());
-            shell(&format!(
+            sh(&format!(
                 "cd '{}'; {tls} ca create; {tls} cert create -server; {tls} cert create -client; \
                  {tls} cert create -server -dc={OTHER_DATACENTER}",
                 folder.display()
@@ -129,11 +129,9 @@ impl<'a> Site<'a> {
         let (real, other) = (self.server_settings(DATACENTER, &[]), self.address(OTHER));
         for at in 0..self.new.len() {
             let server = &mut self.new[at];
-            server.configure(|settings| {
-                settings
-                    .extend(["primary_datacenter", "acl"].map(|it| (it.into(), real[it].clone())));
-                settings.insert("retry_join_wan".into(), json!([other]));
-            })?;
+            let settings = &mut server.inner.spec.settings;
+            settings.extend(["primary_datacenter", "acl"].map(|it| (it.into(), real[it].clone())));
+            settings.insert("retry_join_wan".into(), json!([other]));
             server.kill()?;
             server.start()?;
             // The others may have lost their interim token by now.
@@ -232,7 +230,7 @@ impl<'a> Site<'a> {
             }
         }
         let name = format!("{role}-{number}");
-        let mut agent = Agent::new(program, self.folder, name, self.address(number), settings)?;
+        let mut agent = Agent::new(program, self.folder, name, self.address(number), &settings)?;
         agent.start()?;
         Ok(agent)
     }
