@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -92,6 +93,9 @@ struct State {
 struct Shared {
     started: Instant,
     addresses: Vec<SocketAddr>,
+    /// The agents that get the workload.
+    entries: Range<usize>,
+    token: Option<String>,
     state: Mutex<State>,
     stop_signal: Condvar,
     max_pause: Duration,
@@ -132,9 +136,35 @@ impl Clients {
         workload: Workload,
         rng: &mut Rng,
     ) -> Self {
+        Self::start_at(addresses, 0..addresses.len(), None, servers, workload, rng)
+    }
+
+    /// Starts clients that send their workload only to the client agents, with the cluster's token.
+    pub fn start_at_client_agents(cluster: &Cluster, workload: Workload, rng: &mut Rng) -> Self {
+        let entries = cluster.servers..cluster.agents.len();
+        Self::start_at(
+            &cluster.addresses(),
+            entries,
+            cluster.token(),
+            cluster.servers,
+            workload,
+            rng,
+        )
+    }
+
+    fn start_at(
+        addresses: &[SocketAddr],
+        entries: Range<usize>,
+        token: Option<&str>,
+        servers: usize,
+        workload: Workload,
+        rng: &mut Rng,
+    ) -> Self {
         let shared = Arc::new(Shared {
             started: Instant::now(),
             addresses: addresses.to_vec(),
+            entries: entries.clone(),
+            token: token.map(str::to_owned),
             state: Mutex::default(),
             stop_signal: Condvar::new(),
             max_pause: workload.max_pause,
@@ -143,7 +173,7 @@ impl Clients {
         for _ in 0..workload.keys {
             clients.spawn(rng, Client::use_keys);
         }
-        for agent in 0..addresses.len() {
+        for agent in entries {
             clients.spawn(rng, move |client| {
                 client.pinned_agent = Some(agent);
                 client.use_keys();
@@ -359,12 +389,13 @@ impl Client {
     }
 
     fn pick_agent(&mut self) -> usize {
-        let picked = self.rng.index(self.shared.addresses.len());
+        let (first, count) = (self.shared.entries.start, self.shared.entries.len());
+        let picked = self.rng.index(count);
         let avoided = self.shared.state().avoided;
         match self.pinned_agent {
             Some(pinned_agent) => pinned_agent,
-            None if avoided == Some(picked) => (picked + 1) % self.shared.addresses.len(),
-            None => picked,
+            None if avoided == Some(first + picked) => first + (picked + 1) % count,
+            None => first + picked,
         }
     }
 
@@ -382,7 +413,7 @@ impl Client {
             None => match Connection::connect(self.shared.addresses[agent]) {
                 Ok(connection) => {
                     self.connected += 1;
-                    connection
+                    connection.with_token(self.shared.token.as_deref())
                 }
                 Err(error) => return RequestResult::Refused(error.to_string()),
             },

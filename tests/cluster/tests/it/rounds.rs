@@ -1,14 +1,17 @@
 //! Rounds of random faults: `cargo xtask cluster --rounds N --seed S`.
 
+use std::time::{Duration, Instant};
+
 use cluster::relay::Link;
-use cluster::{Clients, Cluster, ClusterConfig, Rng, Workload, env_number};
+use cluster::{Clients, Cluster, ClusterConfig, Rng, Workload, env_number, wait_until};
 
 /// A fault to inject.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
     KillLeader,
     KillFollower,
     KillAll,
+    LoseQuorum,
     Pause,
     Wipe,
     Isolate,
@@ -18,10 +21,11 @@ enum Fault {
     Nothing,
 }
 
-const FAULTS: [Fault; 10] = [
+const FAULTS: [Fault; 11] = [
     Fault::KillLeader,
     Fault::KillFollower,
     Fault::KillAll,
+    Fault::LoseQuorum,
     Fault::Pause,
     Fault::Wipe,
     Fault::Isolate,
@@ -45,39 +49,67 @@ fn history_is_consistent_under_random_faults() {
     }
 }
 
+/// The set-up that we recommend, with all traffic through client agents.
+#[test]
+fn the_production_set_up_survives_a_minute_of_faults() {
+    let mut rng = Rng::seeded();
+    let mut cluster = Cluster::form(&ClusterConfig::servers(3).clients(2).with_relays());
+    let refused =
+        cluster::request(cluster.addresses()[3], "PUT", "/v1/kv/a", b"", cluster::TIMEOUT);
+    assert_eq!(refused.unwrap().status, 403, "a write without a token");
+    let clients = Clients::start_at_client_agents(&cluster, Workload::ALL, &mut rng);
+    let (start, mut left) = (Instant::now(), Vec::new());
+    while start.elapsed() < Duration::from_secs(60) {
+        // No fault is repeated before all have had their turn. A wiped server would wait for its name to become free.
+        if left.is_empty() {
+            left.extend(FAULTS.iter().filter(|it| ![Fault::Wipe, Fault::Nothing].contains(it)));
+        }
+        let fault = left.swap_remove(rng.index(left.len()));
+        survive(&mut cluster, &mut rng, &clients, fault);
+    }
+    verify(&cluster, clients);
+}
+
 fn run_round(rng: &mut Rng, servers: usize) {
     let mut cluster =
         Cluster::form(&ClusterConfig::servers(servers).plain().clients(1).with_relays());
-    let all: Vec<usize> = (0..servers).collect();
-    cluster.wait_for_voters(&all);
+    cluster.wait_for_voters(&Vec::from_iter(0..servers));
     let clients = Clients::start(&cluster.addresses(), servers, Workload::ALL, rng);
     for _ in 0..FAULTS_PER_ROUND {
-        clients.wait_for_writes(rng.between(20, 150));
         let fault = FAULTS[rng.index(FAULTS.len())];
-        println!("  {fault:?}");
-        let before = clients.errors().len();
-        inject(&mut cluster, rng, &clients, fault);
-        // Heal the cluster before the next fault.
-        clients.avoid(None);
-        if let Some(relays) = &cluster.relays {
-            relays.heal();
-        }
-        for index in 0..servers {
-            if !cluster.agents[index].is_running() {
-                cluster.start(index);
-            }
-        }
-        cluster.wait_until_writable();
-        cluster.wait_for_voters(&all);
-        clients.wait_for_write_after(clients.now());
-        for error in clients.errors().iter().skip(before) {
-            println!("    {error:?}");
+        survive(&mut cluster, rng, &clients, fault);
+    }
+    verify(&cluster, clients);
+}
+
+/// Injects a fault under load, and heals the cluster.
+fn survive(cluster: &mut Cluster, rng: &mut Rng, clients: &Clients, fault: Fault) {
+    clients.wait_for_writes(rng.between(20, 150));
+    println!("  {fault:?}");
+    let before = clients.errors().len();
+    inject(cluster, rng, clients, fault);
+    clients.avoid(None);
+    if let Some(relays) = &cluster.relays {
+        relays.heal();
+    }
+    for index in 0..cluster.servers {
+        if !cluster.agents[index].is_running() {
+            cluster.start(index);
         }
     }
+    cluster.wait_until_writable();
+    cluster.wait_for_voters(&Vec::from_iter(0..cluster.servers));
+    clients.wait_for_write_after(clients.now());
+    for error in clients.errors().iter().skip(before) {
+        println!("    {error:?}");
+    }
+}
+
+fn verify(cluster: &Cluster, clients: Clients) {
     let (restores, saves) = clients.restores_and_saves();
     println!("  {restores} restores, {saves} snapshots, {} without an answer", clients.unknown());
     clients.stop_restores();
-    clients.verify(&cluster);
+    clients.verify(cluster);
 }
 
 fn inject(cluster: &mut Cluster, rng: &mut Rng, clients: &Clients, fault: Fault) {
@@ -103,6 +135,15 @@ fn inject(cluster: &mut Cluster, rng: &mut Rng, clients: &Clients, fault: Fault)
             for index in 0..cluster.servers {
                 cluster.agents[index].kill();
             }
+        }
+        Fault::LoseQuorum => {
+            for step in 1..cluster.servers {
+                cluster.agents[(victim + step) % cluster.servers].kill();
+            }
+            wait_until(cluster::TIMEOUT, "the last server has no leader", || {
+                let leader = cluster.agents[victim].try_get_json("/v1/status/leader")?;
+                if leader == "" { Ok(()) } else { Err(leader.to_string()) }
+            });
         }
         Fault::Pause => {
             cluster.agents[victim].pause();
