@@ -110,7 +110,7 @@ const COMMANDS: &[Command] = &[
     Command {
         name: "rolling",
         operands: "OLD_BINARY [--release] [--no-build] [--binary PATH]",
-        about: "upgrade a cluster from an older binary agent by agent under writes, downgrade a server and a client agent, and compare the responses of every endpoint",
+        about: "upgrade a cluster from an older binary agent by agent under writes, downgrade a server and a client agent, and compare the responses of every endpoint; from 0.4.0 on, also take a cluster from -init there and back",
         run: in_drills,
     },
     #[cfg(target_os = "linux")]

@@ -1,12 +1,14 @@
 //! The command `rolling`: upgrades a running cluster from an older program to the one built here, agent by agent, and then
 //! downgrades a server and a client agent. Meanwhile a client writes, and the responses of every endpoint are compared
-//! between old and new agents.
+//! between old and new agents. If the older program has `-init`, such a cluster first goes there and back as a whole.
 
 mod agent;
 mod datacenters;
 mod features;
+mod production;
 mod requests;
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -49,7 +51,14 @@ pub(crate) fn rolling(mut arguments: Arguments) -> Result<()> {
         run(command.args(is_release.then_some("--release")))?;
     }
     // All agents use the default ports on their own loopback addresses, so they need their own network namespace.
-    if namespace::enter()? { upgrade(Path::new(old), &new) } else { Ok(()) }
+    if !namespace::enter()? {
+        return Ok(());
+    }
+    let old = Path::new(old);
+    if release(old)? >= production::SINCE {
+        production::there_and_back(old, &new)?;
+    }
+    upgrade(old, &new)
 }
 
 /// Three servers and two client agents.
@@ -218,7 +227,7 @@ fn compare(cluster: &Cluster<'_>, expected: &[Vec<Exchange>; 2]) -> Result<Vec<D
 }
 
 /// Writes numbered keys until `stop` is set; returns the acknowledged ones and the number of failed writes.
-fn write(address: SocketAddr, stop: Arc<AtomicBool>) -> JoinHandle<(Vec<u64>, u64)> {
+fn write(address: SocketAddr, token: String, stop: Arc<AtomicBool>) -> JoinHandle<(Vec<u64>, u64)> {
     thread::spawn(move || {
         let (mut acknowledged, mut failed) = (Vec::new(), 0);
         for number in 0.. {
@@ -226,7 +235,8 @@ fn write(address: SocketAddr, stop: Arc<AtomicBool>) -> JoinHandle<(Vec<u64>, u6
                 break;
             }
             let value = number.to_string();
-            let written = once(address, "PUT", &format!("/v1/kv/w/{number}"), value.as_bytes());
+            let written =
+                once(address, "PUT", &format!("/v1/kv/w/{number}?token={token}"), value.as_bytes());
             match written {
                 Ok(response) if response.status == 200 => acknowledged.push(number),
                 Ok(_) | Err(_) => failed += 1,
@@ -235,6 +245,18 @@ fn write(address: SocketAddr, stop: Arc<AtomicBool>) -> JoinHandle<(Vec<u64>, u6
         }
         (acknowledged, failed)
     })
+}
+
+/// Counts the acknowledged writes that an agent doesn't show.
+fn count_lost(agent: &harness::Agent, acknowledged: &[u64]) -> Result<usize> {
+    let rows = agent.try_request("GET", "/v1/kv/w/?recurse", b"")?.json();
+    let rows = rows.as_array().context("a list of keys")?.iter();
+    let found = BTreeSet::from_iter(rows.map(|row| (row["Key"].as_str(), row["Value"].as_str())));
+    let is_lost = |number: &&u64| {
+        let value = base64_simd::STANDARD.encode_to_string(number.to_string());
+        !found.contains(&(Some(&*format!("w/{number}")), Some(&*value)))
+    };
+    Ok(acknowledged.iter().filter(is_lost).count())
 }
 
 /// Transfers leadership. While an older server doesn't know the request, the error must name that server.
@@ -270,7 +292,7 @@ fn upgrade_in(old: &Path, new: &Path, folder: &Path) -> Result<()> {
     features::write_before(&cluster)?;
     let before = cluster.responses()?;
     let stop = Arc::new(AtomicBool::new(false));
-    let writer = write(cluster.agents[3].http(), Arc::clone(&stop));
+    let writer = write(cluster.agents[3].http(), String::new(), Arc::clone(&stop));
 
     // A new follower and a new client agent, with an old leader.
     let leader = cluster.leader()?;
@@ -318,13 +340,8 @@ fn upgrade_in(old: &Path, new: &Path, folder: &Path) -> Result<()> {
     stop.store(true, Ordering::Relaxed);
     let (acknowledged, failed) =
         writer.join().map_err(|_| anyhow::anyhow!("the writer panicked"))?;
-    let mut lost = 0;
-    for agent in &cluster.agents {
-        for number in &acknowledged {
-            let found = once(agent.http(), "GET", &format!("/v1/kv/w/{number}?raw"), b"")?;
-            lost += usize::from(found.into_body()? != number.to_string().as_bytes());
-        }
-    }
+    let agents = cluster.agents.iter();
+    let lost = agents.map(|agent| count_lost(agent, &acknowledged)).sum::<Result<usize>>()?;
     println!(
         "{} writes acknowledged, {failed} failed while agents restarted, {lost} lost",
         acknowledged.len()
