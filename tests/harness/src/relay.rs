@@ -17,6 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Semaphore, watch};
+use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::agent::AgentSpec;
@@ -353,9 +354,12 @@ async fn forward_connections(
             continue;
         };
         let local = listener.local_addr().unwrap_or(target);
-        let from = shared.sender_of_connection(address, local);
         let shared = Arc::clone(&shared);
         tokio::spawn(async move {
+            // Reading `/proc` takes milliseconds, in which no other traffic would pass.
+            let finder = Arc::clone(&shared);
+            let from = spawn_blocking(move || finder.sender_of_connection(address, local)).await;
+            let Ok(from) = from else { return };
             // Both sockets are closed whatever the result.
             let _ = forward_connection(&shared, peer, from, to, target).await;
             drop(permit);
