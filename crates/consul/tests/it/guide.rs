@@ -74,6 +74,7 @@ fn steps(page: &str) -> Vec<Step> {
 struct Sandbox {
     folder: tempfile::TempDir,
     address: String,
+    ports: [u16; 5],
     started: Vec<Child>,
 }
 
@@ -81,7 +82,7 @@ impl Sandbox {
     /// Creates a directory with a wrapper of `consul` whose agents listen on free ports.
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let [http, server, serf_lan, serf_wan, dns] = free_ports();
+        let all @ [http, server, serf_lan, serf_wan, dns] = free_ports();
         let ports = serde_json::json!({
             "bind_addr": "127.0.0.1",
             "ports": {"http": http, "server": server, "serf_lan": serf_lan, "serf_wan": serf_wan, "dns": dns},
@@ -97,7 +98,7 @@ impl Sandbox {
         );
         fs::write(&program, script).unwrap();
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
-        Self { folder, address: format!("127.0.0.1:{http}"), started: Vec::new() }
+        Self { folder, address: format!("127.0.0.1:{http}"), ports: all, started: Vec::new() }
     }
 
     fn shell(&self, script: &str) -> Command {
@@ -185,6 +186,11 @@ fn the_commands_of_the_migration_guide_work() {
     run_guide("docs/guides/migrate.md", 8);
 }
 
+fn is_free(port: &u16) -> bool {
+    let address = ("127.0.0.1", *port);
+    std::net::TcpListener::bind(address).is_ok() && std::net::UdpSocket::bind(address).is_ok()
+}
+
 fn run_guide(path: &str, steps_min: usize) {
     let page = fs::read_to_string(root().join(path)).unwrap();
     let mut left = VecDeque::from(steps(&page));
@@ -195,6 +201,8 @@ fn run_guide(path: &str, steps_min: usize) {
             Step::Run(way, script) => dir.run(way, &script),
             Step::LoseServers => {
                 dir.end_all();
+                // Only the shell was waited for, and the agent may end later.
+                harness::wait_for("the agent's ports are free", || dir.ports.iter().all(is_free));
                 fs::remove_dir_all(dir.folder.path().join("data")).unwrap();
             }
             Step::CopyFile(file, name) => {
