@@ -20,7 +20,6 @@ use openraft::errors::{
     ClientWriteError, Fatal, ForwardReason, ForwardToLeader, InitializeError,
     LinearizableReadError, RaftError,
 };
-use openraft::raft::VoteRequest;
 use openraft::{Instant, ServerState};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -43,7 +42,7 @@ use crate::lost_tail::LostTail;
 use crate::machine::{ApplyResponse, StateMachine};
 use crate::metrics;
 use crate::peer::{NodeId, Peer};
-use crate::raft::codec::{Request, Response};
+use crate::raft::codec::{Candidacy, Request, Response};
 use crate::raft::failures::Failures;
 use crate::raft::machine::CheckpointTracker;
 use crate::raft::network::{Addresses, Network, to_peer};
@@ -166,7 +165,7 @@ impl Consensus {
             !is_tail_lost && log.bounds() == (None, None) && identity.is_first_vote();
         let vote = if is_bootstrap_incomplete { identity.no_vote() } else { identity.vote };
         let health = LeaderHealth::default();
-        let fence = Fence::default();
+        let (fence, stop) = (Fence::default(), Stop::default());
         let network = Network {
             health: health.clone(),
             transport,
@@ -178,18 +177,19 @@ impl Consensus {
             fence: fence.clone(),
             suspicion: Arc::default(),
             failures: Failures::default(),
+            stop: stop.clone(),
         };
         let storage =
             Storage::new(log.clone(), Some(vote), recovered_members.clone(), fence.clone());
         let raft = Raft::new(
             identity.id,
-            Arc::new(raft_config(&config, !is_tail_lost)?),
+            Arc::new(raft_config(&config)?),
             network.clone(),
             storage.clone(),
             machine,
         )
         .await
-        .map_err(|fatal| start_error(&*disk, &fatal))?;
+        .map_err(|error| start_error(&*disk, &error))?;
         let known_state = KnownState::load(&*disk, &log, tracker.applied())?;
 
         let (had_lost_tail, end) = (is_tail_lost, log.bounds().1.map_or(0, |last| last.index));
@@ -198,7 +198,6 @@ impl Consensus {
         let given_up_after = (had_lost_tail && !is_tail_lost)
             .then_some(end)
             .or(recovered_members.as_ref().map(|recovered| recovered.through.index));
-        let stop = Stop::default();
         if let Some(recovered) = recovered_members {
             spawn_membership_recovery(&raft, recovered, &config, &tasks, stop.clone());
         }
@@ -393,7 +392,9 @@ impl Consensus {
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
                 return Err(MembershipError::AlreadyBootstrapped);
             }
-            Err(RaftError::APIError(error @ InitializeError::NotInMembers(_))) => {
+            Err(RaftError::APIError(
+                error @ (InitializeError::NotInMembers(_) | InitializeError::InvalidMembership(_)),
+            )) => {
                 return Err(MembershipError::Refused(error.to_string()));
             }
             Err(RaftError::Fatal(_)) => return Err(MembershipError::Stopped),
@@ -625,7 +626,7 @@ impl Consensus {
             last_checkpoint_term: checkpoint.term,
             leader,
             voters: peers(membership.voter_ids().collect()),
-            learners: peers(membership.learner_ids().collect()),
+            learners: peers(membership.non_write_voter_ids().collect()),
             membership_index: metrics.membership_config.log_id().map_or(0, |id| id.index),
             last_contact: self.last_contact(),
             tail_lost: member.lost_tail.is_incomplete(),
@@ -705,7 +706,7 @@ impl Consensus {
             return Some(false);
         }
         // A pre-vote changes nothing, and this one is granted by no server with a log.
-        let probe = Request::PreVote(VoteRequest::new(Vote::new(0, self.id()), None));
+        let probe = Request::PreVote(Candidacy::new(Vote::new(0, self.id()), None));
         let network = &self.member.rebuilds.network;
         let Ok(Response::Vote(answer)) = network.call(peer, probe, network.timeout).await else {
             return None;
@@ -728,7 +729,7 @@ impl Consensus {
     }
 }
 
-/// Starts an election at once for a sole voter, which also accepts the loss of its log's tail.
+/// Allows elections, and starts one at once for a sole voter, which also accepts the loss of its log's tail.
 ///
 /// Returns whether the member still has to receive a lost tail before it votes.
 async fn prepare_elections(
@@ -751,7 +752,6 @@ async fn prepare_elections(
             "the tail of the log was damaged and has been truncated; the last writes before the stop may be lost"
         );
         LostTail::unmark(log).await?;
-        raft.runtime_config().elect(true);
         is_tail_lost = false;
     }
     if is_tail_lost {
@@ -763,6 +763,8 @@ async fn prepare_elections(
         // No other server can win the election, so the election timeout isn't awaited.
         let _ = raft.trigger().elect(false).await;
     }
+    // Not earlier, or the library would begin a second election of a sole voter.
+    raft.runtime_config().elect(!is_tail_lost);
     Ok(is_tail_lost)
 }
 
@@ -826,11 +828,11 @@ fn is_voter(membership: &Membership, id: NodeId) -> bool {
     membership.get_joint_config().iter().any(|voters| voters.contains(&id))
 }
 
-fn start_error(disk: &dyn Disk, fatal: &Fatal<Types>) -> StartError {
-    StartError::Unusable { directory: disk.location(), reason: fatal.to_string() }
+fn start_error(disk: &dyn Disk, error: &impl ToString) -> StartError {
+    StartError::Unusable { directory: disk.location(), reason: error.to_string() }
 }
 
-fn raft_config(config: &Config, may_elect: bool) -> Result<openraft::Config, StartError> {
+fn raft_config(config: &Config) -> Result<openraft::Config, StartError> {
     let milliseconds = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let raft = openraft::Config {
         cluster_name: config.cluster.clone(),
@@ -844,14 +846,15 @@ fn raft_config(config: &Config, may_elect: bool) -> Result<openraft::Config, Sta
         max_in_snapshot_log_to_keep: u64::MAX,
         purge_batch_size: 1,
         state_machine_channel_size: Some(APPLY_QUEUE_MAX),
-        enable_elect: may_elect,
+        // `prepare_elections` allows them.
+        enable_elect: false,
         enable_pre_vote: Some(true),
         // Otherwise a follower whose disk went back in time would never be sent the lost entries again.
         allow_log_reversion: Some(true),
-        // By default a restarted leader goes on in its old term. It could write other entries at indexes for which its
-        // followers already hold entries that it had not synced.
+        // By default a restarted leader stands for election at once: without a pre-vote, and even if it has lost the tail
+        // of its log.
         enable_leader_restore: Some(false),
-        backoff: String::from("50ms 100ms ...1s"),
+        backoff: Some(String::from("50ms 100ms ...1s")),
         ..openraft::Config::default()
     };
     raft.validate().map_err(|_| {

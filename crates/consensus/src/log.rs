@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use locks::{Condvar, Mutex, MutexGuard};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 pub(crate) use record::{Body, Entry, EntryId};
@@ -36,6 +36,19 @@ use crate::space::SpaceState;
 
 /// Called when an operation is on disk, or has failed.
 pub(crate) type Callback = Box<dyn FnOnce(io::Result<()>) + Send>;
+
+/// Returns a callback, and a future that resolves to its argument.
+pub(crate) fn completion() -> (Callback, impl Future<Output = io::Result<()>>) {
+    let (sender, receiver) = oneshot::channel();
+    let done: Callback = Box::new(move |outcome| {
+        // The caller may have stopped waiting.
+        let _ = sender.send(outcome);
+    });
+    (
+        done,
+        async move { receiver.await.unwrap_or_else(|_| Err(io::Error::other("the log is closed"))) },
+    )
+}
 
 /// Sizes of segments and of the cache, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -73,6 +86,10 @@ pub(crate) enum Operation {
     /// Removes a small file.
     Remove {
         file: &'static str,
+        done: Callback,
+    },
+    /// Waits for the operations before it.
+    Barrier {
         done: Callback,
     },
 }
@@ -263,6 +280,13 @@ impl Log {
     /// Removes a small file durably. Does nothing if there is none.
     pub(crate) fn remove(&self, file: &'static str, done: Callback) {
         self.queue(self.state(), Operation::Remove { file, done });
+    }
+
+    /// Returns when all operations that were queued before are on disk.
+    pub(crate) async fn barrier(&self) -> io::Result<()> {
+        let (done, passed) = completion();
+        self.queue(self.state(), Operation::Barrier { done });
+        passed.await
     }
 
     /// Makes the writer finish the queued operations and end.
@@ -488,7 +512,8 @@ impl Operation {
             | Self::TruncateAfter { done, .. }
             | Self::DropThrough { done, .. }
             | Self::Replace { done, .. }
-            | Self::Remove { done, .. } => done,
+            | Self::Remove { done, .. }
+            | Self::Barrier { done } => done,
         };
         done(Err(io::Error::other(String::from(reason))));
     }

@@ -10,12 +10,11 @@ use std::io;
 use std::time::Duration;
 
 use locks::{Mutex, MutexGuard};
-use tokio::sync::oneshot;
 
 use crate::disk::Disk;
 use crate::durable::{self, LOST_TAIL_FILE, NEEDS_LEADER_FILE};
 use crate::log::recover::Damage;
-use crate::log::{EntryId, Log};
+use crate::log::{EntryId, Log, completion};
 use crate::peer::{NodeId, Peer};
 use crate::raft::codec::{Request, Response};
 use crate::raft::network::{Network, to_peer};
@@ -112,10 +111,10 @@ impl LostTail {
 
     /// Removes the marker files.
     pub(crate) async fn unmark(log: &Log) -> io::Result<()> {
-        let (done, removed) = oneshot::channel();
+        let (done, removed) = completion();
         log.remove(LOST_TAIL_FILE, Box::new(drop));
-        log.remove(NEEDS_LEADER_FILE, Box::new(move |outcome| drop(done.send(outcome))));
-        removed.await.unwrap_or_else(|_| Err(io::Error::other("the log is closed")))
+        log.remove(NEEDS_LEADER_FILE, done);
+        removed.await
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

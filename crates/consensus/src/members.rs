@@ -21,8 +21,8 @@ use crate::recovery::RecoveredMembership;
 
 type Change = ChangeMembers<NodeId, Node>;
 
-/// Maximum duration of a membership change, in maximum election timeouts. A change needs two rounds to a majority, and may
-/// have to wait for another change.
+/// Maximum duration of a membership change, in maximum election timeouts. A change needs up to two rounds to a majority, and
+/// may have to wait for another change.
 const CHANGE_TIMEOUTS: u32 = 10;
 
 /// Maximum time to wait for a new member to catch up. After that the caller has to try again; replication goes on.

@@ -38,7 +38,7 @@ pub(crate) type Entry = openraft::alias::EntryOf<Types>;
 pub(crate) type Membership = openraft::Membership<NodeId, Node>;
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<Types>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<Types>;
-pub(crate) type CommittedLeader = openraft::alias::CommittedLeaderIdOf<Types>;
+pub(crate) type Snapshot = openraft::alias::SnapshotOf<Types, machine::CheckpointFile>;
 pub(crate) type Raft = openraft::Raft<Types, machine::Machine>;
 
 /// A proposed command. The library prints only its length.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use openraft::ServerState;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use openraft::storage::Snapshot;
 use tokio::sync::{Mutex, RwLock};
 use tokio::time::Instant;
@@ -22,7 +22,7 @@ use crate::log::{EntryId, Log};
 use crate::lost_tail::LostTail;
 use crate::metrics;
 use crate::peer::NodeId;
-use crate::raft::codec::{Chunk, Envelope, Malformed, Request, Response};
+use crate::raft::codec::{Appended, Candidacy, Chunk, Envelope, Malformed, Request, Response};
 use crate::raft::machine::{AppendLock, CheckpointTracker, IncomingFile, check_incoming};
 use crate::raft::{Raft, Types, Vote, from_log_id, to_log_id};
 use crate::rebuild::{Rebuilds, Received};
@@ -171,26 +171,31 @@ impl RequestHandler {
         }
     }
 
-    async fn vote(&self, mut request: VoteRequest<Types>) -> Response {
-        let mut no_appends = None;
+    async fn vote(&self, request: Candidacy) -> Response {
+        let candidate = request.vote.leader_id;
+        let (mut no_appends, mut released) = (None, None);
         if self.granted.released().is_some() {
             no_appends = Some(self.receiving.append_lock.write().await);
-            let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await;
-            // This flag is the library's only way to vote before its own lease has ended.
-            request.leadership_transfer |= vote.is_ok_and(|it| self.granted.released() == Some(it));
+            // To name a transfer is the library's only way to vote before its own lease has ended.
+            released = self.granted.released();
         }
-        let candidate = request.vote.leader_id.voted_for;
-        let response = self.raft.vote(request).await;
+        if request.is_transfer {
+            // A term has one leader, so the request needn't name the one that has handed over.
+            let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await.ok();
+            let predecessor = candidate.term.checked_sub(1);
+            released = vote.filter(|it| Some(it.leader_id.term) == predecessor).or(released);
+        }
+        let response = self.raft.vote(request.to_request(released)).await;
         drop(no_appends);
         if response.as_ref().is_ok_and(|response| response.vote_granted) {
-            self.granted.note_rival(candidate, true);
+            self.granted.note_rival(candidate.voted_for, true);
         }
         response.map_or_else(|error| refuse(&error.to_string()), Response::Vote)
     }
 
-    async fn pre_vote(&self, request: VoteRequest<Types>) -> Response {
-        let (candidate, last) = (request.vote.leader_id, request.last_log_id);
-        let mut response = match self.raft.pre_vote(request).await {
+    async fn pre_vote(&self, request: Candidacy) -> Response {
+        let (candidate, last) = (request.vote.leader_id, request.last);
+        let mut response = match self.raft.pre_vote(request.to_request(None)).await {
             Ok(response) => response,
             Err(error) => return refuse(&error.to_string()),
         };
@@ -239,7 +244,12 @@ impl RequestHandler {
         self.granted.renew();
         let response = self.raft.append_entries(request).await.map_err(io::Error::other)?;
         drop(append_lock);
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        let response = match response {
+            Ok(_) => Appended::All,
+            Err(AppendError::Conflict { .. }) => Appended::Conflict,
+            Err(AppendError::HigherVote(vote)) => Appended::HigherVote(vote),
+        };
+        if !matches!(response, Appended::HigherVote(_)) {
             self.last_contact.record(arrived, committed, self.applied_index());
         }
         self.lost_tail.check_complete().await?;
@@ -426,13 +436,13 @@ impl RequestHandler {
             entries: Vec::new(),
             leader_commit: previous.map(to_log_id),
         };
-        // In the pinned release of the library, the response comes when all entries that were accepted before are on disk.
-        // Release 0.10.2 waits only for `prev_log_id`, so it needs a barrier in the log's own queue here.
-        let flushed = self.raft.append_entries(nothing(None)).await;
-        flushed.map_err(io::Error::other)?;
+        // The response comes when the library has passed all earlier entries to the log. It doesn't wait for them to be on
+        // disk (`handle_append_entries` in its `engine/engine_impl.rs`), but would take them to be after the checkpoint.
+        let _ = self.raft.append_entries(nothing(None)).await.map_err(io::Error::other)?;
+        self.log.barrier().await?;
         if self.log.id_at(last.index)? == Some(last) {
             let committed = self.raft.append_entries(nothing(Some(last))).await;
-            if let AppendEntriesResponse::Success = committed.map_err(io::Error::other)? {
+            if committed.map_err(io::Error::other)?.is_ok() {
                 return Ok(None);
             }
         }

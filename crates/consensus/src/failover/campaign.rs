@@ -6,14 +6,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use openraft::raft::VoteRequest;
 use rand::RngExt as _;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Failover;
 use crate::lease::Rival;
 use crate::peer::NodeId;
-use crate::raft::codec::{Request, Response};
+use crate::raft::codec::{Candidacy, Request, Response};
 use crate::raft::network::to_peer;
 use crate::raft::runtime::SeededRng;
 use crate::raft::{Membership, Vote};
@@ -72,12 +71,12 @@ impl Failover {
     }
 
     /// Returns the library's vote and membership, and the request for a pre-vote.
-    async fn view(&self) -> Option<(Vote, Membership, VoteRequest<crate::raft::Types>)> {
+    async fn view(&self) -> Option<(Vote, Membership, Candidacy)> {
         let (id, log) = (self.id, self.network.log.clone());
         let view = self.raft.with_raft_state(move |state| {
             let vote = *state.vote_ref();
             let last = log.bounds().1.map(crate::raft::to_log_id);
-            let request = VoteRequest::new(Vote::new(vote.leader_id.term + 1, id), last);
+            let request = Candidacy::new(Vote::new(vote.leader_id.term + 1, id), last);
             (vote, state.membership_state.effective().membership().clone(), request)
         });
         view.await.ok()
@@ -87,12 +86,12 @@ impl Failover {
     async fn poll(
         &self,
         membership: &Membership,
-        request: VoteRequest<crate::raft::Types>,
+        request: Candidacy,
         absent: NodeId,
     ) -> bool {
         let others = membership.voter_ids().filter(|id| ![self.id, absent].contains(id));
         let ask = |id| {
-            let (peer, request) = (to_peer(id, membership.get_node(&id)?), request.clone());
+            let peer = to_peer(id, membership.get_node(&id)?);
             Some(async move {
                 let timeout = self.config.heartbeat_interval;
                 let answer = self.network.call(&peer, Request::PreVote(request), timeout).await;

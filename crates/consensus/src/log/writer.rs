@@ -205,6 +205,7 @@ impl Writer {
             Operation::DropThrough { id, done } => (self.drop_through(id).await, done),
             Operation::Replace { file, bytes, done } => (self.replace(file, &bytes).await, done),
             Operation::Remove { file, done } => (self.remove(file).await, done),
+            Operation::Barrier { done } => (self.flush().await, done),
         };
         match outcome {
             Ok(()) => {

@@ -6,9 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest, VoteResponse};
 
 use super::{Command, Entry, LogId, Membership, Node, Types, Vote, from_log_id, to_log_id};
 use crate::checkpoint::Fingerprint;
@@ -33,8 +31,8 @@ type Result<T> = std::result::Result<T, Malformed>;
 #[derive(Clone, Debug)]
 pub(crate) enum Request {
     Append(AppendEntriesRequest<Types>),
-    Vote(VoteRequest<Types>),
-    PreVote(VoteRequest<Types>),
+    Vote(Candidacy),
+    PreVote(Candidacy),
     Snapshot(Chunk),
     /// To all members, from one whose disk is full or has space again. Releases before 0.4.0 refuse it.
     Space {
@@ -58,6 +56,34 @@ pub(crate) enum Request {
     Probe(Vote),
 }
 
+/// A request for a vote or a pre-vote.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Candidacy {
+    pub(crate) vote: Vote,
+    /// The last entry of the candidate.
+    pub(crate) last: Option<LogId>,
+    /// Whether the leader of the term before has handed over to the candidate.
+    pub(crate) is_transfer: bool,
+}
+
+impl Candidacy {
+    pub(crate) fn new(vote: Vote, last: Option<LogId>) -> Self {
+        Self { vote, last, is_transfer: false }
+    }
+
+    /// Returns the library's request, which overrides the lease of the leader `released`.
+    pub(crate) fn to_request(self, released: Option<Vote>) -> VoteRequest<Types> {
+        VoteRequest { vote: self.vote, last_log_id: self.last, leadership_transfer_from: released }
+    }
+}
+
+impl From<VoteRequest<Types>> for Candidacy {
+    fn from(request: VoteRequest<Types>) -> Self {
+        let is_transfer = request.leadership_transfer_from.is_some();
+        Self { vote: request.vote, last: request.last_log_id, is_transfer }
+    }
+}
+
 /// A chunk of a checkpoint file.
 #[derive(Clone, Debug)]
 pub(crate) struct Chunk {
@@ -71,10 +97,23 @@ pub(crate) struct Chunk {
     pub(crate) bytes: Bytes,
 }
 
+/// The outcome of a [`Request::Append`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Appended {
+    /// All entries are on disk.
+    All,
+    /// The entries up to this one are on disk.
+    Through(Option<LogId>),
+    /// The log lacks the entry before those of the request.
+    Conflict,
+    /// The receiver has this later vote.
+    HigherVote(Vote),
+}
+
 /// The response to a request.
 #[derive(Clone, Debug)]
 pub(crate) enum Response {
-    Append(AppendEntriesResponse<Types>),
+    Append(Appended),
     Vote(VoteResponse<Types>),
     /// [`Request::Space`] was recorded.
     Space,
@@ -136,7 +175,7 @@ impl Envelope {
             }
             Request::Vote(request) => {
                 out.u8(2);
-                out.vote_request(request);
+                out.candidacy(request);
             }
             Request::Space { node, space } => {
                 out.u8(32);
@@ -149,7 +188,7 @@ impl Envelope {
             }
             Request::PreVote(request) => {
                 out.u8(3);
-                out.vote_request(request);
+                out.candidacy(request);
             }
             Request::Snapshot(chunk) => {
                 out.u8(4);
@@ -213,8 +252,8 @@ impl Envelope {
                 }
                 Request::Append(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
             }
-            2 => Request::Vote(input.vote_request()?),
-            3 => Request::PreVote(input.vote_request()?),
+            2 => Request::Vote(input.candidacy()?),
+            3 => Request::PreVote(input.candidacy()?),
             32 => Request::Space {
                 node: input.u64()?,
                 space: match input.u8()? {
@@ -258,13 +297,13 @@ impl Response {
         let mut out = Writer::default();
         out.u8(VERSION);
         match self {
-            Self::Append(AppendEntriesResponse::Success) => out.u8(1),
-            Self::Append(AppendEntriesResponse::PartialSuccess(id)) => {
+            Self::Append(Appended::All) => out.u8(1),
+            Self::Append(Appended::Through(id)) => {
                 out.u8(2);
                 out.optional_id(id.map(from_log_id));
             }
-            Self::Append(AppendEntriesResponse::Conflict) => out.u8(3),
-            Self::Append(AppendEntriesResponse::HigherVote(vote)) => {
+            Self::Append(Appended::Conflict) => out.u8(3),
+            Self::Append(Appended::HigherVote(vote)) => {
                 out.u8(4);
                 out.vote(vote);
             }
@@ -313,12 +352,12 @@ impl Response {
         let mut input = Reader::new(bytes);
         input.version()?;
         let response = match input.u8()? {
-            1 => Self::Append(AppendEntriesResponse::Success),
-            2 => Self::Append(AppendEntriesResponse::PartialSuccess(
+            1 => Self::Append(Appended::All),
+            2 => Self::Append(Appended::Through(
                 input.optional_id()?.map(to_log_id),
             )),
-            3 => Self::Append(AppendEntriesResponse::Conflict),
-            4 => Self::Append(AppendEntriesResponse::HigherVote(input.vote()?)),
+            3 => Self::Append(Appended::Conflict),
+            4 => Self::Append(Appended::HigherVote(input.vote()?)),
             5 => Self::Vote(VoteResponse {
                 vote: input.vote()?,
                 vote_granted: input.flag()?,
@@ -466,10 +505,10 @@ impl Writer {
         }
     }
 
-    fn vote_request(&mut self, request: &VoteRequest<Types>) {
-        self.vote(&request.vote);
-        self.optional_id(request.last_log_id.map(from_log_id));
-        self.u8(u8::from(request.leadership_transfer));
+    fn candidacy(&mut self, candidacy: &Candidacy) {
+        self.vote(&candidacy.vote);
+        self.optional_id(candidacy.last.map(from_log_id));
+        self.u8(u8::from(candidacy.is_transfer));
     }
 
     fn entry(&mut self, entry: &log::Entry) {
@@ -565,13 +604,9 @@ impl<'a> Reader<'a> {
         if self.flag()? { self.id().map(Some) } else { Ok(None) }
     }
 
-    fn vote_request(&mut self) -> Result<VoteRequest<Types>> {
-        let vote = self.vote()?;
-        let last_log_id = self.optional_id()?.map(to_log_id);
-        let leadership_transfer = self.flag()?;
-        let mut request = VoteRequest::new(vote, last_log_id);
-        request.leadership_transfer = leadership_transfer;
-        Ok(request)
+    fn candidacy(&mut self) -> Result<Candidacy> {
+        let (vote, last) = (self.vote()?, self.optional_id()?.map(to_log_id));
+        Ok(Candidacy { vote, last, is_transfer: self.flag()? })
     }
 
     fn entry(&mut self) -> Result<log::Entry> {
@@ -618,8 +653,7 @@ mod tests {
             entry(6, openraft::EntryPayload::Normal(Command(Bytes::from_static(b"x")))),
             entry(7, openraft::EntryPayload::Membership(members())),
         ];
-        let mut vote_request = VoteRequest::new(Vote::new(8, 3), Some(to_log_id(id(7, 9))));
-        vote_request.leadership_transfer = true;
+        let last = Some(to_log_id(id(7, 9)));
         vec![
             Request::Append(AppendEntriesRequest {
                 vote,
@@ -627,8 +661,8 @@ mod tests {
                 entries,
                 leader_commit: None,
             }),
-            Request::Vote(vote_request),
-            Request::PreVote(VoteRequest::new(Vote::new(8, 3), None)),
+            Request::Vote(Candidacy { vote: Vote::new(8, 3), last, is_transfer: true }),
+            Request::PreVote(Candidacy::new(Vote::new(8, 3), None)),
             Request::Snapshot(Chunk {
                 vote,
                 last: id(7, 100),
@@ -654,10 +688,10 @@ mod tests {
         let vote = Vote::new(7, 2);
         let last = Some(to_log_id(id(3, 4)));
         vec![
-            Response::Append(AppendEntriesResponse::Success),
-            Response::Append(AppendEntriesResponse::PartialSuccess(last)),
-            Response::Append(AppendEntriesResponse::Conflict),
-            Response::Append(AppendEntriesResponse::HigherVote(vote)),
+            Response::Append(Appended::All),
+            Response::Append(Appended::Through(last)),
+            Response::Append(Appended::Conflict),
+            Response::Append(Appended::HigherVote(vote)),
             Response::Vote(VoteResponse { vote, vote_granted: true, last_log_id: last }),
             Response::SnapshotNext { offset: 9 },
             Response::SnapshotDone { vote },

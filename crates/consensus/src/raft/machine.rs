@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
 use locks::{Mutex, MutexGuard};
-use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
+use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::{Notify, OwnedRwLockWriteGuard};
 use tokio::time::Instant;
 
 use super::{
-    CommandResponse, LogId, SnapshotMeta, StoredMembership, Types, codec, from_log_id, to_log_id,
+    CommandResponse, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, codec, from_log_id, to_log_id,
 };
 use crate::aside::Aside;
 use crate::checkpoint;
@@ -110,7 +110,7 @@ struct TrackerState {
     /// Whether the file of the current checkpoint is damaged, so that the next one is due.
     is_damaged: bool,
     /// A new checkpoint that the library hasn't fetched yet.
-    built: Option<Snapshot<super::CommittedLeader, crate::NodeId, super::Node, CheckpointFile>>,
+    built: Option<Snapshot>,
     applied: Option<LogId>,
     /// Entries applied since the current checkpoint.
     since_checkpoint: LogSize,
@@ -605,7 +605,7 @@ impl RaftStateMachine<Types> for Machine {
     async fn get_current_snapshot(
         &mut self,
     ) -> io::Result<
-        Option<Snapshot<super::CommittedLeader, crate::NodeId, super::Node, CheckpointFile>>,
+        Option<Snapshot>,
     > {
         let current = self.tracker.state().current.clone();
         Ok(current.map(|(meta, file)| Snapshot { meta, snapshot: file }))
@@ -614,7 +614,7 @@ impl RaftStateMachine<Types> for Machine {
 
 /// Snapshot builder that returns a checkpoint which is already written.
 pub(crate) struct Builder {
-    built: Option<Snapshot<super::CommittedLeader, crate::NodeId, super::Node, CheckpointFile>>,
+    built: Option<Snapshot>,
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
@@ -622,7 +622,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
 
     async fn build_snapshot(
         &mut self,
-    ) -> io::Result<Snapshot<super::CommittedLeader, crate::NodeId, super::Node, CheckpointFile>>
+    ) -> io::Result<Snapshot>
     {
         self.built.take().ok_or_else(|| io::Error::other("there is no new checkpoint"))
     }

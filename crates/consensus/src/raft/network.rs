@@ -13,18 +13,17 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::storage::Snapshot;
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::codec::{Chunk, Envelope, Malformed, Request, Response};
+use super::codec::{Appended, Chunk, Envelope, Malformed, Request, Response};
 use super::failures::Failures;
 use super::machine::CheckpointFile;
-use super::{Membership, Node, Types, Vote, from_log_id, notices};
+use super::{Membership, Node, Snapshot, Types, Vote, from_log_id, notices};
 use crate::checkpoint;
 use crate::disk::Disk;
 use crate::fence::{Cause, Fence};
@@ -32,7 +31,7 @@ use crate::leader_health::LeaderHealth;
 use crate::log::{EntryId, Log};
 use crate::metrics::{self, PeerMetrics};
 use crate::peer::{NodeId, Peer};
-use crate::tasks;
+use crate::tasks::{self, Stop};
 use crate::transport::{Transport, TransportError};
 
 /// Size of a chunk of a checkpoint.
@@ -72,9 +71,11 @@ pub(crate) struct Network {
     /// Notified when a transfer fails in a way that a damaged checkpoint would explain.
     pub(crate) suspicion: Arc<Notify>,
     pub(crate) failures: Failures,
+    /// Ends all calls. The library lets those of a stopped member run on, and they would keep its directory locked.
+    pub(crate) stop: Stop,
 }
 
-/// Current addresses of the members. The library keeps the connection of a member that changes its address.
+/// Current addresses of the members. A task may go on calling a member that has changed its address.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Addresses {
     known: Arc<Mutex<BTreeMap<NodeId, Node>>>,
@@ -134,6 +135,8 @@ pub(crate) enum CallError {
     Refused(String),
     #[error("this server has paused sending so that another is elected")]
     Silent,
+    #[error("this server is shutting down")]
+    Stopped,
     #[error("malformed response: {0}")]
     Malformed(&'static str),
     #[error("cannot read the local files: {0}")]
@@ -157,9 +160,12 @@ impl Network {
         }
         let message = Envelope { to: peer.id, request }.encode();
         let call = self.transport.call(self.addresses.peer(peer), message);
-        let answer = tokio::time::timeout(timeout, call)
-            .await
-            .map_err(|_| CallError::Timeout(timeout))??;
+        let answer = tokio::select! {
+            biased;
+            answer = tokio::time::timeout(timeout, call) => answer,
+            () = self.stop.stopped() => return Err(CallError::Stopped),
+        };
+        let answer = answer.map_err(|_| CallError::Timeout(timeout))??;
         match Response::decode(&answer) {
             Ok(Response::Refused(reason)) => Err(CallError::Refused(reason)),
             Ok(Response::Fenced) => {
@@ -179,7 +185,8 @@ impl From<CallError> for RPCError<Types> {
             CallError::Transport(TransportError::Unreachable(_))
             | CallError::Refused(_)
             | CallError::Unreadable(_)
-            | CallError::Silent => Self::Unreachable(Unreachable::from_string(error)),
+            | CallError::Silent
+            | CallError::Stopped => Self::Unreachable(Unreachable::from_string(error)),
             CallError::Transport(TransportError::Broken(_))
             | CallError::Timeout(_)
             | CallError::Malformed(_) => Self::Network(NetworkError::from_string(error)),
@@ -193,7 +200,7 @@ fn unexpected() -> RPCError<Types> {
     UNEXPECTED.into()
 }
 
-type AppendResults<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
+type AppendResults<'s> = BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>;
 
 impl RaftNetworkV2<Types> for Connection {
     type SnapshotData = CheckpointFile;
@@ -206,7 +213,7 @@ impl RaftNetworkV2<Types> for Connection {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let timeout = self.network.timeout;
         let (began, count) = (Instant::now(), rpc.entries.len());
         let next = rpc.prev_log_id.map_or(0, |previous| previous.index + 1);
@@ -217,6 +224,7 @@ impl RaftNetworkV2<Types> for Connection {
             self.network.call(&self.peer, Request::Append(heartbeat), timeout).await?;
             return Err(CallError::Unreadable(io::ErrorKind::InvalidData.into()).into());
         }
+        let (previous, last) = (rpc.prev_log_id, rpc.last_log_id());
         let answer = self.network.call(&self.peer, Request::Append(rpc), timeout).await;
         if count == 0 {
             metrics::record(&self.metrics.heartbeat, began);
@@ -229,7 +237,13 @@ impl RaftNetworkV2<Types> for Connection {
             self.network.failures.record(&self.peer, answer.as_ref().err());
         }
         match answer? {
-            Response::Append(response) => Ok(response),
+            Response::Append(Appended::All) => Ok(Ok(last)),
+            Response::Append(Appended::Through(id)) if (previous..=last).contains(&id) => Ok(Ok(id)),
+            Response::Append(Appended::Conflict) => {
+                let log_id = previous.ok_or_else(unexpected)?;
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
+            }
+            Response::Append(Appended::HigherVote(vote)) => Ok(Err(AppendError::HigherVote(vote))),
             Response::Stranger => {
                 let introduction = Request::Introduce(self.network.local.clone());
                 let sent = self.network.call(&self.peer, introduction, timeout).await;
@@ -258,7 +272,7 @@ impl RaftNetworkV2<Types> for Connection {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let began = Instant::now();
-        let answer = self.network.call(&self.peer, Request::Vote(rpc), option.hard_ttl()).await;
+        let answer = self.network.call(&self.peer, Request::Vote(rpc.into()), option.hard_ttl()).await;
         metrics::record(&metrics::ELECT, began);
         match answer? {
             Response::Vote(response) => Ok(response),
@@ -271,7 +285,7 @@ impl RaftNetworkV2<Types> for Connection {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.network.call(&self.peer, Request::PreVote(rpc), option.hard_ttl()).await? {
+        match self.network.call(&self.peer, Request::PreVote(rpc.into()), option.hard_ttl()).await? {
             Response::Vote(response) => Ok(response),
             _ => Err(unexpected()),
         }
@@ -280,7 +294,7 @@ impl RaftNetworkV2<Types> for Connection {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<super::CommittedLeader, NodeId, Node, CheckpointFile>,
+        snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {

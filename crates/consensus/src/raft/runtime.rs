@@ -20,8 +20,7 @@ use rand_chacha::ChaCha8Rng;
 #[derive(Debug)]
 pub(crate) struct SeededRuntime(TokioRuntime);
 
-/// Seed for threads that have none. A member must run on one thread: the pinned library has a race that needs two
-/// (openraft issue 2245).
+/// Seed for threads that have none.
 static NEXT_SEED: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {

@@ -11,13 +11,12 @@ use futures::stream;
 use locks::Mutex;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
-use tokio::sync::oneshot;
 
 use super::codec::{self, Malformed};
 use super::{Entry, LogId, Types, Vote, from_log_id, to_log_id};
 use crate::durable;
 use crate::fence::{Cause, Fence};
-use crate::log::{Callback, Log};
+use crate::log::{Log, completion};
 use crate::recovery::RecoveredMembership;
 
 /// Maximum size of the entries in one message or one read, unless a single entry is larger.
@@ -72,19 +71,6 @@ fn damaged(Malformed(reason): Malformed) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("malformed log entry: {reason}"))
 }
 
-/// Returns a callback, and a future that resolves to its argument.
-fn completion() -> (Callback, impl Future<Output = io::Result<()>>) {
-    let (sender, receiver) = oneshot::channel();
-    let done: Callback = Box::new(move |outcome| {
-        // The caller may have stopped waiting.
-        let _ = sender.send(outcome);
-    });
-    (
-        done,
-        async move { receiver.await.unwrap_or_else(|_| Err(io::Error::other("the log is closed"))) },
-    )
-}
-
 /// Returns the start and the exclusive end of a range.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
@@ -109,18 +95,21 @@ impl RaftLogReader<Types> for Storage {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = bounds(&range);
-        let storage = self.clone();
-        // Read in batches, since the entries to apply after a start may be larger than memory.
+        let storage = &*self;
+        // The library collects all entries before it applies them (its `core/sm/worker/reader.rs`), so a long backlog would be
+        // one step of the event loop.
         stream::try_unfold(
             (start, VecDeque::new()),
             move |(next, mut read): (u64, VecDeque<Entry>)| {
-                let result = (|| {
+                async move {
                     if read.is_empty() && next < end {
+                        if next > start {
+                            tokio::task::yield_now().await;
+                        }
                         read = storage.read(next, end, BATCH_BYTES)?.into();
                     }
                     Ok(read.pop_front().map(|entry| (entry, (next + 1, read))))
-                })();
-                futures::future::ready(result)
+                }
             },
         )
     }
@@ -148,7 +137,10 @@ impl RaftLogReader<Types> for Storage {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(*self.vote.lock())
+        // With a committed vote, the library would neither vote nor stand for a maximum election timeout after the start
+        // (`startup` in its `engine/engine_impl.rs`). No leader relies on a lease that long, and the request handler waits
+        // out the real one.
+        Ok(self.vote.lock().map(|vote| Vote { committed: false, ..vote }))
     }
 }
 
@@ -170,7 +162,10 @@ impl RaftLogStorage<Types> for Storage {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (done, saved) = completion();
         // Set first, so that `rewrite_vote` can't queue an older one behind it. The library reads it only at its start.
-        *self.vote.lock() = Some(*vote);
+        if self.vote.lock().replace(*vote) == Some(*vote) {
+            // The leader from before the start still leads.
+            return Ok(());
+        }
         self.log.replace(durable::VOTE_FILE, codec::encode_vote(vote), done);
         saved.await
     }

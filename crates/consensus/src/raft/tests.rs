@@ -225,3 +225,23 @@ fn a_follower_handles_messages_in_any_order() {
     }
     assert!(failures.is_empty(), "{}: {:#?}", failures.len(), &failures[..failures.len().min(5)]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_checkpoint_waits_until_earlier_entries_are_on_disk() {
+    let (storage, machine) = (Storage::new("disk", 1, Trace::begin()), ListMachine::new());
+    let config = Config { id: FOLLOWER, ..Config::default() };
+    let (disk, state) = (Arc::new(storage.attach()), Box::new(machine.clone()));
+    let follower = Consensus::start(config, disk, state, Arc::new(NoTransport)).await.unwrap();
+    let mut leader = Leader::first();
+    leader.write(8);
+    send(&follower, leader.append(0, 2)).await;
+    sleep(Duration::from_secs(1)).await;
+
+    // Only the sync of the next entries is slow, and the leader stops waiting for it.
+    storage.set_sync_delay(Duration::from_secs(1)..=Duration::from_secs(1));
+    let slow = timeout(Duration::from_millis(10), send(&follower, leader.append(2, 5))).await;
+    assert!(slow.is_err());
+    storage.set_sync_delay_max(Duration::ZERO);
+    send(&follower, leader.checkpoint(9)).await;
+    assert_eq!((machine.applied(), follower.status().entries_written), (9, 5));
+}

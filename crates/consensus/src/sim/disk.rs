@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,7 +41,7 @@ struct Medium {
     fault: DiskFault,
     /// Crash that follows after this number of further changes.
     crash_point: Option<(u64, Crash)>,
-    sync_delay_max: Duration,
+    sync_delay: RangeInclusive<Duration>,
     /// The bytes per second, and the time at which all writes so far have reached the medium.
     bandwidth: Option<(u32, Instant)>,
     /// The bytes that all files together may take.
@@ -114,7 +115,7 @@ impl Storage {
             changes: Vec::new(),
             fault: DiskFault::None,
             crash_point: None,
-            sync_delay_max: Duration::from_millis(3),
+            sync_delay: Duration::ZERO..=Duration::from_millis(3),
             bandwidth: None,
             capacity: None,
         };
@@ -175,7 +176,12 @@ impl Storage {
 
     /// Sets the maximum duration of a sync.
     pub fn set_sync_delay_max(&self, delay: Duration) {
-        self.medium().sync_delay_max = delay;
+        self.set_sync_delay(Duration::ZERO..=delay);
+    }
+
+    /// Sets the minimum and the maximum duration of a sync.
+    pub fn set_sync_delay(&self, delay: RangeInclusive<Duration>) {
+        self.medium().sync_delay = delay;
     }
 
     /// Sets or removes a limit in bytes per second. A sync then also waits for all earlier writes, to any file.
@@ -325,7 +331,7 @@ impl Storage {
             forked.next_file = medium.next_file;
             forked.directory.clone_from(&medium.directory);
             forked.durable_directory.clone_from(&medium.directory);
-            forked.sync_delay_max = Duration::ZERO;
+            forked.sync_delay = Duration::ZERO..=Duration::ZERO;
             for (file, content) in &medium.files {
                 let bytes = content.current.clone();
                 let content =
@@ -572,10 +578,11 @@ impl Disk for SimDisk {
 
     fn sync_delay(&self) -> Duration {
         let mut medium = self.storage.medium();
-        let most = u64::try_from(medium.sync_delay_max.as_micros()).unwrap_or(u64::MAX);
+        let (least, most) = medium.sync_delay.clone().into_inner();
+        let most = u64::try_from(most.saturating_sub(least).as_micros()).unwrap_or(u64::MAX);
         let latency = if most == 0 { 0 } else { medium.rng.random_range(0..=most) };
         let backlog = medium.bandwidth.map(|(_, idle_at)| idle_at - Instant::now());
-        Duration::from_micros(latency) + backlog.unwrap_or_default()
+        least + Duration::from_micros(latency) + backlog.unwrap_or_default()
     }
 }
 

@@ -316,7 +316,7 @@ fn membership_changes_end_in_bounded_time() {
         // A change without a quorum terminates too.
         world.network.disconnect(other);
         let begun = Instant::now();
-        assert!(consensus.force_remove(other).await.is_err());
+        assert!(consensus.force_remove(consensus.id()).await.is_err());
         assert!(begun.elapsed() < Duration::from_secs(60));
     });
 }

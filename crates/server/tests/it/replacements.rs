@@ -158,20 +158,23 @@ async fn the_next_leader_resumes_a_replacement() {
 
 #[tokio::test(start_paused = true)]
 async fn a_change_that_was_cancelled_halfway_is_completed() {
-    let mut env = TestServers::expecting(3).await;
-    let (leader, dead) = (env.leader().await, env.follower().await);
-    env.kill(dead).await;
+    let mut env = TestServers::expecting(5).await;
+    let leader = env.leader().await;
+    // A change of a single voter has no half.
+    for _ in 0..2 {
+        env.kill(env.follower().await).await;
+    }
     sleep(SECOND * 20).await;
     let consensus = env.servers[&leader].consensus();
     env.disks.values().for_each(consensus::sim::Storage::stall);
     tokio::select! {
-        result = consensus.remove(dead) => panic!("{result:?}"),
+        result = consensus.change_voters(env.servers.keys().copied().collect()) => panic!("{result:?}"),
         () = env.wait_until("the change has begun", || consensus.is_changing_voters()) => {}
     }
     env.disks.values().for_each(consensus::sim::Storage::unstall);
     sleep(SECOND * 5).await;
     assert!(!consensus.is_changing_voters());
-    assert_eq!(voters(&env, leader).len(), 2);
+    assert_eq!(voters(&env, leader).len(), 3);
 }
 
 #[tokio::test(start_paused = true)]
