@@ -192,11 +192,30 @@ impl Saved {
 ///
 /// # Errors
 /// If the settings are invalid, or ask for a continuous backup while history is disabled. Other errors are logged and retried.
-pub async fn run(
+pub fn run<'a>(
     client: Client,
     settings: Settings,
     environment: Environment,
-    stop: impl Future<Output = ()> + Send,
+    stop: impl Future<Output = ()> + Send + 'a,
+) -> BoxFuture<'a, Result<(), AgentError>> {
+    run_boxed(client, settings, environment, stop.boxed().shared())
+}
+
+/// Has no type parameter, so that the agent is compiled in this crate, and not in each caller's.
+fn run_boxed(
+    client: Client,
+    settings: Settings,
+    environment: Environment,
+    stop: StopSignal<'_>,
+) -> BoxFuture<'_, Result<(), AgentError>> {
+    Box::pin(run_until(client, settings, environment, stop))
+}
+
+async fn run_until(
+    client: Client,
+    settings: Settings,
+    environment: Environment,
+    stop: StopSignal<'_>,
 ) -> Result<(), AgentError> {
     check_settings(&settings)?;
     if settings.interval < Duration::from_secs(1) || settings.interval > INTERVAL_MAX {
@@ -205,7 +224,6 @@ pub async fn run(
         ));
     }
     continuous::check_settings(&settings)?;
-    let stop: StopSignal<'_> = stop.boxed().shared();
     let rng = SeededRng::new(environment.seed);
     let backup = Backup::new(&client, &settings, environment.verify_mode, &rng);
     let instance = format!("{}:{:016x}", settings.service, rng.instance_id());

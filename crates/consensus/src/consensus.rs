@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use locks::watch;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{
@@ -146,7 +147,18 @@ impl Consensus {
     /// it, and joins the cluster.
     ///
     /// Must be called on the runtime that is to run the member; all work except disk syncs happens there.
-    pub async fn start(
+    ///
+    /// The future is boxed so that the Raft library is compiled in this crate, and not with the profile of the caller's.
+    pub fn start(
+        config: Config,
+        disk: Arc<dyn Disk>,
+        machine: Box<dyn StateMachine>,
+        transport: Arc<dyn Transport>,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::start_member(config, disk, machine, transport))
+    }
+
+    async fn start_member(
         config: Config,
         disk: Arc<dyn Disk>,
         machine: Box<dyn StateMachine>,

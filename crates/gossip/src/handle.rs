@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use locks::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -118,7 +119,15 @@ pub struct Stats {
 
 impl Gossip {
     /// Starts a member. It is alone in its pool until it joins another member or finds one in its member file.
-    pub async fn start(config: Config, network: Arc<dyn Network>) -> Result<Self, StartError> {
+    pub fn start(
+        config: Config,
+        network: Arc<dyn Network>,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        // Boxed so that the member's task is compiled in this crate, and not with the profile of the caller's.
+        Box::pin(async move { Self::spawn(config, network) })
+    }
+
+    fn spawn(config: Config, network: Arc<dyn Network>) -> Result<Self, StartError> {
         let (local, kind, keyring) = (Id::of(&config.name), config.kind, config.keyring.clone());
         let (view, label) = (Arc::new(SharedState::default()), config.label.clone());
         let (requests, wished) = mpsc::channel(REQUESTS_QUEUED_MAX);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{Consensus, Disk, MemoryDisk, Transport};
+use futures::future::BoxFuture;
 use gossip::Gossip;
 use journal::{Journal, WriterTask};
 use locks::watch;
@@ -113,13 +114,14 @@ impl Server {
     ///
     /// # Errors
     /// [`StartError`] says what is wrong with the data directory and what to do.
-    pub async fn start(
+    pub fn start(
         config: Config,
         log: consensus::Config,
         dependencies: Dependencies,
         start: BootstrapMode,
-    ) -> Result<Self, StartError> {
-        Self::start_observed(config, log, dependencies, start, None).await
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        // Boxed so that the server's tasks are compiled in this crate, and not with the profile of the caller's.
+        Box::pin(Self::start_observed(config, log, dependencies, start, None))
     }
 
     /// Like [`start`](Self::start), and shows each state to an observer.
