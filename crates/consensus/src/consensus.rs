@@ -32,6 +32,7 @@ pub use status::{State, Status};
 use crate::checkpointer::{Checkpointer, Checkpoints};
 use crate::config::{Config, ConfigError};
 use crate::disk::Disk;
+use crate::election_pause::ElectionPause;
 use crate::failover::{Failover, LEASE_STEPS};
 use crate::fence::Fence;
 use crate::known_state::KnownState;
@@ -45,6 +46,7 @@ use crate::metrics;
 use crate::peer::{NodeId, Peer};
 use crate::raft::codec::{Candidacy, Request, Response};
 use crate::raft::failures::Failures;
+use crate::raft::link::Links;
 use crate::raft::machine::CheckpointTracker;
 use crate::raft::network::{Addresses, Network, to_peer};
 use crate::raft::storage::Storage;
@@ -178,6 +180,7 @@ impl Consensus {
         let vote = if is_bootstrap_incomplete { identity.no_vote() } else { identity.vote };
         let health = LeaderHealth::default();
         let (fence, stop) = (Fence::default(), Stop::default());
+        let pause = ElectionPause::new(config.election_timeout_max);
         let network = Network {
             health: health.clone(),
             transport,
@@ -185,14 +188,22 @@ impl Consensus {
             local: config.peer(identity.id),
             addresses: Addresses::default(),
             timeout: config.election_timeout_min,
+            heartbeat_interval: config.heartbeat_interval,
+            links: Links::default(),
+            pause: pause.clone(),
             log: log.clone(),
             fence: fence.clone(),
             suspicion: Arc::default(),
             failures: Failures::default(),
             stop: stop.clone(),
         };
-        let storage =
-            Storage::new(log.clone(), Some(vote), recovered_members.clone(), fence.clone());
+        let storage = Storage::new(
+            log.clone(),
+            Some(vote),
+            recovered_members.clone(),
+            fence.clone(),
+            pause.clone(),
+        );
         let raft = Raft::new(
             identity.id,
             Arc::new(raft_config(&config)?),
@@ -213,7 +224,7 @@ impl Consensus {
         if let Some(recovered) = recovered_members {
             spawn_membership_recovery(&raft, recovered, &config, &tasks, stop.clone());
         }
-        let watchdog = Watchdog::new(identity.id, &raft, &log, &health, &config);
+        let watchdog = Watchdog::new(&raft, &network, &config);
         tasks.spawn(watchdog.run(stop.clone()));
         let addresses = network.addresses.clone();
         let leadership = watch_leadership(&raft, &health, addresses, &tasks, stop.clone());
@@ -305,6 +316,7 @@ impl Consensus {
             fence: fence.clone(),
             rebuilds: Arc::clone(&rebuilds),
             health: health.clone(),
+            pause,
             held: HeldLease::new(&config),
             granted,
             votes_allowed_from: tokio::time::Instant::now()
@@ -562,6 +574,10 @@ impl Consensus {
 
     pub(crate) fn health(&self) -> &LeaderHealth {
         &self.member.health
+    }
+
+    pub(crate) fn links(&self) -> &Links {
+        &self.member.rebuilds.network.links
     }
 
     /// Returns a channel with the current leadership and its changes.

@@ -2,15 +2,16 @@
 //!
 //! The Raft library stays leader as long as a majority responds to its heartbeats, and heartbeats need no disk. A leader
 //! whose disk hangs would keep its lease forever, though none of its writes become durable here, and it couldn't even save
-//! the vote for a successor. So the duration of the oldest unfinished write is bounded. When it exceeds the minimum election
-//! timeout, which is noticed within a heartbeat interval, this server no longer acts as leader. It transfers leadership to
-//! the most up-to-date voter and sends no more heartbeats, so that the others hold an election if the transfer fails. When
-//! the disk works again, the server rejoins as a follower.
+//! the vote for a successor. So when a write has taken the minimum election timeout, which is noticed within a heartbeat
+//! interval, the leader looks for a voter that does better: one that has stored what the leader couldn't, in a fraction of
+//! the time. If there is one, this server no longer acts as leader. It transfers leadership and sends no more heartbeats, so
+//! that the others hold an election if the transfer fails. When the disk works again, the server rejoins as a follower.
+//! Otherwise the disks of the others are as slow, and it stays: writes are slow with any leader, and reads need none of them.
 //!
 //! The library also stays leader without a quorum. Such a leader can't commit anything, but if the others still receive its
 //! heartbeats, they don't elect one that can (etcd solves this with CheckQuorum). So a leader that had no quorum for two
 //! maximum election timeouts steps down, and sends no messages until the others had time for an election. One timeout would
-//! be too short, since a response may wait for a follower's disk. If it is still leader then, because no other server can be
+//! be too short, since a response may wait while a follower saves its vote. If it is still leader then, because no other server can be
 //! elected either, it sends messages again for a while, and so on in turns: its log may be the only one that can win.
 
 use std::pin::pin;
@@ -25,6 +26,8 @@ use tokio::time::Instant;
 use crate::config::Config;
 use crate::log::{EntryId, Log};
 use crate::peer::NodeId;
+use crate::raft::link::Links;
+use crate::raft::network::Network;
 use crate::raft::watch::Published;
 use crate::raft::{Raft, Types, from_log_id};
 use crate::tasks::Stop;
@@ -111,18 +114,20 @@ impl LeaderHealth {
 
 /// Checks at intervals that the log can be written and that a leader has a quorum, and makes it step down otherwise.
 pub(crate) struct Watchdog {
-    pub(crate) id: NodeId,
     pub(crate) raft: Raft,
     pub(crate) log: Log,
+    pub(crate) links: Links,
     pub(crate) health: LeaderHealth,
     /// Time between two checks.
     pub(crate) interval: Duration,
-    /// Maximum duration of a write.
+    /// Duration of a write after which a leader looks for a better one.
     pub(crate) write_timeout: Duration,
     /// Maximum time since the last response of a peer that counts as responsive.
     pub(crate) response_timeout: Duration,
     /// The current loss of the quorum, if there is one.
     pub(crate) quorum_loss: Option<QuorumLoss>,
+    /// When this leader last logged that it stays in spite of its disk.
+    pub(crate) warned: Option<Instant>,
 }
 
 /// A period in which a leader had no quorum.
@@ -141,23 +146,25 @@ const SILENT_TIMEOUTS: u32 = 4;
 /// Maximum election timeouts for which it then sends messages again, before the next silence.
 const SENDING_TIMEOUTS: u32 = 2;
 
+/// How many times as fast as the leader a voter must write to do better. One step of the log takes up to two syncs, and the
+/// syncs of equal disks vary.
+const BETTER_FACTOR: u32 = 4;
+
+/// Time between two log lines about slow disks.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
 impl Watchdog {
-    pub(crate) fn new(
-        id: NodeId,
-        raft: &Raft,
-        log: &Log,
-        health: &LeaderHealth,
-        config: &Config,
-    ) -> Self {
+    pub(crate) fn new(raft: &Raft, network: &Network, config: &Config) -> Self {
         Self {
-            id,
             raft: raft.clone(),
-            log: log.clone(),
-            health: health.clone(),
+            log: network.log.clone(),
+            links: network.links.clone(),
+            health: network.health.clone(),
             interval: config.heartbeat_interval,
             write_timeout: config.election_timeout_min,
             response_timeout: config.election_timeout_max,
             quorum_loss: None,
+            warned: None,
         }
     }
 
@@ -186,9 +193,19 @@ impl Watchdog {
                 }
                 continue;
             }
-            let Some((term, successor)) = self.successor() else {
+            let metrics = self.raft.latest();
+            let has_others = metrics.membership_config.membership().voter_ids().count() > 1;
+            if metrics.state != ServerState::Leader || !has_others {
                 continue;
-            };
+            }
+            let term = metrics.current_term;
+            let has_handed_over =
+                self.health.shared.transferred_term.load(Ordering::Acquire) >= term;
+            let successor = self.better_voter(&metrics, stalled_for).filter(|_| !has_handed_over);
+            if successor.is_none() && !has_handed_over {
+                self.warn_of_slow_disks(stalled_for);
+                continue;
+            }
             if !self.health.is_stalled() {
                 tracing::error!(
                     seconds = stalled_for.as_secs_f32(),
@@ -247,39 +264,74 @@ impl Watchdog {
         self.health.shared.is_silent.store(is_silent, Ordering::Release);
     }
 
-    /// Returns the current term and the best successor, if this server leads a cluster with other voters. There is no
-    /// successor if leadership was already transferred in this term.
-    fn successor(&self) -> Option<(u64, Option<NodeId>)> {
-        let metrics = self.raft.latest();
-        let term = metrics.current_term;
-        let has_others = metrics.membership_config.membership().voter_ids().count() > 1;
-        let leads = metrics.state == ServerState::Leader;
-        let has_handed_over = self.health.shared.transferred_term.load(Ordering::Acquire) >= term;
-        let successor = || responsive_voters(&metrics, self.id, self.response_timeout).pop();
-        (leads && has_others).then(|| {
-            let successor = if has_handed_over { None } else { successor() };
-            (term, successor.map(|(_, id)| id))
-        })
+    /// Returns the most up-to-date voter that does better than this leader, whose write has taken `stalled_for`.
+    fn better_voter(&self, metrics: &RaftMetrics<Types>, stalled_for: Duration) -> Option<NodeId> {
+        let written_end = self.log.written_end();
+        let does_better = |id| {
+            let is_ahead = held_by(metrics, id).is_some_and(|held| held.index >= written_end);
+            let waits = self.links.waits(id);
+            is_ahead
+                && waits.is_some_and(|it| it.current.max(it.recent) * BETTER_FACTOR < stalled_for)
+        };
+        // If each majority needs a disk that is no faster, no successor would commit sooner. A voter that this leader doesn't
+        // hear may be fast, and in reach of the successor.
+        let may_be_fast = |id: &&NodeId| {
+            **id != metrics.id
+                && (does_better(**id) || !is_heard(metrics, **id, self.response_timeout))
+        };
+        let sets = metrics.membership_config.membership().get_joint_config();
+        if !sets.iter().all(|voters| voters.iter().filter(may_be_fast).count() * 2 > voters.len()) {
+            return None;
+        }
+        let voters = responsive_voters(metrics, &self.links, self.response_timeout);
+        voters.into_iter().map(|(_, id)| id).rfind(|id| does_better(*id))
+    }
+
+    fn warn_of_slow_disks(&mut self, stalled_for: Duration) {
+        if self.warned.is_none_or(|warned| warned.elapsed() >= WARNING_INTERVAL) {
+            self.warned = Some(Instant::now());
+            tracing::warn!(
+                seconds = stalled_for.as_secs_f32(),
+                "writes to the log are slow; staying leader, since the other servers do no better"
+            );
+        }
     }
 }
 
-/// Returns the other voters that responded to this leader within `max_silence`, each with the last entry it holds, the most
-/// up-to-date one last.
-pub(crate) fn responsive_voters(
+/// Returns the last entry that a member has acknowledged to this leader.
+fn held_by(metrics: &RaftMetrics<Types>, id: NodeId) -> Option<EntryId> {
+    metrics.replication.as_ref()?.get(&id)?.map(from_log_id)
+}
+
+fn is_heard(metrics: &RaftMetrics<Types>, id: NodeId, max_silence: Duration) -> bool {
+    let acked = metrics.heartbeat.as_ref().and_then(|acked| *acked.get(&id)?);
+    acked.is_some_and(|acked| acked.elapsed() < max_silence)
+}
+
+/// Returns whether a member has responded to this leader within `max_silence`. Heartbeats are not enough if it has owed a
+/// response to entries for that long, which others have stored: its disk may hang.
+pub(crate) fn is_responsive(
     metrics: &RaftMetrics<Types>,
+    links: &Links,
     id: NodeId,
     max_silence: Duration,
+) -> bool {
+    let is_behind = held_by(metrics, id) < metrics.cluster_committed.map(from_log_id);
+    let is_stuck = is_behind && links.waits(id).is_some_and(|waits| waits.current >= max_silence);
+    is_heard(metrics, id, max_silence) && !is_stuck
+}
+
+/// Returns the other voters that are [responsive](is_responsive), each with the last entry it holds, the most up-to-date one
+/// last.
+pub(crate) fn responsive_voters(
+    metrics: &RaftMetrics<Types>,
+    links: &Links,
+    max_silence: Duration,
 ) -> Vec<(Option<EntryId>, NodeId)> {
-    let mut found = Vec::new();
-    for voter in metrics.membership_config.membership().voter_ids() {
-        let acked = metrics.heartbeat.as_ref();
-        let acked = acked.and_then(|acked| *acked.get(&voter)?);
-        let held = metrics.replication.as_ref();
-        let held = held.and_then(|held| *held.get(&voter)?);
-        if voter != id && acked.is_some_and(|acked| acked.elapsed() < max_silence) {
-            found.push((held.map(from_log_id), voter));
-        }
-    }
+    let voters = metrics.membership_config.membership().voter_ids();
+    let voters =
+        voters.filter(|id| *id != metrics.id && is_responsive(metrics, links, *id, max_silence));
+    let mut found: Vec<_> = voters.map(|id| (held_by(metrics, id), id)).collect();
     found.sort_unstable();
     found
 }

@@ -31,6 +31,7 @@ mod checkpoint_pacing;
 mod checkpoint_policy;
 mod checkpointer;
 mod durable;
+mod election_pause;
 mod failover;
 mod fence;
 mod format;

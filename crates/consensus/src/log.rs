@@ -214,6 +214,11 @@ impl Log {
         since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
+    /// Returns the index after the last entry that is on disk.
+    pub(crate) fn written_end(&self) -> u64 {
+        self.state().written_end
+    }
+
     /// Waits until the writer fails, and returns the reason.
     pub(crate) async fn failed(&self) -> String {
         loop {

@@ -12,7 +12,7 @@ use openraft::{ChangeMembers, Instant as _, ServerState};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::consensus::{Consensus, MembershipError, forwarded_leader, to_node};
-use crate::leader_health::responsive_voters;
+use crate::leader_health::{is_responsive, responsive_voters};
 use crate::log::EntryId;
 use crate::peer::{NodeId, Peer};
 use crate::raft::watch::Published;
@@ -211,7 +211,8 @@ impl Consensus {
         if metrics.state != ServerState::Leader {
             return Err(self.not_leader());
         }
-        let mut found = responsive_voters(&metrics, self.id(), self.config().election_timeout_max);
+        let mut found =
+            responsive_voters(&metrics, self.links(), self.config().election_timeout_max);
         found.retain(|(held, _)| held.map_or(0, |held| held.index) + TRANSFER_LAG_MAX >= last);
         Ok(found)
     }
@@ -330,11 +331,9 @@ impl Consensus {
     fn count_responsive(&self, ids: &BTreeSet<NodeId>) -> usize {
         let metrics = self.raft().latest();
         let max_silence = self.config().election_timeout_max;
-        let answers = |id: &NodeId| {
-            let acked = metrics.heartbeat.as_ref().and_then(|acked| *acked.get(id)?);
-            *id == self.id() || acked.is_some_and(|acked| acked.elapsed() < max_silence)
-        };
-        ids.iter().filter(|id| answers(id)).count()
+        let answers =
+            |id| id == self.id() || is_responsive(&metrics, self.links(), id, max_silence);
+        ids.iter().filter(|id| answers(**id)).count()
     }
 }
 

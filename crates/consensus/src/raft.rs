@@ -2,6 +2,7 @@
 
 pub(crate) mod codec;
 pub(crate) mod failures;
+pub(crate) mod link;
 pub(crate) mod machine;
 pub(crate) mod network;
 mod notices;

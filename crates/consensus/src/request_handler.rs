@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::checkpoint::Fingerprint;
 use crate::disk::Disk;
+use crate::election_pause::ElectionPause;
 use crate::fence::{self, Fence, History, Verdict};
 use crate::known_state::KnownState;
 use crate::last_contact::LastContact;
@@ -45,6 +46,7 @@ pub(crate) struct RequestHandler {
     pub(crate) fence: Fence,
     pub(crate) rebuilds: Arc<Rebuilds>,
     pub(crate) health: LeaderHealth,
+    pub(crate) pause: ElectionPause,
     pub(crate) held: HeldLease,
     pub(crate) granted: Arc<GrantedLease>,
     /// Start of voting after a restart. An earlier vote could break a lease that was granted before the restart.
@@ -202,6 +204,8 @@ impl RequestHandler {
         response.vote_granted |= self.granted.released() == Some(response.vote)
             && candidate.term > response.vote.leader_id.term
             && last >= response.last_log_id;
+        // Checked last, since the request may have waited behind a vote.
+        response.vote_granted &= !self.pause.is_running();
         if response.vote_granted {
             self.granted.note_rival(candidate.voted_for, false);
         }

@@ -9,6 +9,8 @@ mod disk;
 mod machine;
 mod network;
 mod operator;
+#[cfg(test)]
+mod slow_tests;
 
 use std::sync::Arc;
 

@@ -178,7 +178,8 @@ impl Consensus {
         let metrics = self.raft().latest();
         let membership = metrics.membership_config.membership();
         let lacks = |id| (if id == self.id() { state.local() } else { state.of_peer(id) }) > needed;
-        let responsive = responsive_voters(&metrics, self.id(), self.config().election_timeout_max);
+        let responsive =
+            responsive_voters(&metrics, self.links(), self.config().election_timeout_max);
         let responds = |id| {
             metrics.state != ServerState::Leader
                 || id == self.id()

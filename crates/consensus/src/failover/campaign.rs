@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::Failover;
 use crate::lease::Rival;
 use crate::peer::NodeId;
-use crate::raft::codec::{Candidacy, Request, Response};
+use crate::raft::codec::Candidacy;
 use crate::raft::network::to_peer;
 use crate::raft::runtime::SeededRng;
 use crate::raft::{Membership, Vote};
@@ -83,19 +83,14 @@ impl Failover {
     }
 
     /// Returns whether a majority of each set of voters would elect this server.
-    async fn poll(
-        &self,
-        membership: &Membership,
-        request: Candidacy,
-        absent: NodeId,
-    ) -> bool {
+    async fn poll(&self, membership: &Membership, request: Candidacy, absent: NodeId) -> bool {
         let others = membership.voter_ids().filter(|id| ![self.id, absent].contains(id));
         let ask = |id| {
             let peer = to_peer(id, membership.get_node(&id)?);
             Some(async move {
                 let timeout = self.config.heartbeat_interval;
-                let answer = self.network.call(&peer, Request::PreVote(request), timeout).await;
-                matches!(answer, Ok(Response::Vote(answer)) if answer.vote_granted).then_some(id)
+                let answer = self.network.pre_vote(&peer, request, timeout).await;
+                answer.is_ok_and(|answer| answer.vote_granted).then_some(id)
             })
         };
         let mut answers: FuturesUnordered<_> = others.filter_map(ask).collect();

@@ -403,6 +403,7 @@ impl Writer {
             }
             state.segments.push_back(Segment { header, file, offsets: Vec::new(), end: self.end });
             state.written_end = index;
+            state.record_progress(false);
         }
         // After the segment's directory entry is durable, and before its first record.
         manifest::write(&*Arc::clone(&self.small_files), header.sequence).await;
@@ -477,6 +478,7 @@ impl Writer {
             self.pause().await;
             // One at a time, since a gap in the numbers would be damage.
             disk.retire(&segment::file_name(oldest.header.sequence))?;
+            self.log.state().record_progress(false);
         }
     }
 

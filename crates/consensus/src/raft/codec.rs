@@ -353,9 +353,7 @@ impl Response {
         input.version()?;
         let response = match input.u8()? {
             1 => Self::Append(Appended::All),
-            2 => Self::Append(Appended::Through(
-                input.optional_id()?.map(to_log_id),
-            )),
+            2 => Self::Append(Appended::Through(input.optional_id()?.map(to_log_id))),
             3 => Self::Append(Appended::Conflict),
             4 => Self::Append(Appended::HigherVote(input.vote()?)),
             5 => Self::Vote(VoteResponse {

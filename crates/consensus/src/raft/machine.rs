@@ -11,7 +11,8 @@ use tokio::sync::{Notify, OwnedRwLockWriteGuard};
 use tokio::time::Instant;
 
 use super::{
-    CommandResponse, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, codec, from_log_id, to_log_id,
+    CommandResponse, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, codec, from_log_id,
+    to_log_id,
 };
 use crate::aside::Aside;
 use crate::checkpoint;
@@ -602,11 +603,7 @@ impl RaftStateMachine<Types> for Machine {
         tasks::blocking(&self.disk, move || checkpoint::remove_old(&*disk)).await
     }
 
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> io::Result<
-        Option<Snapshot>,
-    > {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let current = self.tracker.state().current.clone();
         Ok(current.map(|(meta, file)| Snapshot { meta, snapshot: file }))
     }
@@ -620,10 +617,7 @@ pub(crate) struct Builder {
 impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = CheckpointFile;
 
-    async fn build_snapshot(
-        &mut self,
-    ) -> io::Result<Snapshot>
-    {
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         self.built.take().ok_or_else(|| io::Error::other("there is no new checkpoint"))
     }
 }

@@ -7,25 +7,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::Stream;
+use futures::stream::{FuturesUnordered, Stream, StreamExt as _};
 use locks::{Mutex, MutexGuard};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use openraft::{EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
-use super::codec::{Appended, Chunk, Envelope, Malformed, Request, Response};
+use super::codec::{Appended, Candidacy, Chunk, Envelope, Malformed, Request, Response};
 use super::failures::Failures;
+use super::link::{self, DISK_WAIT_MAX, Link, Links};
 use super::machine::CheckpointFile;
-use super::{Membership, Node, Snapshot, Types, Vote, from_log_id, notices};
+use super::{Entry, Membership, Node, Snapshot, Types, Vote, from_log_id, notices};
 use crate::checkpoint;
 use crate::disk::Disk;
+use crate::election_pause::ElectionPause;
 use crate::fence::{Cause, Fence};
 use crate::leader_health::LeaderHealth;
 use crate::log::{EntryId, Log};
@@ -34,14 +36,17 @@ use crate::peer::{NodeId, Peer};
 use crate::tasks::{self, Stop};
 use crate::transport::{Transport, TransportError};
 
-/// Size of a chunk of a checkpoint.
+/// Maximum size of a chunk of a checkpoint.
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// Timeout of the last chunk, after which the receiver verifies and installs the checkpoint.
 pub(crate) const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Timeout of any other chunk.
+/// Minimum timeout of any other chunk.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Size of an entry in a message, without its command.
+const ENTRY_BYTES: usize = 21;
 
 /// How often a peer may ask for another offset before the transfer fails.
 const RESUMES_MAX: usize = 16;
@@ -63,8 +68,11 @@ pub(crate) struct Network {
     /// This server.
     pub(crate) local: Peer,
     pub(crate) addresses: Addresses,
-    /// Timeout of append requests.
+    /// Timeout of requests that need no disk, and the minimum for entries.
     pub(crate) timeout: Duration,
+    pub(crate) heartbeat_interval: Duration,
+    pub(crate) links: Links,
+    pub(crate) pause: ElectionPause,
     /// The log from which entries are sent.
     pub(crate) log: Log,
     pub(crate) fence: Fence,
@@ -103,6 +111,9 @@ impl Addresses {
 pub(crate) struct Connection {
     network: Network,
     peer: Peer,
+    link: Arc<Link>,
+    /// Whether the library uses it only for heartbeats.
+    sends_heartbeats: bool,
     metrics: PeerMetrics,
 }
 
@@ -117,6 +128,10 @@ impl RaftNetworkFactory<Types> for Network {
 
     async fn new_client(&mut self, target: NodeId, node: &Node) -> Connection {
         self.connect(to_peer(target, node))
+    }
+
+    async fn new_heartbeat_client(&mut self, target: NodeId, node: &Node) -> Connection {
+        Connection { sends_heartbeats: true, ..self.connect(to_peer(target, node)) }
     }
 }
 
@@ -135,6 +150,8 @@ pub(crate) enum CallError {
     Refused(String),
     #[error("this server has paused sending so that another is elected")]
     Silent,
+    #[error("an election is still under way")]
+    Electing,
     #[error("this server is shutting down")]
     Stopped,
     #[error("malformed response: {0}")]
@@ -145,7 +162,13 @@ pub(crate) enum CallError {
 
 impl Network {
     pub(crate) fn connect(&self, peer: Peer) -> Connection {
-        Connection { network: self.clone(), metrics: PeerMetrics::new(&peer.address), peer }
+        Connection {
+            network: self.clone(),
+            link: self.links.open(peer.id, self.heartbeat_interval),
+            sends_heartbeats: false,
+            metrics: PeerMetrics::new(&peer.address),
+            peer,
+        }
     }
 
     /// Sends a request and waits for its response.
@@ -153,8 +176,29 @@ impl Network {
         &self,
         peer: &Peer,
         request: Request,
-        timeout: Duration,
+        limit: Duration,
     ) -> Result<Response, CallError> {
+        timeout(limit, self.send(peer, request)).await.map_err(|_| CallError::Timeout(limit))?
+    }
+
+    /// Asks whether a peer would vote for this server, unless the last election may yet have a winner.
+    pub(crate) async fn pre_vote(
+        &self,
+        peer: &Peer,
+        candidacy: Candidacy,
+        limit: Duration,
+    ) -> Result<VoteResponse<Types>, CallError> {
+        if self.pause.is_running() {
+            return Err(CallError::Electing);
+        }
+        match self.call(peer, Request::PreVote(candidacy), limit).await? {
+            Response::Vote(response) => Ok(response),
+            _ => Err(UNEXPECTED),
+        }
+    }
+
+    /// Like [`call`](Self::call), but the caller has to limit the wait.
+    async fn send(&self, peer: &Peer, request: Request) -> Result<Response, CallError> {
         if self.health.is_silent() {
             return Err(CallError::Silent);
         }
@@ -162,10 +206,9 @@ impl Network {
         let call = self.transport.call(self.addresses.peer(peer), message);
         let answer = tokio::select! {
             biased;
-            answer = tokio::time::timeout(timeout, call) => answer,
+            answer = call => answer?,
             () = self.stop.stopped() => return Err(CallError::Stopped),
         };
-        let answer = answer.map_err(|_| CallError::Timeout(timeout))??;
         match Response::decode(&answer) {
             Ok(Response::Refused(reason)) => Err(CallError::Refused(reason)),
             Ok(Response::Fenced) => {
@@ -186,6 +229,7 @@ impl From<CallError> for RPCError<Types> {
             | CallError::Refused(_)
             | CallError::Unreadable(_)
             | CallError::Silent
+            | CallError::Electing
             | CallError::Stopped => Self::Unreachable(Unreachable::from_string(error)),
             CallError::Transport(TransportError::Broken(_))
             | CallError::Timeout(_)
@@ -211,10 +255,12 @@ impl RaftNetworkV2<Types> for Connection {
     // transport that keeps their order.
     async fn append_entries(
         &mut self,
-        rpc: AppendEntriesRequest<Types>,
+        mut rpc: AppendEntriesRequest<Types>,
         _option: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let timeout = self.network.timeout;
+        // The library sends the rest when this part is acknowledged.
+        let bytes = shorten(&mut rpc.entries, self.link.batch_bytes());
         let (began, count) = (Instant::now(), rpc.entries.len());
         let next = rpc.prev_log_id.map_or(0, |previous| previous.index + 1);
         if count == 0 && self.network.log.may_be_unreadable(next) {
@@ -225,7 +271,14 @@ impl RaftNetworkV2<Types> for Connection {
             return Err(CallError::Unreadable(io::ErrorKind::InvalidData.into()).into());
         }
         let (previous, last) = (rpc.prev_log_id, rpc.last_log_id());
-        let answer = self.network.call(&self.peer, Request::Append(rpc), timeout).await;
+        let request = Request::Append(rpc);
+        let answer = if self.sends_heartbeats {
+            self.send_heartbeat(request).await
+        } else if count == 0 {
+            self.network.call(&self.peer, request, timeout).await
+        } else {
+            self.link.carry(bytes, timeout, self.network.send(&self.peer, request)).await
+        };
         if count == 0 {
             metrics::record(&self.metrics.heartbeat, began);
             if answer.is_ok() {
@@ -238,7 +291,9 @@ impl RaftNetworkV2<Types> for Connection {
         }
         match answer? {
             Response::Append(Appended::All) => Ok(Ok(last)),
-            Response::Append(Appended::Through(id)) if (previous..=last).contains(&id) => Ok(Ok(id)),
+            Response::Append(Appended::Through(id)) if (previous..=last).contains(&id) => {
+                Ok(Ok(id))
+            }
             Response::Append(Appended::Conflict) => {
                 let log_id = previous.ok_or_else(unexpected)?;
                 Ok(Err(AppendError::Conflict { log_id, hint: None }))
@@ -269,10 +324,11 @@ impl RaftNetworkV2<Types> for Connection {
     async fn vote(
         &mut self,
         rpc: VoteRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let began = Instant::now();
-        let answer = self.network.call(&self.peer, Request::Vote(rpc.into()), option.hard_ttl()).await;
+        // A vote counts until the next election begins, which doesn't wait for this call.
+        let answer = self.network.call(&self.peer, Request::Vote(rpc.into()), DISK_WAIT_MAX).await;
         metrics::record(&metrics::ELECT, began);
         match answer? {
             Response::Vote(response) => Ok(response),
@@ -285,10 +341,7 @@ impl RaftNetworkV2<Types> for Connection {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.network.call(&self.peer, Request::PreVote(rpc.into()), option.hard_ttl()).await? {
-            Response::Vote(response) => Ok(response),
-            _ => Err(unexpected()),
-        }
+        Ok(self.network.pre_vote(&self.peer, rpc.into(), option.hard_ttl()).await?)
     }
 
     async fn full_snapshot(
@@ -328,7 +381,46 @@ impl RaftNetworkV2<Types> for Connection {
     }
 }
 
+/// Keeps the first entries up to a size, but at least one. Returns their size.
+fn shorten(entries: &mut Vec<Entry>, bytes_max: usize) -> usize {
+    let mut bytes = 0;
+    for (kept, entry) in entries.iter().enumerate() {
+        let size = match &entry.payload {
+            EntryPayload::Normal(command) => ENTRY_BYTES + command.0.len(),
+            EntryPayload::Blank | EntryPayload::Membership(_) => ENTRY_BYTES,
+        };
+        if kept > 0 && bytes + size > bytes_max {
+            entries.truncate(kept);
+            break;
+        }
+        bytes += size;
+    }
+    bytes
+}
+
 impl Connection {
+    /// Sends a heartbeat at each interval until one of them has a response. The library waits for that before it sends the
+    /// next one (its `core/heartbeat/worker.rs`), so a single lost message would silence the leader for a whole timeout.
+    async fn send_heartbeat(&self, request: Request) -> Result<Response, CallError> {
+        let Self { network, peer, link, .. } = self;
+        let send = async |request| {
+            let sent = Instant::now();
+            let answer = network.send(peer, request).await;
+            if link::is_response(&answer) {
+                link.record_heartbeat(sent);
+            }
+            answer
+        };
+        let (mut calls, end) = (FuturesUnordered::new(), Instant::now() + network.timeout);
+        while Instant::now() < end {
+            calls.push(send(request.clone()));
+            if let Ok(Some(answer)) = timeout(network.heartbeat_interval, calls.next()).await {
+                return answer;
+            }
+        }
+        Err(CallError::Timeout(network.timeout))
+    }
+
     /// Sends a checkpoint, and returns the receiver's vote.
     pub(crate) async fn send_checkpoint(
         &self,
@@ -358,8 +450,12 @@ impl Connection {
             let is_last = next == length;
             let chunk =
                 Chunk { vote, last, fingerprint, offset, is_last, bytes: Bytes::from(bytes) };
-            let timeout = if is_last { INSTALL_TIMEOUT } else { CHUNK_TIMEOUT };
-            let answer = self.network.call(&self.peer, Request::Snapshot(chunk), timeout).await;
+            let request = Request::Snapshot(chunk);
+            let answer = if is_last {
+                self.network.call(&self.peer, request, INSTALL_TIMEOUT).await
+            } else {
+                self.link.carry(size, CHUNK_TIMEOUT, self.network.send(&self.peer, request)).await
+            };
             offset = match answer {
                 Ok(Response::SnapshotDone { vote }) => return Ok(vote),
                 Ok(Response::SnapshotNext { offset: wanted }) if wanted == next && !is_last => {
@@ -389,8 +485,8 @@ impl Connection {
                     return Err(error);
                 }
             };
-            let left = length - offset;
-            size = usize::try_from(left).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
+            let left = usize::try_from(length - offset).unwrap_or(usize::MAX);
+            size = left.min(CHUNK_BYTES).min(self.link.batch_bytes());
         }
     }
 }

@@ -15,12 +15,13 @@ use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
 use super::codec::{self, Malformed};
 use super::{Entry, LogId, Types, Vote, from_log_id, to_log_id};
 use crate::durable;
+use crate::election_pause::ElectionPause;
 use crate::fence::{Cause, Fence};
 use crate::log::{Log, completion};
 use crate::recovery::RecoveredMembership;
 
 /// Maximum size of the entries in one message or one read, unless a single entry is larger.
-const BATCH_BYTES: usize = 1 << 20;
+pub(super) const BATCH_BYTES: usize = 1 << 20;
 
 /// The log and the vote. Clones share them.
 #[derive(Clone, Debug)]
@@ -30,6 +31,7 @@ pub(crate) struct Storage {
     /// Membership that replaces those in the log.
     recovered: Option<Arc<RecoveredMembership>>,
     fence: Fence,
+    pause: ElectionPause,
 }
 
 impl Storage {
@@ -38,8 +40,10 @@ impl Storage {
         vote: Option<Vote>,
         recovered: Option<RecoveredMembership>,
         fence: Fence,
+        pause: ElectionPause,
     ) -> Self {
-        Self { recovered: recovered.map(Arc::new), log, vote: Arc::new(Mutex::new(vote)), fence }
+        let vote = Arc::new(Mutex::new(vote));
+        Self { recovered: recovered.map(Arc::new), log, vote, fence, pause }
     }
 
     /// Writes the last vote again.
@@ -100,16 +104,14 @@ impl RaftLogReader<Types> for Storage {
         // one step of the event loop.
         stream::try_unfold(
             (start, VecDeque::new()),
-            move |(next, mut read): (u64, VecDeque<Entry>)| {
-                async move {
-                    if read.is_empty() && next < end {
-                        if next > start {
-                            tokio::task::yield_now().await;
-                        }
-                        read = storage.read(next, end, BATCH_BYTES)?.into();
+            move |(next, mut read): (u64, VecDeque<Entry>)| async move {
+                if read.is_empty() && next < end {
+                    if next > start {
+                        tokio::task::yield_now().await;
                     }
-                    Ok(read.pop_front().map(|entry| (entry, (next + 1, read))))
+                    read = storage.read(next, end, BATCH_BYTES)?.into();
                 }
+                Ok(read.pop_front().map(|entry| (entry, (next + 1, read))))
             },
         )
     }
@@ -160,14 +162,20 @@ impl RaftLogStorage<Types> for Storage {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        let (done, saved) = completion();
         // Set first, so that `rewrite_vote` can't queue an older one behind it. The library reads it only at its start.
-        if self.vote.lock().replace(*vote) == Some(*vote) {
+        let before = self.vote.lock().replace(*vote);
+        if before == Some(*vote) {
             // The leader from before the start still leads.
             return Ok(());
         }
+        let (done, saved) = completion();
         self.log.replace(durable::VOTE_FILE, codec::encode_vote(vote), done);
-        saved.await
+        if before.is_some_and(|before| before.leader_id == vote.leader_id) {
+            // The vote is on disk with all entries before it, and this only adds that it has won. The library handles no
+            // heartbeat while it waits here, and the winner's entries are written after this anyway.
+            return Ok(());
+        }
+        self.pause.around(saved).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! Simulated network that loses, delays, reorders and duplicates messages, and can be partitioned.
+//! Simulated network that loses, delays, reorders and duplicates messages, and can be partitioned or throttled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,9 +34,30 @@ struct NetworkState {
     cut: BTreeSet<(NodeId, NodeId)>,
     /// Paused servers. All messages from and to them are delayed until then.
     paused: BTreeMap<NodeId, Instant>,
+    /// Links with little bandwidth, each in one direction.
+    thin: BTreeMap<(NodeId, NodeId), ThinLink>,
     loss: f64,
     duplication: f64,
     delay_max: Duration,
+}
+
+/// A link that carries one message after the other, whether or not their senders still wait.
+#[derive(Debug)]
+struct ThinLink {
+    bytes_per_second: u32,
+    /// When all messages so far have crossed it.
+    idle_at: Instant,
+    bytes: u64,
+}
+
+impl ThinLink {
+    /// Returns the time until a message has crossed the link.
+    fn queue(&mut self, bytes: usize) -> Duration {
+        let length = Duration::from_secs_f64(bytes as f64 / f64::from(self.bytes_per_second));
+        self.idle_at = self.idle_at.max(Instant::now()) + length;
+        self.bytes += bytes as u64;
+        self.idle_at - Instant::now()
+    }
 }
 
 impl SimNetwork {
@@ -48,6 +69,7 @@ impl SimNetwork {
             servers: BTreeMap::new(),
             cut: BTreeSet::new(),
             paused: BTreeMap::new(),
+            thin: BTreeMap::new(),
             loss: 0.0,
             duplication: 0.0,
             delay_max: Duration::from_millis(4),
@@ -79,6 +101,18 @@ impl SimNetwork {
         self.state().cut.insert((from, to));
     }
 
+    /// Limits the link from one server to another, in this direction, until [`SimNetwork::heal`].
+    pub fn throttle(&self, from: NodeId, to: NodeId, bytes_per_second: u32) {
+        let bytes_per_second = bytes_per_second.max(1);
+        let link = ThinLink { bytes_per_second, idle_at: Instant::now(), bytes: 0 };
+        self.state().thin.insert((from, to), link);
+    }
+
+    /// Returns the bytes that were sent on a link since it was [throttled](Self::throttle).
+    pub fn throttled_bytes(&self, from: NodeId, to: NodeId) -> u64 {
+        self.state().thin.get(&(from, to)).map_or(0, |link| link.bytes)
+    }
+
     /// Sets the probabilities of loss and duplication, and the maximum delay.
     pub fn set_quality(&self, loss: f64, duplication: f64, delay_max: Duration) {
         let mut wires = self.state();
@@ -98,6 +132,7 @@ impl SimNetwork {
         let mut wires = self.state();
         wires.cut.clear();
         wires.paused.clear();
+        wires.thin.clear();
         drop(wires);
         self.set_quality(0.0, 0.0, Duration::from_millis(4));
     }
@@ -112,7 +147,8 @@ impl SimNetwork {
         let passes = !is_lost && !wires.cut.contains(&(from, to));
         let ends = [from.to_le_bytes(), to.to_le_bytes()].concat();
         wires.trace.event(kind, &[&ends, &[u8::from(passes)], message]);
-        passes.then_some(delay)
+        let link = wires.thin.get_mut(&(from, to)).filter(|_| passes);
+        passes.then_some(delay + link.map_or(Duration::ZERO, |link| link.queue(message.len())))
     }
 
     /// Waits until neither server is paused.

@@ -127,13 +127,14 @@ impl Keeper {
 
     /// Transfers the leadership to the most up-to-date voter with more space, if this server leads and there is one.
     async fn hand_over(&self, space: Space) {
-        let (id, health) = (self.network.local.id, &self.network.health);
+        let health = &self.network.health;
         let (term, successor) = {
             let metrics = self.raft.latest();
             if metrics.state != ServerState::Leader || !health.may_lead(metrics.current_term) {
                 return;
             }
-            let mut voters = responsive_voters(&metrics, id, self.response_timeout);
+            let mut voters =
+                responsive_voters(&metrics, &self.network.links, self.response_timeout);
             voters.retain(|(_, voter)| self.state().of_peer(*voter) < space);
             (metrics.current_term, voters.pop())
         };
