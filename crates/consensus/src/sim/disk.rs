@@ -324,21 +324,24 @@ impl Storage {
 
     /// Returns an independent copy, with all writes synced.
     pub fn fork(&self) -> Self {
-        let medium = self.medium();
-        let copy = Self::new(&medium.name, 0, medium.trace.clone());
+        let (name, trace, next_file, directory, files) = {
+            let medium = self.medium();
+            let synced = |bytes: &Vec<u8>| Content {
+                durable: bytes.clone(),
+                current: bytes.clone(),
+                ..Content::default()
+            };
+            let files = medium.files.iter().map(|(file, it)| (*file, synced(&it.current)));
+            let (name, trace) = (medium.name.clone(), medium.trace.clone());
+            (name, trace, medium.next_file, medium.directory.clone(), files.collect())
+        };
+        let copy = Self::new(&name, 0, trace);
         {
             let mut forked = copy.medium();
-            forked.next_file = medium.next_file;
-            forked.directory.clone_from(&medium.directory);
-            forked.durable_directory.clone_from(&medium.directory);
-            forked.sync_delay = Duration::ZERO..=Duration::ZERO;
-            for (file, content) in &medium.files {
-                let bytes = content.current.clone();
-                let content =
-                    Content { durable: bytes.clone(), current: bytes, ..Content::default() };
-                forked.files.insert(*file, content);
-            }
+            (forked.next_file, forked.files) = (next_file, files);
+            (forked.durable_directory, forked.directory) = (directory.clone(), directory);
         }
+        copy.set_sync_delay_max(Duration::ZERO);
         copy
     }
 }
