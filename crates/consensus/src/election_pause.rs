@@ -3,8 +3,8 @@
 //! A vote is saved by the candidate and then by each voter, which may take longer than any election timeout. The Raft
 //! library would begin the next election meanwhile, and none would ever end. But an election needs the pre-votes of a
 //! majority. So a server neither grants nor requests one while it saves a vote, and for as long again, in which the winner
-//! announces itself. Every majority has such a server until the running election is decided, so the timeout of elections
-//! follows the disks that take part in them. With fast disks the pause is a few milliseconds.
+//! announces itself, or a slower voter decides between two candidates. So the timeout of elections follows the disks that
+//! take part in them. With fast disks the pause is a few milliseconds.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +12,17 @@ use std::time::Duration;
 use locks::Mutex;
 use tokio::time::Instant;
 
+use crate::raft::link::DISK_WAIT_MAX;
+
 /// The time in which this server supports no new election. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct ElectionPause {
     state: Arc<Mutex<State>>,
-    /// The longest pause after a vote is saved. A disk that hung for an hour must not cause a pause of another.
+    /// The longest pause after a vote is saved, unless the vote before was slow as well. A disk that hung once for an hour
+    /// must not cause a pause of another.
     after_max: Duration,
+    /// How long it took to save the last vote.
+    last_save: Arc<Mutex<Duration>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +33,8 @@ enum State {
 
 impl ElectionPause {
     pub(crate) fn new(after_max: Duration) -> Self {
-        Self { state: Arc::new(Mutex::new(State::Until(Instant::now()))), after_max }
+        let state = Arc::new(Mutex::new(State::Until(Instant::now())));
+        Self { state, after_max, last_save: Arc::default() }
     }
 
     /// Runs the saving of a vote. The library saves one at a time, and stops if it doesn't wait for the end.
@@ -36,7 +42,9 @@ impl ElectionPause {
         let began = Instant::now();
         *self.state.lock() = State::Saving;
         let saved = save.await;
-        *self.state.lock() = State::Until(Instant::now() + began.elapsed().min(self.after_max));
+        let taken = began.elapsed().min(DISK_WAIT_MAX);
+        let before = std::mem::replace(&mut *self.last_save.lock(), taken);
+        *self.state.lock() = State::Until(Instant::now() + taken.min(before.max(self.after_max)));
         saved
     }
 

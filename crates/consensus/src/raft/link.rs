@@ -31,7 +31,7 @@ const BATCH_BYTES_MIN: usize = 8 << 10;
 const RATE_MIN: f64 = 8000.0;
 
 /// The longest wait for a peer's disk, be it for entries or for a vote.
-pub(super) const DISK_WAIT_MAX: Duration = Duration::from_secs(120);
+pub(crate) const DISK_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// The timeout as a multiple of the longest recent wait.
 const PATIENCE_FACTOR: u32 = 2;
