@@ -49,6 +49,10 @@ impl<T> FrameIo<T> {
         }
     }
 
+    pub(crate) fn stream(&mut self) -> &mut T {
+        &mut self.io
+    }
+
     /// The received bytes that were not consumed yet.
     pub(crate) fn unread(&self) -> &[u8] {
         self.input.get(self.start..self.end).unwrap_or_default()

@@ -373,7 +373,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
     fn note_received(&mut self, is_continuation: bool) {
         let now = Instant::now();
         self.last_received = now;
-        if !is_continuation || self.protocol != Protocol::Requests {
+        if !is_continuation {
             self.last_progress = now;
         } else if now - self.last_progress >= PROGRESS_INTERVAL {
             self.last_progress = now;

@@ -30,8 +30,10 @@ mod pool;
 
 mod dialer;
 
+mod liveness;
 mod muting;
 mod outbound;
+mod tcp_state;
 
 mod listener;
 

@@ -3,6 +3,9 @@
 //! Callers queue frames and wait for the response; one task does all reading and writing.
 //! The task counts the bytes that were written. So a broken connection can report for each call whether it was sent: one whose last byte was not written can't have been carried out.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
@@ -16,6 +19,7 @@ use futures::task::AtomicWaker;
 use locks::{Mutex, MutexGuard};
 use protocol::Format;
 use protocol::format1::Limit;
+use scheduler::grid;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep};
@@ -23,12 +27,10 @@ use tokio::time::{Instant, Sleep};
 use crate::CallError;
 use crate::frame::{self, Assembler, FrameError, Kind};
 use crate::frame_io::{FrameIo, SendQueue};
+use crate::liveness::{Liveness, PING_AFTER, Tracked, Verdict};
 use crate::message::Message;
-use crate::preface::{PING_AFTER, PONG_TIMEOUT, Protocol, REQUEST};
+use crate::preface::{Protocol, REQUEST};
 use crate::turn::{self, Quota, TurnEnd};
-
-/// How often deadlines are checked while there are calls.
-const TICK: Duration = Duration::from_secs(1);
 
 /// How often a connection without calls checks whether it has been idle for too long.
 const IDLE_TICK: Duration = Duration::from_secs(30);
@@ -52,8 +54,6 @@ struct State {
     queue: SendQueue,
     calls: BTreeMap<u32, PendingCall>,
     next_id: u32,
-    /// Since when there has always been at least one call.
-    busy_since: Instant,
     /// When the server last sent bytes, here or in a snapshot transfer; `None` until the connection is established.
     last_received: Option<Instant>,
     is_stopping: bool,
@@ -99,7 +99,6 @@ impl Connection {
                 queue: outbox,
                 calls: BTreeMap::new(),
                 next_id: 1,
-                busy_since: Instant::now(),
                 last_received: None,
                 is_stopping: false,
                 closed: None,
@@ -139,9 +138,6 @@ impl Connection {
         }
         let id = state.next_id;
         state.next_id = id.wrapping_add(1);
-        if state.calls.is_empty() {
-            state.busy_since = Instant::now();
-        }
         let size = message.len();
         self.pending_bytes.fetch_add(size, Ordering::Relaxed);
         let end = state.queue.push_message(REQUEST, id, message);
@@ -177,6 +173,16 @@ impl Connection {
     pub(crate) fn note_received(&self, now: Instant) {
         if let Some(last_received) = &mut self.lock().last_received {
             *last_received = now;
+        }
+    }
+
+    /// Sends a ping, so that the connection is judged even if it has no calls.
+    pub(crate) fn verify(&self) {
+        let mut state = self.lock();
+        if state.closed.is_none() && state.last_received.is_some() && state.queue.is_empty() {
+            state.queue.push_control(Kind::Ping, 0);
+            drop(state);
+            self.task.wake();
         }
     }
 
@@ -273,9 +279,11 @@ impl Drop for CloseGuard {
 }
 
 /// Establishes the connection by `dial` and serves its calls until it breaks or has been idle for `idle_timeout`.
-pub(crate) async fn run<T, D>(connection: Arc<Connection>, dial: D, idle_timeout: Duration)
+///
+/// Returns whether it has died without notice.
+pub(crate) async fn run<T, D>(connection: Arc<Connection>, dial: D, idle_timeout: Duration) -> bool
 where
-    T: AsyncRead + AsyncWrite + Unpin,
+    T: AsyncRead + AsyncWrite + Tracked + Unpin,
     D: Future<Output = Result<T, String>>,
 {
     let mut guard = CloseGuard {
@@ -289,14 +297,14 @@ where
     });
     let connected = tokio::select! {
         biased;
-        () = stopped => return,
+        () = stopped => return false,
         dialled = dial => dialled,
     };
     let io = match connected {
         Ok(io) => io,
         Err(cause) => {
             guard.reason = cause;
-            return;
+            return false;
         }
     };
     connection.lock().last_received = Some(Instant::now());
@@ -306,10 +314,10 @@ where
         reading: Quota::default(),
         writing: Quota::default(),
         idle_timeout,
-        last_received: Instant::now(),
-        is_pinged: false,
+        liveness: Liveness::new(Instant::now()),
+        is_dead: false,
         is_idle: false,
-        tick: Box::pin(tokio::time::sleep(TICK)),
+        tick: Box::pin(grid::sleep(PING_AFTER)),
         guard,
         connection,
     };
@@ -321,6 +329,7 @@ where
     })
     .await;
     driver.guard.reason = cause;
+    driver.is_dead
 }
 
 /// The state of a connection's task.
@@ -331,17 +340,15 @@ struct Driver<T> {
     reading: Quota,
     writing: Quota,
     idle_timeout: Duration,
-    /// When the last bytes were received.
-    last_received: Instant,
-    /// Whether a ping was sent since then.
-    is_pinged: bool,
+    liveness: Liveness,
+    is_dead: bool,
     /// Whether the timer is set to [`IDLE_TICK`].
     is_idle: bool,
     tick: Pin<Box<Sleep>>,
     guard: CloseGuard,
 }
 
-impl<T: AsyncRead + AsyncWrite + Unpin> Driver<T> {
+impl<T: AsyncRead + AsyncWrite + Tracked + Unpin> Driver<T> {
     fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<TurnEnd> {
         (self.reading, self.writing) = Default::default();
         match self.poll(cx) {
@@ -382,9 +389,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<T> {
                 if state.is_stopping {
                     return Poll::Ready("this agent is stopping".to_owned());
                 }
-                if self.is_idle && !state.calls.is_empty() {
-                    self.is_idle = false;
-                    self.tick.as_mut().reset(Instant::now() + TICK);
+                if self.is_idle && !state.queue.is_empty() {
+                    let now = Instant::now();
+                    (self.is_idle, self.liveness) = (false, Liveness::new(now));
+                    self.tick.as_mut().reset(grid::after(now, PING_AFTER));
                 }
                 if state.queue.is_empty() || self.writing.is_spent() {
                     drop(guard);
@@ -402,6 +410,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<T> {
                 });
                 self.writing.charge(next.len());
                 self.io.load(next);
+                self.liveness.note_sent();
             }
             match ready!(self.io.poll_flush(cx)) {
                 Ok(()) => {}
@@ -424,9 +433,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<T> {
                 Ok(_) => {}
                 Err(error) => return Poll::Ready(connection_error(&error)),
             }
-            self.last_received = Instant::now();
-            self.connection.note_received(self.last_received);
-            self.is_pinged = false;
+            let now = Instant::now();
+            self.connection.note_received(now);
+            self.liveness = Liveness::new(now);
         }
     }
 
@@ -474,9 +483,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<T> {
             // A blocked write keeps `poll_write` from noticing it.
             return Some("the connection was closed".to_owned());
         }
-        if state.calls.is_empty() {
-            let quiet_since = self.last_received.max(state.busy_since);
-            if now.duration_since(quiet_since) >= self.idle_timeout {
+        // A call that its caller has given up still shows whether the connection works.
+        let is_sent = state.queue.is_empty() && self.io.is_written();
+        if state.calls.is_empty() && is_sent && !self.liveness.is_unanswered() {
+            if self.liveness.silence(now) >= self.idle_timeout {
                 // Set under the lock that callers hold to queue a call, so no call is lost.
                 state.is_stopping = true;
                 return Some("the connection was idle".to_owned());
@@ -488,15 +498,20 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<T> {
             self.tick.as_mut().reset(now + wait);
             return None;
         }
-        self.tick.as_mut().reset(now + TICK);
-        let silence = now.duration_since(self.last_received.max(state.busy_since));
-        if silence >= PING_AFTER + PONG_TIMEOUT {
-            return Some(format!("no response from the server for {} s", silence.as_secs()));
-        }
-        if silence >= PING_AFTER && !self.is_pinged {
-            self.is_pinged = true;
-            state.queue.push_control(Kind::Ping, 0);
-        }
+        let stream = self.io.stream();
+        let wait = match self.liveness.check(now, self.tick.deadline(), || stream.delivery()) {
+            Verdict::Wait(wait) => wait,
+            Verdict::Ping(wait) => {
+                state.queue.push_control(Kind::Ping, 0);
+                wait
+            }
+            Verdict::Dead(silence) => {
+                stream.discard_undelivered();
+                self.is_dead = true;
+                return Some(format!("no response from the server for {} s", silence.as_secs()));
+            }
+        };
+        self.tick.as_mut().reset(grid::after(now, wait));
         expired.extend(
             state.calls.extract_if(.., |_, call| call.deadline <= now).map(|(_, call)| call),
         );

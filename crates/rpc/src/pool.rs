@@ -320,10 +320,21 @@ impl Pool {
     ) -> impl Future<Output = ()> + Send + 'static {
         let dialer = self.0.dialer.clone();
         let idle_timeout = self.0.config.idle_timeout;
+        let pool = Arc::downgrade(&self.0);
         async move {
             let dial = async { dialer.dial(address, &datacenter).await };
-            outbound::run(connection, dial, idle_timeout).await;
+            let has_died = outbound::run(connection, dial, idle_timeout).await;
+            if has_died && let Some(pool) = pool.upgrade() {
+                Self(pool).verify_all();
+            }
         }
+    }
+
+    /// Pings all connections. A firewall that has forgotten one has often forgotten the idle ones too, and each would cost a write.
+    fn verify_all(&self) {
+        let all: Vec<_> =
+            self.slots().by_server.values().map(|slot| Arc::clone(&slot.connection)).collect();
+        all.iter().for_each(|connection| connection.verify());
     }
 
     /// Sends a call in the format that its connection has agreed on. The first poll sends it, unless the connection is new.

@@ -96,12 +96,6 @@ pub(crate) const REQUEST: (Kind, Kind) = (Kind::RequestPart, Kind::Request);
 /// The frame kinds of a response: a part, and the last part.
 pub(crate) const RESPONSE: (Kind, Kind) = (Kind::ResponsePart, Kind::Response);
 
-/// The silence after which a connection with pending calls is pinged.
-pub(crate) const PING_AFTER: Duration = Duration::from_secs(5);
-
-/// How long to wait for any bytes after a ping before the connection is closed.
-pub(crate) const PONG_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// How long a peer may accept no bytes before its connection is closed.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -343,24 +343,6 @@ async fn a_handler_that_panics_fails_its_own_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unresponsive_server_times_out() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    let silent = tokio::spawn(async move {
-        let (mut stream, _) = listener.accept().await.unwrap();
-        let mut bytes = Vec::new();
-        // This server reads everything and never responds, until the client closes.
-        while stream.read_buf(&mut bytes).await.is_ok_and(|count| count > 0) {}
-        bytes
-    });
-    let called = pool().call(&server(address), Hop::First, get("k", 1));
-    let error = called.await.unwrap_err();
-    assert_eq!(error, CallError::not_sent("no response from the server for 15 s"));
-    let bytes = silent.await.unwrap();
-    assert!(bytes.ends_with(&framed(&[], &[(Kind::Ping, 0, b"")])));
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_client_that_does_not_read_blocks_only_itself() {
     let listening = Listening::start().await;
     let mut stream = TcpStream::connect(listening.server.address).await.unwrap();

@@ -12,19 +12,21 @@ use tokio::time::timeout;
 use crate::member::{Listening, get, pool, until, value};
 
 #[tokio::test]
-async fn a_server_reports_the_progress_of_a_slow_request() {
+async fn a_server_reports_the_progress_of_a_slow_request_or_raft_message() {
     let listening = Listening::start().await;
-    let mut stream = TcpStream::connect(listening.server.address).await.unwrap();
-    let mut request = vec![4, 1];
-    frame::append(&mut request, Frame { kind: Kind::RequestPart, id: 1, payload: &[0; 500] });
-    let mut received = [0; HEADER_SIZE];
-    for byte in request {
-        stream.write_u8(byte).await.unwrap();
-        if timeout(Duration::from_millis(10), stream.read_exact(&mut received)).await.is_ok() {
-            break;
+    for protocol in [4, 1] {
+        let mut stream = TcpStream::connect(listening.server.address).await.unwrap();
+        let mut request = vec![protocol, 1];
+        frame::append(&mut request, Frame { kind: Kind::RequestPart, id: 1, payload: &[0; 500] });
+        let mut received = [0; HEADER_SIZE];
+        for byte in request {
+            stream.write_u8(byte).await.unwrap();
+            if timeout(Duration::from_millis(10), stream.read_exact(&mut received)).await.is_ok() {
+                break;
+            }
         }
+        assert_eq!(frame::decode(&received).unwrap().unwrap().0.kind, Kind::Pong);
     }
-    assert_eq!(frame::decode(&received).unwrap().unwrap().0.kind, Kind::Pong);
 }
 
 #[tokio::test]
