@@ -11,6 +11,9 @@ use crate::member_events::NEW_LEADER;
 /// The tag with a server's Raft id, which it publishes together with its level at the end of its start.
 const RAFT_ID: &str = "_raft";
 
+/// The most failed servers that an agent asks while no other works. Gossip remembers replaced ones for days.
+const FAILED_MAX: usize = 8;
+
 /// A member's claim to be a server.
 const SERVER: Claim = Claim { name: "role", value: "consul", identity: &["dc", "port", RAFT_ID] };
 
@@ -53,18 +56,33 @@ pub async fn track(gossip: Gossip, datacenter: String, servers: RemoteBackend) {
         let current = members.iter().filter(|member| !is_former_name(member, &members));
         let levels = current.filter_map(|member| level(member, &datacenter)).collect();
         let has_hashicorp = known.iter().any(|server| is_hashicorp(&gossip, server));
+        let failed = failed_servers(&members, &datacenter);
         {
             let mut servers = servers.servers();
             servers.set_has_hashicorp(has_hashicorp);
-            servers.set(known);
+            servers.set_with_failed(known, failed);
             servers.set_levels(levels);
         }
-        if events.next().await.is_none() {
-            return;
-        }
+        let Some(first) = events.next().await else { return };
         // Events that arrived together need only one update.
-        while events.try_next().is_some() {}
+        for event in std::iter::once(first).chain(std::iter::from_fn(|| events.try_next())) {
+            if matches!(&event, Event::User(event) if event.name == NEW_LEADER) {
+                servers.note_election();
+            }
+        }
     }
+}
+
+/// Returns the servers of this datacenter that have failed last, with their Raft ids.
+fn failed_servers(members: &[Member], datacenter: &str) -> Vec<(ServerAddress, u64)> {
+    let is_failed = |it: &&Member| it.status == Status::Failed && !is_former_name(it, members);
+    let mut failed: Vec<_> = members.iter().filter(is_failed).collect();
+    failed.sort_by_key(|member| std::cmp::Reverse(member.since));
+    let with_id = |member: &Member| {
+        let id = u64::from_str_radix(member.tags.get(RAFT_ID)?, 16).ok()?;
+        Some((address(member, datacenter)?, id))
+    };
+    failed.into_iter().filter_map(with_id).take(FAILED_MAX).collect()
 }
 
 /// Calls `changed` whenever a server joins or a leader is elected, until gossip stops. Writes that
@@ -109,10 +127,13 @@ fn is_former_name(member: &Member, servers: &[Member]) -> bool {
 
 /// Returns the address of a member that is an alive server in this datacenter.
 fn server(member: &Member, datacenter: &str) -> Option<ServerAddress> {
+    address(member, datacenter).filter(|_| member.status == Status::Alive)
+}
+
+/// Returns the address of a member that is a server in this datacenter.
+fn address(member: &Member, datacenter: &str) -> Option<ServerAddress> {
     let tag = |name: &str| member.tags.get(name).map(String::as_str);
-    let is_server = tag("role") == Some("consul")
-        && tag("dc") == Some(datacenter)
-        && member.status == Status::Alive;
+    let is_server = tag("role") == Some("consul") && tag("dc") == Some(datacenter);
     let port: u16 = tag("port")?.parse().ok()?;
     (is_server && port != 0).then(|| ServerAddress {
         address: (member.address.ip(), port).into(),
@@ -183,6 +204,25 @@ mod tests {
             member
         });
         assert_eq!(servers.each_ref().map(|it| is_former_name(it, &servers)), [true, false, false]);
+    }
+
+    #[test]
+    fn failed_servers_are_listed_with_their_ids() {
+        let members = [
+            (Status::Failed, "dc1", "ff"),
+            (Status::Failed, "dc2", "1"),
+            (Status::Failed, "dc1", ""),
+            (Status::Left, "dc1", "2"),
+            (Status::Failed, "dc1", "3"),
+            (Status::Alive, "dc1", "3"),
+        ];
+        let members = members.map(|(status, dc, id)| {
+            let mut member = test_member("consul", dc, "8300", status);
+            member.tags.insert(RAFT_ID.to_owned(), id.to_owned());
+            member
+        });
+        let ids: Vec<_> = failed_servers(&members, "dc1").into_iter().map(|(_, id)| id).collect();
+        assert_eq!(ids, [255]);
     }
 
     #[test]

@@ -25,6 +25,7 @@ mod envelope;
 mod trace;
 
 mod server_list;
+mod standing;
 
 mod pool;
 

@@ -1,7 +1,8 @@
-//! The backend of a client agent: remote servers, called one at a time.
+//! The backend of a client agent: remote servers, of which it calls the best.
 //!
 //! A call that failed on the way is retried at another server if that is safe: a read always, a write only if it was not sent.
 //! An error that a server returned is final and never retried.
+//! `attempt` repeats a slow or outdated read, and `monitor` moves the calls that wait at a bad server.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,14 +16,20 @@ use model::{
 use protocol::Leveled as _;
 use tokio::time::{Instant, timeout};
 
+use self::attempt::{RepeatBudget, Traits};
 use self::leader_path::LeaderPath;
+use self::routes::Routes;
+use crate::standing::{Rank, Standing};
 use crate::{
     Backend, ByteStream, CallError, Hop, OperateOptions, ReadOptions, Request, Response,
     RestoreOptions, RestoreSummary, RpcClient, SaveOptions, ServerAddress, ServerError, ServerList,
-    SnapshotStream, WithMeta, WriteOptions, client_metrics, forward,
+    SnapshotStream, WithMeta, WriteOptions, client_metrics,
 };
 
+mod attempt;
 mod leader_path;
+mod monitor;
+mod routes;
 mod wan_path;
 
 /// How long a request is retried until a server responds. The original holds requests as long while there is no leader.
@@ -40,6 +47,8 @@ pub struct RemoteBackend {
     client: Arc<dyn RpcClient>,
     servers: Arc<Mutex<ServerList>>,
     leader: Arc<LeaderPath>,
+    routes: Arc<Routes>,
+    repeats: Arc<RepeatBudget>,
     hold_timeout: Duration,
     /// The last datacenter that a server could not reach.
     unreachable: watch::Sender<Text>,
@@ -59,6 +68,8 @@ impl RemoteBackend {
             client,
             servers: Arc::new(Mutex::new(servers)),
             leader: Arc::default(),
+            routes: Arc::default(),
+            repeats: Arc::default(),
             hold_timeout: RPC_HOLD_TIMEOUT,
             unreachable: watch::Sender::default(),
             has_lost_contact: Arc::default(),
@@ -75,12 +86,13 @@ impl RemoteBackend {
         self.servers.lock()
     }
 
-    /// Shuffles the servers every few minutes, avoids those without a WAN path and follows the leader, for as long as it is polled.
+    /// Shuffles the servers every few minutes, watches those in use, avoids those without a WAN path and follows the leader, for as long as it is polled.
     ///
     /// `members` returns the size of the gossip pool: in large pools the order is kept for longer.
     pub async fn rebalance(&self, members: impl Fn() -> usize) {
         let (shuffles, wan) = (self.keep_shuffling(&members), self.search_wan_paths(&members));
-        futures::future::join3(shuffles, wan, self.follow_leader(&members)).await;
+        let (leader, monitor) = (self.follow_leader(&members), self.monitor(&members));
+        futures::future::join4(shuffles, wan, leader, monitor).await;
     }
 
     async fn keep_shuffling(&self, members: impl Fn() -> usize) {
@@ -114,7 +126,30 @@ impl RemoteBackend {
     }
 
     fn first(&self, datacenter: &[u8]) -> Result<ServerAddress, Error> {
-        self.servers().first_for(datacenter).cloned().ok_or(Error::NoServers)
+        let mut servers = self.servers();
+        let (first, has_good) = (servers.first_for(datacenter).cloned(), servers.has_good());
+        drop(servers);
+        if !has_good {
+            // No call would notice that another server has recovered.
+            self.routes.request_survey();
+        }
+        first.ok_or(Error::NoServers)
+    }
+
+    /// Records how a server does.
+    fn report(&self, server: &ServerAddress, rank: Rank) {
+        let is_new = self.servers().report(server, rank);
+        if rank.standing >= Standing::Leaderless {
+            self.leader.forget(server);
+        }
+        if is_new {
+            // Other calls may wait there.
+            self.routes.wake.notify_one();
+        }
+    }
+
+    fn is_silent_since(&self, server: &ServerAddress, time: Instant) -> bool {
+        self.client.last_received(server).is_none_or(|at| at < time)
     }
 
     /// Returns the server to call. Fails unless the servers have the level that the request needs.
@@ -152,36 +187,23 @@ impl RemoteBackend {
             let attempt_start = Instant::now();
             let build = || request(begun.elapsed());
             let request = build();
-            client_metrics::count_request();
-            let mut server =
-                self.server_for(&request).inspect_err(|_| client_metrics::count_failure(None))?;
-            let is_foreign = server.is_outside(request.datacenter());
-            let (is_idempotent, is_poll) = (request.is_idempotent(), is_poll(&request));
-            let is_subscription = matches!(request, Request::Read(ReadRequest::ListChanges(_), _));
-            let result = match (!is_foreign).then(|| self.leader.for_request(&request)).flatten() {
-                Some(direct) => {
-                    let Some(result) = direct.call(self, request).await else { continue };
-                    if result.is_err() {
-                        server = direct.server().clone();
-                    }
-                    result
-                }
-                None => forward(&*self.client, &server, Hop::First, request).await,
-            };
+            let server = self.server_for(&request).inspect_err(|_| {
+                client_metrics::count_request();
+                client_metrics::count_failure(None);
+            })?;
+            let (traits, is_poll) = (Traits::of(&request, &server), is_poll(&request));
+            let Traits { is_foreign, is_idempotent, .. } = traits;
+            let leader = (!is_foreign).then(|| self.leader.for_request(&request)).flatten();
+            let route = leader.as_deref().map_or((&server, Hop::First), |it| (it, Hop::Direct));
+            let Some(result) = self.attempt(route, request, traits, build).await else { continue };
             let is_answered = matches!(result, Ok(_) | Err(CallError::Server(_)));
             if is_answered && self.has_lost_contact() {
                 self.has_lost_contact.store(false, Ordering::Relaxed);
             }
             let error = match result {
-                Ok(response) => {
-                    if !is_foreign && is_subscription && is_cut_off(&response) {
-                        self.servers().mark_failed(&server);
-                    }
-                    return Ok(response);
-                }
+                Ok(response) => return Ok(response),
                 Err(error) => error,
             };
-            client_metrics::count_failure(Some(&server.node));
             if is_foreign {
                 self.note_wan_error(build().datacenter(), &error);
             }
@@ -198,9 +220,6 @@ impl RemoteBackend {
                 CallError::OutcomeUnknown(_) => is_idempotent,
                 CallError::Server(ServerError::Failed(_)) => false,
             };
-            if is_retryable || is_server_fault(&error, is_foreign) {
-                self.servers().mark_failed(&server);
-            }
             if !is_retryable || failures.record(attempt_start, self.hold_timeout) {
                 self.has_lost_contact.store(!is_answered, Ordering::Relaxed);
                 return Err(caller_error(error, is_idempotent))
@@ -222,7 +241,7 @@ impl RemoteBackend {
             let Err(error) = self.ping(&server).await else {
                 return Ok(server);
             };
-            self.servers().mark_failed(&server);
+            self.report(&server, Standing::Failed.into());
             if failures.record(attempt_start, self.hold_timeout) {
                 return Err(caller_error(error, true));
             }
@@ -236,11 +255,6 @@ impl RemoteBackend {
 
 fn is_poll(request: &Request) -> bool {
     matches!(request, Request::Read(ReadRequest::ListChanges(_), options) if options.index > 0)
-}
-
-/// Whether a read has been answered by a server that gets no changes itself.
-fn is_cut_off(response: &Response) -> bool {
-    matches!(response, Response::Read(WithMeta { meta, .. }) if !meta.known_leader)
 }
 
 /// Consecutive failed attempts.
@@ -382,7 +396,7 @@ impl Backend for RemoteBackend {
                 match backend.client.save(&server, Hop::First, options.clone()).await {
                     // The server lacks the cluster's state.
                     Err(CallError::Server(ServerError::NotLeader)) if untried > 0 => {
-                        backend.servers().mark_failed(&server);
+                        backend.report(&server, Standing::Failed.into());
                     }
                     save => {
                         return save
@@ -436,5 +450,7 @@ impl Backend for RemoteBackend {
     }
 }
 
+#[cfg(test)]
+mod fault_tests;
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,8 @@
 //! The servers that a client agent knows, in the order in which it calls them.
 //!
-//! The list comes from gossip. Requests go to the first server; one that fails moves to the end.
+//! The list comes from gossip. Requests go to the first server. The list is sorted by [rank](Rank), and a server that fails moves behind its equals.
 //! The order is shuffled every few minutes, so that restarted servers get their share of the agents again.
-//! All decisions depend only on the arguments and a seed.
+//! All decisions depend only on the arguments, a seed and the age of the ranks.
 
 use std::time::Duration;
 
@@ -11,8 +11,10 @@ use protocol::FeatureLevel;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
+use tokio::time::Instant;
 
 use crate::ServerAddress;
+use crate::standing::{Rank, Standing};
 
 /// The shortest time between two shuffles.
 const REBALANCE_MIN: Duration = Duration::from_secs(120);
@@ -23,10 +25,19 @@ const REBALANCE_JITTER: Duration = Duration::from_secs(60);
 /// How many agents per second may connect to one server because of the shuffles.
 const NEW_CONNECTIONS_PER_SECOND: u64 = 64;
 
+/// How long a bad rank lasts unless it is confirmed. The server keeps its place after that.
+const RANK_LIFETIME: Duration = Duration::from_secs(10);
+
 /// The servers in the order in which they are called.
 #[derive(Debug)]
 pub struct ServerList {
     list: Vec<ServerAddress>,
+    /// The servers that are not good, and when that was last seen.
+    ranks: Vec<(ServerAddress, Rank, Instant)>,
+    /// The servers that gossip calls failed, with their Raft ids.
+    failed: Vec<(ServerAddress, u64)>,
+    /// Those of them that are in the list, because they answer.
+    revived: Vec<ServerAddress>,
     /// The protocol level of each server of the datacenter, failed ones included.
     levels: Vec<(String, FeatureLevel)>,
     /// Whether one of the servers in the list is HashiCorp's.
@@ -39,6 +50,9 @@ impl ServerList {
     pub fn new(seed: u64) -> Self {
         Self {
             list: Vec::new(),
+            ranks: Vec::new(),
+            failed: Vec::new(),
+            revived: Vec::new(),
             levels: Vec::new(),
             has_hashicorp: false,
             rng: StdRng::seed_from_u64(seed),
@@ -55,6 +69,7 @@ impl ServerList {
         }
         let position = self.rng.random_range(0..=self.list.len());
         self.list.insert(position, server);
+        self.sort();
     }
 
     /// Removes a server that has failed or left.
@@ -64,6 +79,22 @@ impl ServerList {
 
     /// Replaces the list. Servers that were in it keep their order.
     pub fn set(&mut self, servers: Vec<ServerAddress>) {
+        self.set_with_failed(servers, Vec::new());
+    }
+
+    /// Like [`Self::set`], and names the servers that gossip calls failed, each with its Raft id.
+    ///
+    /// Gossip notices late that they are back. So they are asked while no other works, and called for as long as they answer.
+    pub fn set_with_failed(
+        &mut self,
+        mut servers: Vec<ServerAddress>,
+        failed: Vec<(ServerAddress, u64)>,
+    ) {
+        self.revived.retain(|revived| failed.iter().any(|(server, _)| server == revived));
+        // What was seen of a server before gossip has found it again is outdated.
+        self.ranks.retain(|(it, ..)| self.list.contains(it) || !servers.contains(it));
+        servers.extend_from_slice(&self.revived);
+        self.failed = failed;
         self.list.retain(|known| servers.iter().any(|server| is_same_server(known, server)));
         for server in servers {
             self.add(server);
@@ -104,22 +135,101 @@ impl ServerList {
         self.list.first()
     }
 
-    /// The first server that has this level. Older servers before it move to the end.
+    /// The first server that has this level. Older servers of its rank move behind it.
     pub(crate) fn first_with_level(&mut self, level: FeatureLevel) -> Option<&ServerAddress> {
-        let position = self.list.iter().position(|it| self.level_of(it) >= Some(level))?;
-        self.list.rotate_left(position);
+        let has_level =
+            |list: &Self| list.list.iter().position(|it| list.level_of(it) >= Some(level));
+        let position = has_level(self)?;
+        if position > 0 {
+            self.list.rotate_left(position);
+            self.sort();
+        }
+        self.list.get(has_level(self)?)
+    }
+
+    /// The server to call for this datacenter. Servers of releases that reach no other datacenter are passed over, if there is a newer one.
+    pub(crate) fn first_for(&mut self, datacenter: &[u8]) -> Option<&ServerAddress> {
+        let has_wan = |server: &ServerAddress| self.level_of(server) >= Some(FeatureLevel::Three);
+        if self.first()?.is_outside(datacenter) && self.list.iter().any(has_wan) {
+            return self.first_with_level(FeatureLevel::Three);
+        }
         self.first()
     }
 
-    /// The server to call for this datacenter. Servers of releases that reach no other datacenter move to the end, if there is a newer one.
-    pub(crate) fn first_for(&mut self, datacenter: &[u8]) -> Option<&ServerAddress> {
-        if self.first()?.is_outside(datacenter) {
-            let has_wan =
-                |server: &ServerAddress| self.level_of(server) >= Some(FeatureLevel::Three);
-            let position = self.list.iter().position(has_wan).unwrap_or(0);
-            self.list.rotate_left(position);
+    pub(crate) fn rank_of(&self, server: &ServerAddress) -> Rank {
+        let known =
+            self.ranks.iter().find(|(it, _, at)| it == server && at.elapsed() < RANK_LIFETIME);
+        known.map(|(_, rank, _)| *rank).unwrap_or_default()
+    }
+
+    /// Whether there is a server against which nothing speaks.
+    pub(crate) fn has_good(&self) -> bool {
+        self.first().is_some_and(|first| self.rank_of(first).is_good())
+    }
+
+    /// Records a server's rank. Returns whether its standing has become worse.
+    pub(crate) fn report(&mut self, server: &ServerAddress, rank: Rank) -> bool {
+        if rank.is_good() && self.ranks.is_empty() {
+            return false;
         }
-        self.first()
+        let before = self.rank_of(server).standing;
+        if before == Standing::Outvoted && rank.standing < Standing::Leaderless {
+            return false;
+        }
+        let is_worse = rank.standing > before;
+        self.ranks.retain(|(it, _, at)| it != server && at.elapsed() < RANK_LIFETIME);
+        if !rank.is_good() {
+            self.ranks.push((server.clone(), rank, Instant::now()));
+        }
+        let has_failed = rank.standing == Standing::Failed;
+        if has_failed && self.revived.contains(server) {
+            self.revived.retain(|it| it != server);
+            self.list.retain(|it| it != server);
+        }
+        if is_worse || has_failed {
+            self.list.sort_by_key(|it| it == server);
+        }
+        self.sort();
+        is_worse
+    }
+
+    /// Records the rank of a server that names the same leader as most others. Nothing else ends [`Standing::Outvoted`] early.
+    pub(crate) fn report_agreeing(&mut self, server: &ServerAddress, rank: Rank) {
+        if self.rank_of(server).standing == Standing::Outvoted {
+            self.ranks.retain(|(it, ..)| it != server);
+            self.report(server, rank);
+            self.sort();
+        }
+    }
+
+    /// Records that a server has answered, without telling the age of its state.
+    pub(crate) fn note_alive(&mut self, server: &ServerAddress) {
+        if self.rank_of(server).standing == Standing::Failed {
+            self.report(server, Rank::default());
+        }
+    }
+
+    /// Returns the servers that a survey asks. Those that gossip calls failed come with their Raft ids.
+    pub(crate) fn to_survey(&self) -> Vec<(ServerAddress, Option<u64>)> {
+        let failed =
+            self.failed.iter().filter(|(it, _)| !self.has_good() && !self.list.contains(it));
+        let listed = self.list.iter().map(|server| (server.clone(), None));
+        listed.chain(failed.map(|(server, id)| (server.clone(), Some(*id)))).collect()
+    }
+
+    /// Adds a server that has answered, if gossip still calls it failed.
+    pub(crate) fn revive(&mut self, server: &ServerAddress) {
+        if self.failed.iter().any(|(it, _)| it == server) && !self.list.contains(server) {
+            self.revived.push(server.clone());
+            self.add(server.clone());
+        }
+    }
+
+    /// Sorts the servers by rank. Equals keep their order.
+    fn sort(&mut self) {
+        let mut list = std::mem::take(&mut self.list);
+        list.sort_by_cached_key(|server| self.rank_of(server));
+        self.list = list;
     }
 
     /// All servers, in the order in which they are called.
@@ -127,12 +237,13 @@ impl ServerList {
         &self.list
     }
 
-    /// Moves a server that failed to the end of the list.
+    /// Moves a server that failed a call behind the others of its rank.
     ///
     /// Does nothing if the server isn't the first any more, because many calls fail when one server does.
     pub fn mark_failed(&mut self, server: &ServerAddress) {
         if self.first() == Some(server) {
             self.list.rotate_left(1);
+            self.sort();
         }
     }
 
@@ -143,13 +254,14 @@ impl ServerList {
         servers
     }
 
-    /// Orders the servers like `order`. Servers that were added meanwhile stay at the end.
+    /// Orders the servers of each rank like `order`. Servers that were added meanwhile stay at the end.
     pub fn set_order(&mut self, order: &[ServerAddress]) {
         let position = |server: &ServerAddress| {
             let place = order.iter().position(|known| is_same_server(known, server));
             place.unwrap_or(order.len())
         };
         self.list.sort_by_key(position);
+        self.sort();
     }
 
     /// The time until the next shuffle, in a pool of so many members.
