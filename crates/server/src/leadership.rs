@@ -149,6 +149,11 @@ impl LeaderTracker {
         self.raft.borrow().leader.is_some() && self.has_recent_contact()
     }
 
+    /// Whether the leader has missed a heartbeat, and so may be gone.
+    pub(crate) fn is_leader_overdue(&self) -> bool {
+        self.local.consensus.last_contact().is_none_or(|ago| ago >= self.leader_known_for / 3)
+    }
+
     fn has_recent_contact(&self) -> bool {
         self.local.consensus.last_contact().is_some_and(|ago| ago < self.leader_known_for)
     }

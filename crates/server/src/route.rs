@@ -21,6 +21,9 @@ use crate::leadership::{Leader, LeaderTracker};
 const DELAY_MIN: Duration = Duration::from_millis(25);
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
+/// How long a write waits for a leader's response to a ping, before it is routed again.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The server that should execute a request.
 pub(crate) enum Target {
     /// This server, which leads.
@@ -179,6 +182,10 @@ pub(crate) async fn forward_write(
     leader: &Leader,
     request: impl FnOnce() -> Request + Send,
 ) -> Result<ForwardOutcome, ServerError> {
+    // A write that is sent to a dead leader has an unknown outcome. One that is held goes to the successor.
+    if leadership.is_leader_overdue() && !Box::pin(responds(leadership, leader)).await {
+        return Ok(ForwardOutcome::NotDone);
+    }
     let call = call_leader(leadership, leader, request()).map_err(ServerError::Failed)?;
     let too_late = async {
         leadership.deposed(leader).await;
@@ -188,6 +195,18 @@ pub(crate) async fn forward_write(
         biased;
         result = call => outcome(leadership, leader, result),
         () = too_late => Ok(ForwardOutcome::Unknown),
+    }
+}
+
+/// Returns whether the leader responds to a ping before it is deposed.
+async fn responds(leadership: &LeaderTracker, leader: &Leader) -> bool {
+    let ping = leadership.local.rpc.call(&leader.server, Hop::Forwarded, Request::Ping);
+    tokio::select! {
+        biased;
+        () = leadership.deposed(leader) => false,
+        pong = tokio::time::timeout(PING_TIMEOUT, ping) => {
+            matches!(pong, Ok(Ok(_) | Err(CallError::Server(_))))
+        }
     }
 }
 

@@ -88,6 +88,18 @@ async fn a_leader_that_requests_cannot_reach_is_named_once_a_minute() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_write_is_held_for_the_successor_of_a_leader_that_has_missed_a_heartbeat() {
+    let env = TestServers::start(3).await;
+    let (leader, follower) = (env.leader().await, env.follower().await);
+    env.isolate(leader);
+    env.rpc_network.swallow(address(follower), address(leader));
+    sleep(Duration::from_millis(150)).await;
+    let began = Instant::now();
+    assert_eq!(env.write(follower, set("k", "v")).await, Ok(CommandResponse::Applied(true)));
+    assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn forwarded_errors_have_the_rpc_prefix() {
     let env = TestServers::start(3).await;
     let (leader, follower) = (env.leader().await, env.follower().await);
