@@ -17,6 +17,7 @@ use crate::pages::HeldLists;
 use crate::proposer::Proposer;
 use crate::read_executor::ReadExecutor;
 use crate::snapshots::Snapshots;
+use crate::stopping::Stopping;
 use crate::subscriptions::Subscriptions;
 
 /// All parts of a server. Each has one job and keeps its locks private; none knows `Core`.
@@ -31,6 +32,7 @@ pub(crate) struct Core {
     pub(crate) reads: ReadExecutor,
     pub(crate) subscriptions: Subscriptions,
     pub(crate) lists: HeldLists,
+    pub(crate) stopping: Stopping,
     pub(crate) change_times: Sampler,
     pub(crate) history: History,
     pub(crate) snapshots: Snapshots,
@@ -59,6 +61,7 @@ impl Core {
             reads: ReadExecutor::new(local.state.clone(), local.config.step_rows_max),
             subscriptions: Subscriptions::default(),
             lists: HeldLists::default(),
+            stopping: Stopping::default(),
             change_times: Sampler::new(local.clone(), leadership.clone()),
             history: History::new(),
             snapshots: Snapshots::new(),

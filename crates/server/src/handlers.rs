@@ -125,6 +125,7 @@ impl RpcHandler for MemberHandler {
             Ok(hop) => hop,
             Err(error) => return Box::pin(std::future::ready(Err(error))),
         };
+        let is_idempotent = request.is_idempotent();
         match request {
             Request::Read(request, options) => Box::pin(async move {
                 let WithMeta { mut response, meta } =
@@ -136,10 +137,12 @@ impl RpcHandler for MemberHandler {
                 Ok(Response::Read(WithMeta { response, meta }))
             }),
             Request::Write(command, options) => Box::pin(async move {
+                let _running = core.stopping.admit()?;
                 acl::older_senders::check_update(&core, hop, &command, &options).await?;
                 write::write(&core, hop, command, options).await.map(Response::Write)
             }),
             Request::Operate(operation, options) => Box::pin(async move {
+                let _running = (!is_idempotent).then(|| core.stopping.admit()).transpose()?;
                 operate::operate(&core, hop, operation, options).await.map(Response::Operate)
             }),
             Request::Ping => Box::pin(std::future::ready(Ok(Response::Ping))),

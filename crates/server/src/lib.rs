@@ -55,6 +55,7 @@ mod server;
 mod snapshots;
 mod space;
 mod state_age;
+mod stopping;
 mod subscriptions;
 mod tombstones;
 mod transport;

@@ -339,6 +339,11 @@ impl Server {
         leave::leave(&self.core).await;
     }
 
+    /// Sends the writes of other members elsewhere, and hands over the leadership. Call it before the listener stops; it takes at most 2 s.
+    pub async fn prepare_stop(&self) {
+        self.core.stopping.prepare(&self.core.local).await;
+    }
+
     /// Stops; returns when everything is on disk and nothing runs any more.
     pub async fn shutdown(&self) {
         self.shutdown.send_replace(true);

@@ -249,6 +249,9 @@ impl Node {
 
     /// Stops all tasks and waits until the state is on disk.
     pub(super) async fn shutdown(&self) {
+        if let Role::Server(server) = &self.role {
+            server.prepare_stop().await;
+        }
         self.stop.send_replace(true);
         let tasks = std::mem::take(&mut *self.tasks.lock());
         for task in tasks {

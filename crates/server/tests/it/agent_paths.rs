@@ -79,7 +79,7 @@ async fn a_follower_serves_an_agent_that_cannot_reach_the_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watcher_leaves_a_leader_that_is_cut_off_or_silent() {
-    for (is_silent, seconds) in [(false, 3), (true, 16)] {
+    for (is_silent, seconds) in [(false, 3), (true, 4)] {
         let env = TestServers::start(3).await;
         let (agent, leader, follower) =
             (direct_agent(&env).await, env.leader().await, env.follower().await);
@@ -96,6 +96,31 @@ async fn a_watcher_leaves_a_leader_that_is_cut_off_or_silent() {
         env.write(follower, set("probe", "2")).await.unwrap();
         assert_eq!(watcher.await.unwrap(), b"2");
         assert!(began.elapsed() < Duration::from_secs(seconds), "{:?}", began.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_planned_stop_of_any_server_fails_no_write() {
+    for stops_leader in [true, false] {
+        let mut env = TestServers::expecting(3).await;
+        let stopped = if stops_leader { env.leader().await } else { env.follower().await };
+        let agents = [direct_agent(&env).await, Cluster::new(agent(&env, stopped))];
+        let end = Instant::now() + Duration::from_millis(400);
+        let writers = agents.map(|agent| {
+            tokio::spawn(async move {
+                while Instant::now() < end {
+                    let began = Instant::now();
+                    agent.write(set("probe", "2"), WriteOptions::default()).await.unwrap();
+                    assert!(began.elapsed() < Duration::from_millis(300), "{:?}", began.elapsed());
+                }
+            })
+        });
+        sleep(Duration::from_millis(100)).await;
+        env.servers[&stopped].prepare_stop().await;
+        env.kill(stopped).await;
+        for writer in writers {
+            writer.await.unwrap();
+        }
     }
 }
 
