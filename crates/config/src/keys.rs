@@ -746,7 +746,7 @@ declare! {
 
 // Keys that a reload compares and reports together.
 const AUTOPILOT: Reload =
-    restart!("autopilot": server.autopilot, server.replace_dead_servers; unless "behavior_version");
+    restart!("autopilot": server.autopilot, server.is_cleanup_explicit; unless "behavior_version");
 const DISCOVERY: Reload = restart!("retry_join_ec2 or retry_join_gce": gossip.discovery);
 const DNS_CONFIG: Reload = Live(crate::reload::Live::Dns);
 const GOSSIP_LAN: Reload = restart!("gossip_lan": gossip.lan.timing; unless "behavior_version");

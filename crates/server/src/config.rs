@@ -31,9 +31,8 @@ pub struct Config {
     pub behavior: BehaviorVersion,
     /// The rules of autopilot while this server leads, until an operator writes others.
     pub autopilot: AutopilotConfig,
-    /// Whether a new server takes the vote of a dead one, until an operator writes rules of autopilot. True unless
-    /// `cleanup_dead_servers` is explicitly false.
-    pub replace_dead_servers: bool,
+    /// Whether the files set `cleanup_dead_servers`. As a default, true removes a voter only late, and false still replaces one.
+    pub is_cleanup_explicit: bool,
     /// The shortest TTL that a session may have; default 10 s.
     pub session_ttl_min: Duration,
     /// How long a request is held while there is no leader; default 7 s.

@@ -294,7 +294,7 @@ impl Cluster {
             kv_replication: Vec::new(),
             autopilot: model::AutopilotConfig::default(),
             behavior: model::BehaviorVersion::default(),
-            replace_dead_servers: true,
+            is_cleanup_explicit: false,
             compress_threads: 1,
             snapshot_execution: SnapshotExecution::InPlace,
             step_rows_max: step_rows_max(slot),

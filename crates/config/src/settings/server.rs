@@ -30,8 +30,8 @@ pub struct ServerConfig {
     pub kv_replication: Vec<::server::KvReplication>,
     /// The rules of autopilot, until an operator writes others.
     pub autopilot: AutopilotConfig,
-    /// Whether a new server takes the vote of a dead one: `cleanup_dead_servers` is true or unset.
-    pub replace_dead_servers: bool,
+    /// Whether `cleanup_dead_servers` is set, and not a default.
+    pub is_cleanup_explicit: bool,
 }
 
 pub(super) fn read(
@@ -52,7 +52,7 @@ pub(super) fn read(
         history: history(values)?,
         kv_replication: kv_replication::read(values.kv_replication.get(), datacenter, enabled)?,
         autopilot: autopilot(values)?,
-        replace_dead_servers: values.autopilot_cleanup_dead_servers.given() != Some(false),
+        is_cleanup_explicit: values.autopilot_cleanup_dead_servers.given().is_some(),
     })
 }
 

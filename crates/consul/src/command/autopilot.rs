@@ -124,13 +124,15 @@ pub(super) async fn set_config(
         return Err("Configuration could not be atomically updated, please try again".to_owned());
     }
     console.println("Configuration updated!");
-    if rules.modify_index == 0
-        && !rules.cleanup_dead_servers
-        && flags.cleanup_dead_servers.is_none()
-    {
-        console.eprintln(
-            "Warning: CleanupDeadServers is now stored as false, so new servers don't take the votes of dead ones; see -cleanup-dead-servers and -min-quorum",
-        );
+    if rules.modify_index == 0 && flags.cleanup_dead_servers.is_none() {
+        let effect = if rules.cleanup_dead_servers {
+            "true, so a server loses its vote seconds after it stops, while more than MinQuorum vote"
+        } else {
+            "false, so new servers don't take the votes of dead ones"
+        };
+        console.eprintln(format_args!(
+            "Warning: CleanupDeadServers is now stored as {effect}; see -cleanup-dead-servers and -min-quorum"
+        ));
     }
     Ok(())
 }

@@ -80,7 +80,7 @@ impl Subject {
             kv_replication: Vec::new(),
             behavior: Default::default(),
             autopilot: Default::default(),
-            replace_dead_servers: true,
+            is_cleanup_explicit: false,
             session_ttl_min: Duration::from_secs(10),
             rpc_hold_timeout: server::Config::RPC_HOLD_TIMEOUT,
             scratch_dir: std::env::temp_dir(),

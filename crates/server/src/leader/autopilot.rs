@@ -27,6 +27,11 @@ pub(super) const UNKNOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a healthy server may lack committed entries without acknowledging any.
 const STALL_MAX: Duration = Duration::from_secs(5);
 
+/// How long a dead voter without a successor stays, and how many voters remain at least, if the cleanup is only a default.
+/// A reboot or a move then changes no vote.
+const DEFAULT_CLEANUP_DELAY: Duration = Duration::from_secs(3600);
+const DEFAULT_CLEANUP_VOTERS_MIN: u64 = 3;
+
 /// Judges the health of the servers.
 pub(crate) struct Autopilot {
     local: Arc<LocalServer>,
@@ -73,10 +78,14 @@ impl Autopilot {
         self.local.state.view().autopilot().unwrap_or(self.local.config.autopilot)
     }
 
-    /// Whether a new server takes the vote of a dead one. A stored `false` is explicit.
+    /// Whether an operator has chosen `cleanup_dead_servers`. Stored rules count as chosen.
+    fn is_cleanup_explicit(&self) -> bool {
+        self.local.config.is_cleanup_explicit || self.local.state.view().autopilot().is_some()
+    }
+
+    /// Whether a new server takes the vote of a dead one.
     pub(super) fn replaces_dead_servers(&self) -> bool {
-        let stored = self.local.state.view().autopilot();
-        stored.map_or(self.local.config.replace_dead_servers, |rules| rules.cleanup_dead_servers)
+        self.config().cleanup_dead_servers || !self.is_cleanup_explicit()
     }
 
     /// Evaluates the servers periodically while this server is the leader.
@@ -96,8 +105,11 @@ impl Autopilot {
     async fn clean_up(&self, gossip: &Gossip, health: &ClusterHealth, rules: &AutopilotConfig) {
         let status = self.local.consensus.status();
         let peers = || status.voters.iter().chain(&status.learners);
-        let may_shrink = may_shrink(health, rules);
-        let mut removable = peers().filter(|peer| may_shrink || !status.voters.contains(peer));
+        let is_explicit = self.is_cleanup_explicit();
+        let mut removable = peers().filter(|peer| {
+            !status.voters.contains(peer)
+                || may_shrink(health, rules, is_explicit, self.absence(gossip, peer))
+        });
         if let Some(peer) = removable.find(|peer| self.is_dead(peer)) {
             tracing::info!("autopilot: removing failed server '{}'", peer.name);
             if let Err(error) = self.local.consensus.remove(peer.id).await {
@@ -134,11 +146,23 @@ impl Autopilot {
         if !statuses.is_empty() {
             return statuses.contains(&Status::Failed) && !statuses.contains(&Status::Alive);
         }
-        let observed_for = || {
-            let change = self.changes().get(&peer.id).copied();
-            change.filter(|it| it.term == self.leadership.term()).map(|it| it.at.elapsed())
+        let silence = self.local.consensus.silence_of(peer.id);
+        silence.or_else(|| self.observed_for(peer)) >= Some(UNKNOWN_TIMEOUT)
+    }
+
+    /// Returns how long this leader has seen a member in its present health.
+    fn observed_for(&self, peer: &Peer) -> Option<Duration> {
+        let change = self.changes().get(&peer.id).copied();
+        change.filter(|it| it.term == self.leadership.term()).map(|it| it.at.elapsed())
+    }
+
+    /// Returns how long a member is known to have been away. Gossip remembers that across elections.
+    fn absence(&self, gossip: &Gossip, peer: &Peer) -> Duration {
+        let since_failure = || {
+            let member = gossip.member(&peer.name).filter(|it| it.status == Status::Failed);
+            member.map(|it| it.since.elapsed()).max(self.observed_for(peer))
         };
-        self.local.consensus.silence_of(peer.id).or_else(observed_for) >= Some(UNKNOWN_TIMEOUT)
+        self.local.consensus.silence_of(peer.id).or_else(since_failure).unwrap_or_default()
     }
 
     /// Returns the current health of the servers, and records its changes. Only the leader knows it.
@@ -234,26 +258,55 @@ fn is_responsive(overdue: Option<Duration>, rules: &AutopilotConfig) -> bool {
     overdue.is_some_and(|overdue| overdue <= rules.last_contact_threshold)
 }
 
-/// Whether the cleanup may remove a voter.
-fn may_shrink(health: &ClusterHealth, rules: &AutopilotConfig) -> bool {
+/// Whether the cleanup may remove a dead voter that has been away for `absence`. `is_explicit` is whether an operator chose it.
+fn may_shrink(
+    health: &ClusterHealth,
+    rules: &AutopilotConfig,
+    is_explicit: bool,
+    absence: Duration,
+) -> bool {
+    let (delay, voters_min) = if is_explicit {
+        (Duration::ZERO, rules.min_quorum)
+    } else {
+        (DEFAULT_CLEANUP_DELAY, rules.min_quorum.max(DEFAULT_CLEANUP_VOTERS_MIN))
+    };
     let has = |server: &ServerHealth, status: Status| server.serf_status == status.to_string();
     let staying = health.voters().filter(|it| !has(it, Status::Leaving) && !has(it, Status::Left));
     let has_quorum = health.voters().filter(|it| it.healthy).count() * 2 > health.voters().count();
-    has_quorum && staying.count() as u64 > rules.min_quorum
+    absence >= delay && has_quorum && staying.count() as u64 > voters_min
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn removes_only_what_the_quorum_can_spare() {
+    fn health(servers: &str) -> ClusterHealth {
         let server = |status: &str| ServerHealth {
             server: RaftServer { voter: status != "learner", ..RaftServer::default() },
             serf_status: status.to_owned(),
             healthy: status == "alive",
             ..ServerHealth::default()
         };
+        ClusterHealth { servers: servers.split(' ').map(server).collect() }
+    }
+
+    #[test]
+    fn the_default_waits_an_hour_and_leaves_three_voters() {
+        for (servers, min_quorum, seconds, expected) in [
+            ("alive alive alive failed", 0, 3599, false),
+            ("alive alive alive failed", 0, 3600, true),
+            ("alive alive alive failed", 4, 3600, false),
+            ("alive alive failed", 0, 1_000_000, false),
+            ("alive alive failed", 2, 1_000_000, false),
+        ] {
+            let rules = AutopilotConfig { min_quorum, ..AutopilotConfig::default() };
+            let absence = Duration::from_secs(seconds);
+            assert_eq!(may_shrink(&health(servers), &rules, false, absence), expected, "{servers}");
+        }
+    }
+
+    #[test]
+    fn removes_only_what_the_quorum_can_spare() {
         for (servers, min_quorum, expected) in [
             ("alive alive failed", 0, true),
             ("alive alive none", 2, true),
@@ -263,9 +316,9 @@ mod tests {
             ("alive alive alive left failed", 3, true),
             ("alive alive alive left failed", 4, false),
         ] {
-            let health = ClusterHealth { servers: servers.split(' ').map(server).collect() };
             let rules = AutopilotConfig { min_quorum, ..AutopilotConfig::default() };
-            assert_eq!(may_shrink(&health, &rules), expected, "{servers}");
+            let may_shrink = may_shrink(&health(servers), &rules, true, Duration::ZERO);
+            assert_eq!(may_shrink, expected, "{servers}");
         }
     }
 }

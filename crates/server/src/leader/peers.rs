@@ -2,8 +2,8 @@
 //!
 //! An alive server joins as a learner, catches up, and becomes a voter. A server that lost its disk
 //! returns under its old name or address with a new id, and replaces the old id in a single change.
-//! A server that left, or was reaped or revoked, is removed. A failed server stays, because it may return with
-//! its log, until a new server takes its vote (`promotion.rs`).
+//! A server that left or was revoked is removed. A failed voter stays, because it may return with
+//! its log, until a new server takes its vote (`promotion.rs`) or autopilot cleans up.
 //!
 //! The plan depends only on the current state, so it can be recomputed after any failure.
 //! `consensus` executes it and refuses changes that would leave no responsive quorum.
@@ -72,7 +72,7 @@ async fn unfinished_change(local: &LocalServer) {
     }
 }
 
-/// Waits for an event about a server and drains the queue. Returns the ids of reaped servers, or
+/// Waits for an event about a server and drains the queue. Returns the ids of reaped servers that are to be removed, or
 /// `None` if gossip has stopped.
 async fn server_changes(local: &LocalServer, events: &mut Events) -> Option<Vec<NodeId>> {
     let mut reaped = Vec::new();
@@ -100,7 +100,9 @@ fn concerns_servers(local: &LocalServer, event: Event, reaped: &mut Vec<NodeId>)
     if server.datacenter != local.config.datacenter {
         return false;
     }
-    if is_reaped {
+    // A voter that gossip forgets after days of failure has not left. One that is pruned has.
+    let votes = || local.consensus.status().voters.iter().any(|it| Some(it.id) == server.id);
+    if is_reaped && (server.status == Status::Left || !votes()) {
         reaped.extend(server.id);
     }
     true
@@ -113,7 +115,7 @@ struct PeerReconciler<'a> {
     catalog: &'a Catalog<'a>,
     /// The servers that were found in another cluster, in any term.
     foreign: &'a mut BTreeSet<NodeId>,
-    /// Raft members that gossip has reaped.
+    /// Raft members that gossip has reaped, except failed voters.
     reaped: BTreeSet<NodeId>,
     /// The previous pass's warnings, which are not logged again.
     warnings: BTreeSet<String>,

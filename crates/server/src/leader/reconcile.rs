@@ -542,7 +542,7 @@ mod tests {
             kv_replication: Vec::new(),
             autopilot: model::AutopilotConfig::default(),
             behavior: model::BehaviorVersion::default(),
-            replace_dead_servers: true,
+            is_cleanup_explicit: false,
             compress_threads: 1,
             snapshot_execution: crate::SnapshotExecution::InPlace,
             trust: crate::TrustConfig::default(),

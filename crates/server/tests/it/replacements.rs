@@ -134,6 +134,31 @@ async fn a_dead_server_keeps_its_vote_without_a_successor_or_with_an_explicit_fa
     until_voters(&env, 1, &[1, 2, 3, 4]).await;
 }
 
+/// Forms a cluster whose servers have these rules in their files.
+async fn with_rules(count: u64, autopilot: AutopilotConfig, is_explicit: bool) -> TestServers {
+    let mut env = TestServers::pool(1);
+    for id in 1..=count {
+        let config =
+            server::Config { autopilot, is_cleanup_explicit: is_explicit, ..server_config(id) };
+        env.run_with_config(config, id, BootstrapMode::Expect(count.try_into().unwrap())).await;
+        env.join(id).await;
+    }
+    env.voters(count).await;
+    env
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_explicit_cleanup_takes_the_vote_of_a_server_that_reboots() {
+    for (is_explicit, remaining) in [(false, 4), (true, 3)] {
+        let rules = AutopilotConfig::defaults(model::BehaviorVersion::V1_22);
+        let mut env = with_rules(4, rules, is_explicit).await;
+        let (leader, dead) = (env.leader().await, env.follower().await);
+        env.kill(dead).await;
+        sleep(SECOND * 30).await;
+        assert_eq!(voters(&env, leader).len(), remaining);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_next_leader_resumes_a_replacement() {
     let mut env = TestServers::expecting(3).await;

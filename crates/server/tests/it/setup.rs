@@ -34,7 +34,7 @@ pub(crate) fn config(node: &str) -> Config {
         kv_replication: Vec::new(),
         autopilot: model::AutopilotConfig::default(),
         behavior: model::BehaviorVersion::default(),
-        replace_dead_servers: true,
+        is_cleanup_explicit: false,
         compress_threads: 1,
         snapshot_execution: server::SnapshotExecution::OnAThread,
         trust: server::TrustConfig::default(),
