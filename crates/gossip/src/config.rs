@@ -47,6 +47,9 @@ pub struct Config {
     pub advertise: SocketAddr,
     /// The member's tags; at most [`TAGS_SIZE_MAX`] bytes in all.
     pub tags: BTreeMap<String, String>,
+    /// The tag whose value identifies a member across restarts. With the same name and value, a member may move to another
+    /// address without having failed. Default: none.
+    pub identity_tag: Option<&'static str>,
     /// The label of the pool, such as `lan`. Our members with another label are refused; HashiCorp's have none.
     pub label: String,
     /// Timing of the pool. Default: [`Timing::lan`].
@@ -115,6 +118,7 @@ impl Config {
             name: name.into(),
             advertise,
             tags: BTreeMap::new(),
+            identity_tag: None,
             label: label.into(),
             timing: Timing::lan(),
             reconnect_timeout: 72 * HOUR,

@@ -10,6 +10,7 @@ mod framing;
 mod intents;
 mod members;
 mod message;
+mod moves;
 mod probe;
 mod queries;
 mod receive;
@@ -34,6 +35,7 @@ use self::envelope::Envelope;
 pub(crate) use self::framing::Framing;
 use self::intents::LeavePhase;
 use self::members::{Entry, Liveness, Members};
+use self::moves::Move;
 use self::probe::Prober;
 use self::queries::Queries;
 pub(crate) use self::queries::QueryKey;
@@ -93,6 +95,10 @@ pub(crate) struct Pool {
     /// Whether another member uses this one's name; the number of claims of the name, and the time of the last.
     has_name_conflict: bool,
     claims: (u32, Instant),
+    /// Whether the timer of the next claim is set.
+    is_reclaim_scheduled: bool,
+    /// The statements about new addresses that wait for a ping. The limit of pings bounds them.
+    moves: BTreeMap<Id, Move>,
     members: Members,
     /// The last members that were pruned. An exchange with a member that has missed it must not bring them back.
     pruned: VecDeque<Id>,
@@ -172,6 +178,8 @@ impl Pool {
             leave_phase: LeavePhase::NotLeaving,
             has_name_conflict: false,
             claims: (0, now),
+            is_reclaim_scheduled: false,
+            moves: BTreeMap::new(),
             members: Members::default(),
             pruned: VecDeque::new(),
             notify_dead_until: now,

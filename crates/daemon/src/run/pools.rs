@@ -23,6 +23,9 @@ const WAN_MEMBERS_FILE: &str = "serf/remote.snapshot";
 /// The label of the LAN pool, which keeps its members apart from those of the WAN pool.
 const LAN: &str = "lan";
 
+/// The tag with the node id, which an agent keeps in its data directory.
+const NODE_ID_TAG: &str = "id";
+
 /// A pool whose port is bound, and which other members do not see yet.
 pub(super) struct BoundPool {
     config: gossip::Config,
@@ -57,6 +60,7 @@ impl BoundPool {
         };
         let config = gossip::Config {
             tags,
+            identity_tag: Some(NODE_ID_TAG),
             reconnect_timeout: pool.reconnect_timeout,
             timing: pool.timing,
             rejoin_after_leave: settings.gossip.rejoin_after_leave,
@@ -92,6 +96,7 @@ impl BoundPool {
         let keyring = wan_keyring(settings, lan.config.keyring.as_ref());
         let config = gossip::Config {
             tags: lan.config.tags.clone(),
+            identity_tag: lan.config.identity_tag,
             reconnect_timeout: pool.reconnect_timeout,
             timing: pool.timing,
             rejoin_after_leave: lan.config.rejoin_after_leave,

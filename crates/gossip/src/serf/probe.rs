@@ -63,6 +63,8 @@ enum Ping {
     Suspect(Id, u32),
     /// The statement that the member is dead.
     Dead(Verdict),
+    /// The statement that the member has moved.
+    Former(Id),
     /// A test of the UDP path. It raises no suspicion.
     Caller(oneshot::Sender<()>),
 }
@@ -195,6 +197,32 @@ impl Pool {
         self.timers.schedule_run(due, Timer::Ping(sequence));
     }
 
+    /// Pings an address that a member may have left, over UDP and TCP. Returns the number, unless too many pings wait.
+    pub(super) fn ping_former(
+        &mut self,
+        now: Instant,
+        id: Id,
+        name: &str,
+        to: SocketAddr,
+    ) -> Option<u32> {
+        // The address of a statement about this member is anyone's choice.
+        if self.prober.pings.len() >= PINGS_MAX
+            || (id == self.id && !self.unknown_replies.allows(now))
+        {
+            return None;
+        }
+        self.prober.sequence = self.prober.sequence.wrapping_add(1);
+        let sequence = self.prober.sequence;
+        let ping = || Message::Ping { sequence, name, source: Some(self.local.address) };
+        let (datagram, request) = (ping(), ping().encode(&self.config.name));
+        self.send(to, &[datagram]);
+        self.request(to, request, false, Purpose::Ping);
+        self.prober.pings.insert(sequence, Ping::Former(id));
+        let due = self.timers.run_time(now) + self.timing().probe_timeout;
+        self.timers.schedule_run(due, Timer::Ping(sequence));
+        Some(sequence)
+    }
+
     /// Pings a member for a caller, who gets a reply if it acks.
     pub(crate) fn ping(&mut self, now: Instant, id: Id, reply: oneshot::Sender<()>) {
         if self.members.get(id).is_some() && self.prober.pings.len() < PINGS_MAX {
@@ -218,6 +246,7 @@ impl Pool {
                 }
             }
             Some(Ping::Dead(verdict)) => self.publish_verdict(now, verdict),
+            Some(Ping::Former(id)) => drop(self.complete_move(now, id, Some(sequence))),
             Some(Ping::Indirect { .. } | Ping::Caller(_)) => {}
             None => self.probe_indirectly(sequence),
         }
@@ -314,6 +343,7 @@ impl Pool {
             Some(Ping::Indirect { requester, sequence, .. }) => {
                 self.send(requester, &[Message::Ack { sequence, coordinate: None }])
             }
+            Some(Ping::Former(id)) => self.refuse_move(now, id, sequence),
             Some(Ping::Caller(reply)) => drop(reply.send(())),
             Some(Ping::Dead(verdict)) => self.defer_verdict(now, verdict),
             Some(Ping::Suspect(id, incarnation)) => self.await_refutation(now, id, incarnation),

@@ -54,6 +54,9 @@ impl Pool {
             _ if !is_plausible(alive.incarnation, known.map_or(0, |it| it.incarnation)) => return,
             None if self.members.len() >= MEMBERS_MAX => return,
             Some(it) if it.address != alive.address && !it.is_gone() => {
+                if self.has_identity_of(alive, it) {
+                    return self.check_move(now, id, alive);
+                }
                 return self.handle_name_conflict(now, id, alive);
             }
             // It may have restarted in a pool whose other members have forgotten its incarnation.
@@ -66,16 +69,28 @@ impl Pool {
             Some(it) if alive.incarnation <= it.incarnation => return,
             _ => {}
         }
+        self.accept_alive(now, id, alive, may_enter);
+    }
+
+    /// Replaces what is known of a member, unless this pool refuses it. Returns whether it did.
+    pub(super) fn accept_alive(
+        &mut self,
+        now: Instant,
+        id: Id,
+        alive: &Alive<'_>,
+        may_enter: bool,
+    ) -> bool {
+        let known = self.members.get(id);
         let unchanged =
             known.filter(|it| it.record.alive(alive.address, alive.incarnation) == *alive);
         let record = match unchanged.map_or_else(|| self.admit(alive), |it| Ok(it.record.clone())) {
             Ok(record) if may_enter || !record.profile.is_hashicorp => record,
-            Ok(_) => return,
+            Ok(_) => return false,
             Err(reason) => {
                 if self.logs.refused_member.record(now).is_some() {
                     tracing::warn!(%reason, "refused to add a member to the pool");
                 }
-                return;
+                return false;
             }
         };
         let before = self.take_member(id);
@@ -102,6 +117,7 @@ impl Pool {
             self.add_to_probes(now, id);
             self.count_join(now);
         }
+        true
     }
 
     /// Takes a member out of the table, and ends its suspicion.
@@ -276,7 +292,9 @@ impl Pool {
         if !is_plausible(alive.incarnation, self.local.incarnation) {
             return;
         }
-        if alive.address != self.local.address {
+        if alive.address != self.local.address && self.has_identity_of(alive, &self.local) {
+            self.check_move(now, self.id, alive);
+        } else if alive.address != self.local.address {
             self.handle_own_name_conflict(now, alive);
         } else if alive.incarnation >= self.local.incarnation && *alive != self.local.alive() {
             // The others still take an earlier run of this member for the current one.
@@ -284,13 +302,21 @@ impl Pool {
         }
     }
 
-    fn handle_own_name_conflict(&mut self, now: Instant, alive: &Alive<'_>) {
+    pub(super) fn handle_own_name_conflict(&mut self, now: Instant, alive: &Alive<'_>) {
         self.local.incarnation = self.local.incarnation.max(alive.incarnation);
         if std::mem::replace(&mut self.has_name_conflict, true) {
             return;
         }
         if self.logs.own_name.record(now).is_some() {
             tracing::error!(name = alive.name, theirs = %alive.address, "another member uses the same name as this member");
+        }
+        self.schedule_reclaim(now);
+    }
+
+    /// Sets the timer of the next claim of this member's name, unless it is set.
+    pub(super) fn schedule_reclaim(&mut self, now: Instant) {
+        if std::mem::replace(&mut self.is_reclaim_scheduled, true) {
+            return;
         }
         let (claims, last) = self.claims;
         let claims = if now.saturating_duration_since(last) > CLAIM_RESET { 0 } else { claims };
@@ -303,13 +329,13 @@ impl Pool {
 
     /// Claims this member's name again, since the other member may be down by now.
     pub(super) fn reclaim_name(&mut self, now: Instant) {
-        self.has_name_conflict = false;
+        (self.has_name_conflict, self.is_reclaim_scheduled) = (false, false);
         self.announce(0);
         self.sync_with_random_member(now);
     }
 
     /// Handles the conflict of two other members with the same name. The first one keeps it.
-    fn handle_name_conflict(&mut self, now: Instant, id: Id, claim: &Alive<'_>) {
+    pub(super) fn handle_name_conflict(&mut self, now: Instant, id: Id, claim: &Alive<'_>) {
         // Statements from before a move are still about.
         let Some(entry) =
             self.members.get(id).filter(|it| !it.is_down() && claim.incarnation > it.incarnation)

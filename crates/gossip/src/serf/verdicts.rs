@@ -98,7 +98,7 @@ impl Pool {
     }
 
     pub(super) fn publish_verdict(&mut self, now: Instant, verdict: Verdict) {
-        if self.is_pending(verdict) {
+        if self.is_pending(verdict) && !self.complete_move(now, verdict.member, None) {
             self.set_status(now, verdict.member, Status::Failed);
         }
     }

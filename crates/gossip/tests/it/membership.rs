@@ -198,6 +198,65 @@ fn of_two_members_with_one_name_the_first_stays_until_it_is_gone() {
     });
 }
 
+/// Returns the configuration of member 3 with an identity, at the address of member `at`.
+fn identified(seed: u64, at: usize, identity: &str) -> Config {
+    let tags = BTreeMap::from([("id".to_owned(), identity.to_owned())]);
+    Config { name: name(3), tags, identity_tag: Some("id"), ..config(seed, at) }
+}
+
+async fn pool_with_identities(seed: u64) -> Pool {
+    let mut pool = Pool::new(seed);
+    for index in 0..3 {
+        pool.add(Config { identity_tag: Some("id"), ..config(seed, index) }).await;
+    }
+    pool.add(identified(seed, 3, "a")).await;
+    for index in 1..4 {
+        pool.join(index, 0).await;
+    }
+    pool.wait_for_status(0..4, 0..4, Status::Alive).await;
+    pool
+}
+
+fn all_see_member_3_at(pool: &Pool, at: usize) -> bool {
+    (0..3).all(|viewer| {
+        let seen = pool.members[viewer].member("m3").unwrap();
+        (seen.address, seen.status) == (address(at), Status::Alive)
+    })
+}
+
+#[test]
+fn a_member_with_its_identity_moves_without_failing() {
+    for (seed, identity) in (0..10).flat_map(|seed| [(seed, "a"), (seed, "b")]) {
+        simulate(async {
+            let mut pool = pool_with_identities(seed).await;
+            pool.net.kill(address(3));
+            sleep(Duration::from_millis(seed * 100)).await;
+            pool.restart(3, identified(seed, 9, identity)).await;
+            pool.join(3, 0).await;
+            pool.wait("the new address", || all_see_member_3_at(&pool, 9)).await;
+            sleep(Duration::from_secs(20)).await;
+            assert!(all_see_member_3_at(&pool, 9), "seed {seed}");
+            assert_eq!(pool.failures(0..3).is_empty(), identity == "a", "seed {seed}");
+        });
+    }
+}
+
+#[test]
+fn a_copy_of_a_running_member_does_not_take_its_place() {
+    simulate(async {
+        let mut pool = pool_with_identities(7).await;
+        pool.add(identified(7, 9, "a")).await;
+        pool.join(4, 0).await;
+        for _ in 0..600 {
+            sleep(Duration::from_millis(100)).await;
+            assert!(all_see_member_3_at(&pool, 3));
+        }
+        assert!((0..3).any(|viewer| !pool.members[viewer].name_conflicts().is_empty()));
+        pool.net.kill(address(3));
+        pool.wait("the copy to have the name", || all_see_member_3_at(&pool, 9)).await;
+    });
+}
+
 #[test]
 fn a_pool_merges_after_a_partition() {
     simulate(async {
