@@ -1,6 +1,7 @@
 //! The agent's certificate from its own cluster: how it gets the first one, and keeps it current.
 
 mod apply;
+mod contacts;
 mod first;
 pub(super) mod keeper;
 mod restore;

@@ -10,8 +10,8 @@ use model::{Text, TokenId};
 use rpc::enrollment::{Expected, Failure, Issuer};
 use tls::Tls;
 
+use super::contacts::Contacts;
 use super::{now_ms, wanted_names};
-use crate::run::join;
 
 /// How many servers are tried at a time, so that a silent one delays nothing.
 const CONNECTING_MAX: usize = 2;
@@ -131,9 +131,15 @@ pub(super) async fn auto_encrypt(
     let connector =
         tls.connector().ok_or_else(|| Failure::Refused("TLS is not configured".to_owned()))?;
     let expected = Expected::Configured(&connector, &settings.node.datacenter);
-    let addresses = with_join_targets(known, settings).await;
-    apply(&addresses, (expected, revoked), Credential::AutoEncrypt(TokenId(token)), key, settings)
-        .await
+    let contacts = Contacts::new(known, settings).await;
+    apply(
+        contacts.servers(),
+        (expected, revoked),
+        Credential::AutoEncrypt(TokenId(token)),
+        key,
+        settings,
+    )
+    .await
 }
 
 /// Asks for a new certificate with the key and the token of a node that has joined.
@@ -150,33 +156,14 @@ pub(super) async fn renew(
         &hashes(&identity.roots),
         &role_name("server", &member.cluster.datacenter, &member.cluster.domain),
     );
-    let mut known = member.cluster.servers.clone();
-    rand::seq::SliceRandom::shuffle(&mut known[..], &mut rand::rng());
-    known.extend(
-        identity.contacts.iter().filter(|it| !member.cluster.servers.contains(it)).cloned(),
-    );
-    let addresses = with_join_targets(known, settings).await;
+    let contacts = Contacts::of(identity, settings).await;
     let expected = Expected::Roots { hashes, name, now_ms: now_ms() };
     apply(
-        &addresses,
+        contacts.servers(),
         (expected, &identity.revoked_servers),
         Credential::Renewal(member.token.clone()),
         key,
         settings,
     )
     .await
-}
-
-/// Adds the server ports of the machines in `retry_join` and `start_join`.
-pub(super) async fn with_join_targets(
-    mut addresses: Vec<String>,
-    settings: &Settings,
-) -> Vec<String> {
-    for mut target in join::targets(settings).await {
-        target.set_port(settings.network.ports.server);
-        if !addresses.contains(&target.to_string()) {
-            addresses.push(target.to_string());
-        }
-    }
-    addresses
 }

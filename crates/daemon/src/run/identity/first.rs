@@ -16,6 +16,7 @@ use model::trust::{Authority, ClusterSettings, Credential, Enrollment, JoinRole,
 use rpc::enrollment::{Expected, Failure};
 
 use super::apply::{self, Grant};
+use super::contacts::Contacts;
 use super::{issue_own, now_ms, restore, secured, wanted_names};
 use crate::run::notify::Notifier;
 use crate::run::pools::{LAN_KEYRING_FILE, WAN_KEYRING_FILE};
@@ -249,14 +250,14 @@ impl Enrolling<'_> {
             "-init makes a new cluster, and the join token is for an existing one; omit one of them"
         );
         let attempt = async || {
-            let addresses = apply::with_join_targets(token.servers.clone(), settings).await;
+            let contacts = Contacts::new(token.servers.clone(), settings).await;
             let expected = Expected::Roots {
                 hashes: std::slice::from_ref(&token.root_hash),
                 name: &token.server_name,
                 now_ms: now_ms(),
             };
             apply::apply(
-                &addresses,
+                contacts.servers(),
                 (expected, &[]),
                 Credential::JoinToken(token.secret.clone()),
                 key,

@@ -16,9 +16,11 @@ use model::trust::{ClusterSettings, REVOKED_SERVERS_TAG, RootsVersion};
 use rpc::enrollment::Failure;
 use server::{Server, TrustTable};
 use tls::Tls;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::apply::{self, Grant};
+use super::contacts::Contacts;
 use super::{issue_own, now_ms, revocations, wanted_names, write_admin_file};
 use crate::run::node::{Node, Role};
 use crate::run::outage::Outage;
@@ -29,6 +31,13 @@ const FOUNDING_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The longest pause after a request to the servers.
 const PAUSE_MAX: Duration = Duration::from_secs(16);
+
+/// The time between two joins while no server is alive in a pool, and while only some members of the Raft configuration are.
+const JOIN_INTERVAL: Duration = Duration::from_secs(5);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(15);
+
+/// The most joins that run at a time. One that waits for silent addresses must not delay the next.
+const JOINS_MAX: usize = 4;
 
 /// The members of a pool for each second over which their requests are spread.
 const MEMBERS_PER_SECOND: f64 = 200.0;
@@ -58,6 +67,9 @@ pub(in crate::run) struct Keeper {
     revoked_servers: usize,
     /// When the next request may be sent, while one is needed, and the pause after it.
     next_request: Option<(Instant, Duration)>,
+    joins: JoinSet<()>,
+    /// When the last join began.
+    last_join: Option<Instant>,
 }
 
 impl Keeper {
@@ -98,16 +110,16 @@ impl Keeper {
             followed: TrustTable::default(),
             revoked_servers: 0,
             next_request: None,
+            joins: JoinSet::new(),
+            last_join: None,
         }))
     }
 
     /// Never returns.
     pub(in crate::run) async fn run(mut self) {
-        let (mut last_error, mut next_join) = (None, Instant::now());
+        let mut last_error = None;
         loop {
-            if Instant::now() >= next_join && self.join().await {
-                next_join = Instant::now() + 5 * INTERVAL;
-            }
+            self.join();
             let error = self.step().await.err().map(|error| format!("{error:#}"));
             if let Some(error) = error.as_ref().filter(|_| error != last_error) {
                 tracing::error!("cannot renew this agent's certificate: {error}");
@@ -328,7 +340,8 @@ impl Keeper {
             self.identity.membership.as_ref().filter(|_| self.other_servers().is_empty())
         {
             self.install_keys(&member.cluster).await?;
-            self.join().await;
+            self.last_join = None;
+            self.join();
         }
         Ok(())
     }
@@ -356,26 +369,64 @@ impl Keeper {
         tokio::task::spawn_blocking(work).await?
     }
 
-    /// Joins the known servers if none is alive in a pool. Returns whether it has tried.
-    async fn join(&self) -> bool {
-        let Some(cluster) = self.identity.membership.as_ref().map(|it| &it.cluster) else {
-            return false;
-        };
+    /// Returns the interval at which this agent has to join its contacts, if it misses servers.
+    ///
+    /// After a move of all servers, those that have found each other must go on: the others may know no name of theirs.
+    fn lan_join_interval(&self) -> Option<Duration> {
+        let alive = self.other_servers();
+        let Some(server) = &self.server else { return alive.is_empty().then_some(JOIN_INTERVAL) };
+        let server::ServerStatus { log, is_leader, .. } = server.status();
+        let mut peers = log.voters.iter().filter(|it| it.id != server.consensus().id());
+        let misses_voter = peers.any(|peer| alive.iter().all(|it| it.name != peer.name));
+        if self.identity.founding.is_some() {
+            None
+        } else if !is_leader && alive.is_empty() {
+            Some(JOIN_INTERVAL)
+        } else {
+            misses_voter.then_some(if log.leader.is_some() {
+                SEARCH_INTERVAL
+            } else {
+                JOIN_INTERVAL
+            })
+        }
+    }
+
+    /// Starts a join of each pool in which servers are missing, if one is due.
+    fn join(&mut self) {
+        while self.joins.try_join_next().is_some() {}
+        let Some(cluster) = self.identity.membership.as_ref().map(|it| &it.cluster) else { return };
+        let is_due = |interval| self.last_join.is_none_or(|it| it.elapsed() >= interval);
+        // A join would undo a leave.
+        if self.joins.len() >= JOINS_MAX || self.lan.local().status != Status::Alive {
+            return;
+        }
         let is_primary = |it: &Member| {
             it.status == Status::Alive && it.tags.get("dc") == Some(&cluster.primary_datacenter)
         };
-        let wan = self
-            .wan
-            .as_ref()
-            .filter(|it| !it.members_tagged("role", "consul").iter().any(is_primary));
-        let leads = self.server.as_ref().is_some_and(|it| it.status().is_leader);
-        let lan = Some(&self.lan).filter(|_| !leads && self.other_servers().is_empty());
-        let pools = [(lan, &cluster.lan), (wan, &cluster.primary_wan)];
-        let joins = Vec::from_iter(pools.into_iter().filter_map(|(pool, addresses)| {
-            let addresses = addresses.iter().filter_map(|it| it.parse().ok()).collect();
-            Some(agent::join_through(pool?, addresses))
-        }));
-        !futures::future::join_all(joins).await.is_empty()
+        let wan = self.wan.clone().filter(|it| {
+            is_due(JOIN_INTERVAL) && !it.members_tagged("role", "consul").iter().any(is_primary)
+        });
+        let joins_lan = self.lan_join_interval().is_some_and(is_due);
+        if joins_lan || wan.is_some() {
+            self.last_join = Some(Instant::now());
+        }
+        if let Some(wan) = wan {
+            let addresses = cluster.primary_wan.iter().flat_map(|it| it.parse()).collect();
+            self.joins.spawn(async move { drop(agent::join_through(&wan, addresses).await) });
+        }
+        if joins_lan {
+            let (identity, files, lan) =
+                (self.identity.clone(), Arc::clone(&self.files), self.lan.clone());
+            let mut alive = Vec::from_iter(self.other_servers().iter().map(|it| it.address));
+            alive.push(lan.local().address);
+            self.joins.spawn(async move {
+                let members = Contacts::of(&identity, &files.settings).await.members().await;
+                let missing = Vec::from_iter(members.into_iter().filter(|it| !alive.contains(it)));
+                if lan.local().status == Status::Alive {
+                    lan.join(&missing, false).await;
+                }
+            });
+        }
     }
 
     fn announce(&self) {
