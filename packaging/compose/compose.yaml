@@ -4,6 +4,9 @@
 #   docker compose exec s1 dash -c '. /consul/data/admin.env && consul members'
 #
 # The console is at https://localhost:8501/ui/, and takes the token in that file.
+# Restart one server at a time, when the quorum survives that:
+#
+#   docker compose exec s1 dash -c '. /consul/data/admin.env && consul operator can-stop s2 -wait=5m' && docker compose restart s2
 name: consul
 
 x-agent: &agent

@@ -17,6 +17,10 @@
 #   kubectl -n consul create secret generic consul-snapshot --from-file=token --from-file=ca.pem \
 #     --from-literal=RECIPIENT=age1... --from-literal=BUCKET=... --from-literal=AWS_REGION=... \
 #     --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=...
+#
+# Updates and drains wait until the other servers are ready. Deleting a pod doesn't, so ask first:
+#
+#   admin operator can-stop consul-1 -wait=5m && kubectl -n consul delete pod consul-1
 apiVersion: v1
 kind: Service
 metadata:
@@ -41,6 +45,18 @@ spec:
   selector: {app: consul, component: server}
   ports:
     - {name: https, port: 8501}
+    - {name: dns-tcp, port: 53, targetPort: 8600}
+    - {name: dns-udp, port: 53, targetPort: 8600, protocol: UDP}
+---
+# Forward the domain to this service. Without a quorum no server is ready, but each still answers from its own state.
+apiVersion: v1
+kind: Service
+metadata:
+  name: consul-dns
+spec:
+  publishNotReadyAddresses: true
+  selector: {app: consul, component: server}
+  ports:
     - {name: dns-tcp, port: 53, targetPort: 8600}
     - {name: dns-udp, port: 53, targetPort: 8600, protocol: UDP}
 ---
@@ -120,10 +136,10 @@ spec:
             httpGet: {scheme: HTTPS, port: https, path: /v1/status/leader}
             timeoutSeconds: 5
             failureThreshold: 6
-          # This read needs a leader, and no token.
+          # A server is ready when it votes and has caught up. Updates and evictions of the others wait for that.
           readinessProbe:
-            httpGet: {scheme: HTTPS, port: https, path: "/v1/catalog/nodes?consistent"}
-            periodSeconds: 5
+            httpGet: {scheme: HTTPS, port: https, path: /v1/agent/ready}
+            periodSeconds: 2
             timeoutSeconds: 4
           volumeMounts:
             - {name: data, mountPath: /consul/data}

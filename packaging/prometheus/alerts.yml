@@ -16,6 +16,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} knows no leader"
           description: Run consul doctor on this server.
+      - alert: ConsulTwoLeaders
+        expr: sum by (job) (consul_raft_isLeader) > 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has {{ $value }} leaders, so its servers form separate clusters"
+          description: Compare consul operator raft list-peers on each leader, and stop the servers of all but one cluster.
+      - alert: ConsulNoFailureTolerance
+        expr: min by (job) (consul_autopilot_failure_tolerance unless on (job, instance) consul_raft_hasLeader == 0) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} loses its quorum if one more server fails"
+          description: Stop no server. Find the unhealthy one with consul operator autopilot state, or add servers.
       - alert: ConsulLeaderSilent
         expr: consul_raft_lastContact > 10000
         for: 1m

@@ -15,6 +15,10 @@ tests:
       - {series: 'consul_state_rebuilds{job="consul-faulty"}', values: 0x20 1x9}
       - {series: 'consul_raft_isLeader{job="consul-healthy"}', values: 0x20 1x9}
       - {series: 'consul_raft_isLeader{job="consul-faulty"}', values: 1x30}
+      - {series: 'consul_raft_isLeader{job="consul-healthy",instance="former"}', values: 1x20 0x9}
+      - {series: 'consul_raft_isLeader{job="consul-faulty",instance="rival"}', values: 1x30}
+      - {series: 'consul_autopilot_failure_tolerance{job="consul-healthy"}', values: 1x27 0x2}
+      - {series: 'consul_autopilot_failure_tolerance{job="consul-faulty",instance="rival"}', values: 0x30}
       - {series: 'consul_raft_state_leader{job="consul-healthy"}', values: 0x20 1 2 3x7}
       - {series: 'consul_raft_state_leader{job="consul-faulty"}', values: 0x20 4x9}
       - {series: 'consul_rpc_forward_failed{job="consul-healthy"}', values: 0x27 9x2}
@@ -55,6 +59,8 @@ tests:
         exp_samples:
           - {labels: '{alertname="ConsulAgentDown",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulNoLeader",job="consul-faulty"}', value: 1}
+          - {labels: '{alertname="ConsulTwoLeaders",job="consul-faulty"}', value: 1}
+          - {labels: '{alertname="ConsulNoFailureTolerance",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulLeaderSilent",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulLeaderUnreachable",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulNoServers",job="consul-faulty"}', value: 1}

@@ -38,6 +38,8 @@ pub struct Config {
     pub ui: Option<UiFiles>,
     /// The source of `/v1/agent/doctor`. Default: none, so it responds 501.
     pub diagnose: Option<Diagnose>,
+    /// The source of `/v1/agent/ready`. Default: none, so the agent is never ready.
+    pub readiness: Option<Readiness>,
     /// Maximum size of a JSON body, in bytes. Default: 2 MiB, enough for the largest valid transaction.
     pub json_bytes_max: usize,
     /// Maximum size of a key's value, in bytes. Default: 512 KiB.
@@ -65,6 +67,9 @@ pub struct Config {
 
 /// Returns the findings as JSON. The argument is the token with which to read the catalog.
 pub type Diagnose = Arc<dyn Fn(Text) -> BoxFuture<'static, String> + Send + Sync>;
+
+/// Succeeds if the agent is ready, or returns the reason why not.
+pub type Readiness = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// The source of the files below `/ui/`.
 #[derive(Debug, Clone)]
@@ -109,6 +114,7 @@ impl Default for Config {
             translate_wan_addrs: false,
             ui: None,
             diagnose: None,
+            readiness: None,
             value_bytes_max: model::VALUE_MAX,
             txn_bytes_max: None,
             restrictions: Restrictions::default(),

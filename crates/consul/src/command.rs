@@ -6,6 +6,7 @@ mod acl;
 mod acl_replication;
 mod agent;
 mod autopilot;
+mod can_stop;
 mod catalog;
 mod child;
 mod comparison;
@@ -214,6 +215,7 @@ impl Command {
         Self::new(&autopilot::STATE, |parsed, console| {
             autopilot::run(parsed, console, autopilot::state)
         }),
+        Self::new(&can_stop::SYNTAX, can_stop::run),
         Self::new(&lanes::LIMITS, |parsed, console| autopilot::run(parsed, console, lanes::limits)),
         Self::new(&operator::RAFT, operator::raft),
         Self::new(&operator_recover::SYNTAX, operator_recover::run),
@@ -661,6 +663,7 @@ mod tests {
             ("operator autopilot get-config", &[&flag]),
             ("operator autopilot set-config", &[&flag]),
             ("operator autopilot state", &[&flag]),
+            ("operator can-stop", &[&flag, "n"]),
             ("operator limits", &[&flag]),
             ("operator verify", &[&flag]),
             ("operator raft", &[&flag, "-list-peers"]),

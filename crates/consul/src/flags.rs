@@ -162,6 +162,16 @@ impl Syntax {
         self.parse_with(arguments, &[])
     }
 
+    /// Parses the flags that follow the first argument too.
+    pub(crate) fn parse_trailing(&self, parsed: &Parsed) -> Result<Parsed, ParseError> {
+        let (first, rest) = parsed.arguments.split_at(parsed.arguments.len().min(1));
+        let Parsed { given, arguments } = self.parse(rest)?;
+        Ok(Parsed {
+            given: [&parsed.given[..], &given].concat(),
+            arguments: [first, &arguments].concat(),
+        })
+    }
+
     /// Like [`Self::parse`], with further flags that the help doesn't show.
     pub(crate) fn parse_with(
         &self,

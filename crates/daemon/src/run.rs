@@ -38,6 +38,7 @@ mod outage;
 mod pid_file;
 mod pools;
 mod process_metrics;
+mod readiness;
 mod reload;
 mod runtime_metrics;
 pub(crate) mod start_files;

@@ -44,6 +44,7 @@ mod prepare;
 mod proposer;
 mod read;
 mod read_executor;
+mod readiness;
 mod recovery;
 mod registration;
 mod registry;
@@ -70,6 +71,7 @@ pub use leader::acl_replication::ReplicationToken;
 pub use leader::kv_replication::KvReplication;
 pub use machine::Observer;
 pub use no_peers::NoPeers;
+pub use readiness::NotReady;
 pub use recovery::{
     GossipContext, PeersError, RecoveryError, read_peers_file, recover, recover_with_gossip,
 };

@@ -236,6 +236,14 @@ impl Server {
         }
     }
 
+    /// Succeeds if this server votes and has caught up.
+    ///
+    /// # Errors
+    /// The reason why not.
+    pub fn readiness(&self) -> Result<(), crate::NotReady> {
+        crate::readiness::check(&self.core)
+    }
+
     /// Samples this server's gauges periodically. Never returns.
     pub async fn sample_metrics(&self) {
         crate::metrics::sampler::run(&self.core).await;

@@ -22,6 +22,7 @@ pub(crate) mod members;
 pub(crate) mod metrics;
 mod origin;
 pub(crate) mod profile;
+pub(crate) mod readiness;
 pub(crate) mod services;
 
 /// Joins the gossip pool of another member.

@@ -144,6 +144,7 @@ pub(super) const ROUTES: &[Route] = &[
     route(Any, Exact("/v1/status/leader"), Read, status::leader),
     route(Any, Exact("/v1/status/peers"), Read, status::peers),
     route(Any, Exact("/v1/agent/self"), Read, agent::identity::agent_self),
+    route(Get, Exact("/v1/agent/ready"), Read, agent::readiness::ready),
     route(Get, Exact("/v1/agent/version"), Read, agent::identity::version),
     route(Get, Exact("/v1/agent/configuration"), Read, agent::identity::configuration),
     route(Get, Exact("/v1/agent/host"), Read, agent::identity::host),

@@ -257,6 +257,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             | "/v1/agent/configuration"
             | "/v1/history/status"
             | "/v1/agent/doctor"
+            | "/v1/agent/ready"
             | "/v1/agent/version"
             | "/v1/agent/host",
         ) => vec![send("GET", path, "")],

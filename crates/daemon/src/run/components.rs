@@ -15,7 +15,7 @@ use super::node::Node;
 use super::open_files::{http_config, rpc_config};
 use super::tasks::spawn_until;
 use super::tokens::TokenStore;
-use super::{Process, describe, join, join_wan, stats};
+use super::{Process, describe, join, join_wan, readiness, stats};
 use crate::doctor::{Examiner, Limits, Protection};
 
 /// The capacity of the queue of leave and reload requests. Senders wait while it is full.
@@ -100,6 +100,7 @@ impl Components {
         let mut config = describe::api_config(settings, &tokens);
         config.tracer = process.tracer.clone();
         config.diagnose = Some(examiner.into_endpoint());
+        config.readiness = Some(readiness::endpoint(&node));
         let api = api::service(node.cluster.clone(), agent.clone(), config);
         let http = http_server::Server::new(api.clone(), limits);
 

@@ -6,6 +6,7 @@ use model::{
     AutopilotConfig, AutopilotSet, ClusterHealth, Command, CommandResponse, Operation,
     OperationResponse,
 };
+use server::NotReady;
 use tokio::time::sleep;
 
 use crate::servers::{TestServers, peer};
@@ -86,4 +87,46 @@ async fn a_server_that_stores_nothing_is_unhealthy() {
     assert_eq!(health_after(&env, 10).await.failure_tolerance(), 0);
     env.disks[&stuck].unstall();
     assert!(health_after(&env, 3).await.is_healthy());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_is_ready_while_it_votes_and_is_current() {
+    let mut env = TestServers::expecting(3).await;
+    let server_stabilization_time = Duration::from_secs(10);
+    let rules = AutopilotConfig {
+        cleanup_dead_servers: true,
+        server_stabilization_time,
+        ..AutopilotConfig::default()
+    };
+    assert!(configure(&env, rules, None).await);
+    let (leader, moved) = (env.leader().await, env.follower().await);
+    env.wait_until("all are ready", || env.servers.values().all(|it| it.readiness().is_ok())).await;
+
+    // Its own log doesn't know that it has lost its vote.
+    env.kill(moved).await;
+    let voters = |env: &TestServers| env.servers[&leader].consensus().status().voters.len();
+    env.wait_until("it is removed", || voters(&env) == 2).await;
+    env.run(moved).await;
+    assert_eq!(env.servers[&moved].readiness(), Err(NotReady::NoLeader));
+    env.join(moved).await;
+    let has_waited = std::cell::Cell::new(false);
+    let is_ready = || {
+        let readiness = env.servers[&moved].readiness();
+        has_waited.set(has_waited.get() || readiness == Err(NotReady::NoVote));
+        readiness.is_ok()
+    };
+    env.wait_until("it is ready", is_ready).await;
+    assert_eq!((has_waited.get(), voters(&env)), (true, 3));
+
+    env.disks[&moved].stall();
+    env.write(leader, crate::setup::set("k", "v")).await.unwrap();
+    sleep(Duration::from_secs(6)).await;
+    assert!(env.servers[&moved].readiness().is_err());
+    env.disks[&moved].unstall();
+
+    for id in (1..=3).filter(|id| *id != leader) {
+        env.kill(id).await;
+    }
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(env.servers[&leader].readiness(), Err(NotReady::NoLeader));
 }

@@ -43,7 +43,7 @@ macro_rules! scripts {
     )*};
 }
 
-scripts!(joining, renewal, disaster, datacenters, logins);
+scripts!(joining, moving, renewal, disaster, datacenters, logins);
 
 /// Relays `RELAY_PORT` to the server port, but hangs up on our protocol for certificates, as HashiCorp's servers do.
 fn relay_like_hashicorp() -> String {

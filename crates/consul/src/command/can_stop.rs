@@ -1,0 +1,234 @@
+//! `consul operator can-stop`.
+//!
+//! It judges by the state of autopilot, which the leader of an earlier release has too: an upgrade is when it is needed most.
+
+use std::time::Duration;
+
+use client::{AutopilotState, Client, QueryOptions};
+use gocompat::GoDuration;
+use serde_json::Value;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{OK, http, usage_error};
+use crate::console::Console;
+use crate::flags::{GoTime, ParseError, Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `operator can-stop`.
+    struct CanStopFlags {
+        /// How long to wait until the node can be stopped.
+        wait: Option<GoTime> as "time",
+    }
+}
+
+pub(super) const SYNTAX: Syntax = Syntax {
+    name: "operator can-stop",
+    arguments: "NODE",
+    summary: "Check that the quorum survives the stop of a node",
+    about: "Exit with status 0 only if a majority of the voters is healthy without this node, and has responded to the \
+            leader since the command began. That takes about two seconds. The command stops and reserves nothing, so \
+            stop one server at a time.",
+    example: "consul operator can-stop -wait=5m s2",
+    flags: &[CanStopFlags::TABLE, http::DATACENTER, http::AGENT],
+};
+
+/// The longest silence that `LastContact` omits: two heartbeat intervals at the highest `raft_multiplier`.
+const UNREPORTED_SILENCE: Duration = Duration::from_secs(2);
+
+/// How long the command waits for responses of healthy voters, whatever `-wait` says.
+const CONFIRMATION_MAX: Duration = Duration::from_secs(10);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The timeout of the requests of one attempt. An agent holds them for 7 s while there is no leader.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let parsed = match SYNTAX.parse_trailing(parsed) {
+        Ok(parsed) => parsed,
+        Err(ParseError::Invalid(reason)) => return usage_error(console, &SYNTAX, &reason),
+        Err(ParseError::Help) => return usage_error(console, &SYNTAX, "Put -h before NODE."),
+    };
+    let [node] = &parsed.arguments[..] else {
+        return usage_error(console, &SYNTAX, "Expected the name of one node.");
+    };
+    let Some(wait) =
+        CanStopFlags::read(&parsed).wait.map_or(Some(Duration::ZERO), |it| it.to_std())
+    else {
+        return usage_error(console, &SYNTAX, "-wait must not be negative.");
+    };
+    let client = match http::client(&parsed, console) {
+        Ok(client) => client,
+        Err(error) => return http::fail(console, http::connect_error(&error)),
+    };
+    let datacenter = http::write_options(&parsed).datacenter;
+    let options = QueryOptions { datacenter, ..QueryOptions::default() };
+    match http::block_on(decide(&client, &options, node, wait)) {
+        Ok(tally) => {
+            console.println(format_args!("{node} can be stopped: {tally}"));
+            OK
+        }
+        Err(reason) => http::fail(console, format!("Do not stop {node}: {reason}")),
+    }
+}
+
+/// Asks the leader until the quorum is known to survive, or the time is up.
+async fn decide(
+    client: &Client,
+    options: &QueryOptions,
+    node: &str,
+    wait: Duration,
+) -> Result<Tally, String> {
+    let (began, mut is_known) = (Instant::now(), false);
+    loop {
+        let attempt = async {
+            let age = began.elapsed();
+            let state = client.autopilot_state(options).await?;
+            // A node outside of the Raft configuration has no vote, but a typing error must not pass as one.
+            is_known = is_known
+                || state.servers.values().any(|server| is_named(server, node))
+                || (client.catalog_nodes(options).await?.value.iter())
+                    .any(|it| it.node.eq_ignore_ascii_case(node));
+            Ok::<_, client::Error>(Tally::of(&state, node, age))
+        };
+        let (reason, limit) = match timeout(ATTEMPT_TIMEOUT, attempt).await {
+            Ok(Ok(_)) if !is_known => {
+                return Err("no node has this name, or the token may not read it".to_owned());
+            }
+            Ok(Ok(tally)) if tally.confirmed >= tally.quorum() => return Ok(tally),
+            Ok(Ok(tally)) if tally.healthy >= tally.quorum() => (
+                "too few of the other voters have responded to the leader lately".to_owned(),
+                wait.max(CONFIRMATION_MAX),
+            ),
+            Ok(Ok(tally)) => (tally.to_string(), wait),
+            Ok(Err(error)) => (format!("the health of the servers is unknown: {error}"), wait),
+            Err(_) => (format!("the agent has not responded within {ATTEMPT_TIMEOUT:?}"), wait),
+        };
+        if began.elapsed() >= limit {
+            return Err(reason);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn is_named(server: &Value, node: &str) -> bool {
+    server["Name"].as_str().is_some_and(|name| name.eq_ignore_ascii_case(node))
+}
+
+/// The voters, and how many of them remain without a node.
+#[derive(Debug, PartialEq, Eq)]
+struct Tally {
+    /// All voters. A stopped one keeps its vote.
+    voters: usize,
+    /// The other voters that are healthy.
+    healthy: usize,
+    /// Those of them that have responded since the command began. One that has just been stopped still counts as healthy.
+    confirmed: usize,
+    /// The names of the other voters that are not healthy.
+    unhealthy: Vec<String>,
+}
+
+impl Tally {
+    /// Counts the voters in a state that was requested `age` after the command began.
+    fn of(state: &AutopilotState, node: &str, age: Duration) -> Self {
+        let others = state.servers.values().filter(|server| {
+            matches!(server["Status"].as_str(), Some("leader" | "voter")) && !is_named(server, node)
+        });
+        let (healthy, unhealthy): (Vec<_>, Vec<_>) = others.partition(|it| it["Healthy"] == true);
+        let has_responded = |server: &Value| {
+            let overdue = server["LastContact"].as_str().and_then(|it| GoDuration::parse(it).ok());
+            overdue.is_some_and(|it| it.0 >= 0 && it.to_std() + UNREPORTED_SILENCE < age)
+        };
+        Self {
+            voters: state.voters.len(),
+            healthy: healthy.len(),
+            confirmed: healthy.iter().filter(|it| has_responded(it)).count(),
+            unhealthy: unhealthy
+                .iter()
+                .filter_map(|it| it["Name"].as_str())
+                .map(Into::into)
+                .collect(),
+        }
+    }
+
+    fn quorum(&self) -> usize {
+        self.voters / 2 + 1
+    }
+}
+
+impl std::fmt::Display for Tally {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { voters, healthy, unhealthy, .. } = self;
+        write!(
+            f,
+            "{healthy} of {voters} voters are healthy without it, and the quorum is {}",
+            self.quorum()
+        )?;
+        if !unhealthy.is_empty() {
+            write!(f, "; not healthy: {}", unhealthy.join(", "))?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::command::mock_agent::{MockAgent, MockResponse};
+
+    /// Returns the state of the servers `s0`, `s1` and so on, each of which is described by a word.
+    fn state(servers: &str) -> AutopilotState {
+        let mut state = AutopilotState::default();
+        for (number, kind) in servers.split(' ').enumerate() {
+            let name = format!("s{number}");
+            let status = if kind == "learner" { "non-voter" } else { "voter" };
+            let overdue = if kind == "silent" { "1.5s" } else { "0s" };
+            let server = json!({"Name": name, "Status": status, "Healthy": kind != "dead", "LastContact": overdue});
+            state.voters.extend((kind != "learner").then(|| name.clone()));
+            state.servers.insert(name, server);
+        }
+        state
+    }
+
+    #[test]
+    fn only_other_voters_that_have_responded_count() {
+        for (servers, node, seconds, expected) in [
+            ("up up up", "S0", 3, true),
+            ("up up up", "s0", 1, false),
+            ("up up silent", "s0", 3, false),
+            ("up up dead", "s0", 3, false),
+            ("up up dead", "s2", 3, true),
+            ("up up dead", "web", 3, true),
+            ("up up learner", "s0", 3, false),
+            ("up up learner", "s2", 3, true),
+            ("up", "s0", 3, false),
+            ("up up up dead", "s0", 3, false),
+            ("up up up up dead", "s0", 3, true),
+        ] {
+            let tally = Tally::of(&state(servers), node, Duration::from_secs(seconds));
+            assert_eq!(tally.confirmed >= tally.quorum(), expected, "{node} of {servers}");
+        }
+    }
+
+    #[test]
+    fn doubts_and_unknown_names_fail() {
+        let mock = MockAgent::tcp(|request| match &*request.line {
+            "GET /v1/catalog/nodes" => MockResponse::ok("[]"),
+            "GET /v1/operator/autopilot/state" => {
+                MockResponse::ok(serde_json::to_vec(&state("up up dead")).unwrap())
+            }
+            _ => MockResponse::status(500, "No cluster leader"),
+        });
+        for (arguments, expected) in [
+            ("s0 -wait=1ms", "the quorum is 2; not healthy: s2"),
+            ("s9 -wait=1h", "no node has this name"),
+            ("s2 -datacenter=east", "No cluster leader"),
+            ("s2 s1", "one node"),
+        ] {
+            let (status, output) = mock.run("operator can-stop", arguments);
+            assert!(status != OK && output.contains(expected), "{arguments}: {output}");
+        }
+    }
+}

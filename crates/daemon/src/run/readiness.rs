@@ -1,0 +1,35 @@
+//! The source of `/v1/agent/ready`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use model::{Operation, OperationResponse};
+use rpc::{Cluster, OperateOptions};
+
+use super::node::{Node, Role};
+
+/// How long a client agent waits for a server.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the function behind the endpoint.
+pub(super) fn endpoint(node: &Node) -> api::Readiness {
+    let (role, cluster) = (node.role.clone(), node.cluster.clone());
+    Arc::new(move || match &role {
+        Role::Server(server) => {
+            std::future::ready(server.readiness().map_err(|reason| reason.to_string())).boxed()
+        }
+        Role::Client(_) => reaches_leader(cluster.clone()).boxed(),
+    })
+}
+
+/// Succeeds if a server responds, and knows a leader.
+async fn reaches_leader(cluster: Cluster) -> Result<(), String> {
+    let peers = cluster.operate(Operation::Peers, OperateOptions::default());
+    match tokio::time::timeout(TIMEOUT, peers).await {
+        Ok(Ok(OperationResponse::Peers(peers))) if !peers.leader.is_empty() => Ok(()),
+        Ok(Ok(_)) => Err("this agent's server knows no leader".to_owned()),
+        Ok(Err(error)) => Err(format!("this agent reaches no server: {error}")),
+        Err(_) => Err(format!("no server has responded to this agent within {TIMEOUT:?}")),
+    }
+}
