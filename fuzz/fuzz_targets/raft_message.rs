@@ -1,7 +1,8 @@
-//! Raft messages, and a server's vote, membership and identity files.
+//! Raft messages, statements about generations, and a server's vote, membership and identity files.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     consensus::decode_message(bytes);
     consensus::decode_small(bytes);
+    server::judge_statements(bytes, bytes);
 });

@@ -64,6 +64,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} held other data than the majority, and was rebuilt"
           description: Read its log, and check its memory and disk.
+      - alert: ConsulTwoGenerations
+        expr: max by (job) (consul_raft_generations) > 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Servers of {{ $labels.job }} have different histories"
+          description: Run consul doctor, and then consul operator keep-generation on a server of the side to keep.
       - alert: ConsulLeaderFlapping
         expr: sum by (job) (increase(consul_raft_state_leader[15m])) > 3.5
         labels: {severity: warning}

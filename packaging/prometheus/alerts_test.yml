@@ -53,6 +53,8 @@ tests:
       - {series: 'consul_kv_replication_lag{job="consul-faulty"}', values: 2000x30}
       - {series: 'consul_kv_replication_held_deletions{job="consul-healthy"}', values: 0x30}
       - {series: 'consul_kv_replication_held_deletions{job="consul-faulty"}', values: 9x30}
+      - {series: 'consul_raft_generations{job="consul-healthy"}', values: 1x30}
+      - {series: 'consul_raft_generations{job="consul-faulty"}', values: 2x30}
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 30m
@@ -66,6 +68,7 @@ tests:
           - {labels: '{alertname="ConsulNoServers",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulStateMismatch",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulStateRebuilt",job="consul-faulty"}', value: 1}
+          - {labels: '{alertname="ConsulTwoGenerations",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulLeaderFlapping",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulDiskFull",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulSlowDisk",job="consul-faulty"}', value: 1}

@@ -1,11 +1,17 @@
 //! The servers that a client agent sends its requests to, as known from gossip.
 
+mod generation;
+
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use gossip::{Claim, Event, Gossip, Member, Status};
-use protocol::FeatureLevel;
+use protocol::{FeatureLevel, GenerationTag};
 use rpc::{CallError, Hop, RemoteBackend, Request, RpcClient, ServerAddress};
 
+use tokio::time::{Instant, sleep_until};
+
+use self::generation::Follower;
 use crate::member_events::NEW_LEADER;
 
 /// The tag with a server's Raft id, which it publishes together with its level at the end of its start.
@@ -40,32 +46,60 @@ pub fn is_hashicorp(gossip: &Gossip, server: &ServerAddress) -> bool {
     theirs.any(|member| member.name == server.node && member.address.ip() == server.address.ip())
 }
 
-/// Keeps the list of servers up to date until gossip stops.
-pub async fn track(gossip: Gossip, datacenter: String, servers: RemoteBackend) {
+/// Keeps the list of servers up to date until gossip stops. It has those of one generation, which `file` keeps over a restart.
+pub async fn track(
+    gossip: Gossip,
+    datacenter: String,
+    servers: RemoteBackend,
+    file: Option<PathBuf>,
+) {
     let mut events = gossip.subscribe();
+    let mut follower = Follower::load(file);
+    let mut saved = follower.memory().clone();
     loop {
-        let alive = |members: &[Member]| -> Vec<ServerAddress> {
-            members.iter().filter_map(|member| server(member, &datacenter)).collect()
-        };
         let members = gossip.members_proven(SERVER.name, SERVER.value);
-        let mut known = alive(&members);
+        let claimed = gossip.members_tagged(SERVER.name, SERVER.value);
+        let of_alive = |it: &Member| server(it, &datacenter).and_then(|_| generation_of(it));
+        let generations = Vec::from_iter(members.iter().filter_map(of_alive));
+        if !generations.is_empty() {
+            // Proofs arrive one by one, and the first must not decide.
+            follower.begin(claimed.iter().filter_map(of_alive));
+        }
+        let due = follower.observe(&generations, Instant::now());
+        let is_own = |member: &&Member| follower.accepts(generation_of(member), &generations);
+        let usable = |members: &[Member]| -> Vec<ServerAddress> {
+            members.iter().filter(is_own).filter_map(|it| server(it, &datacenter)).collect()
+        };
+        let mut known = usable(&members);
         if known.is_empty() {
             // Each call verifies the certificate too, and tells its caller what is wrong with it.
-            known = alive(&gossip.members_tagged(SERVER.name, SERVER.value));
+            known = usable(&claimed);
         }
-        let current = members.iter().filter(|member| !is_former_name(member, &members));
+        let current = members.iter().filter(is_own).filter(|it| !is_former_name(it, &members));
         let levels = current.filter_map(|member| level(member, &datacenter)).collect();
         let has_hashicorp = known.iter().any(|server| is_hashicorp(&gossip, server));
-        let failed = failed_servers(&members, &datacenter);
+        let own = Vec::from_iter(members.iter().filter(is_own).cloned());
+        let failed = failed_servers(&own, &datacenter);
         {
             let mut servers = servers.servers();
             servers.set_has_hashicorp(has_hashicorp);
             servers.set_with_failed(known, failed);
             servers.set_levels(levels);
         }
-        let Some(first) = events.next().await else { return };
+        if saved != *follower.memory() {
+            saved.clone_from(follower.memory());
+            follower.save().await;
+        }
+        let first = tokio::select! {
+            biased;
+            event = events.next() => match event {
+                None => return,
+                event => event,
+            },
+            () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => None,
+        };
         // Events that arrived together need only one update.
-        for event in std::iter::once(first).chain(std::iter::from_fn(|| events.try_next())) {
+        for event in first.into_iter().chain(std::iter::from_fn(|| events.try_next())) {
             if matches!(&event, Event::User(event) if event.name == NEW_LEADER) {
                 servers.note_election();
             }
@@ -83,6 +117,10 @@ fn failed_servers(members: &[Member], datacenter: &str) -> Vec<(ServerAddress, u
         Some((address(member, datacenter)?, id))
     };
     failed.into_iter().filter_map(with_id).take(FAILED_MAX).collect()
+}
+
+fn generation_of(member: &Member) -> Option<GenerationTag> {
+    GenerationTag::parse(member.tags.get(GenerationTag::NAME)?)
 }
 
 /// Calls `changed` whenever a server joins or a leader is elected, until gossip stops. Writes that

@@ -40,6 +40,8 @@ pub struct Config {
     pub diagnose: Option<Diagnose>,
     /// The source of `/v1/agent/ready`. Default: none, so the agent is never ready.
     pub readiness: Option<Readiness>,
+    /// Acts on `/v1/operator/generation/keep`. Default: none, as on a client agent.
+    pub keep_generation: Option<KeepGeneration>,
     /// Maximum size of a JSON body, in bytes. Default: 2 MiB, enough for the largest valid transaction.
     pub json_bytes_max: usize,
     /// Maximum size of a key's value, in bytes. Default: 512 KiB.
@@ -70,6 +72,10 @@ pub type Diagnose = Arc<dyn Fn(Text) -> BoxFuture<'static, String> + Send + Sync
 
 /// Succeeds if the agent is ready, or returns the reason why not.
 pub type Readiness = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
+/// Keeps the generation with this id. Returns the servers of the other ones, or the text of the refusal.
+pub type KeepGeneration =
+    Arc<dyn Fn(String) -> BoxFuture<'static, Result<Vec<String>, String>> + Send + Sync>;
 
 /// The source of the files below `/ui/`.
 #[derive(Debug, Clone)]
@@ -115,6 +121,7 @@ impl Default for Config {
             ui: None,
             diagnose: None,
             readiness: None,
+            keep_generation: None,
             value_bytes_max: model::VALUE_MAX,
             txn_bytes_max: None,
             restrictions: Restrictions::default(),

@@ -76,7 +76,7 @@ mod state;
 use agent::Agent;
 use rpc::Cluster;
 
-pub use config::{Config, Diagnose, Readiness, UiFiles};
+pub use config::{Config, Diagnose, KeepGeneration, Readiness, UiFiles};
 pub use endpoints::history::{PointError, parse_point, render_change};
 pub use restrictions::Restrictions;
 pub use router::Router;

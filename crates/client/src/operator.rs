@@ -172,6 +172,27 @@ impl Client {
         self.send_ok(request).await.map(drop)
     }
 
+    /// Keeps the generation of the server that this client calls, and returns the servers that give up their history.
+    ///
+    /// # Errors
+    /// If the request fails, or the agent is not a server with this generation and a leader.
+    pub async fn keep_generation(
+        &self,
+        id: &str,
+        options: &WriteOptions,
+    ) -> Result<Vec<String>, Error> {
+        #[derive(serde::Deserialize)]
+        struct Choice {
+            #[serde(rename = "Fenced")]
+            fenced: Option<Vec<String>>,
+        }
+        let request = ApiRequest::new(Method::PUT, "/v1/operator/generation/keep")
+            .parameter("id", id)
+            .token(&options.token);
+        let choice: Choice = self.json(self.send_ok(request).await?).await?;
+        Ok(choice.fenced.unwrap_or_default())
+    }
+
     /// Returns the gossip encryption keys of each pool.
     ///
     /// # Errors

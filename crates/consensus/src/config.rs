@@ -26,6 +26,9 @@ pub struct Config {
     pub election_timeout_max: Duration,
     /// Lets followers replace a leader before these timeouts. Default `None`.
     pub fast_failover: Option<FastFailover>,
+    /// Whether the caller [fences](crate::Consensus::fence) a server that has missed a recovery, after it has checked the
+    /// [witness](crate::Consensus::take_recovery_witness). Default: the server stops at once.
+    pub defers_fence: bool,
     /// Maximum number of proposals in flight; further ones wait in order of arrival. 1 to 65,536; default 4,096.
     pub proposals_in_flight_max: usize,
     /// Entries after which a new checkpoint is made. 16 to 10 million; default 8,192.
@@ -76,6 +79,7 @@ impl Default for Config {
             election_timeout_min: Duration::from_millis(600),
             election_timeout_max: Duration::from_millis(1200),
             fast_failover: None,
+            defers_fence: false,
             proposals_in_flight_max: 4096,
             checkpoint_entries: 8192,
             checkpoint_bytes: 128 << 20,

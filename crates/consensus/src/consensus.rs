@@ -179,7 +179,7 @@ impl Consensus {
             !is_tail_lost && log.bounds() == (None, None) && identity.is_first_vote();
         let vote = if is_bootstrap_incomplete { identity.no_vote() } else { identity.vote };
         let health = LeaderHealth::default();
-        let (fence, stop) = (Fence::default(), Stop::default());
+        let (fence, stop) = (Fence::new(&config), Stop::default());
         let pause = ElectionPause::new(config.election_timeout_max);
         let network = Network {
             health: health.clone(),
@@ -558,6 +558,10 @@ impl Consensus {
 
     pub(crate) fn log(&self) -> &Log {
         &self.member.log
+    }
+
+    pub(crate) fn fence_state(&self) -> &Fence {
+        &self.member.fence
     }
 
     pub(crate) fn known_state(&self) -> &KnownState {

@@ -21,6 +21,8 @@ pub(crate) const LOST_TAIL_FILE: &str = "lost-tail";
 pub(crate) const NEEDS_LEADER_FILE: &str = "needs-leader";
 /// Marker of a server that has stopped because its cluster has given up its history.
 pub(crate) const FENCED_FILE: &str = "fenced";
+/// Marker beside [`FENCED_FILE`]: the server also gives up its id and its vote.
+pub(crate) const NEW_ID_FILE: &str = "new-id";
 
 /// File type and format version.
 pub(crate) const MAGIC: &[u8; 8] = b"consfil1";

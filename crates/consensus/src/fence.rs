@@ -8,15 +8,22 @@
 //! - A server stops if it learns of a recovery in which it took no part, from a leader or from the response to its own
 //!   request. It never adopts the raised term, with which a majority of the old members could depose the new leader.
 //!
+//! A copy of the cluster raises its term like a recovery. So with [`Config::defers_fence`](crate::Config::defers_fence) the
+//! second rule only refuses the peer and reports it, and the caller decides.
+//!
 //! The server leaves a marker. Its next start sets log and checkpoints aside, and gets the leader's state in their place.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
 
+use locks::Mutex;
+
 use crate::aside::Aside;
 use crate::checkpoint;
+use crate::config::Config;
+use crate::consensus::Consensus;
 use crate::disk::Disk;
-use crate::durable::{self, FENCED_FILE, RECOVERED_FILE};
+use crate::durable::{self, FENCED_FILE, NEW_ID_FILE, RECOVERED_FILE};
 use crate::log::EntryId;
 use crate::lost_tail::LostTail;
 use crate::manifest;
@@ -27,11 +34,25 @@ use crate::raft::{Raft, Vote, from_log_id};
 use crate::recovery::is_across_recovery;
 use crate::tasks::Stop;
 
+/// What has replaced the history of a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FenceCause {
+    /// A recovery, whose terms continue the server's own. It keeps its id and its vote.
+    #[error("the cluster was recovered with raft/peers.json without this server")]
+    Recovered,
+    /// A rebuild from a snapshot. Its terms are unrelated, so the server returns with a new id.
+    #[error("the cluster was rebuilt from a snapshot without this server")]
+    Rebuilt,
+    /// Any other history. The server returns with a new id.
+    #[error("another generation of the cluster has replaced that of this server")]
+    Replaced,
+}
+
 /// Why a server must give up its history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Cause {
-    #[error("the cluster was recovered with raft/peers.json without this server")]
-    Recovered,
+    #[error(transparent)]
+    Superseded(FenceCause),
     #[error(
         "the leader's log lacks entry {} of term {}, which this server has applied, as happens after a recovery with \
          raft/peers.json or when other servers' disks went back in time",
@@ -47,9 +68,39 @@ pub(crate) struct Fence {
     raised: Stop,
     /// Sent when the marker is written and the library has stopped.
     enforced: Stop,
+    /// The last peer that has shown a recovery; `None` if that raises the fence at once.
+    witness: Option<Arc<Mutex<Option<NodeId>>>>,
+}
+
+impl Cause {
+    pub(crate) const RECOVERED: Self = Self::Superseded(FenceCause::Recovered);
+}
+
+impl Consensus {
+    /// Stops this server, which gives up its history at its next start. [`failed`](Self::failed) reports the cause.
+    pub fn fence(&self, cause: FenceCause) {
+        self.fence_state().raise(Cause::Superseded(cause));
+    }
+
+    /// Returns a peer that has shown a recovery without this server since the last call; see [`Config::defers_fence`].
+    pub fn take_recovery_witness(&self) -> Option<NodeId> {
+        self.fence_state().witness.as_ref()?.lock().take()
+    }
 }
 
 impl Fence {
+    pub(crate) fn new(config: &Config) -> Self {
+        Self { witness: config.defers_fence.then(Arc::default), ..Self::default() }
+    }
+
+    /// Handles a peer that has shown a recovery in which this server took no part.
+    pub(crate) fn recovered_at(&self, peer: NodeId) {
+        match &self.witness {
+            Some(witness) => *witness.lock() = Some(peer),
+            None => self.raise(Cause::RECOVERED),
+        }
+    }
+
     /// Fences this server off. The first cause counts.
     pub(crate) fn raise(&self, cause: Cause) {
         self.cause.get_or_init(|| cause);
@@ -84,6 +135,11 @@ impl Fence {
         let cause = self.cause.get().map(Cause::to_string).unwrap_or_default();
         let mark = async {
             Aside::Superseded.clear(&*disk)?;
+            if let Some(Cause::Superseded(FenceCause::Rebuilt | FenceCause::Replaced)) =
+                self.cause.get()
+            {
+                durable::replace(&*disk, NEW_ID_FILE, &[]).await?;
+            }
             durable::replace(&*disk, FENCED_FILE, cause.as_bytes()).await
         };
         let (_, marked) = tokio::join!(raft.shutdown(), mark);
@@ -93,6 +149,34 @@ impl Fence {
         }
         self.enforced.stop();
     }
+}
+
+/// Sets all files aside at the start of a server that returns with a new id. After a crash the next start goes on with it.
+pub(crate) fn give_up_identity(disk: &dyn Disk) -> io::Result<()> {
+    let names = disk.list()?;
+    let has = |file: &str| names.iter().any(|name| name == file);
+    if !has(NEW_ID_FILE) {
+        return Ok(());
+    }
+    // Without the other marker, an older release or a recovery has dealt with the fence.
+    if let Some(cause) = durable::read_marker(disk, FENCED_FILE, "this server was fenced off")? {
+        tracing::warn!(
+            directory = disk.location(),
+            "{cause}; keeping its files as *.superseded, and joining as a new server"
+        );
+        manifest::remove(disk)?;
+        Aside::Superseded.segments_from(disk, 0)?;
+        let small = [RECOVERED_FILE, durable::VOTE_FILE, durable::IDENTITY_FILE];
+        for name in &names {
+            if checkpoint::entry_of(name).is_some() || small.contains(&name.as_str()) {
+                Aside::Superseded.file(disk, name)?;
+            }
+        }
+        for marker in [durable::LOST_TAIL_FILE, durable::NEEDS_LEADER_FILE, FENCED_FILE] {
+            durable::remove(disk, marker)?;
+        }
+    }
+    durable::remove(disk, NEW_ID_FILE)
 }
 
 /// Sets the log and the checkpoints aside at the start of a server that was fenced off. It keeps its id and its vote.
@@ -123,6 +207,8 @@ pub(crate) enum Verdict {
     Refuse,
     /// The sender is from before a recovery.
     FenceSender,
+    /// This sender is from after a recovery in which this server took no part.
+    Recovered(NodeId),
     FenceSelf(Cause),
 }
 
@@ -209,7 +295,7 @@ fn verdict(claim: Claim, history: History, vote: Vote, does_sender_vote: bool) -
         return if has_recovered { Verdict::FenceSender } else { Verdict::Refuse };
     }
     if claim.replicates && is_across_recovery(ours, theirs) && !history.is_empty {
-        return Verdict::FenceSelf(Cause::Recovered);
+        return Verdict::Recovered(claim.vote.leader_id.voted_for);
     }
     match claim.contradicted {
         // A deposed leader may lack committed entries. The library rejects it.
@@ -244,14 +330,14 @@ mod tests {
 
     #[test]
     fn the_server_from_before_a_recovery_yields() {
-        use Verdict::{Accept, FenceSelf, FenceSender, Refuse};
+        use Verdict::{Accept, FenceSelf, FenceSender, Recovered, Refuse};
         let lacks = Some(id(5, 50));
         // Our term and committed term; the sender's term, whether it replicates, what it lacks, whether it votes.
         for (ours, committed, theirs, replicates, contradicted, votes, expected) in [
             (5, 5, 6, true, None, true, Accept),
             (5, 5, 6, true, lacks, true, FenceSelf(Cause::Contradicted(id(5, 50)))),
             (5, 5, 4, true, lacks, true, Accept),
-            (5, 5, 1006, true, None, true, FenceSelf(Cause::Recovered)),
+            (5, 5, 1006, true, None, true, Recovered(2)),
             (5, 5, 1006, false, None, true, Accept),
             (1006, 1006, 7, true, lacks, false, FenceSender),
             (1006, 1006, 7, false, None, false, FenceSender),

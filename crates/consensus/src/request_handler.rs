@@ -114,6 +114,10 @@ impl RequestHandler {
                 return refuse("this server is being recovered with raft/peers.json");
             }
             Verdict::FenceSender => return Response::Fenced,
+            Verdict::Recovered(sender) => {
+                self.fence.recovered_at(sender);
+                return refuse("this server's log is from before a recovery");
+            }
             Verdict::FenceSelf(cause) => {
                 self.fence.raise(cause);
                 return refuse("this server is fenced off");

@@ -33,6 +33,17 @@ impl SideFile {
         }
     }
 
+    /// Overwrites a content of the same length without a sync, off the event loop. It outlasts the process, but after a
+    /// power failure the file may be older, damaged or missing.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub async fn overwrite(&self, content: &[u8]) -> io::Result<()> {
+        let (Self { disk, name }, bytes) = (self.clone(), durable::encode(content));
+        let write = move || disk.open(name).or_else(|_| disk.create(name))?.write_at(0, &bytes);
+        tasks::blocking(&self.disk, write).await
+    }
+
     /// Replaces the content atomically and durably, off the event loop.
     ///
     /// # Errors

@@ -40,6 +40,7 @@ mod migrate;
 mod mock_agent;
 mod monitor;
 mod operator;
+mod operator_generation;
 mod operator_recover;
 mod operator_usage;
 mod output;
@@ -216,6 +217,7 @@ impl Command {
             autopilot::run(parsed, console, autopilot::state)
         }),
         Self::new(&can_stop::SYNTAX, can_stop::run),
+        Self::new(&operator_generation::KEEP, operator_generation::keep),
         Self::new(&lanes::LIMITS, |parsed, console| autopilot::run(parsed, console, lanes::limits)),
         Self::new(&operator::RAFT, operator::raft),
         Self::new(&operator_recover::SYNTAX, operator_recover::run),
@@ -664,6 +666,7 @@ mod tests {
             ("operator autopilot set-config", &[&flag]),
             ("operator autopilot state", &[&flag]),
             ("operator can-stop", &[&flag, "n"]),
+            ("operator keep-generation", &[&flag, "5f3a9c01"]),
             ("operator limits", &[&flag]),
             ("operator verify", &[&flag]),
             ("operator raft", &[&flag, "-list-peers"]),

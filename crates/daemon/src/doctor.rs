@@ -91,6 +91,18 @@ impl Examiner {
             self.protection.collect(&self.agent).boxed(),
         );
         let hashicorp = self.reporter.hashicorp();
-        facts::Agent { client, servers, catalog, load, traffic, lanes, states, security, hashicorp }
+        let generations = self.reporter.generations();
+        facts::Agent {
+            client,
+            servers,
+            catalog,
+            load,
+            traffic,
+            lanes,
+            states,
+            security,
+            hashicorp,
+            generations,
+        }
     }
 }

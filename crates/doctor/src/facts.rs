@@ -31,6 +31,8 @@ pub struct Agent {
     pub security: Security,
     /// What gossip tells of a takeover.
     pub hashicorp: Hashicorp,
+    /// The id of each generation that alive servers have, and their names.
+    pub generations: Vec<(String, Vec<String>)>,
 }
 
 /// The state of a takeover from HashiCorp's servers. The default is that there is none.

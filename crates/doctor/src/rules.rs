@@ -27,6 +27,7 @@ const NAMES_MAX: usize = 10;
 pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
     let mut findings =
         vec![hashicorp::only_theirs(facts).unwrap_or_else(|| leader::explain(facts))];
+    findings.extend(servers::generations(facts));
     findings.extend(hashicorp::check(facts));
     findings.extend(servers::clusters(facts));
     findings.extend(servers::copies(facts));

@@ -17,6 +17,7 @@ mod features;
 mod format;
 pub mod format1;
 mod format2;
+mod generation;
 pub mod handshake;
 mod level;
 mod lists;
@@ -34,6 +35,7 @@ pub mod subscription;
 
 pub use features::{Feature, Leveled};
 pub use format::Format;
+pub use generation::{GenerationId, GenerationTag, InvalidGenerationId};
 pub use level::FeatureLevel;
 pub use message::{Call, Hop, Request, Response, ServerError, SpanIds};
 pub use options::{

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus::{NodeId, Peer, Transport, TransportFuture};
-use gossip::{Event, Gossip};
+use gossip::{Event, Events, Gossip};
 use locks::{Mutex, MutexGuard};
 
 use crate::directory::{self, ServerInfo};
@@ -49,17 +49,22 @@ impl Addresses {
                 *self.table() = now;
                 changed();
             }
-            loop {
-                match events.next().await {
-                    Some(event) if affects_servers(&event) => break,
-                    Some(_) => {}
-                    // Gossip has ended, and so will this server.
-                    None => return std::future::pending().await,
-                }
-            }
-            while events.try_next().is_some() {}
+            server_changed(&mut events).await;
         }
     }
+}
+
+/// Waits for an event about a server, and drains the queue.
+pub(crate) async fn server_changed(events: &mut Events) {
+    loop {
+        match events.next().await {
+            Some(event) if affects_servers(&event) => break,
+            Some(_) => {}
+            // Gossip has ended, and so will this server.
+            None => std::future::pending().await,
+        }
+    }
+    while events.try_next().is_some() {}
 }
 
 /// Whether this event may have changed a server's address.

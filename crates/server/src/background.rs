@@ -10,7 +10,7 @@ use crate::access::refresh_tokens;
 use crate::comparison::repair;
 use crate::core::Core;
 use crate::leader::{self, MachineSignals};
-use crate::{coordinates, history, levels, state_age, subscriptions, tombstones, wan};
+use crate::{coordinates, generation, history, levels, state_age, subscriptions, tombstones, wan};
 
 /// Runs the server's background work until shutdown.
 pub(crate) async fn run(core: Arc<Core>, signals: MachineSignals, mut stop: watch::Receiver<bool>) {
@@ -28,6 +28,7 @@ pub(crate) async fn run(core: Arc<Core>, signals: MachineSignals, mut stop: watc
         _ = stop.wait_for(|stop| *stop) => {}
         () = job(tracking_addresses) => {}
         () = job(levels::run(local)) => {}
+        () = job(generation::duty::run(local, leadership)) => {}
         () = job(label("leader", leader::run(&core, &signals))) => {}
         () = job(label("history", history::run(&core))) => {}
         () = job(label("subscriptions", subscriptions::run(&core))) => {}

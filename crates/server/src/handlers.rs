@@ -16,7 +16,7 @@ use rpc::{
 };
 
 use crate::core::Core;
-use crate::{access, acl, directory, operate, read, restore, save, write};
+use crate::{access, acl, directory, generation, operate, read, restore, save, write};
 
 /// Serves in-process requests.
 pub(crate) struct LocalBackend(pub(crate) Arc<Core>);
@@ -176,6 +176,10 @@ impl RpcHandler for MemberHandler {
 
     fn raft_message(&self, message: Bytes) -> BoxFuture<'static, Bytes> {
         let core = Arc::clone(&self.0);
+        if generation::statement::is_request(&message) {
+            let statement = generation::answer(&core.local, &core.leadership, &message);
+            return Box::pin(std::future::ready(statement));
+        }
         if journal::is_request(&message) {
             return Box::pin(async move {
                 // A wrong state makes wrong records.

@@ -23,8 +23,9 @@ impl Hold {
     }
 }
 
-/// Fails during a hold.
+/// Fails during a hold, and while the state is that of a replaced generation.
 pub(crate) fn check(local: &LocalServer) -> Result<(), ServerError> {
+    local.generations.check()?;
     if !local.hold.0.load(Ordering::Relaxed) || local.state.view().restore_index() > 0 {
         return Ok(());
     }
@@ -35,5 +36,9 @@ pub(crate) fn check(local: &LocalServer) -> Result<(), ServerError> {
 
 /// Like [`check`], but lets the operator get a token for the restore.
 pub(crate) fn check_write(local: &LocalServer, command: &Command) -> Result<(), ServerError> {
-    if matches!(command, Command::Acl(op) if op.is_bootstrap()) { Ok(()) } else { check(local) }
+    if matches!(command, Command::Acl(op) if op.is_bootstrap()) {
+        local.generations.check()
+    } else {
+        check(local)
+    }
 }

@@ -23,6 +23,7 @@ mod core;
 mod datacenters;
 mod directory;
 mod failover;
+mod generation;
 mod handlers;
 mod history;
 mod hold;
@@ -66,6 +67,7 @@ mod write;
 
 pub use clock::{SystemClock, WallClock};
 pub use config::{Acl, Config, HistoryConfig, SnapshotExecution};
+pub use generation::{KeepError, generations_in, judge_statements};
 pub use journal::{Journal, Limits as JournalLimits};
 pub use leader::acl_replication::ReplicationToken;
 pub use leader::kv_replication::KvReplication;

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::addresses::Addresses;
+use crate::generation::Generations;
 use crate::levels::Levels;
 use crate::{BootstrapMode, Config, ReplicationToken, WallClock};
 
@@ -37,6 +38,7 @@ pub(crate) struct LocalServer {
     /// The current addresses of the other servers.
     pub(crate) addresses: Addresses,
     pub(crate) levels: Levels,
+    pub(crate) generations: Generations,
     /// Verifies bearer tokens.
     pub(crate) logins: login::Verifier,
     pub(crate) clock: Arc<dyn WallClock>,

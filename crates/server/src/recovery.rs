@@ -11,11 +11,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus::{Consensus, Disk, NodeId, Peer};
+use consensus::{Consensus, Disk, NodeId, Peer, Transport};
 use gossip::Gossip;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::generation::record::Files;
+use crate::generation::statement::{self, Answer};
 use crate::{BootstrapMode, Config, directory};
 
 /// The maximum file size, in bytes.
@@ -83,6 +85,12 @@ pub enum PeersError {
         members = list(.2)
     )]
     Stranger(String, SocketAddr, Vec<Peer>),
+    /// This member of the log has a leader, so the file is left from an outage that has ended.
+    #[error(
+        "the cluster needs no recovery, since server '{}' at {} has a leader, and the file would start a second cluster",
+        .0.name, .0.address
+    )]
+    Running(Peer),
     /// Neither gossip nor these members of the log have a server at this address.
     #[error(
         "no server found at {0} in gossip or in the log, whose members are {members}; start the listed servers together, and add new servers after a leader is elected",
@@ -92,7 +100,7 @@ pub enum PeersError {
 }
 
 /// The inputs for locating the surviving servers through gossip.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub struct GossipContext<'a> {
     /// The LAN pool. Recovery advertises this server there, so that the others can locate it.
     pub gossip: &'a Gossip,
@@ -100,6 +108,14 @@ pub struct GossipContext<'a> {
     pub config: &'a Config,
     /// The server's bootstrap mode.
     pub start: BootstrapMode,
+    /// Asks the members of the log whether they have a leader.
+    pub transport: &'a dyn Transport,
+}
+
+impl std::fmt::Debug for GossipContext<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("GossipContext").field("start", &self.start).finish_non_exhaustive()
+    }
 }
 
 /// Replaces the Raft configuration if the file exists, then renames the file so that it applies
@@ -179,9 +195,37 @@ async fn recover_members(
             voter.name.clone_from(&before.name);
         }
     }
+    let listed = Vec::from_iter(voters.iter().map(|peer| peer.id));
+    let generations = Files::new(&disk);
+    if let Some(GossipContext { transport, .. }) = context {
+        let others = stored.members.iter().filter(|peer| peer.id != me.id);
+        refuse_running(transport, others, &generations, &listed).await.map_err(content)?;
+    }
     Consensus::recover(log, disk, voters).await?;
+    let former = stored.members.iter().map(|peer| peer.id).collect();
+    generations.recover(&listed, former).await.map_err(consensus::StartError::Io)?;
     fs::rename(path, path.with_extension("json.done")).map_err(file)?;
     Ok(Some(addresses.iter().map(SocketAddr::to_string).collect()))
+}
+
+/// Fails if one of the members has a leader, unless a recovery with the same list has elected that one.
+async fn refuse_running(
+    transport: &dyn Transport,
+    members: impl Iterator<Item = &Peer>,
+    generations: &Files,
+    listed: &[NodeId],
+) -> Result<(), PeersError> {
+    let asking = members.map(async |peer| {
+        let Answer::Given(theirs) = statement::ask(transport, peer.clone(), None).await else {
+            return Ok(());
+        };
+        let is_late = theirs.generation.is_some_and(|it| generations.is_late_for(&it, listed));
+        if theirs.id == peer.id && theirs.leader.is_some() && !is_late {
+            return Err(PeersError::Running(peer.clone()));
+        }
+        Ok(())
+    });
+    futures::future::try_join_all(asking).await.map(drop)
 }
 
 /// How long to wait for gossip if the log knows every address. Gossip then only detects addresses
@@ -201,7 +245,7 @@ async fn locate_servers(
     me: &Peer,
     known: &[Peer],
 ) -> BTreeMap<SocketAddr, Peer> {
-    let GossipContext { gossip, config, start } = *context;
+    let GossipContext { gossip, config, start, .. } = *context;
     let others: Vec<SocketAddr> =
         addresses.iter().copied().filter(|address| socket_address(me) != Some(*address)).collect();
     // The others wait for this server in the same way.

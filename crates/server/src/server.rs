@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use crate::addresses::{Addresses, ResolvingTransport};
 use crate::comparison::repair::Repair;
 use crate::core::Core;
+use crate::generation::{self, Generations, KeepError};
 use crate::handlers::{LocalBackend, MemberHandler};
 use crate::leader::{MachineSignals, SessionTimers};
 use crate::levels::{self, Levels};
@@ -163,7 +164,11 @@ impl Server {
         let levels_file = consensus::SideFile::new(Arc::clone(&disk), levels::FILE);
         let addresses = Addresses::default();
         let transport = Arc::new(ResolvingTransport { transport, addresses: addresses.clone() });
+        let generation_files = generation::record::Files::new(&disk);
+        let log = consensus::Config { defers_fence: gossip.is_some(), ..log };
         let consensus = Consensus::start(log, disk, machine, transport.clone()).await?;
+        let generations = Generations::load(generation_files, &consensus, clock.now_ms());
+        let start = if generations.was_fenced() { BootstrapMode::Join } else { start };
         // Without gossip, other servers cannot be discovered.
         let is_first = match start {
             BootstrapMode::Bootstrap => true,
@@ -175,6 +180,7 @@ impl Server {
             consensus.bootstrap(vec![me]).await.map_err(StartError::Bootstrap)?;
         }
         if let Some(gossip) = &gossip {
+            generations.publish(gossip);
             let tags = directory::tags(gossip.local().tags, &config, start, consensus.id());
             gossip.set_tags(tags).map_err(StartError::Tags)?;
         }
@@ -193,6 +199,7 @@ impl Server {
             wan,
             addresses,
             levels: Levels::load(levels_file),
+            generations,
             clock,
             started: Instant::now(),
             relayed_index: 0.into(),
@@ -283,6 +290,25 @@ impl Server {
     /// Returns whether a snapshot has ever been restored into this server's state.
     pub fn was_restored(&self) -> bool {
         self.core.local.state.view().restore_index() > 0
+    }
+
+    /// Records that this server's state is the beginning of a rebuilt cluster. Its generation begins at the next start.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub async fn mark_rebuilt(&self) -> std::io::Result<()> {
+        self.core.local.generations.files.rebuild(self.consensus().id()).await
+    }
+
+    /// Makes this server's generation replace the others in the pool, and returns the names of their servers.
+    ///
+    /// # Errors
+    /// If `id` is not its generation, or it has no leader.
+    pub async fn keep_generation(
+        &self,
+        id: protocol::GenerationId,
+    ) -> Result<Vec<String>, KeepError> {
+        generation::keep(&self.core.local, &self.core.leadership, id).await
     }
 
     /// Returns this server's copy of the table of the certificate authority.

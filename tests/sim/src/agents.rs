@@ -164,7 +164,7 @@ impl Machine {
             }
         });
         let datacenter = || "dc1".to_owned();
-        let following = agent::servers::track(gossip.clone(), datacenter(), servers.clone());
+        let following = agent::servers::track(gossip.clone(), datacenter(), servers.clone(), None);
         tasks.spawn(following);
         let notified = local.clone();
         let changed = move || notified.servers_changed();

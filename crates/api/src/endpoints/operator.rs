@@ -16,6 +16,7 @@ use crate::json::{DecodeError, Encode, Reader, decode, object};
 pub(crate) mod authority;
 pub(crate) mod autopilot;
 pub(crate) mod comparison;
+pub(crate) mod generation;
 pub(crate) mod kv_replication;
 pub(crate) mod lanes;
 pub(crate) mod usage;

@@ -206,6 +206,7 @@ pub(super) const ROUTES: &[Route] = &[
         operator::authority::revoke_join_token,
     ),
     route(Get, Exact("/v1/operator/join-tokens"), Read, operator::authority::join_tokens),
+    route(Put, Exact("/v1/operator/generation/keep"), Write, operator::generation::keep),
     route(Get, Exact("/v1/operator/limits"), Read, operator::lanes::limits),
     route(Put, Exact("/v1/operator/limits"), Write, operator::lanes::set_limits),
     route(Get, Exact("/v1/operator/verify"), Read, operator::comparison::verify),

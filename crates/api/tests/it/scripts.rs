@@ -177,6 +177,13 @@ fn set(config: &mut Config, meta: &mut Meta, peers: &mut Peers, rest: &str) {
             peers.servers = value.split(' ').map(str::to_owned).collect();
             peers.leader = peers.servers[0].clone();
         }
+        "rival" => {
+            let rivals = vec![value.to_owned()];
+            config.keep_generation = Some(std::sync::Arc::new(move |id| {
+                let kept = (id == "5f3a9c01").then(|| rivals.clone());
+                Box::pin(async { kept.ok_or_else(|| "this server has generation 5f3a9c01".into()) })
+            }));
+        }
         other => panic!("unknown setting {other:?}"),
     }
 }

@@ -39,6 +39,7 @@ impl LocalState {
         disk: &Arc<dyn Disk>,
         machine: Box<dyn StateMachine>,
     ) -> Result<Self, StartError> {
+        fence::give_up_identity(&**disk)?;
         let identity = identity::open(&**disk, config).await?;
         let sizes = Sizes {
             first_segment: config.first_segment_bytes,

@@ -212,8 +212,8 @@ impl Network {
         match Response::decode(&answer) {
             Ok(Response::Refused(reason)) => Err(CallError::Refused(reason)),
             Ok(Response::Fenced) => {
-                self.fence.raise(Cause::Recovered);
-                Err(CallError::Refused(Cause::Recovered.to_string()))
+                self.fence.recovered_at(peer.id);
+                Err(CallError::Refused(Cause::RECOVERED.to_string()))
             }
             Ok(response) => Ok(response),
             Err(Malformed(reason)) => Err(CallError::Malformed(reason)),

@@ -262,6 +262,9 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             | "/v1/agent/host",
         ) => vec![send("GET", path, "")],
         ("POST", "/v1/operator/raft/transfer-leader") => vec![send("POST", path, "")],
+        ("PUT", "/v1/operator/generation/keep") => {
+            vec![send("PUT", &format!("{path}?id=00000000"), "")]
+        }
         ("DELETE", "/v1/operator/replication") => {
             vec![send("DELETE", &format!("{path}?target_prefix=app/"), "")]
         }

@@ -146,6 +146,11 @@ impl Reporter {
         }
     }
 
+    pub(crate) fn generations(&self) -> Vec<(String, Vec<String>)> {
+        let generations = server::generations_in(&self.gossip, &self.datacenter);
+        generations.into_iter().map(|(id, names)| (id.to_string(), names)).collect()
+    }
+
     /// Returns the servers in gossip that have not left, and the voters.
     fn targets(&self) -> Vec<Target> {
         let rpc = |node: &str, address| ServerAddress {

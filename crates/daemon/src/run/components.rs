@@ -99,6 +99,7 @@ impl Components {
         };
         let mut config = describe::api_config(settings, &tokens);
         config.tracer = process.tracer.clone();
+        config.keep_generation = node.role.keep_generation();
         config.diagnose = Some(examiner.into_endpoint());
         config.readiness = Some(readiness::endpoint(&node));
         let api = api::service(node.cluster.clone(), agent.clone(), config);

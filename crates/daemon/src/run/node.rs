@@ -60,6 +60,9 @@ pub(super) enum Role {
 /// The file in which an operator lists the remaining servers after a permanent loss of quorum.
 pub(super) const PEERS_FILE: &str = "raft/peers.json";
 
+/// The file with the generation of the servers that a client agent uses.
+pub(super) const GENERATION_FILE: &str = "serf/generation";
+
 /// The directory of the Raft log and checkpoints, within the data directory.
 pub(super) const LOG_DIR: &str = "raft";
 
@@ -82,6 +85,18 @@ const FAST_FAILOVER: FastFailover =
     FastFailover { lease: Duration::from_millis(600), silence: Duration::from_millis(1600) };
 
 impl Role {
+    /// Returns a server's function behind `/v1/operator/generation/keep`.
+    pub(super) fn keep_generation(&self) -> Option<api::KeepGeneration> {
+        let Self::Server(server) = self.clone() else { return None };
+        Some(Arc::new(move |id| {
+            let server = Arc::clone(&server);
+            Box::pin(async move {
+                let id = id.parse::<protocol::GenerationId>().map_err(|it| it.to_string())?;
+                server.keep_generation(id).await.map_err(|it| it.to_string())
+            })
+        }))
+    }
+
     /// Returns a server's journal of history.
     pub(super) fn journal(&self) -> Option<server::Journal> {
         match self {
@@ -182,8 +197,9 @@ impl Node {
         } else {
             let remote =
                 RemoteBackend::new(Arc::new(calls.clone()), ServerList::new(rand::random()));
-            let track =
-                track_servers(gossip.clone(), settings.node.datacenter.clone(), remote.clone());
+            let file = settings.node.data_dir.as_ref().map(|dir| dir.join(GENERATION_FILE));
+            let datacenter = settings.node.datacenter.clone();
+            let track = track_servers(gossip.clone(), datacenter, remote.clone(), file);
             tasks.push(spawn_until(&stopped, track));
             (Cluster::new(remote.clone()), Role::Client(remote), reporter(None))
         };
@@ -287,11 +303,16 @@ async fn bind_rpc(
 }
 
 /// Keeps a client's server list in sync with gossip, and rebalances it periodically.
-async fn track_servers(gossip: Gossip, datacenter: String, servers: RemoteBackend) {
+async fn track_servers(
+    gossip: Gossip,
+    datacenter: String,
+    servers: RemoteBackend,
+    file: Option<PathBuf>,
+) {
     let members = || gossip.members_count();
     tokio::select! {
         biased;
-        () = agent::servers::track(gossip.clone(), datacenter, servers.clone()) => {}
+        () = agent::servers::track(gossip.clone(), datacenter, servers.clone(), file) => {}
         () = servers.rebalance(members) => {}
     }
 }
@@ -412,9 +433,10 @@ async fn start_server(
     }
     let log = raft_config(settings, &config);
     let start = bootstrap_mode(settings);
+    let transport = Arc::new(PoolTransport::new(pool.clone()));
     if let Some(data_dir) = &settings.node.data_dir {
         let peers = data_dir.join(PEERS_FILE);
-        let context = GossipContext { gossip, config: &config, start };
+        let context = GossipContext { gossip, config: &config, start, transport: &*transport };
         let recovered = tokio::select! {
             biased;
             recovered = server::recover_with_gossip(&peers, &log, Arc::clone(&disk), context) => recovered?,
@@ -431,7 +453,7 @@ async fn start_server(
     let dependencies = Dependencies {
         disk,
         history_disk: settings.node.data_dir.as_deref().and_then(open_history),
-        transport: Arc::new(PoolTransport::new(pool.clone())),
+        transport,
         calls: Arc::new(calls.clone()),
         clock: Arc::new(SystemClock),
         gossip: Some(gossip.clone()),

@@ -33,6 +33,17 @@ pub(super) fn clusters(facts: &Agent) -> Option<Finding> {
     })
 }
 
+/// Finds servers whose histories differ since a recovery, a rebuild or their founding.
+pub(super) fn generations(facts: &Agent) -> Option<Finding> {
+    (facts.generations.len() > 1).then(|| {
+        let sides = facts.generations.iter().map(|(id, names)| format!("{id} [{}]", list(names)));
+        let message = format!("the servers have different histories, those of generations {}", list(sides));
+        Critical.finding("generations", message).remedy(
+            "Stop the servers that don't belong here; or save a snapshot of each side, and run `consul operator keep-generation ID` on a server of the one to keep",
+        )
+    })
+}
+
 /// Finds responding servers with the same Raft id.
 pub(super) fn copies(facts: &Agent) -> Vec<Finding> {
     let mut by_id: BTreeMap<u64, BTreeSet<&str>> = BTreeMap::new();

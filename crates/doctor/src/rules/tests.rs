@@ -35,6 +35,7 @@ fn healthy() -> Agent {
     Agent {
         security: Default::default(),
         hashicorp: Default::default(),
+        generations: Vec::new(),
         client: None,
         servers: peers.iter().map(server).collect(),
         catalog: Ok(Catalog::default()),
@@ -234,6 +235,10 @@ fn faults_beside_a_leader() {
             (
                 |it| it.hashicorp.is_held = true,
                 "CRITICAL  takeover: HashiCorp's agents get no answers",
+            ),
+            (
+                |it| it.generations = ["a", "b"].map(|id| (id.into(), vec!["s1".into()])).into(),
+                "CRITICAL  generations: the servers have different histories, those of generations a [s1], b [s1]",
             ),
             (|it| drop(it.servers.pop()), "0 more of 3 voters may fail: s2 does not respond"),
             (

@@ -248,6 +248,10 @@ impl PeerReconciler<'_> {
         if !peers.ids.is_empty() && self.is_foreign(server, !is_same_cluster(members, &peers)) {
             return Err(StepError::OtherCluster(peers.servers));
         }
+        let gossip = self.local.gossip.as_ref();
+        if let Some(id) = gossip.and_then(|it| self.local.generations.other_of(it, &server.name)) {
+            return Err(StepError::OtherGeneration(id));
+        }
         // Servers of later releases notice themselves that their history was given up.
         let is_older =
             directory::level_of(self.local, &server.name) < Some(protocol::FeatureLevel::Five);
@@ -294,6 +298,8 @@ enum StepError {
         .0.join(", ")
     )]
     OtherCluster(Vec<String>),
+    #[error("it has the data of generation {0}")]
+    OtherGeneration(protocol::GenerationId),
     #[error("{0}")]
     Refused(String),
 }
@@ -307,6 +313,7 @@ impl StepError {
             | Self::UnknownHistory
             | Self::UnexpectedResponse
             | Self::OtherCluster(_)
+            | Self::OtherGeneration(_)
             | Self::BeforeRecovery => RETRY,
             Self::Refused(_) => INTERVAL,
         }

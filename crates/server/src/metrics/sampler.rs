@@ -41,6 +41,10 @@ pub(crate) async fn run(core: &Core) {
             let (is_healthy, tolerance) = health(core);
             gauge!("consul.autopilot.healthy").set(f64::from(is_healthy));
             gauge!("consul.autopilot.failure_tolerance").set(to_f64(tolerance));
+            if let Some(gossip) = &core.local.gossip {
+                let generations = crate::generations_in(gossip, &core.local.config.datacenter);
+                gauge!("consul.raft.generations").set(to_f64(generations.len()));
+            }
             gauge!("consul.rpc.queries_blocking").set(WAITING_QUERIES.load(Ordering::Relaxed));
             scheduler::grid::sleep(INTERVAL).await;
         }

@@ -15,6 +15,7 @@ mod federation;
 mod filtered;
 mod forwarding;
 mod full_disks;
+mod generations;
 mod hidden;
 mod history;
 mod hold;

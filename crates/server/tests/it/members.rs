@@ -732,7 +732,8 @@ async fn peers_json_handles_changed_addresses() {
             std::fs::write(&path, serde_json::to_string(listed).unwrap()).unwrap();
             let config = config_at(*id, at);
             let log = consensus::Config { address: config.raft_address(), ..log_config(*id) };
-            let context = GossipContext { gossip: &env.pool[id], config: &config, start: EXPECT };
+            let (gossip, transport) = (&env.pool[id], &env.transport(*id));
+            let context = GossipContext { gossip, config: &config, start: EXPECT, transport };
             let disk = std::sync::Arc::new(env.disks[id].attach());
             server::recover_with_gossip(&path, &log, disk, context).await
         });
@@ -780,13 +781,12 @@ pub(crate) async fn advertise_level(env: &TestServers, id: NodeId, level: Option
     let mut tags = gossip.local().tags;
     tags.remove(FeatureLevel::TAG);
     tags.extend(level.map(|level| (FeatureLevel::TAG.to_owned(), level.to_owned())));
-    gossip.set_tags(tags.clone()).unwrap();
-    let name = peer(id).name;
-    let has_tags = |gossip: &Gossip| {
-        let mut members = gossip.members().into_iter();
-        members.any(|member| member.name == name && member.tags == tags)
+    gossip.set_tags(tags).unwrap();
+    let has_level = |gossip: &Gossip| {
+        let member = gossip.member(&peer(id).name);
+        member.is_some_and(|it| it.tags.get(FeatureLevel::TAG).map(String::as_str) == level)
     };
-    let all = || env.pool.values().all(has_tags);
+    let all = || env.pool.values().all(has_level);
     env.wait_until("all know of its level", all).await;
 }
 

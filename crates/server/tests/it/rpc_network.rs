@@ -68,6 +68,13 @@ impl RpcNetwork {
         self.0.lock().endpoints.insert(address, Endpoint { handler, gone });
     }
 
+    /// Returns the server at `to`, if `from` reaches it.
+    pub(crate) fn handler(&self, from: SocketAddr, to: SocketAddr) -> Option<Arc<dyn RpcHandler>> {
+        let state = self.0.lock();
+        let is_lost = state.cut.contains(&(from, to)) || state.swallowed.contains(&(from, to));
+        state.endpoints.get(&to).filter(|_| !is_lost).map(|it| Arc::clone(&it.handler))
+    }
+
     /// Stops listening at `address` and fails in-flight calls.
     pub(crate) fn disconnect(&self, address: SocketAddr) {
         let endpoint = self.0.lock().endpoints.remove(&address);

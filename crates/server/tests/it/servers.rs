@@ -43,6 +43,7 @@ pub(crate) struct TestServers {
     listening: Listening,
     falsified: Falsified,
     trace: Trace,
+    pub(crate) clock: Arc<dyn server::WallClock>,
     pub(crate) disks: BTreeMap<NodeId, Storage>,
     pub(crate) servers: BTreeMap<NodeId, Server>,
 }
@@ -56,12 +57,24 @@ type Falsified = Arc<Mutex<BTreeMap<NodeId, ([u8; 4], [u8; 4])>>>;
 /// Delivers Raft messages to whichever server listens at the peer's address.
 struct ByAddress {
     inner: SimTransport,
+    /// Carries the statements about generations, which the server answers and not its log.
+    rpc_network: RpcNetwork,
+    from: SocketAddr,
     listening: Listening,
     falsified: Falsified,
 }
 
 impl Transport for ByAddress {
     fn call(&self, peer: Peer, mut message: Bytes) -> TransportFuture {
+        if message.starts_with(b"\0generation") {
+            let handler = self.rpc_network.handler(self.from, peer.address.parse().unwrap());
+            return Box::pin(async move {
+                Ok(handler
+                    .ok_or(TransportError::Unreachable(peer.address))?
+                    .raft_message(message)
+                    .await)
+            });
+        }
         if let Some((right, wrong)) = self.falsified.lock().get(&peer.id)
             && let Some(at) = message.windows(4).position(|bytes| bytes == right)
         {
@@ -122,6 +135,7 @@ impl TestServers {
         Self {
             network: SimNetwork::new(seed, trace.clone()),
             trace,
+            clock: Arc::new(SystemClock),
             rpc_network: RpcNetwork::new(seed + 1),
             net: None,
             pool: BTreeMap::new(),
@@ -145,13 +159,17 @@ impl TestServers {
     /// Forms a cluster of `count` servers with `-bootstrap-expect`.
     pub(crate) async fn expecting(count: u64) -> Self {
         let mut env = Self::pool(1);
+        env.start_expecting(count).await;
+        env
+    }
+
+    pub(crate) async fn start_expecting(&mut self, count: u64) {
         for id in 1..=count {
             let expected = usize::try_from(count).unwrap();
-            env.run_as(id, BootstrapMode::Expect(expected)).await;
-            env.join(id).await;
+            self.run_as(id, BootstrapMode::Expect(expected)).await;
+            self.join(id).await;
         }
-        env.voters(count).await;
-        env
+        self.voters(count).await;
     }
 
     /// Forms a cluster of `count` servers without gossip.
@@ -175,6 +193,11 @@ impl TestServers {
     /// Takes away a server's disk: the next start has an empty one, and another id.
     pub(crate) fn wipe(&mut self, id: NodeId) {
         self.disks.remove(&id);
+        self.renumber(id);
+    }
+
+    /// Chooses the id that a server gets if its disk has none at the next start.
+    pub(crate) fn renumber(&mut self, id: NodeId) {
         self.ids.insert(id, self.id(id) + 100);
     }
 
@@ -265,6 +288,16 @@ impl TestServers {
         self.pool.insert(id, started.unwrap());
     }
 
+    pub(crate) fn transport(&self, id: NodeId) -> impl Transport + use<> {
+        ByAddress {
+            inner: self.network.transport(self.id(id)),
+            rpc_network: self.rpc_network.clone(),
+            from: self.at[&id],
+            listening: Arc::clone(&self.listening),
+            falsified: Arc::clone(&self.falsified),
+        }
+    }
+
     /// Starts a server that is a member of the pool already.
     pub(crate) async fn run_in_pool(
         &mut self,
@@ -281,13 +314,9 @@ impl TestServers {
         let dependencies = Dependencies {
             disk: Arc::new(disk.attach()),
             history_disk: None,
-            transport: Arc::new(ByAddress {
-                inner: self.network.transport(raft_id),
-                listening: Arc::clone(&self.listening),
-                falsified: Arc::clone(&self.falsified),
-            }),
+            transport: Arc::new(self.transport(id)),
             calls: Arc::new(self.rpc_network.client(at)),
-            clock: Arc::new(SystemClock),
+            clock: Arc::clone(&self.clock),
             gossip,
             wan: self.wan.get(&id).cloned(),
         };
@@ -329,7 +358,17 @@ impl TestServers {
 
     /// Cuts a server off from all others, without it or them noticing at once.
     pub(crate) fn isolate(&self, id: NodeId) {
-        for other in self.servers.keys().filter(|other| **other != id) {
+        self.isolate_from(id, &Vec::from_iter(self.servers.keys().copied()));
+    }
+
+    pub(crate) fn heal(&self) {
+        self.network.heal();
+        self.rpc_network.heal();
+    }
+
+    /// Like [`Self::isolate`], from these servers, which may be stopped.
+    pub(crate) fn isolate_from(&self, id: NodeId, others: &[NodeId]) {
+        for other in others.iter().filter(|other| **other != id) {
             for (from, to) in [(id, *other), (*other, id)] {
                 self.network.cut(self.id(from), self.id(to));
                 self.rpc_network.cut(self.at[&from], self.at[&to]);

@@ -12,6 +12,7 @@ mod detection;
 mod directories;
 mod dns;
 mod failover;
+mod generations;
 mod identity;
 mod leaving;
 mod long_lists;

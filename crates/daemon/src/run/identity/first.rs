@@ -18,6 +18,7 @@ use rpc::enrollment::{Expected, Failure};
 use super::apply::{self, Grant};
 use super::contacts::Contacts;
 use super::{issue_own, now_ms, restore, secured, wanted_names};
+use crate::run::node::GENERATION_FILE;
 use crate::run::notify::Notifier;
 use crate::run::pools::{LAN_KEYRING_FILE, WAN_KEYRING_FILE};
 use crate::run::tokens::TokenStore;
@@ -25,6 +26,9 @@ use crate::run::{data_dir, say};
 
 /// The longest pause between attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(8);
+
+/// How long a machine at a join address has to accept a connection. It covers two lost packets.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Writes the decrypted snapshot of `-restore` into a file.
 pub type SnapshotSource<'a> = &'a mut dyn FnMut(&mut File) -> Result<(), String>;
@@ -136,13 +140,14 @@ impl Enrolling<'_> {
             .await?;
             return self.save(issued, Vec::new());
         }
-        // The keys of an earlier cluster would keep this agent out.
-        for file in [LAN_KEYRING_FILE, WAN_KEYRING_FILE] {
+        // The keys and the generation of an earlier cluster would keep this agent out.
+        for file in [LAN_KEYRING_FILE, WAN_KEYRING_FILE, GENERATION_FILE] {
             let _ = fs::remove_file(dir.join(file));
         }
         if settings.identity.has_join_token() {
             return self.join().await;
         }
+        refuse_running_peers(settings).await?;
         let Some(snapshot) = snapshot else {
             return self.found(authority::roots::rotate(None, now_ms())?, self.new_cluster());
         };
@@ -249,6 +254,9 @@ impl Enrolling<'_> {
             founds || !settings.identity.init,
             "-init makes a new cluster, and the join token is for an existing one; omit one of them"
         );
+        if founds {
+            refuse_running_peers(settings).await?;
+        }
         let attempt = async || {
             let contacts = Contacts::new(token.servers.clone(), settings).await;
             let expected = Expected::Roots {
@@ -274,6 +282,23 @@ impl Enrolling<'_> {
             _ => bail!("the server's response has no settings"),
         }
     }
+}
+
+/// Fails if a server listens at one of the join addresses. Servers that wait for their join token don't listen yet.
+async fn refuse_running_peers(settings: &Settings) -> Result<()> {
+    let contacts = Contacts::new(Vec::new(), settings).await;
+    let probes = contacts.servers().iter().map(async |at| {
+        let connected = tokio::time::timeout(PROBE_TIMEOUT, tokio::net::TcpStream::connect(at));
+        matches!(connected.await, Ok(Ok(_))).then_some(at)
+    });
+    if let Some(address) = futures::future::join_all(probes).await.into_iter().flatten().next() {
+        bail!(
+            "no cluster is founded, because a server is running at {address}, one of the join addresses. To replace a \
+             server of that cluster, omit -init and use a token from 'consul join-token create -server'; for a second \
+             cluster, remove the address"
+        );
+    }
+    Ok(())
 }
 
 /// Repeats a request until it succeeds or is refused.

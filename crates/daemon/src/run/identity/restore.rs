@@ -87,9 +87,10 @@ async fn load(settings: &Settings, dir: &Path, mut file: File) -> Result<TrustTa
     });
     let restored = async {
         server.wait_for_leader(Duration::from_secs(60)).await?;
-        server.cluster().restore(RestoreOptions::default(), archive).await
+        server.cluster().restore(RestoreOptions::default(), archive).await?;
+        anyhow::Ok(server.mark_rebuilt().await?)
     };
-    let restored = restored.await.map(|_| server.trust());
+    let restored = restored.await.map(|()| server.trust());
     server.shutdown().await;
     restored.context("restoring the snapshot")
 }

@@ -1,0 +1,34 @@
+//! `consul operator keep-generation`.
+
+use super::http;
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax};
+
+pub(super) const KEEP: Syntax = Syntax {
+    name: "operator keep-generation",
+    arguments: "ID",
+    summary: "Choose between servers with different histories",
+    about: "Keep this generation of the cluster. Run it on a server of that generation; consul doctor shows the ids. \
+            The alive servers of all other generations stop and set their data aside, and join this one at their next \
+            start. Client agents that have used another generation move to this one.",
+    example: "consul operator keep-generation 5f3a9c01",
+    flags: &[http::AGENT],
+};
+
+pub(super) fn keep(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    let [id] = &parsed.arguments[..] else {
+        return http::fail(console, "Expected the id of one generation; consul doctor shows them");
+    };
+    http::with_client(parsed, console, async |client, console| {
+        let fenced = client.keep_generation(id, &http::write_options(parsed)).await;
+        let fenced = fenced.map_err(|error| format!("Error keeping generation {id}: {error}"))?;
+        console.println(format_args!("Generation {id} is kept, and client agents move to it."));
+        if !fenced.is_empty() {
+            console.println(format_args!(
+                "These servers stop, and keep their data as raft/*.superseded: {}\nStart them again to add them. One that has joined only the other side needs an empty data directory and a join token.",
+                fenced.join(", ")
+            ));
+        }
+        Ok(())
+    })
+}

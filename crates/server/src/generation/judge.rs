@@ -1,0 +1,146 @@
+//! Decides what a server does about the generation of another one. Pure.
+
+use consensus::FenceCause;
+
+use super::lineage::{Cause, Generation};
+use super::outages::Presence;
+use super::statement::Statement;
+
+/// Another server's statement.
+#[derive(Debug, Clone)]
+pub(super) struct Heard {
+    pub(super) statement: Statement,
+    /// When it arrived, by this server's wall clock.
+    pub(super) at_ms: u64,
+    /// Whether it has yet to be judged.
+    pub(super) is_new: bool,
+}
+
+/// What another server's generation is to this one's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Relation {
+    /// Both servers are of one cluster.
+    Shared,
+    /// This server gives up its history.
+    Fences(FenceCause),
+    /// It does so if a majority of its cluster was down when the other generation began.
+    Succeeds(FenceCause),
+    /// This server has nothing to do: the other one has, or only an operator can decide.
+    Apart,
+}
+
+/// `is_refused` says that Raft's messages between the two show a recovery in which this server took no part.
+pub(super) fn relation(me: &Statement, other: &Statement, is_refused: bool) -> Relation {
+    // Raft knows of recoveries that no generation names: those by older releases.
+    let unless_refused =
+        |relation| if is_refused { Relation::Fences(FenceCause::Recovered) } else { relation };
+    let Some(theirs) = &other.generation else { return unless_refused(Relation::Apart) };
+    let mine = me.generation.as_ref();
+    if me.generation_id() == Some(theirs.id) {
+        return unless_refused(Relation::Shared);
+    }
+    if me.leader.is_some() && me.leader == other.leader {
+        return Relation::Shared;
+    }
+    if me.voters.is_empty() {
+        return Relation::Apart;
+    }
+    if let Some(mine) = mine {
+        // Of two choices against each other, the later counts.
+        match (theirs.replaces.contains(&mine.id), mine.replaces.contains(&theirs.id)) {
+            (true, true) if mine.tag() > theirs.tag() => return Relation::Apart,
+            (true, _) => return Relation::Fences(FenceCause::Replaced),
+            (false, true) => return Relation::Apart,
+            (false, false) => {}
+        }
+    }
+    let cause = match &theirs.cause {
+        Cause::Founding => return unless_refused(Relation::Apart),
+        Cause::Rebuild => FenceCause::Rebuilt,
+        // A listed server without the file may be needed for the first election, and takes the new term with its vote.
+        Cause::Recovery { listed, .. } if listed.contains(&me.id) && !is_refused => {
+            return Relation::Apart;
+        }
+        Cause::Recovery { .. } if !is_recovered_from(theirs, me) => return Relation::Apart,
+        Cause::Recovery { .. } => FenceCause::Recovered,
+    };
+    // A generation without a leader may never get one.
+    if other.leader.is_some() && mine.is_none_or(|mine| mine.rank < theirs.rank) {
+        Relation::Succeeds(cause)
+    } else {
+        Relation::Apart
+    }
+}
+
+/// Whether a recovery continues this server's history, and is no rival of a recovery in it.
+fn is_recovered_from(recovery: &Generation, me: &Statement) -> bool {
+    match (&me.generation, &recovery.cause) {
+        (Some(mine), _) if recovery.ancestors.contains(&mine.id) => true,
+        // The recovered server may not have known the first generation, or may have run an older release.
+        (
+            None | Some(Generation { cause: Cause::Founding, .. }),
+            Cause::Recovery { former, .. },
+        ) => former.iter().any(|id| *id == me.id || me.voters.contains(id)),
+        _ => false,
+    }
+}
+
+/// What the records of a cluster's voters say about the beginning of another generation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Evidence {
+    MajorityDown,
+    /// This server had no leader, and too few of the others answer.
+    Unconfirmed,
+    /// A voter had a leader, or a majority was running.
+    MajorityUp,
+    /// This server's record doesn't reach back that far.
+    NoRecord,
+}
+
+/// Weighs the statements of this server's voters about the time at which the generation of `newer` began.
+///
+/// Each time is converted by the clock readings in the statements, so the servers' clocks need not agree.
+pub(super) fn evidence<'a>(
+    me: &Statement,
+    newer: &Heard,
+    heard: impl Iterator<Item = &'a Heard> + Clone,
+) -> Evidence {
+    let generation = newer.statement.generation.as_ref();
+    let began = generation.and_then(|it| it.began_ms);
+    let age = began.map(|began| newer.statement.now_ms.saturating_sub(began));
+    let Some(began) = age.and_then(|age| newer.at_ms.checked_sub(age)) else {
+        return Evidence::NoRecord;
+    };
+    let own = me.presence(me.now_ms.saturating_sub(began));
+    let testimony = |voter| {
+        if voter == me.id {
+            return Some(own);
+        }
+        let mut statements = heard.clone().filter(|it| {
+            let theirs = &it.statement;
+            theirs.id == voter
+                && !theirs.voters.is_empty()
+                && theirs.generation_id().is_none_or(|id| Some(id) == me.generation_id())
+        });
+        let own_word =
+            statements.find_map(|it| Some(it.statement.presence(it.at_ms.checked_sub(began)?)));
+        // A server is stopped for its recovery.
+        let is_listed = generation.is_some_and(|it| it.listed().contains(&voter));
+        own_word.or(is_listed.then_some(Presence::Down))
+    };
+    let testimonies = Vec::from_iter(me.voters.iter().filter_map(|voter| testimony(*voter)));
+    let count = |presence| testimonies.iter().filter(|it| **it == presence).count();
+    let (voters, quorum) = (me.voters.len(), me.voters.len() / 2 + 1);
+    if own == Presence::Served
+        || count(Presence::Served) > 0
+        || count(Presence::Leaderless) >= quorum
+    {
+        Evidence::MajorityUp
+    } else if own == Presence::Unknown {
+        Evidence::NoRecord
+    } else if voters - count(Presence::Down) < quorum {
+        Evidence::MajorityDown
+    } else {
+        Evidence::Unconfirmed
+    }
+}

@@ -1,0 +1,136 @@
+use consensus::FenceCause::{Rebuilt, Recovered, Replaced};
+use consensus::NodeId;
+
+use super::judge::Evidence::{MajorityDown, MajorityUp, NoRecord, Unconfirmed};
+use super::judge::Relation::{Apart, Fences, Shared, Succeeds};
+use super::judge::{Heard, evidence, relation};
+use super::lineage::Generation;
+use super::outages::{Outages, Presence};
+use super::statement::Statement;
+
+fn begun(mut generation: Generation, at_ms: u64) -> Generation {
+    generation.stamp(at_ms);
+    generation
+}
+
+fn first() -> Generation {
+    Generation::founded(1, 1000)
+}
+
+fn recovery(parent: &Generation, listed: &[NodeId], at_ms: u64) -> Generation {
+    begun(Generation::recovered(Some(parent.clone()), listed.to_vec(), vec![1, 2, 3]), at_ms)
+}
+
+fn chosen(mut generation: Generation, rival: &Generation, at_ms: u64) -> Generation {
+    generation.prevail([rival.tag()].into_iter(), at_ms);
+    generation
+}
+
+/// A server that leads a cluster of 1, 2 and 3.
+fn server(id: NodeId, generation: &Generation) -> Statement {
+    let (generation, leader) = (Some(generation.clone()), Some((7, id)));
+    Statement { id, generation, leader, voters: vec![1, 2, 3], ..Statement::default() }
+}
+
+#[test]
+fn one_list_gives_one_generation() {
+    let one = Generation::recovered(Some(first()), vec![2, 3], vec![1, 2, 3]);
+    let other = Generation::recovered(Some(first()), vec![3, 2], vec![2, 3, 4]);
+    let (one, other) = (begun(one, 5000), begun(other, 9000));
+    assert_eq!(one.id, other.id);
+    assert_eq!(one.clone().merge(other.clone()).began_ms, Some(5000));
+    assert_eq!(one.clone().merge(other.clone()).tag(), other.merge(one.clone()).tag());
+    // A second recovery is newer, also by a clock that is behind.
+    let again = recovery(&one, &[2, 3], 10);
+    assert!(again.id != one.id && again.rank > one.rank);
+}
+
+#[test]
+fn only_a_descendant_or_a_rebuild_succeeds_a_generation() {
+    let recovered = recovery(&first(), &[3], 5000);
+    let rival = recovery(&first(), &[1], 4000);
+    let rebuilt = |id, at_ms| begun(Generation::rebuilt(id), at_ms);
+    let kept = chosen(first(), &recovered, 6000);
+    for (case, mine, theirs, is_refused, expected) in [
+        ("the same", first(), first(), false, Shared),
+        ("a recovery", first(), recovered.clone(), false, Succeeds(Recovered)),
+        ("one that Raft has noticed", first(), recovered.clone(), true, Succeeds(Recovered)),
+        ("two in a row", first(), recovery(&recovered, &[3], 6000), false, Succeeds(Recovered)),
+        ("the newer side", recovered.clone(), first(), false, Apart),
+        ("rival recoveries", rival, recovered.clone(), true, Apart),
+        ("listed", first(), recovery(&first(), &[1, 3], 5000), false, Apart),
+        ("listed and late", first(), recovery(&first(), &[1, 3], 5000), true, Succeeds(Recovered)),
+        ("a rebuild", recovered.clone(), rebuilt(9, 6000), false, Succeeds(Rebuilt)),
+        ("a second rebuild", rebuilt(8, 5000), rebuilt(9, 6000), false, Succeeds(Rebuilt)),
+        ("an earlier rebuild", recovered.clone(), rebuilt(9, 4000), false, Apart),
+        ("an empty cluster", first(), Generation::founded(9, 6000), false, Apart),
+        ("a recovery by an older release", first(), first(), true, Fences(Recovered)),
+        ("a choice", recovered.clone(), kept.clone(), false, Fences(Replaced)),
+        ("the chosen side", kept.clone(), recovered.clone(), true, Apart),
+        (
+            "a later choice",
+            kept.clone(),
+            chosen(recovered.clone(), &kept, 0),
+            false,
+            Fences(Replaced),
+        ),
+        ("an earlier choice", chosen(recovered.clone(), &kept, 0), kept, false, Apart),
+    ] {
+        assert_eq!(
+            relation(&server(1, &mine), &server(3, &theirs), is_refused),
+            expected,
+            "{case}"
+        );
+    }
+    let (me, other) = (server(1, &first()), server(3, &recovered));
+    assert_eq!(relation(&me, &Statement { leader: None, ..other.clone() }, false), Apart);
+    assert_eq!(relation(&me, &Statement { leader: me.leader, ..other.clone() }, false), Shared);
+    let upgraded = Statement { generation: None, ..me.clone() };
+    assert_eq!(relation(&upgraded, &other, false), Succeeds(Recovered));
+    assert_eq!(relation(&Statement { voters: Vec::new(), ..me }, &other, false), Apart);
+}
+
+/// The statement of a voter that was in this state 50 s ago, by a clock that is `id` hours ahead.
+fn witness(id: NodeId, presence: Presence, voters: usize) -> Statement {
+    let now_ms = id * 3_600_000;
+    let mut outages = Outages::default();
+    match presence {
+        Presence::Served => (1..=100).rev().for_each(|ago| outages.contact(now_ms - ago * 1000)),
+        Presence::Leaderless => outages.contact(now_ms - 60_000),
+        Presence::Down => outages.start(Some(now_ms - 60_000), now_ms - 1000),
+        Presence::Unknown => outages.contact(now_ms - 1000),
+    }
+    let (last_contact_ms, voters) = (outages.last_contact, (1..).take(voters).collect());
+    let statement = Statement { now_ms, last_contact_ms, outages, voters, ..server(id, &first()) };
+    Statement::decode(&statement.encode()).unwrap()
+}
+
+#[test]
+fn a_majority_must_have_been_down() {
+    use Presence::{Down, Leaderless, Served, Unknown};
+    let (rebuilt, recovered) =
+        (begun(Generation::rebuilt(9), 5000), recovery(&first(), &[3], 5000));
+    // The first presence is this server's. Further voters don't answer.
+    let cases: [(_, _, &[Presence], _); 11] = [
+        (&rebuilt, 3, &[Down, Down], MajorityDown),
+        (&rebuilt, 3, &[Leaderless, Down, Down], MajorityDown),
+        (&rebuilt, 3, &[Down], Unconfirmed),
+        (&rebuilt, 3, &[Served], MajorityUp),
+        (&rebuilt, 3, &[Down, Served], MajorityUp),
+        (&rebuilt, 3, &[Down, Leaderless, Leaderless], MajorityUp),
+        (&rebuilt, 3, &[Unknown, Down, Down], NoRecord),
+        (&rebuilt, 1, &[Down], MajorityDown),
+        (&recovered, 3, &[Down], MajorityDown),
+        (&recovered, 5, &[Down], Unconfirmed),
+        // The listed server is a copy, and its original answers.
+        (&recovered, 3, &[Down, Unknown, Served], MajorityUp),
+    ];
+    for (generation, voters, presences, expected) in cases {
+        let mut statements = (1..).zip(presences).map(|(id, it)| witness(id, *it, voters));
+        let me = statements.next().unwrap();
+        let heard = |statement| Heard { statement, at_ms: me.now_ms, is_new: false };
+        let newer = heard(Statement { now_ms: 55_000, ..server(9, generation) });
+        let others = Vec::from_iter(statements.map(heard));
+        assert_eq!(evidence(&me, &newer, others.iter()), expected, "{presences:?} of {voters}");
+    }
+}

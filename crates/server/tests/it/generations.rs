@@ -1,0 +1,258 @@
+//! Servers that meet a recovered or rebuilt cluster, or a copy of their own.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus::NodeId;
+use futures::FutureExt as _;
+use model::KvGet;
+use protocol::GenerationId;
+use rpc::Consistency;
+use server::{BootstrapMode, GossipContext, KeepError, RecoveryError, WallClock};
+use tokio::time::{Instant, sleep};
+
+use crate::servers::{TestServers, address, log_config, server_config};
+use crate::setup::set;
+
+/// Long enough for several rounds of exchanges.
+const SETTLE: Duration = Duration::from_secs(6);
+
+struct PausedClock(Instant);
+
+impl WallClock for PausedClock {
+    fn now_ms(&self) -> u64 {
+        1_800_000_000_000 + u64::try_from(self.0.elapsed().as_millis()).unwrap()
+    }
+}
+
+async fn three_servers() -> TestServers {
+    let mut env = TestServers::pool(1);
+    env.clock = Arc::new(PausedClock(Instant::now()));
+    env.start_expecting(3).await;
+    env.write(1, set("history", "first")).await.unwrap();
+    sleep(SETTLE).await;
+    env
+}
+
+impl TestServers {
+    async fn kill_all(&mut self, ids: &[NodeId]) {
+        for id in ids {
+            self.kill(*id).await;
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+
+    /// Starts these servers, and joins them only to each other.
+    async fn run_apart(&mut self, ids: &[NodeId]) {
+        for id in ids {
+            self.run_as(*id, BootstrapMode::Expect(3)).await;
+            self.pool[id].join(&[crate::servers::pool_address(ids[0])], false).await;
+        }
+    }
+
+    async fn recover(&mut self, id: NodeId, listed: &[NodeId]) -> Result<(), RecoveryError> {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("peers.json");
+        let addresses = Vec::from_iter(listed.iter().map(|id| address(*id).to_string()));
+        std::fs::write(&path, format!("{addresses:?}")).unwrap();
+        let (config, start) = (&server_config(id), BootstrapMode::Join);
+        self.start_gossip(config, id).await;
+        let context = GossipContext {
+            gossip: &self.pool[&id],
+            config,
+            start,
+            transport: &self.transport(id),
+        };
+        let disk = Arc::new(self.disks[&id].attach());
+        server::recover_with_gossip(&path, &log_config(id), disk, context).await?;
+        self.run_in_pool(config.clone(), id, start).await;
+        Ok(())
+    }
+
+    /// Starts a server as `-init -restore` does, without a join.
+    async fn rebuild(&mut self, id: NodeId) {
+        let net = self.net.take();
+        self.run_as(id, BootstrapMode::Bootstrap).await;
+        self.write(id, set("history", "rebuilt")).await.unwrap();
+        self.servers[&id].mark_rebuilt().await.unwrap();
+        self.kill(id).await;
+        self.net = net;
+        self.run(id).await;
+    }
+
+    fn fenced(&self) -> Vec<NodeId> {
+        let has_stopped =
+            |id: &NodeId| self.servers[id].consensus().failed().now_or_never().is_some();
+        self.servers.keys().copied().filter(has_stopped).collect()
+    }
+
+    /// Returns a server's generation, and how many it sees.
+    fn generation(&self, id: NodeId) -> (GenerationId, usize) {
+        let seen = server::generations_in(&self.pool[&id], "dc1");
+        let own = seen.iter().find(|(_, names)| names.contains(&format!("server-{id}")));
+        (*own.unwrap().0, seen.len())
+    }
+
+    async fn history(&self, id: NodeId) -> Result<String, model::Error> {
+        let read = self.read(id, KvGet { key: "history".into() }, Consistency::Stale).await?;
+        Ok(String::from_utf8_lossy(read.response.unwrap().value()).into_owned())
+    }
+
+    /// Starts fenced servers again, and checks that all then have one generation with this history.
+    async fn assert_one_history(&mut self, fenced: &[NodeId], history: &str) {
+        assert_eq!(self.fenced(), fenced);
+        for id in fenced {
+            assert!(self.history(*id).await.is_err(), "server {id} still serves");
+        }
+        self.kill_all(fenced).await;
+        for id in fenced {
+            let kept = self.raft_id_after_fence(*id, history);
+            self.run_as(*id, BootstrapMode::Bootstrap).await;
+            assert_eq!(self.servers[id].consensus().id(), kept);
+            self.join(*id).await;
+        }
+        self.voters(self.servers.len() as u64).await;
+        sleep(SETTLE).await;
+        for id in self.servers.keys() {
+            assert_eq!(self.history(*id).await.unwrap(), history);
+            assert_eq!(self.generation(*id).1, 1);
+        }
+    }
+
+    /// Only a recovery leaves a fenced server its id.
+    fn raft_id_after_fence(&mut self, id: NodeId, history: &str) -> NodeId {
+        if history != "recovered" {
+            self.renumber(id);
+        }
+        self.id(id)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_servers_that_have_formed_a_cluster_yield_to_the_recovery() {
+    let mut env = three_servers().await;
+    let lost = env.id(3);
+    env.kill_all(&[1, 2, 3]).await;
+    env.recover(3, &[3]).await.unwrap();
+    env.write(3, set("history", "recovered")).await.unwrap();
+    env.isolate_from(3, &[1, 2]);
+    env.run_apart(&[1, 2]).await;
+    env.write(1, set("history", "second")).await.unwrap();
+    for id in [1, 2] {
+        // Only the leader does it. From then on no message of Raft passes between the sides.
+        let _ = env.servers[&id].consensus().remove(lost).await;
+    }
+    sleep(SETTLE).await;
+    assert_eq!((env.fenced(), env.servers[&1].status().log.voters.len()), (vec![], 2));
+    env.heal();
+    env.join(3).await;
+    sleep(SETTLE).await;
+    env.assert_one_history(&[1, 2], "recovered").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_servers_yield_to_a_rebuild_one_by_one() {
+    let mut env = three_servers().await;
+    env.kill_all(&[1, 2, 3]).await;
+    env.rebuild(4).await;
+    env.run(1).await;
+    env.join(1).await;
+    sleep(SETTLE).await;
+    // The others may have been up, so it keeps its data, but it serves nothing.
+    assert!(env.fenced().is_empty() && env.history(1).await.is_err());
+    env.run(2).await;
+    env.join(2).await;
+    sleep(SETTLE).await;
+    env.assert_one_history(&[1, 2], "rebuilt").await;
+    env.run(3).await;
+    env.join(3).await;
+    sleep(SETTLE).await;
+    env.assert_one_history(&[3], "rebuilt").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_fences_nothing_until_an_operator_chooses() {
+    let mut env = three_servers().await;
+    // The copy begins during an election, while one server is down, and all restart before they meet it.
+    let leader = env.leader().await;
+    env.kill(leader).await;
+    env.rebuild(4).await;
+    sleep(Duration::from_secs(6)).await;
+    env.kill_all(&Vec::from_iter((1..=3).filter(|id| *id != leader))).await;
+    env.run_apart(&[1, 2, 3]).await;
+    env.join(4).await;
+    sleep(2 * SETTLE).await;
+    assert_eq!(env.fenced(), [0; 0]);
+    let ((kept, seen), (copy, _)) = (env.generation(1), env.generation(4));
+    assert_eq!((seen, env.servers[&1].status().log.voters.len()), (2, 3));
+    assert_eq!(env.history(leader).await.unwrap(), "first");
+
+    let wrong = env.servers[&1].keep_generation(copy).await;
+    assert!(matches!(wrong, Err(KeepError::Other(id)) if id == kept), "{wrong:?}");
+    assert_eq!(env.servers[&1].keep_generation(kept).await.unwrap(), ["server-4"]);
+    sleep(SETTLE).await;
+    env.assert_one_history(&[4], "first").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovery_during_a_partition_does_not_fence_the_majority() {
+    let mut env = three_servers().await;
+    env.kill_all(&[3]).await;
+    env.isolate_from(3, &[1, 2]);
+    env.recover(3, &[3]).await.unwrap();
+    sleep(SETTLE).await;
+    env.heal();
+    env.join(3).await;
+    sleep(2 * SETTLE).await;
+    assert_eq!((env.fenced(), env.generation(1).1), (vec![], 2));
+    env.write(1, set("history", "first")).await.unwrap();
+    env.servers[&2].keep_generation(env.generation(2).0).await.unwrap();
+    sleep(SETTLE).await;
+    env.assert_one_history(&[3], "first").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn rival_recoveries_stay_apart() {
+    let mut env = three_servers().await;
+    env.kill_all(&[1, 2, 3]).await;
+    env.recover(1, &[1]).await.unwrap();
+    sleep(SETTLE).await;
+    env.kill_all(&[1]).await;
+    env.recover(3, &[3]).await.unwrap();
+    env.run(1).await;
+    env.join(1).await;
+    sleep(2 * SETTLE).await;
+    assert_eq!((env.fenced(), env.generation(1).1), (vec![], 2));
+    for id in [1, 3] {
+        let status = env.servers[&id].status().log;
+        assert_eq!(status.voters.len() + status.learners.len(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn servers_of_one_list_share_a_generation_whatever_their_logs() {
+    let mut env = three_servers().await;
+    let first = env.generation(1).0;
+    env.kill_all(&[3]).await;
+    env.write(1, set("history", "longer")).await.unwrap();
+    env.kill_all(&[1, 2]).await;
+    for id in [1, 2, 3] {
+        env.recover(id, &[1, 2, 3]).await.unwrap();
+        env.join(id).await;
+        sleep(SETTLE).await;
+    }
+    assert_eq!((env.fenced(), env.generation(3)), (vec![], (env.generation(1).0, 1)));
+    assert_ne!(env.generation(1).0, first);
+    assert_eq!(env.history(3).await.unwrap(), "longer");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forgotten_peers_file_is_refused_while_the_cluster_has_a_leader() {
+    for listed in [&[3][..], &[1, 2, 3]] {
+        let mut env = three_servers().await;
+        env.kill_all(&[3]).await;
+        sleep(SETTLE).await;
+        let error = env.recover(3, listed).await.unwrap_err().to_string();
+        assert!(error.contains("the cluster needs no recovery"), "{error}");
+    }
+}
