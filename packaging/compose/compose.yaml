@@ -10,7 +10,7 @@
 name: consul
 
 x-agent: &agent
-  image: consul-rs:0.4.0
+  image: consul-rs:0.5.0
   restart: unless-stopped
   environment:
     CONSUL_BIND_INTERFACE: eth0
@@ -23,7 +23,7 @@ services:
 
   # Writes the join tokens, for which the others wait. It is repeated until s1 is ready.
   tokens:
-    image: consul-rs:0.4.0
+    image: consul-rs:0.5.0
     restart: on-failure
     network_mode: service:s1
     command:

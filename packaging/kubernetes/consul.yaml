@@ -104,7 +104,7 @@ spec:
                 matchLabels: {app: consul, component: server}
       containers:
         - name: consul
-          image: consul-rs:0.4.0
+          image: consul-rs:0.5.0
           args:
             - dash
             - -c
@@ -177,7 +177,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: snapshot
-          image: consul-rs:0.4.0
+          image: consul-rs:0.5.0
           args: [snapshot, agent, -continuous, "-encrypt-to=$(RECIPIENT)", "-aws-s3-bucket=$(BUCKET)", "-aws-s3-region=$(AWS_REGION)"]
           envFrom:
             - secretRef: {name: consul-snapshot}
