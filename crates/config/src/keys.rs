@@ -82,7 +82,7 @@ declare! {
         performance_cores "performance.cores": Int => restart!(process.assumed_cores);
         /// how long the event loop may [stand still](../guides/troubleshooting.md#an-agent-hangs) before the agent exits; at
         /// least `5s`, or `0s` for no limit
-        watchdog_timeout: Duration = "1m" => restart!(process.watchdog_timeout);
+        watchdog_timeout: Duration = "1m" => restart!(process.watchdog_timeout), replaces;
         /// the [Consul version](../guides/cluster.md#version) that the agent announces; `0.7.1` gives the responses of that
         /// release
         compatible_version: Text = COMPATIBLE_VERSION => restart!(api.compatible_version);
