@@ -19,6 +19,8 @@ pub enum NotReady {
     NoLeader,
     #[error("this server has not caught up with the leader")]
     Behind,
+    #[error("this server's disk does not complete its writes")]
+    DiskHangs,
     #[error("this server has no vote")]
     NoVote,
     #[error("this server's data is being repaired")]
@@ -43,6 +45,9 @@ pub(crate) fn check(core: &Core) -> Result<(), NotReady> {
         Err(NotReady::Repairing)
     } else if !is_current {
         Err(NotReady::Behind)
+    } else if local.consensus.vote_and_stall().1 > STATE_AGE_MAX {
+        // It applies what the others have committed, but acknowledges nothing.
+        Err(NotReady::DiskHangs)
     } else if status.voters.iter().all(|peer| peer.id != local.consensus.id()) {
         Err(NotReady::NoVote)
     } else {

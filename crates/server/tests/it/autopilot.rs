@@ -121,7 +121,7 @@ async fn a_server_is_ready_while_it_votes_and_is_current() {
     env.disks[&moved].stall();
     env.write(leader, crate::setup::set("k", "v")).await.unwrap();
     sleep(Duration::from_secs(6)).await;
-    assert!(env.servers[&moved].readiness().is_err());
+    assert_eq!(env.servers[&moved].readiness(), Err(NotReady::DiskHangs));
     env.disks[&moved].unstall();
 
     for id in (1..=3).filter(|id| *id != leader) {
