@@ -151,10 +151,10 @@ impl Pool {
         self.is_alone() || !self.queue.contains(subject(self.id))
     }
 
-    /// Returns to the pool after a finished leave.
+    /// Returns to the pool after a finished leave. Only the join announces that, since gossip could overtake it and its filter.
     pub(super) fn return_to_pool(&mut self, now: Instant) {
         (self.leave_phase, self.local.liveness) = (LeavePhase::NotLeaving, Liveness::Alive);
-        self.announce(0);
+        self.local.incarnation = self.local.incarnation.saturating_add(1);
         self.set_status(now, self.id, Status::Alive);
         self.start_probing(now);
     }
