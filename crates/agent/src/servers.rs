@@ -80,6 +80,8 @@ pub async fn track(
         let has_hashicorp = known.iter().any(|server| is_hashicorp(&gossip, server));
         let own = Vec::from_iter(members.iter().filter(is_own).cloned());
         let failed = failed_servers(&own, &datacenter);
+        let strangers = claimed.iter().filter(|it| !is_own(it) && !is_former_name(it, &claimed));
+        strangers.filter_map(|it| address(it, &datacenter)).for_each(|it| servers.abandon(&it));
         {
             let mut servers = servers.servers();
             servers.set_has_hashicorp(has_hashicorp);

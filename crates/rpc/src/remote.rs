@@ -136,6 +136,18 @@ impl RemoteBackend {
         first.ok_or(Error::NoServers)
     }
 
+    /// Ends the use of a server that has turned out to be of another cluster: as the leader, and by calls that wait there.
+    pub fn abandon(&self, server: &ServerAddress) {
+        let was_listed = self.servers().all().contains(server);
+        if was_listed {
+            self.servers().remove(&server.node);
+        }
+        if was_listed || self.leader.current().is_some_and(|leader| *leader == *server) {
+            self.leader.forget(server);
+            self.client.disconnect(server);
+        }
+    }
+
     /// Records how a server does.
     fn report(&self, server: &ServerAddress, rank: Rank) {
         let is_new = self.servers().report(server, rank);

@@ -368,3 +368,15 @@ async fn a_server_that_gossip_calls_failed_is_used_once_it_answers_with_its_id()
         assert_eq!(write(&agent).await.unwrap().is_ok(), is_used);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_abandoned_leader_gets_no_further_call() {
+    let (servers, agent) = Servers::start();
+    go_direct(&agent).await;
+    agent.abandon(&address(2));
+    for _ in 0..3 {
+        write(&agent).await.unwrap().unwrap();
+        sleep(SECOND).await;
+    }
+    assert_eq!(servers.count(|it| it.writes), [4, 0, 0]);
+}

@@ -107,6 +107,6 @@ impl RemoteBackend {
         if is_full && leader != first {
             self.client.disconnect(&leader);
         }
-        pong.is_ok().then_some(leader)
+        (pong.is_ok() && self.servers().all().contains(&leader)).then_some(leader)
     }
 }
