@@ -42,6 +42,17 @@ pub enum RecoveryError {
         /// What is wrong.
         reason: PeersError,
     },
+    /// The file is left from an outage that has ended.
+    #[error(
+        "the cluster needs no recovery, since server '{}' at {} has a leader; peers.json would have started a second cluster, and is now {}. Start this server again",
+        running.name, running.address, kept.display()
+    )]
+    NotNeeded {
+        /// The new path of the file.
+        kept: PathBuf,
+        /// A member of the log that has a leader.
+        running: Peer,
+    },
     /// The Raft log cannot be read or recovered.
     #[error(transparent)]
     Log(#[from] consensus::StartError),
@@ -85,12 +96,6 @@ pub enum PeersError {
         members = list(.2)
     )]
     Stranger(String, SocketAddr, Vec<Peer>),
-    /// This member of the log has a leader, so the file is left from an outage that has ended.
-    #[error(
-        "the cluster needs no recovery, since server '{}' at {} has a leader, and the file would start a second cluster",
-        .0.name, .0.address
-    )]
-    Running(Peer),
     /// Neither gossip nor these members of the log have a server at this address.
     #[error(
         "no server found at {0} in gossip or in the log, whose members are {members}; start the listed servers together, and add new servers after a leader is elected",
@@ -126,7 +131,7 @@ impl std::fmt::Debug for GossipContext<'_> {
 /// [`recover_with_gossip`] also handles changed addresses.
 ///
 /// # Errors
-/// See [`RecoveryError`]. The file stays in place. The server must not start, because it would run
+/// See [`RecoveryError`]. The file stays in place, unless it is outdated. The server must not start, because it would run
 /// with a configuration that the operator meant to replace.
 pub async fn recover(
     path: &Path,
@@ -199,7 +204,12 @@ async fn recover_members(
     let generations = Files::new(&disk);
     if let Some(GossipContext { transport, .. }) = context {
         let others = stored.members.iter().filter(|peer| peer.id != me.id);
-        refuse_running(transport, others, &generations, &listed).await.map_err(content)?;
+        if let Some(running) = find_running(transport, others, &generations, &listed).await {
+            // Left in place, it would take effect at the next start after an outage.
+            let kept = path.with_extension("json.outdated");
+            fs::rename(path, &kept).map_err(file)?;
+            return Err(RecoveryError::NotNeeded { kept, running: running.clone() });
+        }
     }
     Consensus::recover(log, disk, voters).await?;
     let former = stored.members.iter().map(|peer| peer.id).collect();
@@ -208,24 +218,21 @@ async fn recover_members(
     Ok(Some(addresses.iter().map(SocketAddr::to_string).collect()))
 }
 
-/// Fails if one of the members has a leader, unless a recovery with the same list has elected that one.
-async fn refuse_running(
+/// Returns a member that has a leader, unless a recovery with the same list has elected that one.
+async fn find_running<'a>(
     transport: &dyn Transport,
-    members: impl Iterator<Item = &Peer>,
+    members: impl Iterator<Item = &'a Peer>,
     generations: &Files,
     listed: &[NodeId],
-) -> Result<(), PeersError> {
+) -> Option<&'a Peer> {
     let asking = members.map(async |peer| {
         let Answer::Given(theirs) = statement::ask(transport, peer.clone(), None).await else {
-            return Ok(());
+            return None;
         };
         let is_late = theirs.generation.is_some_and(|it| generations.is_late_for(&it, listed));
-        if theirs.id == peer.id && theirs.leader.is_some() && !is_late {
-            return Err(PeersError::Running(peer.clone()));
-        }
-        Ok(())
+        (theirs.id == peer.id && theirs.leader.is_some() && !is_late).then_some(peer)
     });
-    futures::future::try_join_all(asking).await.map(drop)
+    futures::future::join_all(asking).await.into_iter().flatten().next()
 }
 
 /// How long to wait for gossip if the log knows every address. Gossip then only detects addresses

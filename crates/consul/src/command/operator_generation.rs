@@ -22,8 +22,14 @@ pub(super) fn keep(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     http::with_client(parsed, console, async |client, console| {
         let fenced = client.keep_generation(id, &http::write_options(parsed)).await;
         let fenced = fenced.map_err(|error| format!("Error keeping generation {id}: {error}"))?;
-        console.println(format_args!("Generation {id} is kept, and client agents move to it."));
-        if !fenced.is_empty() {
+        console.println(format_args!(
+            "Generation {id} is kept. Client agents move to it when no server of their own is alive."
+        ));
+        if fenced.is_empty() {
+            console.eprintln(
+                "Warning: this server sees no server of another generation, so none stops. If some are cut off, they go on; run this again when they are in reach.",
+            );
+        } else {
             console.println(format_args!(
                 "These servers stop, and keep their data as raft/*.superseded: {}\nStart them again to add them. One that has joined only the other side needs an empty data directory and a join token.",
                 fenced.join(", ")

@@ -31,8 +31,14 @@ pub(super) fn without_values(flags: &[String]) -> String {
 /// Describes the first argument that looks like one of the command's flags.
 pub(super) fn flag_among_arguments(syntax: &Syntax, parsed: &Parsed) -> Option<String> {
     // These pass their arguments to another program, or parse them again.
-    if [exec::SYNTAX.name, lock::SYNTAX.name, watch::SYNTAX.name, operator::RAFT.name]
-        .contains(&syntax.name)
+    if [
+        exec::SYNTAX.name,
+        lock::SYNTAX.name,
+        watch::SYNTAX.name,
+        operator::RAFT.name,
+        super::can_stop::SYNTAX.name,
+    ]
+    .contains(&syntax.name)
     {
         return None;
     }

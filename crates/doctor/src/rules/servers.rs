@@ -27,9 +27,11 @@ pub(super) fn clusters(facts: &Agent) -> Option<Finding> {
     (groups.len() > 1).then(|| {
         let names = list(groups.iter().map(|(_, names)| format!("[{}]", list(names))));
         let message = format!("{} separate clusters have this datacenter's name: {names}", groups.len());
-        Critical.finding("clusters", message).remedy(
-            "Save a snapshot of each and keep one; restart the other servers with empty data directories and without -bootstrap",
-        )
+        Critical.finding("clusters", message).remedy(if facts.generations.len() > 1 {
+            "Keep one of their generations"
+        } else {
+            "Save a snapshot of each and keep one; restart the other servers with empty data directories and without -bootstrap"
+        })
     })
 }
 

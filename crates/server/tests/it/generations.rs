@@ -177,7 +177,8 @@ async fn a_copy_fences_nothing_until_an_operator_chooses() {
     let leader = env.leader().await;
     env.kill(leader).await;
     env.rebuild(4).await;
-    sleep(Duration::from_secs(6)).await;
+    // Until the last contact is synced. A power failure before that makes the outage seem to begin before the copy.
+    sleep(Duration::from_secs(31)).await;
     env.kill_all(&Vec::from_iter((1..=3).filter(|id| *id != leader))).await;
     env.run_apart(&[1, 2, 3]).await;
     env.join(4).await;
@@ -252,7 +253,11 @@ async fn a_forgotten_peers_file_is_refused_while_the_cluster_has_a_leader() {
         let mut env = three_servers().await;
         env.kill_all(&[3]).await;
         sleep(SETTLE).await;
-        let error = env.recover(3, listed).await.unwrap_err().to_string();
-        assert!(error.contains("the cluster needs no recovery"), "{error}");
+        let error = env.recover(3, listed).await.unwrap_err();
+        let is_set_aside = |kept: &std::path::Path| kept.ends_with("peers.json.outdated");
+        assert!(
+            matches!(&error, RecoveryError::NotNeeded { kept, .. } if is_set_aside(kept)),
+            "{error}"
+        );
     }
 }
