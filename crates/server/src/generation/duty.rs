@@ -176,10 +176,10 @@ impl Duty<'_> {
             let (me, other) = (self.statement(), &heard.statement);
             match judge::relation(&me, other, refused_by == Some(other.id)) {
                 Relation::Shared => {
-                    other
-                        .generation
-                        .iter()
-                        .for_each(|it| generations.adopt(it.clone(), self.gossip));
+                    heard
+                        .generation()
+                        .into_iter()
+                        .for_each(|it| generations.adopt(it, self.gossip));
                 }
                 Relation::Fences(cause) => return Some(cause),
                 Relation::Succeeds(cause) if !self.has_outlived(other) => {

@@ -16,6 +16,16 @@ pub(super) struct Heard {
     pub(super) is_new: bool,
 }
 
+impl Heard {
+    /// Returns the sender's generation, with its beginning by this server's wall clock.
+    pub(super) fn generation(&self) -> Option<Generation> {
+        let mut generation = self.statement.generation.clone()?;
+        let age = generation.began_ms.map(|began| self.statement.now_ms.saturating_sub(began));
+        generation.began_ms = age.map(|age| self.at_ms.saturating_sub(age));
+        Some(generation)
+    }
+}
+
 /// What another server's generation is to this one's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Relation {
@@ -105,10 +115,8 @@ pub(super) fn evidence<'a>(
     newer: &Heard,
     heard: impl Iterator<Item = &'a Heard> + Clone,
 ) -> Evidence {
-    let generation = newer.statement.generation.as_ref();
-    let began = generation.and_then(|it| it.began_ms);
-    let age = began.map(|began| newer.statement.now_ms.saturating_sub(began));
-    let Some(began) = age.and_then(|age| newer.at_ms.checked_sub(age)) else {
+    let generation = newer.generation();
+    let Some(began) = generation.as_ref().and_then(|it| it.began_ms) else {
         return Evidence::NoRecord;
     };
     let own = me.presence(me.now_ms.saturating_sub(began));
@@ -125,7 +133,7 @@ pub(super) fn evidence<'a>(
         let own_word =
             statements.find_map(|it| Some(it.statement.presence(it.at_ms.checked_sub(began)?)));
         // A server is stopped for its recovery.
-        let is_listed = generation.is_some_and(|it| it.listed().contains(&voter));
+        let is_listed = generation.as_ref().is_some_and(|it| it.listed().contains(&voter));
         own_word.or(is_listed.then_some(Presence::Down))
     };
     let testimonies = Vec::from_iter(me.voters.iter().filter_map(|voter| testimony(*voter)));

@@ -13,7 +13,7 @@ const IDS_MAX: usize = 16;
 pub(crate) struct Generation {
     pub(super) id: GenerationId,
     pub(super) cause: Cause,
-    /// When its first server started, by that server's wall clock. `None` until then.
+    /// When its first server started, by the wall clock of the server that has this value. `None` until then.
     pub(super) began_ms: Option<u64>,
     /// The time of its beginning or of the last choice for it, raised above the rank of all that it follows.
     pub(super) rank: u64,

@@ -46,6 +46,13 @@ fn one_list_gives_one_generation() {
 }
 
 #[test]
+fn a_beginning_is_converted_to_the_clock_of_its_receiver() {
+    let statement = Statement { now_ms: 7000, ..server(3, &recovery(&first(), &[3], 5000)) };
+    let heard = Heard { statement, at_ms: 67_000, is_new: true };
+    assert_eq!(heard.generation().unwrap().began_ms, Some(65_000));
+}
+
+#[test]
 fn only_a_descendant_or_a_rebuild_succeeds_a_generation() {
     let recovered = recovery(&first(), &[3], 5000);
     let rival = recovery(&first(), &[1], 4000);
