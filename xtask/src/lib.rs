@@ -1,6 +1,6 @@
 //! The project's developer commands: checks, simulation, fuzzing, crash tests and benchmarks.
 //!
-//! A command is one file and one entry in [`COMMANDS`]. Benchmarks and drills are in the crate `drills`, and exist only on
+//! A command is one file and one entry in `COMMANDS`. Benchmarks and drills are in the crate `drills`, and exist only on
 //! Linux.
 #![allow(
     clippy::print_stdout,
