@@ -518,13 +518,12 @@ impl Driver {
             }
             _ => {}
         }
-        file.set_clocks(self.pool.clocks());
     }
 
     fn write_member_file(&mut self, now: Instant) {
-        if let Some(file) = &mut self.member_file
-            && let Some(write) = file.take_write(now)
-        {
+        let Some(file) = &mut self.member_file else { return };
+        file.set_clocks(self.pool.clocks());
+        if let Some(write) = file.take_write(now) {
             self.writes.push(self.network.write_member_file(write));
         }
     }
@@ -536,6 +535,7 @@ impl Driver {
             if let Some(Some(written)) = self.writes.next().await {
                 let _ = file.write_finished(written, now);
             }
+            file.set_clocks(self.pool.clocks());
             file.write_soon();
             if let Some(write) = file.take_write(now) {
                 let _ = self.network.write_member_file(write).await;

@@ -44,6 +44,8 @@ pub(crate) type QueryKey = (u64, u32);
 pub(super) struct Queries {
     /// Earlier ones are ignored.
     pub(super) from: u64,
+    /// Gossip brings no earlier change of keys: it would undo a later one. `None` until the first exchange of states.
+    pub(super) changes_from: Option<u64>,
     /// Those of other members: where to respond, and the parts of the response once it is known.
     seen: BTreeMap<QueryKey, (SocketAddr, Vec<Bytes>)>,
     /// This member's own, by caller.
@@ -116,6 +118,9 @@ impl Pool {
 
     fn remember_query(&mut self, query: &Query<'_>) {
         self.queries.seen.insert((query.ltime, query.id), (query.source, Vec::new()));
+        if changes_keys(query) {
+            self.queries.changes_from = self.queries.changes_from.max(Some(query.ltime));
+        }
         if self.queries.seen.len() > REMEMBERED
             && let Some(((oldest, _), _)) = self.queries.seen.pop_first()
         {
@@ -135,6 +140,11 @@ impl Pool {
             if !query.is_broadcast {
                 self.send_response(key);
             }
+            return;
+        }
+        // A member that still waits for the response asks directly.
+        let is_outdated = self.queries.changes_from.is_none_or(|from| query.ltime < from);
+        if query.is_broadcast && changes_keys(query) && is_outdated {
             return;
         }
         self.remember_query(query);
@@ -245,6 +255,10 @@ impl Pool {
             response: Some(response),
         });
     }
+}
+
+fn changes_keys(query: &Query<'_>) -> bool {
+    [INSTALL, USE, REMOVE].contains(&query.name)
 }
 
 pub(super) fn decode_key_response(payload: &[u8]) -> Result<Part, DecodeError> {

@@ -1,8 +1,10 @@
 //! Encryption, key rotation in a running pool, and isolation of pools.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use gossip::keyring::{KEYS_MAX, encode_key};
+use gossip::member_file::{MemoryStorage, Storage};
 use gossip::sim::LinkConditions;
 use gossip::{Config, KeyOperation, Keyring, Status};
 use tokio::time::sleep;
@@ -64,6 +66,42 @@ fn a_pool_changes_its_key_while_it_runs() {
         let report = member.keys(KeyOperation::List, LIMIT).await;
         assert_eq!((report.members, report.responded), (4, 4));
     });
+}
+
+#[test]
+fn a_removed_key_does_not_return_with_gossip_that_still_circulates() {
+    for seed in 0..40 {
+        simulate(async {
+            let file: Arc<dyn Storage> = Arc::new(MemoryStorage::default());
+            let config = |index| Config {
+                keyring: Some(Keyring::in_memory(vec![vec![1; 16]]).unwrap()),
+                member_file: (index == 4).then(|| Arc::clone(&file)),
+                ..config(seed, index)
+            };
+            let mut pool = encrypted(seed, 4, [1; 16]).await;
+            pool.add(config(4)).await;
+            pool.join(4, 0).await;
+            sleep(Duration::from_secs(10)).await;
+            let key = encode_key(&[2; 16]);
+            for operation in [KeyOperation::Install(key.clone()), KeyOperation::Remove(key.clone())]
+            {
+                assert_eq!(pool.members[0].keys(operation, LIMIT).await.responded, 5);
+            }
+            // One member restarts and one is new, and both get datagrams in any order.
+            pool.net.set_conditions(LinkConditions {
+                loss: 0.2,
+                delay_max: Duration::from_millis(300),
+                ..LinkConditions::LAN
+            });
+            pool.members[4].shutdown().await;
+            pool.restart(4, config(4)).await;
+            pool.add(config(5)).await;
+            pool.join(5, 0).await;
+            sleep(Duration::from_secs(10)).await;
+            let report = pool.members[0].keys(KeyOperation::List, LIMIT).await;
+            assert!(!report.keys.contains_key(&key), "seed {seed}: {report:?}");
+        });
+    }
 }
 
 #[test]
