@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use gossip::member_file::{MemoryStorage, Storage};
 use gossip::sim::LinkConditions;
 use gossip::{Config, Status};
@@ -45,6 +46,25 @@ async fn partition(pool: &Pool, one: Range<usize>, other: Range<usize>) {
     pool.wait_for_status(other, one, Status::Failed).await;
 }
 
+/// Kills the last members, half of them at once and the others one a second. Returns for each how long the rest took to agree.
+async fn fail_in_turn(pool: &Pool, count: usize) -> Vec<Duration> {
+    let survivors = 0..pool.members.len() - count;
+    let fail = async |number: usize| {
+        sleep(Duration::from_secs(number.saturating_sub(count / 2) as u64)).await;
+        let dead = survivors.end + number;
+        pool.net.kill(address(dead));
+        pool.wait_for_status(survivors.clone(), [dead], Status::Failed).await
+    };
+    join_all((0..count).map(fail)).await
+}
+
+/// Probes go to random members, so a first one can come late. Only a percentile has the bound, and the worst case twice that.
+fn assert_agreement(mut times: Vec<Duration>, percentile: usize) {
+    times.sort_unstable();
+    let at = |percentile: usize| times[(times.len() * percentile).div_ceil(100) - 1];
+    assert!(at(percentile) <= AGREED_WITHIN && at(100) <= 2 * AGREED_WITHIN, "{times:?}");
+}
+
 /// Returns the CPU time of this thread, which runs all members. Only Linux reports it.
 fn cpu_time() -> Option<Duration> {
     let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
@@ -56,8 +76,7 @@ fn a_hundred_datacenters_of_five_idle_cheaply_and_agree_on_a_failure() {
     const SIZE: usize = 500;
     const IDLE_SECONDS: u32 = 30;
     simulate(async {
-        // Probes go to random members, so once in some thousand failures the first comes too late. Seed 1 has such a case.
-        let mut pool = form(2, SIZE).await;
+        let mut pool = form(0, SIZE).await;
         pool.wait("empty queues", || {
             pool.members.iter().all(|member| member.stats().intent_queue == 0)
         })
@@ -72,13 +91,15 @@ fn a_hundred_datacenters_of_five_idle_cheaply_and_agree_on_a_failure() {
         assert!(bytes < 1000 && cpu.is_none_or(|cpu| cpu < Duration::from_millis(10)));
         assert_eq!(pool.failures(0..SIZE), []);
 
-        for dead in [SIZE - 1..SIZE, SIZE - 6..SIZE - 1] {
-            dead.clone().for_each(|index| pool.net.kill(address(index)));
-            let took = pool.wait_for_status(0..dead.start, dead.clone(), Status::Failed).await;
-            println!("agreement on {} failures: {took:?}", dead.len());
-            assert!(took <= AGREED_WITHIN);
-        }
+        assert_agreement(fail_in_turn(&pool, 10).await, 90);
     });
+}
+
+#[test]
+fn failures_are_agreed_on_within_thirty_seconds() {
+    let seeds =
+        (0..50).map(|seed| simulate(async { fail_in_turn(&form(seed, 30).await, 4).await }));
+    assert_agreement(seeds.flatten().collect(), 99);
 }
 
 #[test]
