@@ -27,6 +27,9 @@ use crate::{BootstrapMode, trust};
 /// The pause after a change, which may make another one due, and while a promotion waits.
 const SOON: Duration = Duration::from_secs(1);
 
+/// How long a running server stays out after an operator has removed it. Meanwhile it fails the requests that reach it.
+const READMISSION_DELAY: Duration = Duration::from_secs(10);
+
 /// Reconciles the Raft configuration while this server is the leader.
 pub(super) async fn run(catalog: &Catalog<'_>, gossip: &Gossip, foreign: &mut BTreeSet<NodeId>) {
     let Catalog { local, autopilot, .. } = *catalog;
@@ -50,7 +53,7 @@ pub(super) async fn run(catalog: &Catalog<'_>, gossip: &Gossip, foreign: &mut BT
                     biased;
                     server_changes = server_changes(local, &mut events) => server_changes,
                     () = tokio::time::sleep(pause) => continue,
-                    () = unfinished_change(local) => continue,
+                    () = change_by_operator(local) => continue,
                 }
             }
         };
@@ -62,12 +65,17 @@ pub(super) async fn run(catalog: &Catalog<'_>, gossip: &Gossip, foreign: &mut BT
     }
 }
 
-/// Waits for a joint configuration. An operator's request that is cancelled halfway leaves one behind.
-async fn unfinished_change(local: &LocalServer) {
+/// Waits for a configuration that no pass has made: a joint one, which a request leaves that is cancelled halfway, or one
+/// without a server that may still run.
+async fn change_by_operator(local: &LocalServer) {
+    let planned = local.consensus.membership_id();
     loop {
         tokio::time::sleep(SOON).await;
         if local.consensus.is_changing_voters() {
             return;
+        }
+        if local.consensus.membership_id() != planned {
+            return tokio::time::sleep(READMISSION_DELAY).await;
         }
     }
 }
