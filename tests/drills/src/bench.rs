@@ -26,6 +26,7 @@ mod large_kv;
 mod load;
 mod locks;
 mod million;
+mod outages;
 mod overload;
 mod probe;
 pub(crate) mod process;
@@ -44,6 +45,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use harness::namespace;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 
@@ -221,6 +223,10 @@ pub(crate) fn bench(mut arguments: Arguments) -> Result<()> {
     if list || hashicorp.is_some() || !named.is_empty() {
         benchmarks.extend(takeover::BENCHMARKS);
     }
+    let has_outages = named.iter().any(|name| name == outages::BENCHMARK.name);
+    if list || has_outages {
+        benchmarks.push(&outages::BENCHMARK);
+    }
     if list {
         for benchmark in benchmarks {
             println!("{:<19} {}", benchmark.name, benchmark.about);
@@ -236,6 +242,9 @@ pub(crate) fn bench(mut arguments: Arguments) -> Result<()> {
         None if as_built => root().join("target/dist/consul"),
         None => build_for_host()?,
     };
+    if has_outages && !namespace::enter()? {
+        return Ok(());
+    }
     let hashicorp = hashicorp.map(|it| it.program.clone());
     let setup = Setup { hashicorp, ..Setup::new(program, quick)? };
     raise_open_files()?;

@@ -10,6 +10,7 @@ use rustix::process::Signal;
 use serde_json::{Map, Value, json};
 
 use crate::http::{Client, Response};
+use crate::namespace;
 use crate::ports::Ports;
 use crate::process::{Process, command};
 use crate::program::knows_cores;
@@ -39,6 +40,8 @@ pub struct AgentSpec {
     pub flags: Vec<String>,
     /// A command that wraps the agent, such as `ip netns exec NAME`.
     pub command_prefix: Vec<String>,
+    /// The file of its network namespace. It then serves HTTP only to that one, as in the production set-up.
+    pub namespace: Option<PathBuf>,
 }
 
 impl AgentSpec {
@@ -56,6 +59,7 @@ impl AgentSpec {
             settings,
             flags,
             command_prefix,
+            namespace: None,
         }
     }
 
@@ -69,7 +73,19 @@ impl AgentSpec {
 
     /// The HTTP address.
     pub fn http(&self) -> SocketAddr {
-        SocketAddr::from((self.address, self.ports.http))
+        let address = if self.namespace.is_some() { Ipv4Addr::LOCALHOST } else { self.address };
+        SocketAddr::from((address, self.ports.http))
+    }
+
+    /// Opens an HTTP connection from the agent's own machine. Its requests have this token.
+    ///
+    /// # Errors
+    /// If the agent doesn't listen.
+    pub fn connect(&self, token: Option<&str>) -> std::io::Result<Client> {
+        let connect = || Client::connect(self.http());
+        let client =
+            self.namespace.as_ref().map_or_else(connect, |it| namespace::within(it, connect));
+        Ok(client?.with_token(token))
     }
 
     /// The DNS address.
@@ -163,9 +179,10 @@ impl Agent {
     /// # Errors
     /// If the agent is already running or cannot be spawned.
     pub fn try_start_with(&mut self, configuration: &str) -> Result<()> {
-        let AgentSpec { program, name, flags, command_prefix, .. } = &self.spec;
+        let AgentSpec { program, name, flags, command_prefix, namespace, .. } = &self.spec;
         ensure!(!self.is_running, "{name} is already running");
-        let mut words = Vec::from_iter(command_prefix.iter().map(PathBuf::from));
+        let enter = namespace.iter().flat_map(|it| namespace::command_in(it));
+        let mut words = Vec::from_iter(enter.chain(command_prefix.clone()).map(PathBuf::from));
         words.push(std::path::absolute(program)?);
         let mut agent = command(&words[0]);
         agent.args(&words[1..]).args(["agent", configuration]).args(flags).current_dir(&self.dir);
@@ -186,6 +203,9 @@ impl Agent {
             "client_addr": address,
             "ports": {"http": ports.http, "server": ports.server, "serf_lan": ports.serf, "serf_wan": ports.wan, "dns": ports.dns},
         });
+        if self.spec.namespace.is_some() {
+            defaults["addresses"] = json!({"http": Ipv4Addr::LOCALHOST});
+        }
         if cores.is_some() && knows_cores(program)? {
             defaults["performance"] = json!({"cores": cores});
         }
@@ -347,7 +367,7 @@ impl Agent {
     /// # Errors
     /// If the agent doesn't listen.
     pub fn connect(&self) -> std::io::Result<Client> {
-        Ok(Client::connect(self.spec.http())?.with_token(self.token.as_deref()))
+        self.spec.connect(self.token.as_deref())
     }
 
     /// Sends an HTTP request.

@@ -55,19 +55,22 @@ pub struct Host {
     pub ports: Ports,
     /// A command that wraps the agent, such as `ip netns exec NAME`.
     pub command_prefix: Vec<String>,
+    /// As [`AgentSpec::namespace`].
+    pub namespace: Option<PathBuf>,
 }
 
 impl Host {
     fn loopback() -> Self {
         let address = random_loopback();
-        Self { address, ports: Ports::free(address), command_prefix: Vec::new() }
+        Self { address, ports: Ports::free(address), command_prefix: Vec::new(), namespace: None }
     }
 
     fn spec(self, program: PathBuf, name: &str, is_server: bool, is_plain: bool) -> AgentSpec {
-        let Self { address, ports, command_prefix } = self;
+        let Self { address, ports, command_prefix, namespace } = self;
         let spec = AgentSpec {
             is_server,
             command_prefix,
+            namespace,
             ..AgentSpec::new(program, name, address, ports)
         };
         if is_plain {

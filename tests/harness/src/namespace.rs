@@ -1,5 +1,8 @@
 //! Runs a test or a drill in namespaces of its own, where it may use the default ports and configure the network.
 
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -94,6 +97,32 @@ pub fn run_test(probe: &str, test: impl FnOnce()) -> Result<()> {
     Ok(())
 }
 
+/// Returns the command that runs a program in the network namespace of this file.
+pub fn command_in(file: &Path) -> Vec<String> {
+    vec!["nsenter".to_owned(), format!("--net={}", file.display())]
+}
+
+/// Opens a socket in the network namespace of this file. A thread of its own does so, since entering one changes the thread.
+#[cfg(target_os = "linux")]
+pub(crate) fn within<T: Send>(
+    file: &Path,
+    open: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
+    use std::os::fd::AsFd as _;
+
+    let work = || {
+        rustix::thread::move_into_link_name_space(std::fs::File::open(file)?.as_fd(), None)?;
+        open()
+    };
+    let opened = std::thread::scope(|scope| scope.spawn(work).join());
+    opened.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn within<T>(_: &Path, _: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Routes between network namespaces, so that it can cut them off from each other. It reaches all of them at any time.
 ///
 /// Loopback addresses won't do: an agent's outgoing connections don't carry its own address.
@@ -104,7 +133,8 @@ pub struct Router {
 
 impl Router {
     /// The script that makes this namespace a router.
-    const SETUP: &str = "ip addr add 10.99.0.1/32 dev lo; echo 1 > /proc/sys/net/ipv4/ip_forward";
+    const SETUP: &str =
+        "ip addr replace 10.99.0.1/32 dev lo; echo 1 > /proc/sys/net/ipv4/ip_forward";
 
     /// Returns a script that fails if the kernel cannot be such a router.
     pub fn probe() -> String {
@@ -119,13 +149,13 @@ impl Router {
         sh(Self::SETUP).map(|()| Self { rules: Vec::new() })
     }
 
-    /// Creates the namespace of a host, and returns the command that runs a program in it.
+    /// Creates the namespace of a host, and returns its file.
     ///
     /// # Errors
     /// If the kernel refuses.
-    pub fn add_host(&self, name: &str) -> Result<Vec<String>> {
+    pub fn add_host(&self, name: &str) -> Result<PathBuf> {
         sh(&host_script(name))?;
-        Ok(vec!["nsenter".to_owned(), format!("--net=/run/netns/{name}")])
+        Ok(Path::new("/run/netns").join(name))
     }
 
     /// Gives a host an address. Its first one is that of its outgoing connections.
@@ -143,8 +173,15 @@ impl Router {
     /// # Errors
     /// If the kernel refuses.
     pub fn discard(&mut self, from: &str, to: &str) -> Result<()> {
-        let rule = format!("from {from} to {to} blackhole");
-        sh(&format!("ip rule add {rule}")).map(|()| self.rules.push(rule))
+        self.discard_all(BTreeSet::from([format!("from {from} to {to}")]))
+    }
+
+    /// Discards the packets that match one of these selectors of `ip rule`, all within a few milliseconds.
+    ///
+    /// # Errors
+    /// If the kernel refuses.
+    pub fn discard_all(&mut self, selectors: BTreeSet<String>) -> Result<()> {
+        change_rules("add", &selectors).map(|()| self.rules.extend(selectors))
     }
 
     /// Forwards all packets again.
@@ -152,8 +189,13 @@ impl Router {
     /// # Errors
     /// If the kernel refuses.
     pub fn heal(&mut self) -> Result<()> {
-        sh(&String::from_iter(self.rules.drain(..).map(|rule| format!("ip rule del {rule}\n"))))
+        change_rules("del", &std::mem::take(&mut self.rules))
     }
+}
+
+fn change_rules<'a>(verb: &str, selectors: impl IntoIterator<Item = &'a String>) -> Result<()> {
+    let lines = selectors.into_iter().map(|selector| format!("rule {verb} {selector} blackhole\n"));
+    sh(&format!("printf '{}' | ip -batch -", String::from_iter(lines)))
 }
 
 /// Segmentation offload is off, so that a test can forward single packets through raw sockets.

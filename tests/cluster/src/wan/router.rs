@@ -52,7 +52,8 @@ impl Network {
     ///
     /// Host 10.99.X.Y also has the address 10.98.X.Y, for `advertise_addr_wan`.
     pub(super) fn add_host(&self, name: &str) -> Vec<String> {
-        let prefix = self.router.add_host(name).expect("the probe ran the same script");
+        let file = self.router.add_host(name).expect("the probe ran the same script");
+        let prefix = harness::namespace::command_in(&file);
         let [_, _, datacenter, host] = Subnet::named(name).address.octets();
         for network in [99, 98] {
             let address = Ipv4Addr::new(10, network, datacenter, host);

@@ -44,6 +44,7 @@ fn inside() {
             command_prefix: ["ip", "netns", "exec", &format!("net{number}")]
                 .map(ToOwned::to_owned)
                 .to_vec(),
+            namespace: None,
         }
     });
     let mut rng = Rng::seeded();

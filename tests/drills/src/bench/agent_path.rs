@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use self::site::Site;
+pub(super) use self::site::make_certificates;
 use super::cluster::{KEYS, cost};
 use super::connection::{Pool, request, succeed};
 use super::load::{Until, run};

@@ -159,7 +159,7 @@ fn over_udp(setup: &Setup, agent: &Agent, names: SocketAddr, asked: &[&str]) -> 
 }
 
 /// Encodes a query for one name and record type.
-fn question(labels: &[&str], kind: u8) -> Vec<u8> {
+pub(super) fn question(labels: &[&str], kind: u8) -> Vec<u8> {
     let mut bytes = vec![0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
     for label in labels {
         bytes.push(u8::try_from(label.len()).unwrap_or(0));

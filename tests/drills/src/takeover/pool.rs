@@ -71,7 +71,7 @@ impl Pool {
             let contacts = Vec::from_iter(pool.agents.iter().rev().take(3).map(|it| it.ip));
             let settings = json!({"retry_join": contacts});
             let mut agent = Agent::new(program, folder, format!("{kind}-{number}"), ip, &settings)?;
-            agent.inner.spec.command_prefix.clone_from(&racks[usize::from(rack)]);
+            agent.inner.spec.command_prefix = namespace::command_in(&racks[usize::from(rack)]);
             agent.start()?;
             agent.wait_until_up()?;
             pool.logs.push(BufReader::new(File::open(agent.inner.log_file())?));

@@ -98,7 +98,7 @@ fn settings(folder: &Path, role: &str, token: &str) -> Value {
     })
 }
 
-fn make_certificates(folder: &Path) -> Result<()> {
+pub(in crate::bench) fn make_certificates(folder: &Path) -> Result<()> {
     for name in ["ca", "server", "client"] {
         let mut words = format!(
             "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN={name} -keyout {name}.key -out {name}.pem"
