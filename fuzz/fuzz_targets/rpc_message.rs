@@ -7,7 +7,7 @@ use protocol::{Call, FeatureLevel, Reply, Response, SnapshotRequest};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let _ =
-        (handshake::welcome(bytes), Hello::FIRST.outcome(bytes), SnapshotRequest::decode(bytes));
+        (handshake::welcome(bytes, protocol::FeatureLevel::NEWEST), Hello::FIRST.outcome(bytes), SnapshotRequest::decode(bytes));
     let splice = [Splice { at: 0, removed: 0, inserted: bytes.into() }];
     let lists =
         [Rows::Instances(Vec::new()), Rows::Entries(Vec::new()), Rows::Services(Vec::new())];

@@ -1,8 +1,8 @@
 //! The command `planted`: applies deliberate bugs and checks that the simulation or a test catches each of them.
 //!
 //! Each bug is a patch in [`FOLDER`] with a heading of two lines: what it breaks, and within how many seeds the simulation
-//! must catch it, as in `caught within 40 seeds`. If another kind of simulation than [`Kind::Keys`] catches it, the line
-//! ends with `of agents`, `of locks`, `of backups`, `of datacenters`, `of overload`, `of operators`, `of history`, `of subscriptions`, `of identity` or `of crowds`.
+//! must catch it, as in `caught within 40 seeds`. If another kind of simulation than [`Kind::KEYS`] catches it, the line
+//! ends with its name, as in `of agents`.
 //! If a unit test catches it instead, the line is `caught by test NAME of CRATE`.
 //! All patches are merged into one copy of the tree, which is built once; see [`switches`].
 
@@ -115,20 +115,11 @@ fn seeds_of(patch: &str) -> Result<(u64, Kind)> {
     let within =
         heading.filter_map(|line| line.trim().strip_prefix("caught within ")).find_map(|rest| {
             match rest.strip_suffix(" seeds") {
-                Some(number) => Some((number, Kind::Keys)),
-                None => match rest.split_once(" seeds of ")? {
-                    (number, "agents") => Some((number, Kind::Agents)),
-                    (number, "locks") => Some((number, Kind::Locks)),
-                    (number, "backups") => Some((number, Kind::Backups)),
-                    (number, "datacenters") => Some((number, Kind::Datacenters)),
-                    (number, "overload") => Some((number, Kind::Overload)),
-                    (number, "operators") => Some((number, Kind::Operator)),
-                    (number, "history") => Some((number, Kind::History)),
-                    (number, "identity") => Some((number, Kind::Identity)),
-                    (number, "subscriptions") => Some((number, Kind::Subscriptions)),
-                    (number, "crowds") => Some((number, Kind::Crowd)),
-                    _ => None,
-                },
+                Some(number) => Some((number, Kind::KEYS)),
+                None => {
+                    let (number, plural) = rest.split_once(" seeds of ")?;
+                    Some((number, Kind::ALL.into_iter().find(|kind| kind.plural == plural)?))
+                }
             }
         });
     let (number, kind) = within.context("a line such as `caught within 100 seeds` is missing")?;
@@ -140,7 +131,7 @@ fn catch_by_simulation(program: &Path, bug: &str, kind: Kind, seeds: u64) -> Res
     let first_failure = |bug: &str, seeds: Range<u64>| -> Result<_> {
         let mut command = Command::new(program);
         command.env(VARIABLE, bug);
-        let text = sim::run_seeds(command, seeds.start, seeds.end, kind.seconds(), kind.flags())?;
+        let text = sim::run_seeds(command, seeds.start, seeds.end, kind.seconds, kind.flags)?;
         Ok(sim::read(&text)?.first)
     };
     // The seed of the last run usually still catches the bug, and spares the search.
@@ -206,9 +197,9 @@ mod tests {
     #[test]
     fn the_heading_has_the_number_of_seeds() {
         let patch = "A vote is not synced.\ncaught within 40 seeds\n\n--- a/x\n+++ b/x\n";
-        assert_eq!(seeds_of(patch).unwrap(), (40, Kind::Keys));
+        assert_eq!(seeds_of(patch).unwrap(), (40, Kind::KEYS));
         let patch = patch.replace("seeds", "seeds of agents");
-        assert_eq!(seeds_of(&patch).unwrap(), (40, Kind::Agents));
+        assert_eq!(seeds_of(&patch).unwrap(), (40, Kind::ALL[1]));
         assert!(seeds_of("--- a/x\ncaught within 40 seeds\n").is_err());
     }
 

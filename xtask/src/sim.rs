@@ -14,87 +14,55 @@ use crate::arguments::{Arguments, parse_number};
 use crate::cargo::{cargo, output, root, run};
 use crate::steps::Steps;
 
-/// A kind of simulated cluster.
+/// A kind of simulated cluster. `docs/internals/simulation.md` describes each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
-    /// Clusters with clients that write keys.
-    Keys,
-    /// Clusters with agents that synchronize their services and checks with the catalog.
-    Agents,
-    /// Clusters with clients that take locks with sessions.
-    Locks,
-    /// Clusters with snapshot agents.
-    Backups,
-    /// Three datacenters that forward requests and replicate tokens and keys.
-    Datacenters,
-    /// Clusters with slow disks, bulk writers and 1,000 sessions.
-    Overload,
-    /// Clusters with disasters, an operator and disks that return wrong data.
-    Operator,
-    /// Clusters with history, its consumers and continuous backups.
-    History,
-    /// Clusters with agents whose readers share subscriptions.
-    Subscriptions,
-    /// Clusters with a certificate authority, whose agents join and renew.
-    Identity,
-    /// Large clusters of agents with few faults, in which delays are measured.
-    Crowd,
+pub(crate) struct Kind {
+    /// The flags of the simulation. The first is also that of this command, and names the ledger.
+    pub(crate) flags: &'static [&'static str],
+    /// Its name in the heading of a planted bug.
+    pub(crate) plural: &'static str,
+    /// The default number of seeds: as many as take three minutes on two cores.
+    seeds: u64,
+    /// The simulated seconds per seed.
+    pub(crate) seconds: u64,
 }
 
 impl Kind {
+    /// Clusters with clients that write keys.
+    pub(crate) const KEYS: Self = Self::new(&[], "keys", 200, 120);
+
+    /// Large clusters, in which delays are measured. They have no ledger.
+    const CROWD: Self = Self::new(&["--crowd", "200"], "crowds", 2, 120);
+
+    pub(crate) const ALL: [Self; 12] = [
+        Self::KEYS,
+        Self::new(&["--agents"], "agents", 100, 120),
+        Self::new(&["--locks"], "locks", 200, 120),
+        // Snapshots and failovers between snapshot agents take longer than anything else.
+        Self::new(&["--backups"], "backups", 100, 400),
+        Self::new(&["--datacenters"], "datacenters", 200, 120),
+        Self::new(&["--overload"], "overload", 100, 30),
+        Self::new(&["--operator"], "operators", 200, 60),
+        Self::new(&["--history"], "history", 200, 30),
+        Self::new(&["--subscriptions"], "subscriptions", 1000, 20),
+        Self::new(&["--identity"], "identity", 1000, 60),
+        Self::new(&["--liveness"], "liveness", 1000, 30),
+        Self::CROWD,
+    ];
+
+    const fn new(
+        flags: &'static [&'static str],
+        plural: &'static str,
+        seeds: u64,
+        seconds: u64,
+    ) -> Self {
+        Self { flags, plural, seeds, seconds }
+    }
+
     /// The file that records runs, one per line: commit, first seed, seed after the last, result, simulated and real seconds.
-    fn ledger(self) -> Option<&'static str> {
-        match self {
-            Self::Keys => Some("tests/sim/ledger.txt"),
-            Self::Agents => Some("tests/sim/ledger-agents.txt"),
-            Self::Locks => Some("tests/sim/ledger-locks.txt"),
-            Self::Backups => Some("tests/sim/ledger-backups.txt"),
-            Self::Datacenters => Some("tests/sim/ledger-datacenters.txt"),
-            Self::Overload => Some("tests/sim/ledger-overload.txt"),
-            Self::Operator => Some("tests/sim/ledger-operator.txt"),
-            Self::History => Some("tests/sim/ledger-history.txt"),
-            Self::Subscriptions => Some("tests/sim/ledger-subscriptions.txt"),
-            Self::Identity => Some("tests/sim/ledger-identity.txt"),
-            Self::Crowd => None,
-        }
-    }
-
-    /// The command-line flags of the simulation for this kind.
-    pub(crate) fn flags(self) -> &'static [&'static str] {
-        match self {
-            Self::Keys => &[],
-            Self::Agents => &["--agents"],
-            Self::Locks => &["--locks"],
-            Self::Backups => &["--backups"],
-            Self::Datacenters => &["--datacenters"],
-            Self::Overload => &["--overload"],
-            Self::Operator => &["--operator"],
-            Self::History => &["--history"],
-            Self::Subscriptions => &["--subscriptions"],
-            Self::Identity => &["--identity"],
-            Self::Crowd => &["--crowd", "200"],
-        }
-    }
-
-    /// The default number of seeds: as many as take three minutes on two cores.
-    fn seeds(self) -> u64 {
-        match self {
-            Self::Keys | Self::Locks | Self::Datacenters | Self::Operator | Self::History => 200,
-            Self::Agents | Self::Backups | Self::Overload => 100,
-            Self::Subscriptions | Self::Identity => 1000,
-            Self::Crowd => 2,
-        }
-    }
-
-    /// The simulated seconds per seed. Snapshots and failovers between snapshot agents take longer than anything else.
-    pub(crate) fn seconds(self) -> u64 {
-        match self {
-            Self::Keys | Self::Agents | Self::Locks | Self::Datacenters | Self::Crowd => 120,
-            Self::Backups => 400,
-            Self::Operator | Self::Identity => 60,
-            Self::Overload | Self::History => 30,
-            Self::Subscriptions => 20,
-        }
+    fn ledger(self) -> Option<String> {
+        let suffix = self.flags.first().map_or("", |flag| &flag[1..]);
+        (self != Self::CROWD).then(|| format!("tests/sim/ledger{suffix}.txt"))
     }
 }
 
@@ -112,33 +80,12 @@ pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
     let from = arguments.number("--from")?;
     let size = arguments.number("--size")?;
     let use_ledger = !arguments.switch("--no-ledger");
-    let kind = if arguments.switch("--crowd") {
-        Kind::Crowd
-    } else if arguments.switch("--agents") {
-        Kind::Agents
-    } else if arguments.switch("--locks") {
-        Kind::Locks
-    } else if arguments.switch("--backups") {
-        Kind::Backups
-    } else if arguments.switch("--datacenters") {
-        Kind::Datacenters
-    } else if arguments.switch("--overload") {
-        Kind::Overload
-    } else if arguments.switch("--operator") {
-        Kind::Operator
-    } else if arguments.switch("--history") {
-        Kind::History
-    } else if arguments.switch("--subscriptions") {
-        Kind::Subscriptions
-    } else if arguments.switch("--identity") {
-        Kind::Identity
-    } else {
-        Kind::Keys
-    };
-    let seconds = seconds.unwrap_or(kind.seconds());
+    let is_named = |kind: &Kind| kind.flags.first().is_some_and(|flag| arguments.switch(flag));
+    let kind = Kind::ALL.into_iter().find(is_named).unwrap_or(Kind::KEYS);
+    let seconds = seconds.unwrap_or(kind.seconds);
     let named = arguments.operands()?;
     if let Some(size) = size {
-        if kind != Kind::Crowd || !named.is_empty() || minutes.is_some() {
+        if kind != Kind::CROWD || !named.is_empty() || minutes.is_some() {
             bail!("--size requires --crowd, and selects seeds only with --from and --seeds");
         }
         return sized_crowd(size, from.unwrap_or(0), seeds.unwrap_or(1));
@@ -160,7 +107,7 @@ pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
         (None, None) => 0,
     };
     let end = minutes.map(|minutes| Instant::now() + Duration::from_secs(minutes * 60));
-    let last = next + seeds.unwrap_or(if end.is_some() { u64::MAX / 2 } else { kind.seeds() });
+    let last = next + seeds.unwrap_or(if end.is_some() { u64::MAX / 2 } else { kind.seeds });
     let mut failed = 0;
     let mut undecided = 0;
     while next < last && end.is_none_or(|end| Instant::now() < end) {
@@ -221,7 +168,7 @@ fn replay(program: &Path, kind: Kind, seed: u64, seconds: u64) -> Result<()> {
         .args([seed.to_string(), (seed + 1).to_string()])
         .args(["--seconds", &seconds.to_string()])
         .args(["--trace", "--twice", "1"])
-        .args(kind.flags());
+        .args(kind.flags);
     run(&mut command)
 }
 
@@ -252,18 +199,27 @@ fn batch(
     commit: &str,
 ) -> Result<Batch> {
     let twice = TWICE.to_string();
-    let flags = [&["--twice", &twice], kind.flags()].concat();
+    let flags = [&["--twice", &twice], kind.flags].concat();
     let text = run_seeds(Command::new(program), from, to, seconds, &flags)?;
     let batch = read(&text)?;
     for line in text.lines().filter(|line| line.starts_with("FAILED")) {
         println!("commit {commit} {line}");
-        let flags = kind.flags().first().copied().unwrap_or_default();
+        let flags = kind.flags.first().copied().unwrap_or_default();
         println!("  to print its trace: cargo xtask sim SEED {flags}");
     }
     let is_summary = |line: &&str| {
-        ["catalogs ", "crowd: ", "locks: ", "snapshots: ", "datacenters: ", "overload: ", "cases: "]
-            .iter()
-            .any(|word| line.starts_with(word))
+        [
+            "catalogs ",
+            "crowd: ",
+            "locks: ",
+            "snapshots: ",
+            "datacenters: ",
+            "overload: ",
+            "liveness: ",
+            "cases: ",
+        ]
+        .iter()
+        .any(|word| line.starts_with(word))
     };
     for line in text.lines().filter(is_summary) {
         println!("{line}");

@@ -4,6 +4,18 @@ use std::time::Duration;
 
 use crate::peer::{NodeId, Peer};
 
+/// Raft's timings at a multiplier of 1.
+///
+/// A follower starts an election after the leader's lease (the maximum election timeout) plus one election timeout,
+/// that is after 1 to 1.2 s of silence.
+const HEARTBEAT: Duration = Duration::from_millis(100);
+const ELECTION_MIN: Duration = Duration::from_millis(400);
+const ELECTION_MAX: Duration = Duration::from_millis(600);
+
+/// The failover without an explicit multiplier. The lease covers the interval of the heartbeats, and the silence a pause of 1.5 s.
+const FAST_FAILOVER: FastFailover =
+    FastFailover { lease: Duration::from_millis(600), silence: Duration::from_millis(1600) };
+
 /// Settings of one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
@@ -104,6 +116,17 @@ pub struct ConfigError {
 }
 
 impl Config {
+    /// Returns the defaults with the timing of an agent that has this `raft_multiplier`.
+    pub fn timed(multiplier: u32, has_fast_failover: bool) -> Self {
+        Self {
+            heartbeat_interval: HEARTBEAT * multiplier,
+            election_timeout_min: ELECTION_MIN * multiplier,
+            election_timeout_max: ELECTION_MAX * multiplier,
+            fast_failover: has_fast_failover.then_some(FAST_FAILOVER),
+            ..Self::default()
+        }
+    }
+
     /// Returns this server as a peer with this id.
     pub fn peer(&self, id: NodeId) -> Peer {
         Peer { id, address: self.address.clone(), name: self.name.clone() }

@@ -20,7 +20,7 @@ mod timings;
 mod zone;
 
 pub use config::{Config, SoaTimes};
-pub use server::Listener;
+pub use server::{Listener, Responder};
 
 /// Entry points for the fuzz targets only.
 #[doc(hidden)]

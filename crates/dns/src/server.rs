@@ -54,6 +54,27 @@ const CONNECTIONS_PER_CLIENT_MAX: usize = 128;
 /// How long a connection may take to send its next request or to receive an answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Answers messages that no socket has received, as in the simulation.
+#[derive(Debug, Clone)]
+pub struct Responder(Arc<Resolver>);
+
+impl Responder {
+    /// Creates one that reads from `cluster`.
+    pub fn new(config: Config, cluster: Cluster) -> Self {
+        let token = config.token.clone();
+        Self(Arc::new(Resolver::new(config, cluster, TokenSource(Arc::new(move || token.clone())))))
+    }
+
+    /// Returns the answer to a datagram from `peer`; `None` if it gets none.
+    pub async fn answer(&self, datagram: &[u8], peer: SocketAddr) -> Option<Vec<u8>> {
+        match self.0.respond(datagram, Transport::Udp, peer) {
+            Response::None => None,
+            Response::Ready(answer) => Some(answer),
+            Response::Pending(answer) => Some(answer.await),
+        }
+    }
+}
+
 /// The transport of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Transport {

@@ -58,8 +58,20 @@ impl Call {
     /// # Errors
     /// If a value can't be encoded.
     pub fn encode(&self, server: FeatureLevel) -> Result<Vec<u8>, EncodeError> {
+        self.encode_as(FeatureLevel::NEWEST, server)
+    }
+
+    /// Like [`Self::encode`], as a member of the level `own` sends it.
+    ///
+    /// # Errors
+    /// If a value can't be encoded.
+    pub fn encode_as(
+        &self,
+        own: FeatureLevel,
+        server: FeatureLevel,
+    ) -> Result<Vec<u8>, EncodeError> {
         match server.format() {
-            Format::One => format1::call::encode(self, server),
+            Format::One => format1::call::encode(self, own, server),
             Format::Two => Format::Two.encode(self),
         }
     }

@@ -65,13 +65,13 @@ impl Hello {
 /// The most bytes of a [`Hello`].
 const HELLO_MAX: usize = 64;
 
-/// Returns the caller's level and the answer, if the first message of a connection is from a caller with format 2.
-pub fn welcome(first: &[u8]) -> Option<(FeatureLevel, Vec<u8>)> {
+/// Returns the common level and the answer of a server of the level `own`, if the first message of a connection is from a caller with format 2.
+pub fn welcome(first: &[u8], own: FeatureLevel) -> Option<(FeatureLevel, Vec<u8>)> {
     let (call, level) =
         format1::call::decode(Some(first).filter(|it| it.len() <= HELLO_MAX)?).ok()?;
     let is_hello = call.request == crate::Request::Ping && level.format() == Format::Two;
-    let answer = Format::Two.encode(&Welcome { level: FeatureLevel::NEWEST }).ok()?;
-    is_hello.then_some((level, answer))
+    let answer = Format::Two.encode(&Welcome { level: own }).ok()?;
+    is_hello.then_some((level.min(own), answer))
 }
 
 #[cfg(test)]
@@ -85,7 +85,7 @@ mod tests {
     /// Answers like a server of an earlier level.
     fn answer(server: FeatureLevel, message: &[u8]) -> Vec<u8> {
         let decodes = match server {
-            FeatureLevel::Five => return welcome(message).unwrap().1,
+            FeatureLevel::Five => return welcome(message, server).unwrap().1,
             FeatureLevel::Four => format1::call::decode(message).is_ok(),
             FeatureLevel::Three => compact::from_slice::<(IgnoredAny, Request)>(message).is_ok(),
             _ => compact::from_slice::<(Hop, Request)>(message).is_ok(),
@@ -112,7 +112,8 @@ mod tests {
 
     #[test]
     fn the_handshake_of_level_five_is_understood() {
-        let (level, _) = welcome(b"\x93\x81\xa9FirstFrom\x05\xa4Ping\x92\xc0\xc0").unwrap();
+        let hello = b"\x93\x81\xa9FirstFrom\x05\xa4Ping\x92\xc0\xc0";
+        let (level, _) = welcome(hello, FeatureLevel::NEWEST).unwrap();
         assert_eq!(level, FeatureLevel::Five);
         assert_eq!(Hello::FIRST.outcome(b"\x81\xa5level\x05"), Outcome::Agreed(level));
     }
@@ -132,7 +133,7 @@ mod tests {
         let of_level_four = b"\x92\x81\xa9FirstFrom\x04\xa4Ping";
         assert_eq!(format1::call::decode(of_level_four).unwrap().1, FeatureLevel::Four);
         for message in [&ping[..], of_level_four, b""] {
-            assert_eq!(welcome(message), None);
+            assert_eq!(welcome(message, FeatureLevel::NEWEST), None);
         }
     }
 }

@@ -1,17 +1,16 @@
 //! The caller's side of the handshake on a connection for requests.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use model::Error;
-use protocol::FeatureLevel;
 use protocol::handshake::{Hello, Outcome};
+use protocol::{FeatureLevel, Format};
 use tokio::time::Instant;
 
-use crate::CallError;
 use crate::outbound::{Connection, OnDrop, SendError};
+use crate::{CallError, PoolConfig};
 
 /// The level of the server at the other end of a connection, or why no call can be sent on it.
 ///
@@ -19,8 +18,13 @@ use crate::outbound::{Connection, OnDrop, SendError};
 pub(crate) type Agreement = Shared<BoxFuture<'static, Result<FeatureLevel, Error>>>;
 
 /// Returns the agreement of a new connection. A handshake that fails closes the connection.
-pub(crate) fn start(connection: Arc<Connection>, timeout: Duration) -> Agreement {
+pub(crate) fn start(connection: Arc<Connection>, config: &PoolConfig) -> Agreement {
+    let (own, timeout) = (config.level, config.response_timeout);
     let agreed = async move {
+        if own.format() == Format::One {
+            // The releases with only that format have no handshake.
+            return Ok(own);
+        }
         let agreed = handshake(&connection, Instant::now() + timeout).await;
         agreed.inspect_err(|_| connection.stop())
     };

@@ -1,7 +1,7 @@
 //! Calls between members: the client side and the server side.
 //!
 //! [`RpcClient`] is the client side, [`RpcHandler`] the server side.
-//! In production the client is a pool of connections and the handler stands behind a listener; the simulator joins both in memory by a network whose faults come from a seed.
+//! The client is a pool of connections, and the handler stands behind a listener. Tests of single crates join both in memory.
 
 use std::net::SocketAddr;
 

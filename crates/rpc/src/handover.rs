@@ -87,7 +87,7 @@ pub struct Admission {
 impl Admission {
     /// Creates limits that no listener shares.
     pub fn new(config: &ListenerConfig) -> Self {
-        Self { shared: Arc::new(Shared::new(config.requests_max)), budgets: config.budgets() }
+        Self { shared: Arc::new(Shared::new(config)), budgets: config.budgets() }
     }
 
     /// Admits a request of `size` bytes. A small urgent one may use the reserve.

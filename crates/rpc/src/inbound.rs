@@ -34,7 +34,7 @@ use crate::frame_io::{BATCH_MAX, FrameIo, SendQueue};
 use crate::limits::Budgets;
 use crate::preface::{PROGRESS_INTERVAL, Protocol, RESPONSE, WRITE_TIMEOUT};
 use crate::turn::{self, Quota, TurnEnd};
-use crate::{Envelope, Hop, Request, Response, RpcHandler, ServerError};
+use crate::{Envelope, Hop, ListenerConfig, Request, Response, RpcHandler, ServerError};
 
 /// How often deadlines are checked.
 const TICK: Duration = Duration::from_secs(5);
@@ -69,12 +69,15 @@ pub(crate) struct Shared {
     requests_max: usize,
     /// Admits urgent requests when others have used up the limits.
     reserve: Arc<ByteBudget>,
+    /// The level of this server.
+    level: FeatureLevel,
 }
 
 impl Shared {
-    pub(crate) fn new(requests_max: usize) -> Self {
+    pub(crate) fn new(config: &ListenerConfig) -> Self {
+        let ListenerConfig { requests_max, level, .. } = *config;
         let reserve = ByteBudget::new(RESERVED_REQUESTS * RESERVED_SIZE);
-        Self { requests: AtomicUsize::new(0), requests_max, reserve }
+        Self { requests: AtomicUsize::new(0), requests_max, reserve, level }
     }
 
     /// Returns a permit from the reserve, if the message is a small urgent request.
@@ -421,7 +424,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
             self.running.push(RunningRequest::new(id, future, permit));
             return;
         }
-        if is_first && let Some((level, answer)) = handshake::welcome(&message) {
+        if is_first && let Some((level, answer)) = handshake::welcome(&message, self.shared.level) {
             self.level = level;
             self.queue.push_message(RESPONSE, id, Bytes::from(answer));
             return;
@@ -434,7 +437,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
             Err(error) => return self.respond_with_error(id, error),
         };
         let (envelope, hop, request) = match protocol::Call::decode(&message, format) {
-            Ok((call, level)) => Envelope::open(call, level.unwrap_or(self.level)),
+            Ok((call, level)) => {
+                Envelope::open(call, level.unwrap_or(self.level).min(self.shared.level))
+            }
             Err(error) => {
                 let text = format!("cannot decode the request: {error}");
                 return self.respond_with_error(id, Error::Internal(text));

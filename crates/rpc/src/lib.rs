@@ -5,7 +5,7 @@
 //! This crate neither checks permissions nor elects leaders. [`RemoteBackend`] alone retries, and only requests that are safe to repeat.
 //!
 //! Below it are [`RpcClient`] and [`RpcHandler`], the two ends of a call to a certain member.
-//! [`Pool`] and [`Listener`] connect them over TCP, in the format of [`frame`] and `docs/internals/rpc.md`; the simulator connects them in memory.
+//! [`Pool`] and [`Listener`] connect them over TCP, in the format of [`frame`] and `docs/internals/rpc.md`; the simulator puts its own [`Socket`]s below them.
 //!
 //! Start with [`Cluster`]; a further way to reach servers is one more [`Backend`], a further request a variant of [`Request`].
 
@@ -30,6 +30,7 @@ mod standing;
 mod pool;
 
 mod dialer;
+mod streams;
 
 mod liveness;
 mod muting;
@@ -75,13 +76,16 @@ pub use handover::{
 };
 pub use inbound::RequestPermit;
 pub use listener::{Listener, ListenerConfig};
+pub use liveness::{Delivery, Tracked};
 pub use pool::{Pool, PoolConfig};
 pub use protocol::{
-    Consistency, Hop, Meta, OperateOptions, ReadOptions, Request, Response, RestoreOptions,
-    RestoreSummary, SaveOptions, ServerError, SnapshotHistory, Source, WithMeta, WriteOptions,
+    Consistency, FeatureLevel, Hop, Meta, OperateOptions, ReadOptions, Request, Response,
+    RestoreOptions, RestoreSummary, SaveOptions, ServerError, SnapshotHistory, Source, WithMeta,
+    WriteOptions,
 };
 pub use remote::{RPC_HOLD_TIMEOUT, RemoteBackend};
 pub use server_list::ServerList;
 pub use stream::{Bodies, ByteSender, ByteStream, CheckedSender, StreamError, byte_stream};
+pub use streams::{Connect, Socket, serve_socket};
 pub use subscriptions::{CacheControl, List, Subscribed};
 pub use trace::handle_traced;

@@ -23,7 +23,7 @@ use crate::handover::{Admission, HashicorpConnection, HashicorpHandler, Hashicor
 use crate::inbound::{self, Shared};
 use crate::limits::{Budgets, ConnectionPermit, LimitReached, SourceLimits};
 use crate::preface::{ENROLLMENT, Protocol, TLS};
-use crate::{RpcHandler, enrollment, snapshots};
+use crate::{FeatureLevel, RpcHandler, enrollment, snapshots};
 
 /// The limits of a [`Listener`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +41,8 @@ pub struct ListenerConfig {
     pub partial_bytes_max: usize,
     /// How long a connection may take to send its preface; default 5 s, and again within TLS.
     pub preface_timeout: Duration,
+    /// The level at which it responds. Only a simulation of an older release has another than the newest.
+    pub level: FeatureLevel,
 }
 
 impl ListenerConfig {
@@ -70,6 +72,7 @@ impl Default for ListenerConfig {
             request_bytes_max: 512 << 20,
             partial_bytes_max: 256 << 20,
             preface_timeout: Duration::from_secs(5),
+            level: FeatureLevel::NEWEST,
         }
     }
 }
@@ -135,7 +138,7 @@ impl Listener {
     ) {
         let Self { socket, config, raft_runtime, hashicorp } = self;
         let handler = Arc::new(ConnectionHandler {
-            shared: Arc::new(Shared::new(config.requests_max)),
+            shared: Arc::new(Shared::new(&config)),
             preface_timeout: config.preface_timeout,
             raft_runtime: raft_runtime.filter(|it| it.id() != Handle::current().id()),
             rpc_handler,

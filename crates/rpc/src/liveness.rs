@@ -30,7 +30,7 @@ const TICK_SLACK: Duration = Duration::from_millis(20);
 const LATENESS_MAX: Duration = Duration::from_millis(500);
 
 /// A stream that knows what became of the bytes that it has accepted.
-pub(crate) trait Tracked {
+pub trait Tracked {
     /// Returns `None` if the system doesn't tell.
     fn delivery(&mut self) -> Option<Delivery>;
 
@@ -38,17 +38,27 @@ pub(crate) trait Tracked {
     fn discard_undelivered(&mut self);
 }
 
+impl<T: Tracked + ?Sized> Tracked for Box<T> {
+    fn delivery(&mut self) -> Option<Delivery> {
+        (**self).delivery()
+    }
+
+    fn discard_undelivered(&mut self) {
+        (**self).discard_undelivered();
+    }
+}
+
 /// What the operating system knows about a connection.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Delivery {
+pub struct Delivery {
     /// Whether sent bytes wait for their acknowledgement.
-    pub(crate) is_in_flight: bool,
+    pub is_in_flight: bool,
     /// The time since the last acknowledgement.
-    pub(crate) since_ack: Duration,
+    pub since_ack: Duration,
     /// The time since the last data. TLS passes nothing on before a record is complete.
-    pub(crate) since_data: Duration,
+    pub since_data: Duration,
     /// The usual round trip, with its variation.
-    pub(crate) round_trip: Duration,
+    pub round_trip: Duration,
 }
 
 /// What to do about a connection.

@@ -20,11 +20,11 @@ use crate::dialer::Dialer;
 use crate::outbound::{self, Connection, OnDrop, ResponseFuture, SendError};
 use crate::preface::Protocol;
 use crate::{
-    ByteStream, CallError, Envelope, Hop, Request, Response, RestoreOptions, RestoreSummary,
-    RpcClient, SaveOptions, ServerAddress, ServerError, SnapshotStream, snapshots,
+    ByteStream, CallError, Connect, Envelope, Hop, Request, Response, RestoreOptions,
+    RestoreSummary, RpcClient, SaveOptions, ServerAddress, ServerError, SnapshotStream, snapshots,
 };
 
-/// The timeouts of a [`Pool`].
+/// The settings of a [`Pool`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoolConfig {
     /// The timeout of connecting, TLS handshake included; default 3 s.
@@ -39,6 +39,8 @@ pub struct PoolConfig {
     pub retry_delay_min: Duration,
     /// See [`Self::retry_delay_min`]; default 500 ms.
     pub retry_delay_max: Duration,
+    /// The level at which it calls. Only a simulation of an older release has another than the newest.
+    pub level: FeatureLevel,
 }
 
 impl Default for PoolConfig {
@@ -49,6 +51,7 @@ impl Default for PoolConfig {
             idle_timeout: Duration::from_secs(120),
             retry_delay_min: Duration::from_millis(50),
             retry_delay_max: Duration::from_millis(500),
+            level: FeatureLevel::NEWEST,
         }
     }
 }
@@ -74,7 +77,7 @@ pub struct Pool(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    dialer: Dialer,
+    connector: Arc<dyn Connect>,
     config: PoolConfig,
     runtime: Handle,
     requests_runtime: Handle,
@@ -133,12 +136,19 @@ impl Pool {
         tls: Option<Tls>,
         datacenter: &str,
     ) -> Self {
+        let dialer =
+            Dialer { tls, datacenter: datacenter.to_owned(), timeout: config.connect_timeout };
+        Self::with_connector(runtime, config, Arc::new(dialer))
+    }
+
+    /// Like [`Self::with_requests_on`], over the streams of `connector`.
+    pub fn with_connector(
+        runtime: Handle,
+        config: PoolConfig,
+        connector: Arc<dyn Connect>,
+    ) -> Self {
         Self(Arc::new(Inner {
-            dialer: Dialer {
-                tls,
-                datacenter: datacenter.to_owned(),
-                timeout: config.connect_timeout,
-            },
+            connector,
             config,
             runtime: Handle::current(),
             requests_runtime: runtime,
@@ -204,8 +214,8 @@ impl Pool {
         self.slots().by_server.get(key).map(|slot| Arc::clone(&slot.connection))
     }
 
-    pub(crate) fn dialer(&self) -> &Dialer {
-        &self.0.dialer
+    pub(crate) fn connector(&self) -> &dyn Connect {
+        &*self.0.connector
     }
 
     /// Closes all connections and waits for their tasks. Later calls fail.
@@ -294,7 +304,7 @@ impl Pool {
         slots
             .tasks
             .spawn_on(task, if is_raft { &self.0.runtime } else { &self.0.requests_runtime });
-        let agreement = agreement::start(Arc::clone(&connection), self.0.config.response_timeout);
+        let agreement = agreement::start(Arc::clone(&connection), &self.0.config);
         let slot = Slot { connection, agreement, failures };
         slots.by_server.insert(key.clone(), slot.clone());
         Ok(slot)
@@ -318,11 +328,11 @@ impl Pool {
         address: SocketAddr,
         datacenter: String,
     ) -> impl Future<Output = ()> + Send + 'static {
-        let dialer = self.0.dialer.clone();
+        let connector = Arc::clone(&self.0.connector);
         let idle_timeout = self.0.config.idle_timeout;
         let pool = Arc::downgrade(&self.0);
         async move {
-            let dial = async { dialer.dial(address, &datacenter).await };
+            let dial = connector.connect(address, &datacenter);
             let has_died = outbound::run(connection, dial, idle_timeout).await;
             if has_died && let Some(pool) = pool.upgrade() {
                 Self(pool).verify_all();
@@ -359,7 +369,8 @@ impl Pool {
                 .level()
                 .require([(&*node.to_str_lossy(), Some(level))])
                 .map_err(ServerError::Failed)?;
-            let message = call.encode(level).map_err(|it| CallError::not_sent(it.to_string()))?;
+            let message = call.encode_as(self.0.config.level, level);
+            let message = message.map_err(|it| CallError::not_sent(it.to_string()))?;
             if let Some(response) =
                 self.send(&key, &connection, message.into(), deadline, on_drop)?
             {

@@ -15,7 +15,6 @@ use protocol::{Format, Reply, ReplyValue, Saved, SnapshotRequest};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
 use tokio::time::{Instant, timeout};
 
-use crate::dialer::MaybeTlsStream;
 use crate::envelope::accept_source;
 use crate::frame::{self, Frame, HEADER_SIZE, Kind, PAYLOAD_MAX};
 use crate::frame_io::FrameIo;
@@ -25,7 +24,7 @@ use crate::pool::Pool;
 use crate::preface::{PROGRESS_INTERVAL, Protocol};
 use crate::{
     ByteStream, CallError, CheckedSender, Hop, RestoreOptions, RestoreSummary, RpcHandler,
-    SaveOptions, ServerAddress, ServerError, SnapshotStream, StreamError, byte_stream,
+    SaveOptions, ServerAddress, ServerError, SnapshotStream, Socket, StreamError, byte_stream,
 };
 
 /// How often a ping is sent while there is nothing else to send.
@@ -211,7 +210,8 @@ async fn receive<R: AsyncRead + Unpin>(incoming: &mut FrameReader<R>, sender: &C
     }
 }
 
-type FramedHalves = (FrameReader<ReadHalf<MaybeTlsStream>>, FrameWriter<WriteHalf<MaybeTlsStream>>);
+type FramedHalves =
+    (FrameReader<ReadHalf<Box<dyn Socket>>>, FrameWriter<WriteHalf<Box<dyn Socket>>>);
 
 /// Connects to a server and sends the request, in the format of the connection for other requests.
 async fn open(
@@ -220,7 +220,7 @@ async fn open(
     request: &SnapshotRequest,
 ) -> Result<(FramedHalves, Format), CallError> {
     let format = pool.level_of(server).await?.format();
-    let connected = pool.dialer().dial(server.address, &server.datacenter).await;
+    let connected = pool.connector().connect(server.address, &server.datacenter).await;
     let (read, write) = split(connected.map_err(CallError::not_sent)?);
     let incoming =
         FrameReader { io: FrameIo::new(read), requests: pool.requests_connection(server) };

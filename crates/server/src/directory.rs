@@ -214,7 +214,7 @@ pub(crate) fn tags(
     set(DATACENTER, config.datacenter.clone());
     set(PORT, config.server_port.to_string());
     set(RAFT, format!("{id:016x}"));
-    set(FeatureLevel::TAG, FeatureLevel::NEWEST.number().to_string());
+    set(FeatureLevel::TAG, config.level.number().to_string());
     match start {
         BootstrapMode::Join => {}
         BootstrapMode::Bootstrap | BootstrapMode::BootstrapUnlessFound(_) => {

@@ -59,12 +59,21 @@ pub(crate) struct Agent {
     pub(crate) local: LocalState,
     /// The agent's RPC handle to the servers.
     pub(crate) cluster: Cluster,
+    /// The level of the release that it stands for.
+    pub(crate) level: rpc::FeatureLevel,
     gossip: Option<Gossip>,
     /// The agent's tasks. Dropping the set aborts them.
     tasks: JoinSet<()>,
 }
 
 impl Machine {
+    /// Returns a machine whose agent joins the pool of these servers.
+    pub(crate) fn in_pool(slot: usize, cluster: &crate::cluster::Cluster) -> Self {
+        let (network, world) = (cluster.network.clone(), cluster.world.clone());
+        let (servers, update_interval) = (cluster.slots.len(), Duration::ZERO);
+        Self { slot, servers, has_gossip: true, update_interval, network, world }
+    }
+
     pub(crate) fn name(&self) -> Text {
         Text::from(format!("agent-{}", self.slot))
     }
@@ -87,8 +96,8 @@ impl Machine {
     ) -> Result<Agent, Violation> {
         let violation = |reason: String| Violation::new("an agent can start", reason);
         let mut tasks = JoinSet::new();
-        let servers =
-            RemoteBackend::new(self.network.calls(self.slot), ServerList::new(rng.random()));
+        let process = self.network.start_process(self.slot);
+        let servers = RemoteBackend::new(Arc::new(process.pool()), ServerList::new(rng.random()));
         let config = LocalConfig {
             node: self.name(),
             address: Text::from(self.ip().to_string()),
@@ -110,7 +119,13 @@ impl Machine {
         let started =
             self.spawn_local_state(task, &servers, gossip.clone(), definitions, &mut tasks);
         match started.await {
-            Ok(Ok(())) => Ok(Agent { local, cluster: Cluster::new(servers), gossip, tasks }),
+            Ok(Ok(())) => Ok(Agent {
+                local,
+                cluster: Cluster::new(servers),
+                level: process.level,
+                gossip,
+                tasks,
+            }),
             Ok(Err(reason)) => Err(violation(reason.to_string())),
             Err(_) => Err(violation("its local state task ended".to_owned())),
         }

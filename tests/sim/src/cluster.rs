@@ -7,22 +7,30 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use consensus::sim::{DiskFault, Storage};
-use consensus::{Disk, MembershipError, NodeId, Peer, StartError as LogError};
+use consensus::{Disk, FastFailover, MembershipError, NodeId, Peer, StartError as LogError};
 use gossip::Gossip;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use server::{Dependencies, Server, SnapshotExecution, StartError, WallClock};
+use rpc::{DisconnectedClient, FeatureLevel, RestoreOptions};
+use server::{
+    BootstrapMode, Dependencies, NoPeers, PoolTransport, Server, SnapshotExecution, StartError,
+    WallClock,
+};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::check::Violation;
+use crate::clients::{chunks, stream};
 use crate::history::Start;
-use crate::network::{Network, address, pool_address};
+use crate::network::{Network, Process, address, pool_address};
 use crate::site::Site;
 use crate::world::{ExitSignal, ServerHandle, World};
 
 /// The marker file of a server that gets lost files from its leader.
 const IN_REPAIR: &str = "needs-leader";
+
+/// The gossip tag that identifies a data directory.
+const NODE_ID_TAG: &str = "id";
 
 /// Raft heartbeat interval. The bounds of the election timeout follow.
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(250);
@@ -30,8 +38,8 @@ pub(crate) const ELECTION_MIN: Duration = Duration::from_millis(1000);
 pub(crate) const ELECTION_MAX: Duration = Duration::from_millis(2000);
 
 /// The timing of a fast failover, in the same proportion to the heartbeats as in production.
-const LEASE: Duration = Duration::from_millis(300);
-const SILENCE: Duration = Duration::from_millis(800);
+const FAST_FAILOVER: FastFailover =
+    FastFailover { lease: Duration::from_millis(300), silence: Duration::from_millis(800) };
 
 /// Maximum relative drift of a monotonic clock.
 const DRIFT_MAX: f64 = 0.01;
@@ -113,6 +121,9 @@ pub(crate) struct Cluster {
     trailing_entries: u64,
     /// Whether the servers have no explicit multiplier.
     has_fast_failover: bool,
+    /// Whether they have an agent's timing instead of the quicker one here.
+    has_default_timing: bool,
+    pub(crate) behavior: model::BehaviorVersion,
     /// The bytes per second that each disk writes, if that is limited.
     disk_bandwidth: Option<u32>,
 }
@@ -158,6 +169,8 @@ impl Cluster {
             // With few trailing entries, even a slightly lagging follower needs a checkpoint.
             trailing_entries: rng.random_range(2..=checkpoint_entries / 4),
             has_fast_failover: rng.random_bool(0.75),
+            has_default_timing: false,
+            behavior: model::BehaviorVersion::default(),
             disk_bandwidth: None,
             rng,
         }
@@ -166,6 +179,11 @@ impl Cluster {
     /// Enables gossip, whatever the seed chose.
     pub(crate) fn with_gossip(self) -> Self {
         Self { has_gossip: true, ..self }
+    }
+
+    /// Gives Raft the timing of an agent without settings.
+    pub(crate) fn with_default_timing(self) -> Self {
+        Self { has_default_timing: true, ..self }
     }
 
     /// Limits the disks to this many bytes per second, and sizes the log for bulk writes.
@@ -256,16 +274,26 @@ impl Cluster {
         let Slot { number, drift, id, .. } = self.slots[slot];
         let rate = drift / f64::from(self.slowdown());
         let scale: u16 = if self.disk_bandwidth.is_some() { 256 } else { 1 };
+        let timing = if self.has_default_timing {
+            consensus::Config::timed(5, true)
+        } else {
+            consensus::Config {
+                heartbeat_interval: HEARTBEAT,
+                election_timeout_min: ELECTION_MIN,
+                election_timeout_max: ELECTION_MAX,
+                fast_failover: self.has_fast_failover.then_some(FAST_FAILOVER),
+                ..consensus::Config::default()
+            }
+        };
         consensus::Config {
             id,
             address: address(number),
             name: self.slots[slot].name.clone(),
-            heartbeat_interval: HEARTBEAT.div_f64(rate),
-            election_timeout_min: ELECTION_MIN.div_f64(rate),
-            election_timeout_max: ELECTION_MAX.div_f64(rate),
-            fast_failover: self.has_fast_failover.then(|| consensus::FastFailover {
-                lease: LEASE.div_f64(rate),
-                silence: SILENCE.div_f64(rate),
+            heartbeat_interval: timing.heartbeat_interval.div_f64(rate),
+            election_timeout_min: timing.election_timeout_min.div_f64(rate),
+            election_timeout_max: timing.election_timeout_max.div_f64(rate),
+            fast_failover: timing.fast_failover.map(|FastFailover { lease, silence }| {
+                FastFailover { lease: lease.div_f64(rate), silence: silence.div_f64(rate) }
             }),
             checkpoint_entries: self.checkpoint_entries,
             trailing_entries: self.trailing_entries,
@@ -277,7 +305,7 @@ impl Cluster {
         }
     }
 
-    fn server_config(&mut self, slot: usize) -> server::Config {
+    fn server_config(&mut self, slot: usize, level: FeatureLevel) -> server::Config {
         let ip = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1 + u8::try_from(slot).unwrap_or(0)));
         server::Config {
             trust: self.trust.clone(),
@@ -292,8 +320,9 @@ impl Cluster {
             scratch_dir: std::env::temp_dir(),
             history: self.history,
             kv_replication: Vec::new(),
-            autopilot: model::AutopilotConfig::default(),
-            behavior: model::BehaviorVersion::default(),
+            autopilot: model::AutopilotConfig::defaults(self.behavior),
+            behavior: self.behavior,
+            level,
             is_cleanup_explicit: false,
             compress_threads: 1,
             snapshot_execution: SnapshotExecution::InPlace,
@@ -346,7 +375,8 @@ impl Cluster {
     pub(crate) async fn try_start(&mut self, slot: usize) -> Result<(), StartError> {
         self.slots[slot].storage.set_bandwidth(self.disk_bandwidth);
         let log = self.log_config(slot);
-        let mut config = self.server_config(slot);
+        let process = self.network.start_process(slot);
+        let mut config = self.server_config(slot, process.level);
         let gossip = match self.start_gossip(slot).await {
             Ok(gossip) => gossip,
             Err(violation) => {
@@ -355,22 +385,22 @@ impl Cluster {
             }
         };
         let start = if gossip.is_some() {
-            server::BootstrapMode::Expect(self.expected)
+            BootstrapMode::Expect(self.expected)
         } else {
-            server::BootstrapMode::Join
+            BootstrapMode::Join
         };
-        let host = &self.slots[slot];
+        let (host, pool) = (&self.slots[slot], process.pool());
         let mut dependencies = Dependencies {
             disk: Arc::new(host.storage.attach()),
             history_disk: self.observer.as_ref().map(|_| Arc::new(host.journal.attach()) as _),
-            transport: self.network.transport(slot),
-            calls: self.network.calls(slot),
+            transport: Arc::new(PoolTransport::new(pool.clone())),
+            calls: Arc::new(pool),
             clock: host.wall.clone(),
             gossip,
             wan: None,
         };
         if let Some(site) = &mut self.site
-            && let Err(violation) = site.prepare(slot, &mut config, &mut dependencies).await
+            && let Err(violation) = site.prepare(&process, &mut config, &mut dependencies).await
         {
             self.world.report_violation(violation);
             return Ok(());
@@ -385,7 +415,7 @@ impl Cluster {
             let what = format!("server {slot} has given up a part of its files");
             self.world.report_violation(Violation::new("only damage needs a repair", what));
         }
-        self.started(slot, server);
+        self.started(&process, server);
         Ok(())
     }
 
@@ -412,6 +442,39 @@ impl Cluster {
         number
     }
 
+    /// Moves the disks of a stopped server to a machine with a new address, and returns its slot.
+    pub(crate) fn move_to_new_slot(&mut self, slot: usize) -> usize {
+        let new = self.add_slot();
+        self.slots.swap(slot, new);
+        (self.slots[slot].number, self.slots[new].number) = (slot, new);
+        new
+    }
+
+    /// Gives an empty slot the state of a snapshot, as `-init -restore` does before it starts the server.
+    pub(crate) async fn rebuild(
+        &mut self,
+        slot: usize,
+        archive: &[u8],
+    ) -> Result<(), Box<dyn std::error::Error>> {
+        let (log, config) = (self.log_config(slot), self.server_config(slot, FeatureLevel::NEWEST));
+        let dependencies = Dependencies {
+            disk: Arc::new(self.slots[slot].storage.attach()),
+            history_disk: None,
+            transport: Arc::new(NoPeers),
+            calls: Arc::new(DisconnectedClient),
+            clock: self.slots[slot].wall.clone(),
+            gossip: None,
+            wan: None,
+        };
+        let config = server::Config { acl: server::Acl::default(), ..config };
+        let server = Server::start(config, log, dependencies, BootstrapMode::Bootstrap).await?;
+        server.wait_for_leader(Duration::from_secs(60)).await?;
+        server.cluster().restore(RestoreOptions::default(), stream(chunks(archive))).await?;
+        server.mark_rebuilt().await?;
+        server.shutdown().await;
+        Ok(())
+    }
+
     /// Starts the server's gossip member, if the run uses gossip.
     async fn start_gossip(&mut self, slot: usize) -> Result<Option<Gossip>, Violation> {
         if !self.has_gossip {
@@ -420,6 +483,8 @@ impl Cluster {
         let name = self.slots[slot].name.clone();
         let mut config = gossip::Config::new(name, pool_address(slot), "lan:dc1");
         config.seed = self.rng.random();
+        config.tags.insert(NODE_ID_TAG.to_owned(), self.slots[slot].node_id());
+        config.identity_tag = Some(NODE_ID_TAG);
         config.timing.probe_interval *= self.slowdown();
         config.timing.gossip_interval *= self.slowdown();
         let gossip =
@@ -448,8 +513,8 @@ impl Cluster {
         }
     }
 
-    fn started(&mut self, slot: usize, server: Server) {
-        let server = Arc::new(server);
+    fn started(&mut self, process: &Process, server: Server) {
+        let (slot, server) = (process.slot, Arc::new(server));
         let host = &mut self.slots[slot];
         host.incarnation += 1;
         let status = server.status();
@@ -465,7 +530,7 @@ impl Cluster {
             exit: Arc::new(ExitSignal::default()),
         };
         host.handle = Some(handle.clone());
-        self.network.connect(slot, server.serve());
+        process.listen(server.serve());
         if let Some(site) = &self.site {
             site.connect(&handle);
         }
@@ -475,7 +540,9 @@ impl Cluster {
             synced: host.synced,
             applied: status.log.applied_index,
         };
-        self.world.record("start", || format!("{start:?}, tail lost: {}", status.log.tail_lost));
+        self.world.record("start", || {
+            format!("{start:?}, {:?}, tail lost: {}", process.level, status.log.tail_lost)
+        });
         self.world.with(|state| {
             state.handles.insert(slot, handle);
             state.history.starts.push(start);
@@ -517,9 +584,10 @@ impl Cluster {
         }
         self.counts.crashes += 1;
         host.gossip = None;
-        self.network.disconnect(slot);
+        let end = if is_killed { Network::disconnect } else { Network::power_off };
+        end(&self.network, slot);
         if let Some(site) = &mut self.site {
-            site.disconnect(slot);
+            site.disconnect(slot, end);
         }
         self.world.with(|state| state.handles.remove(&slot));
         handle.exit.fire();
@@ -591,12 +659,16 @@ impl Cluster {
             return;
         };
         let leader_status = leader.server.status().log;
+        // While one server takes the vote of another, the majorities of both sets are needed.
+        let is_changing = leader_status.voters.len() > self.slots.len()
+            || leader_status.membership_index > leader_status.commit_index;
         for host in &mut self.slots {
             let Some(handle) = &host.handle else { continue };
             let status = handle.server.status().log;
             host.synced = host.synced.max(status.last_checkpoint_index);
             let is_member = leader_status.voters.iter().any(|peer| peer.id == host.id);
             let has_caught_up = is_member
+                && !is_changing
                 && status.voters.iter().any(|peer| peer.id == host.id)
                 && !status.tail_lost
                 && status.applied_index >= leader_status.commit_index;
@@ -702,9 +774,14 @@ impl Cluster {
 
     /// Ends all faults: heals the network, resumes paused servers and restarts stopped ones.
     pub(crate) async fn heal(&mut self) {
-        self.network.heal();
+        self.heal_among(|_| true).await;
+    }
+
+    /// Like [`Self::heal`], for the chosen slots and the links among them.
+    pub(crate) async fn heal_among(&mut self, is_chosen: impl Fn(usize) -> bool) {
+        self.network.heal_among(&is_chosen);
         self.network.reset_quality();
-        for slot in 0..self.slots.len() {
+        for slot in (0..self.slots.len()).filter(|slot| is_chosen(*slot)) {
             self.network.resume(slot);
             let host = &mut self.slots[slot];
             host.storage.crash_after(u64::MAX, consensus::sim::Crash::Killed);
@@ -777,7 +854,7 @@ impl Cluster {
         for host in &mut self.slots {
             self.network.disconnect(host.number);
             if let Some(site) = &mut self.site {
-                site.disconnect(host.number);
+                site.disconnect(host.number, Network::disconnect);
             }
             self.world.with(|state| state.handles.remove(&host.number));
             if let Some(handle) = host.handle.take() {
@@ -808,6 +885,10 @@ impl Slot {
             has_crash_scheduled: false,
             synced: 0,
         }
+    }
+
+    fn node_id(&self) -> String {
+        model::Uuid::from_u64_pair(self.id, self.id).to_string()
     }
 
     pub(crate) fn peer(&self) -> Peer {

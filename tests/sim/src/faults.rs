@@ -28,7 +28,7 @@ pub(crate) enum Fault {
     /// Syncs take seconds.
     SlowSync,
     /// Syncs take seconds on every server: the leader keeps its lease, but its proposals commit
-    /// late. A scenario must ask for this fault explicitly.
+    /// late.
     SlowSyncs,
     /// One server is cut off, in both directions.
     Isolation,
@@ -38,10 +38,14 @@ pub(crate) enum Fault {
     OneWay,
     /// Some links are cut in both directions.
     Partial,
-    /// Messages are dropped, delayed and duplicated.
+    /// Packets are dropped, delayed and duplicated.
     BadNetwork,
     /// The connections of a living leader are reset.
     Resets,
+    /// Connections die without notice, for good: those of one server, some, or all.
+    DeadConnections,
+    /// The links from and to one server carry little.
+    ThinLinks,
     /// A server is paused.
     Pause,
     /// A wall clock jumps.
@@ -65,12 +69,15 @@ pub(crate) const FAULTS: &[Fault] = &[
     Fault::SyncFails,
     Fault::DiskFull,
     Fault::SlowSync,
+    Fault::SlowSyncs,
     Fault::Isolation,
     Fault::Split,
     Fault::OneWay,
     Fault::Partial,
     Fault::BadNetwork,
     Fault::Resets,
+    Fault::DeadConnections,
+    Fault::ThinLinks,
     Fault::Pause,
     Fault::ClockJump,
     Fault::Membership,
@@ -91,7 +98,7 @@ enum Undo {
     Resume(usize),
     /// Resets the server's sync latency.
     QuickSync(usize),
-    /// Heals all partitions.
+    /// Heals all partitions and thin links.
     Heal,
     /// Resets message loss, duplication and delay.
     ResetQuality,
@@ -108,6 +115,17 @@ pub(crate) struct Nemesis {
 impl Nemesis {
     /// Injects faults of these kinds until `end`, then undoes them all.
     pub(crate) async fn run(&mut self, cluster: &mut Cluster, kinds: &[Fault], end: Instant) {
+        self.inject_until(cluster, kinds, end).await;
+        self.undo(cluster, Instant::now() + Duration::from_secs(3600)).await;
+    }
+
+    /// Injects faults of these kinds until `end`, and leaves the last ones in place.
+    pub(crate) async fn inject_until(
+        &mut self,
+        cluster: &mut Cluster,
+        kinds: &[Fault],
+        end: Instant,
+    ) {
         while Instant::now() < end && !cluster.world.has_violation() {
             let pause = cluster.rng.random_range(100..2_500);
             sleep(Duration::from_millis(pause)).await;
@@ -119,7 +137,13 @@ impl Nemesis {
                 self.inject(cluster, kind).await;
             }
         }
+    }
+
+    /// Ends the faults of these slots and of the links among them. All others stay.
+    pub(crate) async fn end_among(mut self, cluster: &mut Cluster, slots: &[usize]) {
+        self.pending.retain(|(_, undo)| matches!(undo, Undo::Start(slot) if slots.contains(slot)));
         self.undo(cluster, Instant::now() + Duration::from_secs(3600)).await;
+        cluster.heal_among(|slot| slots.contains(&slot)).await;
     }
 
     /// Ends the faults that are due at `now`.
@@ -233,6 +257,21 @@ impl Nemesis {
                 let leader = cluster.world.leader().map_or(slot, |leader| leader.slot);
                 let length = Duration::from_millis(cluster.rng.random_range(10..1_200));
                 cluster.network.reset_connections(leader, length);
+            }
+            Fault::DeadConnections => {
+                let (of_server, of_others) =
+                    [(1.0, 0.0), (0.3, 0.3), (1.0, 1.0)][cluster.rng.random_range(0..3)];
+                let share =
+                    |ends: [usize; 2]| if ends.contains(&slot) { of_server } else { of_others };
+                cluster.network.forget_connections(|ends| cluster.rng.random_bool(share(ends)));
+            }
+            Fault::ThinLinks => {
+                let rate = cluster.rng.random_range(25_000..400_000);
+                for other in 0..servers {
+                    cluster.network.throttle(slot, other, rate);
+                    cluster.network.throttle(other, slot, rate);
+                }
+                self.schedule(cluster, 2_000, 15_000, Undo::Heal);
             }
             Fault::Pause if is_up => {
                 let length = cluster.rng.random_range(200..PAUSE_MAX_MS);

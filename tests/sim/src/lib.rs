@@ -12,11 +12,11 @@
 //! anti-entropy, [`run_crowd`] for a large pool, [`run_locks`] for sessions, locks and semaphores,
 //! [`run_backups`] for snapshot agents, [`run_datacenters`] for several datacenters,
 //! [`run_overload`] for bulk writes beside sessions, [`run_operator`] for disasters,
-//! [`run_history`] for journals and continuous backup, [`run_subscriptions`] for the lists that agents keep, and
-//! [`run_identity`] for the certificate authority.
+//! [`run_history`] for journals and continuous backup, [`run_subscriptions`] for the lists that agents keep,
+//! [`run_identity`] for the certificate authority, and [`run_liveness`] for progress beside permanent faults.
 //! A new fault goes into `faults.rs`; a new property is a function in [`check`].
 //!
-//! HTTP parsing, sockets, threads and processes are left out on purpose; `crates/consul/tests`
+//! HTTP parsing, TLS, threads and processes are left out on purpose; `crates/consul/tests`
 //! covers them.
 
 pub mod check;
@@ -31,6 +31,7 @@ mod datacenters;
 mod faults;
 mod identity;
 mod journals;
+mod liveness;
 mod locks;
 mod network;
 mod operator;
@@ -46,6 +47,7 @@ pub use cluster::Counts;
 pub use datacenters::{DatacentersReport, run_datacenters};
 pub use identity::{IdentityReport, run_identity};
 pub use journals::{HistoryReport, run_history};
+pub use liveness::{LivenessReport, run_liveness};
 pub use locks::{LocksReport, run_locks};
 pub use operator::{OperatorReport, run_operator};
 pub use overload::{OverloadReport, run_overload};

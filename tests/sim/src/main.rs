@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 use locks::Mutex;
 use simulation::{
     Failure, Plan, run, run_agents, run_backups, run_crowd, run_datacenters, run_history,
-    run_identity, run_locks, run_operator, run_overload, run_subscriptions,
+    run_identity, run_liveness, run_locks, run_operator, run_overload, run_subscriptions,
 };
 
-const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --subscriptions | --identity | --crowd AGENTS] [--seconds S] [--threads N] [--trace] [--twice EVERY]";
+const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --subscriptions | --identity | --liveness | --crowd AGENTS] [--seconds S] [--threads N] [--trace] [--twice EVERY]";
 
 /// The scenario to run. Each has independent seeds.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,6 +43,8 @@ enum Kind {
     Subscriptions,
     /// Agents join and renew their certificates.
     Identity,
+    /// A majority makes progress beside permanent faults.
+    Liveness,
     /// A large pool of this many agents, with few faults.
     Crowd(usize),
 }
@@ -83,6 +85,7 @@ fn parse_arguments() -> Option<Arguments> {
             "--history" => arguments.kind = Kind::History,
             "--subscriptions" => arguments.kind = Kind::Subscriptions,
             "--identity" => arguments.kind = Kind::Identity,
+            "--liveness" => arguments.kind = Kind::Liveness,
             "--crowd" => arguments.kind = Kind::Crowd(args.next()?.parse().ok()?),
             "--trace" => arguments.trace = true,
             _ => return None,
@@ -168,6 +171,10 @@ fn print_summary(kind: Kind, total: &Total) {
             let cases = total.cases.iter().map(|(case, count)| format!("{count} × {case}"));
             println!("cases: {}", cases.collect::<Vec<_>>().join(", "));
         }
+        Kind::Liveness => println!(
+            "liveness: a core that was not slow had writes, DNS and watchers after at most {:.1} s",
+            total.delay.as_secs_f64()
+        ),
         Kind::Overload => println!(
             "overload: on saturated disks, the p99 of lock writes was at most {:?}",
             total.delay
@@ -306,6 +313,13 @@ fn simulate(kind: Kind, plan: Plan) -> Result<RunResult, Box<Failure>> {
             let report = run_overload(plan)?;
             RunResult {
                 delay: report.lock_write,
+                ..result(format!("{report:?}"), report.summary.simulated, report.summary.hash)
+            }
+        }
+        Kind::Liveness => {
+            let report = run_liveness(plan)?;
+            RunResult {
+                delay: report.longest_round,
                 ..result(format!("{report:?}"), report.summary.simulated, report.summary.hash)
             }
         }

@@ -141,6 +141,13 @@ impl Simulation {
         kinds.filter(|_| self.rng.random_bool(probability)).collect()
     }
 
+    /// Mixes the releases in a third of the runs with gossip. Without it, no server learns the level of another.
+    pub(crate) fn may_mix_levels(&mut self) {
+        if self.cluster.has_gossip() && self.rng.random_ratio(1, 3) {
+            self.cluster.network.mix_levels();
+        }
+    }
+
     /// Injects faults until `end`, heals the cluster and waits for a leader. Returns the time of
     /// healing.
     pub(crate) async fn inject_faults(
@@ -184,6 +191,7 @@ impl Simulation {
 }
 
 async fn run_scenario(mut sim: Simulation) -> Result<Report, Violation> {
+    sim.may_mix_levels();
     sim.cluster.bootstrap().await;
     let kinds = sim.draw_faults(0.4);
     let restores = sim.rng.random_bool(0.7);

@@ -10,15 +10,12 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use gossip::Gossip;
 use gossip::member_file::MemoryStorage;
-use rpc::{
-    ByteStream, CallError, Envelope, Hop, Request, Response, RestoreOptions, RestoreSummary,
-    RpcClient, SaveOptions, ServerAddress, SnapshotStream,
-};
+use rpc::{Connect, Socket};
 use tokio::time::sleep;
 
 use crate::check::Violation;
 use crate::history::datacenters::{DATACENTERS, Datacenter, name};
-use crate::network::{Network, pool_address, slot_at};
+use crate::network::{Network, Process, pool_address, slot_at};
 use crate::world::ServerHandle;
 
 /// Number of servers in each datacenter.
@@ -44,6 +41,7 @@ pub(crate) struct Site {
     /// The WAN members that each server remembers over a restart.
     member_files: [Arc<MemoryStorage>; SERVERS],
     members: [Option<Gossip>; SERVERS],
+    processes: [Option<Process>; SERVERS],
 }
 
 impl Site {
@@ -53,18 +51,18 @@ impl Site {
         acl: server::Acl,
         kv_replication: Vec<server::KvReplication>,
     ) -> Self {
-        let (member_files, members) = Default::default();
-        Self { datacenter, wan, acl, kv_replication, member_files, members }
+        let (member_files, members, processes) = Default::default();
+        Self { datacenter, wan, acl, kv_replication, member_files, members, processes }
     }
 
     /// Starts a server's WAN member, and adapts the server's settings and dependencies.
     pub(crate) async fn prepare(
         &mut self,
-        slot: usize,
+        lan: &Process,
         config: &mut server::Config,
         dependencies: &mut server::Dependencies,
     ) -> Result<(), Violation> {
-        let wan_slot = wan_slot(self.datacenter, slot);
+        let (slot, wan_slot) = (lan.slot, wan_slot(self.datacenter, lan.slot));
         config.datacenter = name(self.datacenter);
         config.advertise_address_wan = pool_address(wan_slot).ip();
         config.acl = self.acl.clone();
@@ -78,15 +76,16 @@ impl Site {
             .map_err(|error| Violation::new("a server can start", error.to_string()))?;
         self.members[slot] = Some(member.clone());
         dependencies.wan = Some(member);
-        let lan = Arc::clone(&dependencies.calls);
-        dependencies.calls = Arc::new(Router { lan, wan: self.wan.calls(wan_slot) });
+        let wan = self.wan.start_process(wan_slot);
+        self.processes[slot] = Some(wan.clone());
+        dependencies.calls = Arc::new(lan.pool_over(Arc::new(Router { lan: lan.clone(), wan })));
         Ok(())
     }
 
     /// Makes a started server reachable. Only the first server has `retry_join_wan`; the others
     /// must follow by themselves.
     pub(crate) fn connect(&self, handle: &ServerHandle) {
-        self.wan.connect(wan_slot(self.datacenter, handle.slot), handle.server.serve());
+        self.processes[handle.slot].iter().for_each(|it| it.listen(handle.server.serve()));
         let (0, Some(member)) = (handle.slot, self.members[0].clone()) else { return };
         let others = (0..DATACENTERS).filter(|other| *other != self.datacenter);
         let addresses: Vec<_> = others.map(|other| pool_address(wan_slot(other, 0))).collect();
@@ -100,8 +99,9 @@ impl Site {
         });
     }
 
-    pub(crate) fn disconnect(&mut self, slot: usize) {
-        self.wan.disconnect(wan_slot(self.datacenter, slot));
+    /// Takes a server from the WAN in the way of `end`.
+    pub(crate) fn disconnect(&mut self, slot: usize, end: fn(&Network, usize)) {
+        end(&self.wan, wan_slot(self.datacenter, slot));
         self.members[slot] = None;
     }
 
@@ -125,46 +125,20 @@ pub(crate) async fn retry_join(member: &Gossip, addresses: &[SocketAddr]) {
     }
 }
 
-/// Sends each call over the network that its address belongs to.
+/// Opens each connection in the network that its address belongs to.
+#[derive(Debug)]
 struct Router {
-    lan: Arc<dyn RpcClient>,
-    wan: Arc<dyn RpcClient>,
+    lan: Process,
+    wan: Process,
 }
 
-impl Router {
-    fn network(&self, server: &ServerAddress) -> &dyn RpcClient {
-        let is_wan = slot_at(server.address) >= Some(FIRST_WAN_SLOT);
-        if is_wan { &*self.wan } else { &*self.lan }
-    }
-}
-
-impl RpcClient for Router {
-    fn call_with_envelope(
-        &self,
-        server: &ServerAddress,
-        hop: Hop,
-        request: Request,
-        envelope: Envelope,
-    ) -> BoxFuture<'static, Result<Response, CallError>> {
-        self.network(server).call_with_envelope(server, hop, request, envelope)
-    }
-
-    fn save(
-        &self,
-        server: &ServerAddress,
-        hop: Hop,
-        options: SaveOptions,
-    ) -> BoxFuture<'static, Result<SnapshotStream, CallError>> {
-        self.network(server).save(server, hop, options)
-    }
-
-    fn restore(
-        &self,
-        server: &ServerAddress,
-        hop: Hop,
-        options: RestoreOptions,
-        archive: ByteStream,
-    ) -> BoxFuture<'static, Result<RestoreSummary, CallError>> {
-        self.network(server).restore(server, hop, options, archive)
+impl Connect for Router {
+    fn connect<'a>(
+        &'a self,
+        address: SocketAddr,
+        datacenter: &'a str,
+    ) -> BoxFuture<'a, Result<Box<dyn Socket>, String>> {
+        let is_wan = slot_at(address) >= Some(FIRST_WAN_SLOT);
+        if is_wan { &self.wan } else { &self.lan }.connect(address, datacenter)
     }
 }

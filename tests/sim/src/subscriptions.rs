@@ -8,6 +8,7 @@ mod readers;
 mod writers;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt;
@@ -71,7 +72,8 @@ async fn run_scenario(mut sim: Simulation) -> Result<SubscriptionsReport, Violat
     let (mut agents, mut background) = (vec![None], JoinSet::new());
     for slot in AGENT_SLOTS {
         let servers = ServerList::new(sim.rng.random());
-        let backend = RemoteBackend::new(sim.world.network.calls(slot), servers);
+        let pool = sim.world.network.start_process(slot).pool();
+        let backend = RemoteBackend::new(Arc::new(pool), servers);
         backend.servers().set(server_addresses(sim.cluster.slots.len(), "dc1"));
         agents.push(Some(Cluster::new(backend.clone())));
         // One agent always calls the server that it has drawn.
@@ -88,12 +90,7 @@ async fn run_scenario(mut sim: Simulation) -> Result<SubscriptionsReport, Violat
     sim.world.record("plan", || format!("{kinds:?}, {queries:?}"));
     sim.inject_faults(&kinds, Instant::now() + sim.plan.length).await?;
     for (phase, length) in [(Phase::Recovering, RECOVERY), (Phase::Healthy, HEALTHY)] {
-        // The leader takes up to a minute to add a removed server again. Stale reads at that one are late, or fail.
-        let is_early = phase == Phase::Healthy && !sim.cluster.is_complete();
-        oracle.begin(if is_early { Phase::Faults } else { phase });
-        if is_early {
-            oracle.count("runs that end without all servers");
-        }
+        oracle.begin(phase);
         let end = Instant::now() + length;
         while Instant::now() < end {
             sleep(Duration::from_millis(500)).await;

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::cluster::peer;
 use super::{ListMachine, SimNetwork, Storage, Trace};
-use crate::{Config, Consensus, FastFailover, MembershipError};
+use crate::{Config, Consensus, MembershipError};
 
 const fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
@@ -40,15 +40,10 @@ impl Cluster {
     async fn start(count: u64, seed: u64) -> Self {
         let (trace, multiplier) = (Trace::begin(), if seed % 2 == 1 { 5 } else { 1 });
         let mut cluster = Self { network: SimNetwork::new(seed, trace.clone()), servers: vec![] };
-        let failover = FastFailover { lease: ms(600), silence: ms(1600) };
         let timing = Config {
-            heartbeat_interval: ms(100) * multiplier,
-            election_timeout_min: ms(400) * multiplier,
-            election_timeout_max: ms(600) * multiplier,
-            fast_failover: (multiplier > 1).then_some(failover),
             trailing_entries: 0,
             segment_bytes: 256 << 10,
-            ..Config::default()
+            ..Config::timed(multiplier, multiplier > 1)
         };
         for id in 1..=count {
             let (disk, machine) =

@@ -9,7 +9,7 @@ use agent::{Identity, TokenKind};
 use anyhow::Context as _;
 use config::Settings;
 use config::settings::GossipConfig;
-use consensus::{Disk, FastFailover, MemoryDisk, RealDisk};
+use consensus::{Disk, MemoryDisk, RealDisk};
 use gossip::Gossip;
 use locks::{Mutex, watch};
 use rpc::{Cluster, ListenerConfig, Pool, PoolConfig, RemoteBackend, ServerList};
@@ -71,18 +71,6 @@ pub(super) const HISTORY_DIR: &str = "history";
 
 /// How long a new server in bootstrap mode looks for an existing cluster at its join addresses before it creates one.
 const BOOTSTRAP_DELAY: Duration = Duration::from_secs(5);
-
-/// Raft's timings at a multiplier of 1.
-///
-/// A follower starts an election after the leader's lease (the maximum election timeout) plus one election timeout,
-/// that is after 1 to 1.2 s of silence.
-const HEARTBEAT: Duration = Duration::from_millis(100);
-const ELECTION_MIN: Duration = Duration::from_millis(400);
-const ELECTION_MAX: Duration = Duration::from_millis(600);
-
-/// The failover without an explicit multiplier. The lease covers the interval of the heartbeats, and the silence a pause of 1.5 s.
-const FAST_FAILOVER: FastFailover =
-    FastFailover { lease: Duration::from_millis(600), silence: Duration::from_millis(1600) };
 
 impl Role {
     /// Returns a server's function behind `/v1/operator/generation/keep`.
@@ -155,7 +143,7 @@ impl Node {
                 tasks.push(spawn_until(&stopped, verify));
             }
         }
-        let election_timeout = ELECTION_MIN * settings.server.raft_multiplier;
+        let election_timeout = raft_timing(settings).election_timeout_min;
         let reporter = |server: Option<&Server>| {
             Reporter::new(settings, tls, &gossip, wan.clone(), server, election_timeout)
         };
@@ -356,23 +344,23 @@ pub(super) fn server_config(
         is_cleanup_explicit: settings.server.is_cleanup_explicit,
         snapshot_execution: server::SnapshotExecution::OnAThread,
         step_rows_max: server::Config::STEP_ROWS_MAX,
+        level: rpc::FeatureLevel::NEWEST,
         seed: None,
     }
 }
 
 pub(super) fn raft_config(settings: &Settings, config: &server::Config) -> consensus::Config {
-    let multiplier = settings.server.raft_multiplier;
     consensus::Config {
         id: rand::random(),
         address: config.raft_address(),
         name: settings.node.name.clone(),
-        heartbeat_interval: HEARTBEAT * multiplier,
-        election_timeout_min: ELECTION_MIN * multiplier,
-        election_timeout_max: ELECTION_MAX * multiplier,
-        fast_failover: settings.server.fast_failover.then_some(FAST_FAILOVER),
         seed: rand::random(),
-        ..consensus::Config::default()
+        ..raft_timing(settings)
     }
+}
+
+fn raft_timing(settings: &Settings) -> consensus::Config {
+    consensus::Config::timed(settings.server.raft_multiplier, settings.server.fast_failover)
 }
 
 fn bootstrap_mode(settings: &Settings) -> server::BootstrapMode {

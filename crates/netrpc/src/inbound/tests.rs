@@ -87,6 +87,7 @@ impl Subject {
             compress_threads: 1,
             snapshot_execution: server::SnapshotExecution::InPlace,
             step_rows_max: server::Config::STEP_ROWS_MAX,
+            level: rpc::FeatureLevel::NEWEST,
             seed: Some(32),
         };
         let log =

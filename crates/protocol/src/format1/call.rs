@@ -21,9 +21,8 @@ pub(crate) enum Hop {
 }
 
 impl Hop {
-    /// Adds this program's level, if a server of this level can decode that.
-    fn new(hop: crate::Hop, server: FeatureLevel) -> Self {
-        let own = FeatureLevel::NEWEST;
+    /// Adds the sender's level, if it has one to announce and a server of this level can decode that.
+    fn new(hop: crate::Hop, own: FeatureLevel, server: FeatureLevel) -> Self {
         let (plain, announced, since) = match hop {
             crate::Hop::First => (Self::First, Self::FirstFrom(own), FeatureLevel::Three),
             crate::Hop::Forwarded | crate::Hop::Direct => {
@@ -31,7 +30,7 @@ impl Hop {
             }
             crate::Hop::Wan => (Self::Wan, Self::WanFrom(own), FeatureLevel::Four),
         };
-        if server >= since { announced } else { plain }
+        if server.min(own) >= since { announced } else { plain }
     }
 
     /// Returns the hop, and the highest level of responses that the sender is known to decode.
@@ -57,7 +56,11 @@ pub(crate) struct Message<'a> {
 }
 
 /// Encodes a call, without what a server of this level can't decode.
-pub(crate) fn encode(call: &Call, server: FeatureLevel) -> Result<Vec<u8>, EncodeError> {
+pub(crate) fn encode(
+    call: &Call,
+    own: FeatureLevel,
+    server: FeatureLevel,
+) -> Result<Vec<u8>, EncodeError> {
     let Call { hop, request, source, trace } = call;
     let mut request = requests::reduce(request);
     if matches!(
@@ -70,7 +73,7 @@ pub(crate) fn encode(call: &Call, server: FeatureLevel) -> Result<Vec<u8>, Encod
     }
     let has_envelope = server >= FeatureLevel::Four && (source.is_some() || trace.is_some());
     let envelope = has_envelope.then(|| (source.clone(), *trace));
-    Format::One.encode(&Message { hop: Hop::new(*hop, server), request, envelope })
+    Format::One.encode(&Message { hop: Hop::new(*hop, own, server), request, envelope })
 }
 
 /// Decodes a call and the level that its sender has announced.

@@ -63,7 +63,7 @@ impl Peer {
     /// Connects to a server whose blocking reads return `count` keys after `gate`; its other reads return none at once.
     fn connect(count: usize, gate: impl Future<Output = ()> + Send + 'static) -> Self {
         let (stream, io) = tokio::io::duplex(PAYLOAD_MAX);
-        let shared = Arc::new(Shared::new(usize::MAX));
+        let shared = Arc::new(Shared::new(&ListenerConfig::default()));
         let budgets = Budgets { partial: ByteBudget::new(0), running: ByteBudget::new(usize::MAX) };
         let handler = Arc::new(Keys { count, gate: gate.boxed().shared() });
         let server = tokio::spawn(run(

@@ -547,6 +547,7 @@ mod tests {
             snapshot_execution: crate::SnapshotExecution::InPlace,
             trust: crate::TrustConfig::default(),
             step_rows_max: Config::STEP_ROWS_MAX,
+            level: rpc::FeatureLevel::NEWEST,
             seed: Some(1),
         }
     }

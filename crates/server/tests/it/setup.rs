@@ -39,6 +39,7 @@ pub(crate) fn config(node: &str) -> Config {
         snapshot_execution: server::SnapshotExecution::OnAThread,
         trust: server::TrustConfig::default(),
         step_rows_max: Config::STEP_ROWS_MAX,
+        level: rpc::FeatureLevel::NEWEST,
         seed: Some(7),
     }
 }

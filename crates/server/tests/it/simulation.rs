@@ -175,6 +175,7 @@ impl Simulation {
             seed: Some(self.rng.random()),
             snapshot_execution: SnapshotExecution::InPlace,
             step_rows_max: server::Config::STEP_ROWS_MAX,
+            level: rpc::FeatureLevel::NEWEST,
             rpc_hold_timeout: Duration::from_millis(100),
             ..setup::config(&peer(id).name)
         };

@@ -69,6 +69,7 @@ struct Agents {
 }
 
 async fn run_scenario(mut sim: Simulation) -> Result<AgentsReport, Violation> {
+    sim.may_mix_levels();
     sim.cluster.bootstrap().await;
     let kinds = sim.draw_faults(0.25);
     let restores = sim.rng.random_bool(0.5);

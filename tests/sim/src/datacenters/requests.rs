@@ -3,6 +3,8 @@
 //! Each value names the datacenter that it was written for. After a restore or a rebuild the clients
 //! move on to a new key, so that the history of each key is that of one state.
 
+use std::sync::Arc;
+
 use rand::RngExt;
 use rpc::{Cluster, RemoteBackend, ServerList};
 
@@ -24,7 +26,7 @@ pub(super) fn first_value(datacenter: Datacenter) -> Value {
 
 /// Sends requests from `home` until the faults end.
 pub(super) async fn run(federation: &Federation, home: Datacenter) {
-    let calls = federation.worlds[home].network.calls(SERVERS);
+    let calls = Arc::new(federation.worlds[home].network.start_process(SERVERS).pool());
     let backend = RemoteBackend::new(calls, ServerList::new(federation.fork_rng().random()));
     backend.servers().set(server_addresses(SERVERS, &name(home)));
     let client_agent = Cluster::new(backend);

@@ -51,6 +51,7 @@ pub fn run_locks(plan: Plan) -> Result<LocksReport, Box<Failure>> {
 }
 
 async fn run_scenario(mut sim: Simulation) -> Result<LocksReport, Violation> {
+    sim.may_mix_levels();
     sim.cluster.bootstrap().await;
     // Vary the share of faults: runs with few of them complete more operations.
     let share = [0.06, 0.15, 0.3][sim.rng.random_range(0..3)];

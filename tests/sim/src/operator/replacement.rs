@@ -110,7 +110,7 @@ impl Operator<'_> {
     }
 
     /// Whether the leader counts this id as a voter; `None` without a leader.
-    fn votes(&self, id: NodeId) -> Option<bool> {
+    pub(super) fn votes(&self, id: NodeId) -> Option<bool> {
         Some(self.leader()?.server.status().log.voters.iter().any(|peer| peer.id == id))
     }
 }

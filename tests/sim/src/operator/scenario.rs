@@ -30,10 +30,12 @@ enum Disaster {
     Rollback,
     FullDisks,
     FlippedBit,
+    Reboots,
+    Moves,
 }
 
 /// The disasters to draw from. Those with many variants are listed twice.
-const DISASTERS: [Disaster; 8] = [
+const DISASTERS: [Disaster; 10] = [
     Disaster::LostMajority,
     Disaster::LostMajority,
     Disaster::LostServer,
@@ -42,6 +44,8 @@ const DISASTERS: [Disaster; 8] = [
     Disaster::Rollback,
     Disaster::FullDisks,
     Disaster::FlippedBit,
+    Disaster::Reboots,
+    Disaster::Moves,
 ];
 
 /// Runs and checks the scenario with an operator. Disasters begin until the plan's length is over.
@@ -58,6 +62,9 @@ async fn run_scenario(mut sim: Simulation) -> Result<OperatorReport, Violation> 
     sim.cluster = sim.cluster.with_gossip();
     sim.cluster.acl.datacenter = "dc1".to_owned();
     sim.cluster.acl.master_token = MASTER_TOKEN.to_owned();
+    if sim.rng.random() {
+        sim.cluster.behavior = model::BehaviorVersion::V1_22;
+    }
     let (canaries, states) = (Canaries::new(&sim.world), States::new(&sim.world));
     let [first, second, reader, observer] =
         std::array::from_fn(|_| ChaCha8Rng::seed_from_u64(sim.rng.random()));
@@ -84,6 +91,9 @@ async fn run_scenario(mut sim: Simulation) -> Result<OperatorReport, Violation> 
         (never, ..) = Box::pin(writers) => match never {},
         repaired = Box::pin(repairs) => sim.world.verdict().and(repaired),
     }?;
+    if operator.happens(0.5) {
+        Box::pin(operator.meet_a_second_cluster()).await?;
+    }
     Ok(OperatorReport { summary: sim.end().await?, disasters, comparisons: states.comparisons() })
 }
 
@@ -98,6 +108,8 @@ async fn strike(operator: &mut Operator<'_>, disaster: Disaster) -> Result<(), V
         Disaster::Rollback => Box::pin(operator.roll_back()).await,
         Disaster::FullDisks => Box::pin(operator.fill_disks()).await,
         Disaster::FlippedBit => Box::pin(operator.flip_bit()).await,
+        Disaster::Reboots => Box::pin(operator.reboot()).await,
+        Disaster::Moves => Box::pin(operator.move_servers()).await,
     }?;
     Box::pin(operator.settle()).await?;
     operator.may_stop.clear();
