@@ -3,11 +3,11 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
-import { diff, merge } from "../../crates/ui/web/lib/diff.js";
-import { duration, fileName, plural, shellQuote, size } from "../../crates/ui/web/lib/format.js";
-import { imageText, parsePoint, summarize } from "../../crates/ui/web/lib/history.js";
-import { describeQuorum } from "../../crates/ui/web/lib/problems.js";
-import { decodeText, encodeText, jsonError } from "../../crates/ui/web/lib/value.js";
+import { diff, merge } from "../../crates/node/ui/web/lib/diff.js";
+import { duration, fileName, plural, shellQuote, size } from "../../crates/node/ui/web/lib/format.js";
+import { imageText, parsePoint, summarize } from "../../crates/node/ui/web/lib/history.js";
+import { describeQuorum } from "../../crates/node/ui/web/lib/problems.js";
+import { decodeText, encodeText, jsonError } from "../../crates/node/ui/web/lib/value.js";
 
 /** @param {string} letters */
 const asLines = (letters) => [...letters].join("\n");

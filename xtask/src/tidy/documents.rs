@@ -1,5 +1,6 @@
 //! Checks that documents have one first-level heading each, and that the files that they name exist.
 
+use super::edges::LAYERS;
 use super::links::SUMMARY;
 use super::{File, Finding, Tree};
 
@@ -68,22 +69,28 @@ fn looks_like_a_path(tree: &Tree, name: &str) -> bool {
     match name.trim_end_matches('/').split_once('/') {
         Some((first, _)) => {
             ours || tree.folders.contains(first)
-                || tree.folders.contains(&format!("crates/{first}"))
+                || below_crates(first).any(|it| tree.folders.contains(&it))
         }
         None => ours,
     }
 }
 
-/// Returns whether a path exists. It may be relative to the root, to the document or to `crates`; a bare file name stands
+/// Returns whether a path exists. It may be relative to the root, to the document or to the folder of a layer; a bare file name stands
 /// for any file of that name.
 fn exists(tree: &Tree, document: &str, name: &str) -> bool {
     let name = name.trim_start_matches("./").trim_end_matches('/');
     let beside = resolve(document, name);
-    if tree.has(name) || tree.has(&beside) || tree.has(&format!("crates/{name}")) {
+    if tree.has(name) || tree.has(&beside) || below_crates(name).any(|it| tree.has(&it)) {
         return true;
     }
     let ending = format!("/{name}");
     !name.contains('/') && tree.files.iter().any(|file| file.path.ends_with(&ending))
+}
+
+/// Returns the paths that a name may have which begins with a crate.
+fn below_crates(name: &str) -> impl Iterator<Item = String> {
+    let in_layers = LAYERS.iter().map(move |layer| format!("crates/{layer}/{name}"));
+    in_layers.chain([format!("crates/{name}")])
 }
 
 /// Returns the path from the root for a path that is relative to `document`.
@@ -107,7 +114,7 @@ mod tests {
         let tree = Tree::of(&[
             ("README.md", document),
             ("deny.toml", ""),
-            ("crates/store/src/tables/kv.rs", ""),
+            ("crates/cluster/store/src/tables/kv.rs", ""),
             ("docs/log.md", "# Log\n\n[back](../README.md)\n"),
             ("fixtures/snapshots/notes.md", "no heading, `crates/none.rs`"),
         ]);
@@ -122,8 +129,7 @@ mod tests {
 
     #[test]
     fn paths_are_found_from_the_root_from_a_crate_and_by_bare_name() {
-        let document =
-            "# A\n`deny.toml` `docs/log.md` `docs/` `store/src/tables/` `crates/store` `kv.rs`\n";
+        let document = "# A\n`deny.toml` `docs/log.md` `docs/` `store/src/tables/` `crates/cluster/store` `kv.rs`\n";
         assert_eq!(findings(document), Vec::<String>::new());
     }
 

@@ -1,4 +1,4 @@
-//! Compares the dependencies between crates with the table of allowed edges in `ARCHITECTURE.md`.
+//! Compares the dependencies between crates with the order of the layers, and with the allowed edges in `xtask/edges.txt`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,8 +7,11 @@ use serde_json::Value;
 
 use super::{Finding, Tree};
 
-const MAP: &str = "ARCHITECTURE.md";
-const HEADING: &str = "## Allowed edges";
+const MAP: &str = "xtask/edges.txt";
+
+/// The folders in `crates`, the lowest first. A crate imports only from its own and lower ones.
+pub(super) const LAYERS: [&str; 9] =
+    ["base", "domain", "formats", "cluster", "node", "client", "ops", "process", "consul"];
 
 /// A crate of the workspace and its dependencies on other members.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -18,6 +21,16 @@ pub(crate) struct Member {
     pub(crate) manifest: String,
     pub(crate) imports: BTreeSet<String>,
     pub(crate) imports_in_tests: BTreeSet<String>,
+}
+
+impl Member {
+    /// Returns the position of its folder in [`LAYERS`]. Tests and tools are above all of them.
+    fn layer(&self) -> Option<usize> {
+        match self.manifest.strip_prefix("crates/").and_then(|it| it.split_once('/')) {
+            Some((folder, _)) => LAYERS.iter().position(|layer| *layer == folder),
+            None => Some(LAYERS.len()),
+        }
+    }
 }
 
 /// Parses the members from the output of `cargo metadata --no-deps`.
@@ -57,11 +70,8 @@ pub(super) fn check(tree: &Tree, members: &[Member]) -> Vec<Finding> {
         return vec![Finding::new(MAP, 0, "missing")];
     };
     let (allowed, mut findings) = table(map);
-    if allowed.is_empty() {
-        findings.push(Finding::new(MAP, 0, format!("no table under {HEADING:?}")));
-        return findings;
-    }
     for member in members {
+        findings.extend(upward_imports(member, members));
         let Some(row) = allowed.get(&member.name) else {
             findings.push(Finding::new(
                 MAP,
@@ -110,59 +120,49 @@ struct Row {
     imports_in_tests: BTreeSet<String>,
 }
 
-/// Parses rows of the form `| crate | may import | and in tests |`, with names in backticks.
+fn upward_imports(member: &Member, members: &[Member]) -> Vec<Finding> {
+    let finding = |what| Finding::new(&member.manifest, 0, what);
+    let Some(own) = member.layer() else {
+        return vec![finding(format!("{} is in no folder of a layer", member.name))];
+    };
+    let imported = members.iter().filter(|other| member.imports.contains(&other.name));
+    let higher = imported.filter(|other| other.layer() > Some(own));
+    higher
+        .map(|it| finding(format!("{} is in a lower layer than {}", member.name, it.name)))
+        .collect()
+}
+
+/// Parses lines of the form `crate: may import | and in tests`.
 fn table(map: &str) -> (BTreeMap<String, Row>, Vec<Finding>) {
-    let mut rows = BTreeMap::new();
-    let mut findings = Vec::new();
-    let section = map
-        .lines()
-        .enumerate()
-        .skip_while(|(_, line)| *line != HEADING)
-        .skip(1)
-        .take_while(|(_, line)| !line.starts_with('#'));
-    for (at, line) in section {
-        if !line.starts_with("| `") {
-            continue;
-        }
-        let cells: Vec<&str> = line.trim_matches('|').split('|').collect();
-        let &[name, imports, imports_in_tests, ..] = cells.as_slice() else {
-            findings.push(Finding::new(MAP, at + 1, "a row of the edge table needs three cells"));
+    let (mut rows, mut findings) = (BTreeMap::new(), Vec::new());
+    let names = |text: &str| text.split_whitespace().map(String::from).collect();
+    for (text, line) in
+        map.lines().zip(1..).filter(|(it, _)| !it.is_empty() && !it.starts_with('#'))
+    {
+        let Some((name, edges)) = text.split_once(':') else {
+            findings.push(Finding::new(MAP, line, "expected a crate and a colon"));
             continue;
         };
-        for name in quoted(name) {
-            let row = Row {
-                line: at + 1,
-                imports: quoted(imports).collect(),
-                imports_in_tests: quoted(imports_in_tests).collect(),
-            };
-            if rows.insert(name.clone(), row).is_some() {
-                findings.push(Finding::new(
-                    MAP,
-                    at + 1,
-                    format!("{name} is twice in the edge table"),
-                ));
-            }
+        let (imports, in_tests) = edges.split_once('|').unwrap_or((edges, ""));
+        let row = Row { line, imports: names(imports), imports_in_tests: names(in_tests) };
+        if rows.insert(name.to_owned(), row).is_some() {
+            findings.push(Finding::new(MAP, line, format!("{name} is listed twice")));
         }
     }
     (rows, findings)
-}
-
-/// Returns the texts in backticks.
-fn quoted(cell: &str) -> impl Iterator<Item = String> {
-    cell.split('`').skip(1).step_by(2).map(String::from)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const TABLE: &str = "# Map\n\n## Allowed edges\n\n| crate | may import | and in tests |\n| --- | --- | --- |\n| `model` | – | – |\n| `store` | `model`, `wire` | `testkit` |\n\n## Next\n\n| `other` | `table` | – |\n";
+    const TABLE: &str = "# Edges.\n\nmodel:\nstore: model wire | testkit\n";
 
     fn member(name: &str, imports: &[&str], imports_in_tests: &[&str]) -> Member {
         let set = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         Member {
             name: name.to_owned(),
-            manifest: format!("crates/{name}/Cargo.toml"),
+            manifest: format!("crates/domain/{name}/Cargo.toml"),
             imports: set(imports),
             imports_in_tests: set(imports_in_tests),
         }
@@ -193,6 +193,21 @@ mod tests {
     }
 
     #[test]
+    fn a_crate_imports_nothing_from_a_higher_layer() {
+        let store = member("store", &["model"], &[]);
+        for (folder, expected) in [
+            ("crates/base", None),
+            ("crates/node", Some("store is in a lower layer than model")),
+            ("tests", Some("store is in a lower layer than model")),
+            ("crates", Some("model is in no folder of a layer")),
+        ] {
+            let manifest = format!("{folder}/model/Cargo.toml");
+            let model = Member { manifest, ..member("model", &[], &[]) };
+            assert_eq!(findings(&[model, store.clone()]), Vec::from_iter(expected));
+        }
+    }
+
+    #[test]
     fn table_and_workspace_must_have_the_same_crates() {
         let members = [member("model", &[], &[]), member("extra", &[], &[])];
         assert_eq!(
@@ -206,15 +221,13 @@ mod tests {
 
     #[test]
     fn a_missing_table_is_reported() {
-        let tree = Tree::of(&[(MAP, "# Map\n")]);
-        assert_eq!(check(&tree, &[]).len(), 1);
         assert_eq!(check(&Tree::default(), &[]).len(), 1);
     }
 
     #[test]
     fn only_dependencies_on_members_are_edges() {
         let metadata = r#"{"workspace_root": "/x", "packages": [
-            {"name": "store", "manifest_path": "/x/crates/store/Cargo.toml", "dependencies": [
+            {"name": "store", "manifest_path": "/x/crates/cluster/store/Cargo.toml", "dependencies": [
                 {"name": "model", "kind": null, "path": "/x/model"},
                 {"name": "testkit", "kind": "dev", "path": "/x/testkit"},
                 {"name": "store", "kind": "dev", "path": "/x/store"},

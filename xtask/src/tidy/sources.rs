@@ -50,8 +50,9 @@ fn name(file: &File) -> Option<Finding> {
         ));
     }
     // Each `crates/<name>/tests/<file>.rs` would be another binary that links the crate.
-    (parts.len() == 4 && parts[0] == "crates" && parts[2] == "tests")
-        .then(|| Finding::new(&file.path, 0, "integration tests are modules of tests/it/main.rs"))
+    (matches!(parts[..], ["crates", _, "tests", _] | ["crates", _, _, "tests", _])
+        && !parts.contains(&"src"))
+    .then(|| Finding::new(&file.path, 0, "integration tests are modules of tests/it/main.rs"))
 }
 
 fn unfinished(file: &File) -> impl Iterator<Item = Finding> {
@@ -155,18 +156,20 @@ mod tests {
 
     #[test]
     fn meaningless_names_are_found() {
-        for path in
-            ["crates/store/src/util.rs", "crates/api/src/common/mod.rs", "xtask/src/helpers.rs"]
-        {
+        for path in [
+            "crates/cluster/store/src/util.rs",
+            "crates/node/api/src/common/mod.rs",
+            "xtask/src/helpers.rs",
+        ] {
             assert_eq!(found(path, "").len(), 1, "{path}");
         }
-        assert_eq!(found("crates/store/src/utility_bill.rs", ""), Vec::<String>::new());
+        assert_eq!(found("crates/cluster/store/src/utility_bill.rs", ""), Vec::<String>::new());
     }
 
     #[test]
     fn integration_tests_are_one_binary() {
-        assert_eq!(found("crates/store/tests/restore.rs", "").len(), 1);
-        assert_eq!(found("crates/store/tests/it/main.rs", ""), Vec::<String>::new());
+        assert_eq!(found("crates/cluster/store/tests/restore.rs", "").len(), 1);
+        assert_eq!(found("crates/cluster/store/tests/it/main.rs", ""), Vec::<String>::new());
     }
 
     #[test]

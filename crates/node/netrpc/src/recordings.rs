@@ -1,0 +1,33 @@
+//! The recorded messages of HashiCorp's agents, for tests.
+
+use serde_json::Value;
+
+/// A line of a file of recordings.
+pub(crate) struct Recording(pub(crate) Value);
+
+impl Recording {
+    pub(crate) fn name(&self) -> &str {
+        self.0["name"].as_str().unwrap()
+    }
+
+    /// Decodes a field in hex.
+    pub(crate) fn bytes(&self, field: &str) -> Vec<u8> {
+        let hex = self.0[field].as_str().unwrap();
+        (0..hex.len())
+            .step_by(2)
+            .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
+            .collect()
+    }
+}
+
+/// Reads the recordings of this kind from one release.
+pub(crate) fn read_release(release: &str, kind: &str) -> Vec<Recording> {
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../fixtures/hashicorp-agents");
+    let text = std::fs::read_to_string(format!("{folder}/{release}-{kind}.jsonl")).unwrap();
+    text.lines().map(|line| Recording(serde_json::from_str(line).unwrap())).collect()
+}
+
+/// Reads the recordings of this kind from both releases.
+pub(crate) fn read(kind: &str) -> Vec<Recording> {
+    ["0.7.1", "1.7.3"].into_iter().flat_map(|release| read_release(release, kind)).collect()
+}

@@ -1,0 +1,139 @@
+use std::fs;
+
+use super::*;
+use crate::host::Interface;
+use crate::keys::{KEYS, Values};
+
+fn host() -> Host {
+    Host { name: "host".to_owned(), interfaces: vec![Interface::new("eth0", [10, 0, 0, 1].into())] }
+}
+
+/// Reviews texts as files, of which those that begin with a brace are JSON.
+fn review_of(texts: &[&str]) -> Review {
+    let dir = tempfile::tempdir().unwrap();
+    for (number, text) in texts.iter().enumerate() {
+        let extension = if text.starts_with('{') { "json" } else { "hcl" };
+        fs::write(dir.path().join(format!("{number}.{extension}")), text).unwrap();
+    }
+    review(&[dir.path().to_owned()], &host())
+}
+
+/// Returns the keys with a verdict, between spaces.
+fn keys_with(review: &Review, verdict: Verdict) -> String {
+    let findings = review.files.iter().flat_map(|file| &file.findings);
+    Vec::from_iter(findings.filter(|it| it.verdict == verdict).map(|it| it.key.as_str())).join(" ")
+}
+
+#[test]
+fn keys_without_effect_are_not_supported() {
+    let cases: &[(&[&str], &str)] = &[
+        (&["server = true session_ttl_min = \"1s\" ui = false"], ""),
+        (&["session_ttl_min = \"1s\""], "session_ttl_min"),
+        (&["gossip_wan { gossip_nodes = 2 }"], "gossip_wan.gossip_nodes"),
+        (&["server = true retry_max_wan = 3"], "retry_max_wan"),
+        (&["disable_update_check = false\nsegment = \"\""], "disable_update_check segment"),
+        (&["log_level = \"warn\"", "log_level = \"info\""], "log_level"),
+        (&[r#"{"server": true}"#, r#"{"server": false}"#], "server"),
+        (&["ui = false ui_config { enabled = true }"], "ui_config.enabled"),
+        (&["ports { dns = 0 }"], "ports.dns"),
+        (&["ports { dns = 0 } behavior_version = 1.22"], ""),
+        (&["ports { dns = -1 } recursors = [\"10.0.0.2\"]"], "recursors"),
+        (&["ports { https = 8501 }"], "ports.https"),
+        (&["log_rotate_bytes = 9"], "log_rotate_bytes"),
+        (&["server = true primary_datacenter = \"dc1\""], "primary_datacenter"),
+        (&["server = true acl { enabled = true policy_ttl = \"1h\" }"], "acl.policy_ttl"),
+        (
+            &["server = true acl { enabled = true } acl_enforce_version_8 = false"],
+            "acl_enforce_version_8",
+        ),
+        (
+            &[
+                "server = true primary_datacenter = \"a\" acl { enabled = true default_policy = \"deny\" }",
+            ],
+            "acl.default_policy",
+        ),
+        (&["ca_file = \"/a\""], "ca_file"),
+        (
+            &["verify_outgoing = true ca_file = \"/a\" tls { defaults { ca_file = \"/b\" } }"],
+            "ca_file",
+        ),
+        (&[r#"check { name = "c" http = "u" method = "GET" interval = "1s" timeout = "1s" }"#], ""),
+        (&[r#"check { name = "c" tcp = "a" method = "GET" interval = "1s" }"#], "check.method"),
+        (
+            &[r#"service { name = "a" check { ttl = "1s" timeout = "1s" } }"#],
+            "service.check.timeout",
+        ),
+    ];
+    for (texts, expected) in cases {
+        let review = review_of(texts);
+        assert_eq!(keys_with(&review, Verdict::NoEffect), *expected, "{texts:?}: {review:?}");
+    }
+}
+
+#[test]
+fn a_definition_that_loses_a_field_is_invalid() {
+    for (text, key) in [
+        (r#"{"service": {"name": "a", "namespace": "shop"}}"#, "service.namespace"),
+        (
+            r#"{"service": {"name": "a", "check": {"ttl": "1s", "partition": "b"}}}"#,
+            "service.check.partition",
+        ),
+        (r#"{"services": [{"name": "a", "check": {"http": "u"}}]}"#, "services[0].check"),
+    ] {
+        let review = review_of(&[text]);
+        let keys = [Verdict::Invalid, Verdict::Supported].map(|it| keys_with(&review, it));
+        assert_eq!(keys, [key, ""], "{text}");
+    }
+}
+
+#[test]
+fn defaults_are_reported_unless_a_key_decides() {
+    let has = |text, part: &str| review_of(&[text]).defaults.iter().any(|it| it.starts_with(part));
+    for (setting, line) in [
+        ("behavior_version = \"1.22\"", "set behavior_version = \"1.22\""),
+        ("behavior_version = \"1.22\"", "gossip_wan.probe_timeout: 750ms instead of 3s"),
+        ("gossip_wan { probe_timeout = \"1s\" }", "gossip_wan.probe_timeout"),
+        ("follow_redirects = true", "follow_redirects"),
+        ("server = false", "server_rejoin_age_max"),
+    ] {
+        assert!(has("server = true", line) && !has(setting, line), "{line}");
+    }
+}
+
+#[test]
+fn the_manual_has_each_deliberate_difference() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/differences.md");
+    let page = fs::read_to_string(path).unwrap();
+    let (_, section) = page.split_once("## Defaults of a current Consul").unwrap();
+    let section = section.split("\n## ").next().unwrap();
+    for (path, ..) in defaults::DELIBERATE {
+        assert!(section.contains(&format!("`{path}`")), "{path}");
+    }
+}
+
+#[test]
+fn conditions_name_only_keys() {
+    let document = Document::new();
+    let settings = settings::validate(&document, true, &host()).unwrap();
+    for (_, patterns, _) in effect::conditions(&Values::new(&[&document]), &settings) {
+        for pattern in patterns.split_whitespace() {
+            let mut keys = KEYS.iter().filter(|key| key.into.is_none());
+            assert!(keys.any(|key| effect::matches(pattern, key.path)), "{pattern}");
+        }
+    }
+}
+
+#[test]
+fn scripts_that_would_not_run_and_sidecars_are_missing() {
+    let service = r#"service { name = "a" check { args = ["true"] interval = "9s" } }"#;
+    let cases = [
+        ("", ""),
+        ("behavior_version = 1.22", "service.check"),
+        ("behavior_version = 1.22 enable_local_script_checks = true", ""),
+        (r#"service { name = "b" connect { sidecar_service {} } }"#, "service.connect"),
+    ];
+    for (other, refused) in cases {
+        let review = review_of(&[service, &format!("ui = true {other}")]);
+        assert_eq!(keys_with(&review, Verdict::Refused), refused, "{other}");
+    }
+}
