@@ -27,7 +27,7 @@ mod writer;
 
 pub use builder::decode_segment;
 pub use handle::Journal;
-pub use limits::Limits;
+pub use limits::{HistoryConfig, Limits};
 pub use peer::{decode_message, is_request};
 pub use place::{Order, Place};
 pub use reader::{Coverage, Hole, Reader, TimeError};

@@ -2,6 +2,15 @@
 
 use std::time::Duration;
 
+/// Settings of history. Whether it is enabled is replicated state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct HistoryConfig {
+    /// Whether the first leader of a new cluster enables history. Default: false, though an agent's is true.
+    pub bootstrap: bool,
+    /// How much the journal keeps, until [`Journal::set_limits`](crate::Journal::set_limits) is called.
+    pub limits: Limits,
+}
+
 /// The bounds beyond which the oldest segments are removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {

@@ -4,8 +4,10 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use model::{AutopilotConfig, BehaviorVersion, DefaultPolicy, DownPolicy};
+use journal::HistoryConfig;
+use model::{AutopilotConfig, BehaviorVersion};
 use protocol::FeatureLevel;
+use specs::Acl;
 
 /// Settings of a server.
 #[derive(Clone)]
@@ -52,74 +54,6 @@ pub struct Config {
     pub level: FeatureLevel,
     /// Makes ids predictable, for simulations. Secrets of tokens are ids too, so production has none.
     pub seed: Option<u64>,
-}
-
-/// Settings of history. Whether it is enabled is replicated state.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct HistoryConfig {
-    /// Whether the first leader of a new cluster enables history. Default: false, though an agent's is true.
-    pub bootstrap: bool,
-    /// How much the journal keeps, until [`Journal::set_limits`](crate::Journal::set_limits) is called.
-    pub limits: journal::Limits,
-}
-
-/// ACL settings. ACLs are disabled by default.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Acl {
-    /// The authoritative datacenter for ACLs, in lower case. Empty disables ACLs.
-    pub datacenter: String,
-    /// The policy when no rule matches. The ACL datacenter's value applies. Default: allow.
-    pub default_policy: DefaultPolicy,
-    /// The policy while the ACL datacenter is unreachable. Default: extend the cache.
-    pub down_policy: DownPolicy,
-    /// How long resolved tokens are cached. The ACL datacenter's value applies. Default: 30 s.
-    pub ttl: Duration,
-    /// A management token that a new leader creates if it is missing; empty for none.
-    pub master_token: String,
-    /// A management token with which the leader replicates the ACL datacenter's tokens; empty for no replication.
-    pub replication_token: String,
-    /// Whether node, session and agent rules are enforced. Default: false.
-    pub enforce_version_8: bool,
-    /// Whether recursive reads of keys need `list` access to their prefix. Default: false.
-    pub enable_key_list_policy: bool,
-    /// The file that allows another bootstrap; `None` without a data directory.
-    pub bootstrap_reset_file: Option<PathBuf>,
-}
-
-impl Default for Acl {
-    fn default() -> Self {
-        Self {
-            datacenter: String::new(),
-            default_policy: DefaultPolicy::default(),
-            down_policy: DownPolicy::default(),
-            ttl: Duration::from_secs(30),
-            master_token: String::new(),
-            replication_token: String::new(),
-            enforce_version_8: false,
-            enable_key_list_policy: false,
-            bootstrap_reset_file: None,
-        }
-    }
-}
-
-impl std::fmt::Debug for Acl {
-    /// Omits the tokens.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Acl")
-            .field("datacenter", &self.datacenter)
-            .field("default_policy", &self.default_policy)
-            .field("down_policy", &self.down_policy)
-            .field("ttl", &self.ttl)
-            .field("enforce_version_8", &self.enforce_version_8)
-            .finish_non_exhaustive()
-    }
-}
-
-impl Acl {
-    /// Whether ACLs are enabled.
-    pub fn is_enabled(&self) -> bool {
-        !self.datacenter.is_empty()
-    }
 }
 
 /// How snapshots are verified and written.

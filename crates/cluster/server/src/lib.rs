@@ -66,11 +66,10 @@ mod wan;
 mod write;
 
 pub use clock::{SystemClock, WallClock};
-pub use config::{Acl, Config, HistoryConfig, SnapshotExecution};
+pub use config::{Config, SnapshotExecution};
 pub use generation::{KeepError, generations_in, judge_statements};
-pub use journal::{Journal, Limits as JournalLimits};
+pub use journal::{HistoryConfig, Journal, Limits as JournalLimits};
 pub use leader::acl_replication::ReplicationToken;
-pub use leader::kv_replication::KvReplication;
 pub use machine::Observer;
 pub use no_peers::NoPeers;
 pub use readiness::NotReady;
@@ -78,6 +77,7 @@ pub use recovery::{
     GossipContext, PeersError, RecoveryError, read_peers_file, recover, recover_with_gossip,
 };
 pub use server::{BootstrapMode, Dependencies, Server, ServerStatus, StartError};
+pub use specs::{Acl, KvReplication};
 pub use store::{Digest as StateDigest, TrustTable};
 pub use transport::PoolTransport;
 pub use trust::TrustConfig;

@@ -74,25 +74,19 @@ pub mod acl;
 pub mod callers;
 pub mod checks;
 pub mod coordinates;
-pub mod definition;
 pub mod events;
 pub mod exec;
 pub mod host;
-pub mod join;
 pub mod local;
-pub mod log_json;
 pub mod member_events;
 pub mod process;
 pub mod servers;
 
 mod control;
-pub mod discover;
 mod gossip_pool;
-mod log_buffer;
 mod membership;
 mod settings;
 mod stats;
-mod telemetry;
 mod tokens;
 
 use std::collections::BTreeMap;
@@ -105,6 +99,7 @@ use tokio::sync::{mpsc, oneshot};
 
 pub use acl::{AclResolver, Authorization};
 pub use control::{ControlError, ControlReply, ControlRequest};
+pub use discovery::join;
 pub use events::{EventBuffer, EventList};
 pub use exec::{RemoteExec, RemoteExecConfig};
 pub use gossip::Versions;
@@ -112,15 +107,15 @@ pub use gossip_pool::{GossipPool, join_through};
 pub use local::{
     ApiScripts, Definitions, LocalConfig, LocalCounts, LocalError, LocalState, LocalStateTask,
 };
-pub use log_buffer::{LogBuffer, LogStream, Severity};
 pub use membership::{JoinError, Membership};
-pub use settings::{PROTOCOL_DEFAULT, PROTOCOL_MAX, PROTOCOL_MIN, Ports, Settings};
-pub use stats::{Section, Sections, Stats};
-pub use telemetry::{
-    Gauge, Labels, METRICS_INTERVAL_SECONDS, MetricsSnapshot, MetricsSource, SampledValue, Total,
-    Totals,
+pub use readings::{
+    Gauge, Labels, LogBuffer, LogStream, METRICS_INTERVAL_SECONDS, MetricsSnapshot, MetricsSource,
+    SampledValue, Severity, Total, Totals, log_json,
 };
-pub use tokens::{SharedToken, TokenKind};
+pub use settings::{Ports, Settings};
+pub use specs::{PROTOCOL_DEFAULT, PROTOCOL_MAX, PROTOCOL_MIN, TokenKind, definition};
+pub use stats::{Section, Sections, Stats};
+pub use tokens::SharedToken;
 
 /// The date that stands for none where clients expect one. Builds of this program record no date.
 pub const UNKNOWN_BUILD_DATE: &str = "1970-01-01T00:00:01Z";
@@ -150,11 +145,6 @@ pub mod fuzzing {
     /// If the event does not encode to the same bytes again.
     pub fn read_event(name: &str, envelope: &[u8]) {
         crate::events::fuzz(name, envelope);
-    }
-
-    /// Parses a page of instances, and an error response, of the EC2 API.
-    pub fn read_ec2(bytes: &[u8]) {
-        crate::discover::ec2::fuzz(bytes);
     }
 }
 

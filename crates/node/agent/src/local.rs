@@ -17,6 +17,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use crate::SharedToken;
 use crate::acl::Authorization;
 use crate::checks;
+pub use crate::definition::Definitions;
 use crate::definition::{CheckDefinition, ServiceDefinition, Status};
 
 mod alias;
@@ -107,15 +108,6 @@ pub enum ApiScripts {
     /// Their registration is rejected.
     #[default]
     Refused,
-}
-
-/// The services and checks defined in configuration files.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Definitions {
-    /// Services with their checks.
-    pub services: Vec<ServiceDefinition>,
-    /// Checks of the node, and additional checks of services.
-    pub checks: Vec<CheckDefinition>,
 }
 
 /// The numbers of services and checks.

@@ -4,14 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The oldest supported version of the Consul protocol.
-pub const PROTOCOL_MIN: u8 = 2;
-
-/// The newest supported version of the Consul protocol.
-pub const PROTOCOL_MAX: u8 = 3;
-
-/// The version of the Consul protocol that an agent advertises by default.
-pub const PROTOCOL_DEFAULT: u8 = 2;
+use specs::PROTOCOL_DEFAULT;
 
 /// The settings of this agent.
 ///

@@ -4,12 +4,12 @@
 
 use std::collections::BTreeSet;
 
-use agent::definition::{
-    CheckDefinition, CheckFields, Field, Script, ServiceDefinition, ServiceFields, Slot,
-};
 use gocompat::GoDuration;
 use model::{Service, Text};
 use serde_json::{Map, Value};
+use specs::definition::{
+    CheckDefinition, CheckFields, Field, Script, ServiceDefinition, ServiceFields, Slot,
+};
 
 use super::document::{self, Document, unwrapped};
 use super::keys::known;

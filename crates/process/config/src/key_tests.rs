@@ -470,12 +470,15 @@ fn the_declared_defaults_are_those_of_the_crates() {
         (gossip.lan.timing, gossip.wan.timing),
         (::gossip::Timing::lan(), ::gossip::Timing::wan())
     );
-    assert_eq!(gossip.lan.retry, agent::join::Retry::default());
-    assert_eq!(acl.server, ::server::Acl::default());
+    assert_eq!(gossip.lan.retry, discovery::join::Retry::default());
+    assert_eq!(acl.server, specs::Acl::default());
     let (node, datacenter) = (dns.node.clone(), dns.datacenter.clone());
     assert_eq!(dns, ::dns::Config { node, datacenter, ..Default::default() });
-    let limits = |it: ::api::Config| (it.value_bytes_max, it.wait_default, it.wait_max);
-    assert_eq!(limits(api.limits.api_config()), limits(::api::Config::default()));
+    let (own, theirs) = (api.limits, ::api::Config::default());
+    assert_eq!(
+        (own.value_bytes_max, own.wait_default, own.wait_max),
+        (theirs.value_bytes_max, theirs.wait_default, theirs.wait_max)
+    );
     assert_eq!(local.check_output_max_size, agent::checks::OUTPUT_BYTES_DEFAULT);
     assert_eq!(::telemetry::metrics::Telemetry { hostname: None, ..telemetry }, Default::default());
 }

@@ -212,10 +212,10 @@ declare! {
         /// paths with one of these prefixes respond 403; to hide data use [ACLs](../guides/acl.md), since other endpoints
         /// may return it too
         http_config_block_endpoints "http_config.block_endpoints": List
-            => restart!(api.limits.restrictions.block_endpoints), secret;
+            => restart!(api.limits.block_endpoints), secret;
         /// networks that may write; other clients and unix sockets get 403, also where a `GET` would write; default all
         http_config_allow_write_http_from "http_config.allow_write_http_from": List
-            => restart!(api.limits.restrictions.allow_write_from);
+            => restart!(api.limits.allow_write_from);
         /// connections from one address; further ones get 429, or with HTTPS are closed; a negative number is no limit
         limits_http_max_conns_per_client "limits.http_max_conns_per_client": Int
             => restart!(api.limits.client_connections_max; unless "behavior_version"),

@@ -137,8 +137,8 @@ fn pools_take_providers_templates_and_timing() {
         retry_join_wan = ["provider=gce tag_value=b"]
         gossip_lan { probe_interval = "200ms" } gossip_wan { probe_timeout = "3s" }"#;
     let settings::GossipConfig { lan, wan, .. } = from_hcl(text).unwrap().gossip;
-    assert!(matches!(lan.providers[..], [agent::discover::Config::Ec2(_)]));
-    assert!(matches!(wan.providers[..], [agent::discover::Config::Gce(_)]));
+    assert!(matches!(lan.providers[..], [discovery::discover::Config::Ec2(_)]));
+    assert!(matches!(wan.providers[..], [discovery::discover::Config::Gce(_)]));
     assert_eq!(lan.retry_join[0].to_string(), "10.0.0.1:1");
     assert_eq!(lan.timing.probe_timeout, Duration::from_millis(100));
     assert_eq!(wan.timing.probe_interval, Duration::from_secs(6));

@@ -39,9 +39,9 @@ pub mod watches;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use agent::definition::ServiceDefinition;
 use model::Text;
 use serde_json::Value;
+use specs::definition::ServiceDefinition;
 
 pub use document::{DecodeError, Document, decode, decode_as};
 pub use field::Field;

@@ -10,8 +10,8 @@ use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use agent::{LogBuffer, Severity, log_json};
 use locks::Mutex;
+use readings::{LogBuffer, Severity, log_json};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::Layer;

@@ -20,10 +20,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use agent::{Gauge, Labels, MetricsSnapshot, MetricsSource, SampledValue, Total, Totals};
 use jiff::Timestamp;
 use locks::{Mutex, MutexGuard};
 use metrics::{Counter, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
+use readings::{Gauge, Labels, MetricsSnapshot, MetricsSource, SampledValue, Total, Totals};
 
 use crate::StartError;
 use aggregate::Aggregate;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use acl::legacy;
 use locks::Mutex;
 use model::{AclToken, DefaultPolicy, Error, Permissions};
+use specs::Acl;
 
 use super::generations::Generations;
-use crate::config::Acl;
 
 /// The policies of recently used tokens.
 #[derive(Default)]

@@ -9,6 +9,7 @@ use model::{
 use protocol::FeatureLevel;
 use rpc::{Consistency, Hop, ReadOptions, ServerError};
 use scheduler::Priority;
+use specs::KvReplication;
 use store::kv_replication::{KvReplica, first_cursor, next_request};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -40,27 +41,6 @@ const DRIFT_INTERVAL: Duration = Duration::from_secs(30);
 /// The interval at which a cursor is saved although no key has changed. It is below the lifetime of tombstones, so that
 /// the next leader need not read all keys.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5 * 60);
-
-/// The setting of one replication of keys into this datacenter.
-#[derive(Clone, PartialEq, Eq, Default)]
-pub struct KvReplication {
-    /// The keys to copy.
-    pub source: KvSource,
-    /// Replaces the source prefix in the keys of the copies. It must not overlap that of another replication.
-    pub target_prefix: Text,
-    /// The ACL token for reading the source; empty for the anonymous token.
-    pub token: Text,
-}
-
-impl std::fmt::Debug for KvReplication {
-    /// Omits the token.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("KvReplication")
-            .field("source", &self.source)
-            .field("target_prefix", &self.target_prefix)
-            .finish_non_exhaustive()
-    }
-}
 
 /// Adds this cluster's identity and replications to a page that it serves as a source.
 pub(crate) fn identify_source(

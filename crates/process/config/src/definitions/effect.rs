@@ -1,8 +1,8 @@
 //! Finds the fields of checks that are valid but change nothing, such as the `method` of a TCP check.
 
-use agent::definition::CheckFields;
 use gocompat::GoDuration;
 use serde_json::{Map, Value};
+use specs::definition::CheckFields;
 
 use super::keys::{Place, in_definitions, letters};
 use super::{Definition, check, problem};

@@ -2,10 +2,10 @@
 
 use std::sync::LazyLock;
 
-use agent::definition::{
+use serde_json::{Map, Value};
+use specs::definition::{
     CheckFields, MESH_KEYS, ServiceFields, unsupported_field, unsupported_field_error,
 };
-use serde_json::{Map, Value};
 
 use super::{CHECKS_KEY, Definition, SERVICES_KEY, list, problem};
 use crate::Document;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use agent::definition::{Alias, CheckKind, HttpRequest, Timing, TlsOptions};
 use model::Weights;
 use serde_json::json;
+use specs::definition::{Alias, CheckKind, HttpRequest, Timing, TlsOptions};
 
 use super::*;
 

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
-use agent::definition::{CheckKind, Status, Timing, TlsOptions};
 use serde_json::json;
+use specs::definition::{CheckKind, Status, Timing, TlsOptions};
 
 use super::*;
 

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use agent::TokenKind;
 use model::{DefaultPolicy, DownPolicy};
+use specs::TokenKind;
 
 use super::node::datacenter_name;
 use crate::keys::Values;
@@ -13,7 +13,7 @@ use crate::location::Problem;
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct AclConfig {
     /// The settings that servers enforce. Client agents use some of them for their own endpoints.
-    pub server: server::Acl,
+    pub server: specs::Acl,
     /// The default token for HTTP requests, DNS lookups, and the registration of services and checks.
     pub token: String,
     /// The token for the agent's own operations.
@@ -44,7 +44,7 @@ impl AclConfig {
     /// Returns this configuration with the agent's tokens of another one.
     pub fn with_tokens_of(&self, other: &Self) -> Self {
         let replication_token = other.server.replication_token.clone();
-        let server = server::Acl { replication_token, ..self.server.clone() };
+        let server = specs::Acl { replication_token, ..self.server.clone() };
         Self { server, persist_tokens: self.persist_tokens, ..other.clone() }
     }
 
@@ -83,7 +83,7 @@ pub(super) fn read(
     let version_8 = values.acl_enforce_version_8;
     // Its default applies only where access control is enabled.
     let version_8 = version_8.get() && (version_8.is_set() || !datacenter.is_empty());
-    let config = server::Acl {
+    let config = specs::Acl {
         datacenter,
         default_policy,
         down_policy,

@@ -4,8 +4,8 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use agent::discover;
-use agent::join::{JoinAddress, Retry};
+use discovery::discover;
+use discovery::join::{JoinAddress, Retry};
 use gossip::Timing;
 use model::{BehaviorChange, BehaviorVersion};
 use serde_json::Value;

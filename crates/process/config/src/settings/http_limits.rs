@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ::api::Restrictions;
+use ipnet::IpNet;
 
 use crate::keys::Values;
 use crate::location::Problem;
@@ -18,35 +18,22 @@ const TXN_BYTES_MAX: u32 = 4 << 20;
 pub struct HttpLimits {
     /// The limit on connections from one address.
     pub client_connections_max: Option<usize>,
-    pub(crate) restrictions: Restrictions,
-    pub(crate) value_bytes_max: usize,
-    pub(crate) txn_bytes_max: Option<usize>,
-    pub(crate) wait_default: Duration,
-    pub(crate) wait_max: Duration,
-    pub(crate) discovery_max_stale: Option<Duration>,
-    pub(crate) use_cache: bool,
-}
-
-impl HttpLimits {
-    /// Returns the default configuration of the API with these limits.
-    pub fn api_config(&self) -> ::api::Config {
-        let default = ::api::Config::default();
-        let Self { value_bytes_max, wait_max, .. } = *self;
-        // Values grow by a third in base64.
-        let txn_bytes = self.txn_bytes_max.unwrap_or(2 * value_bytes_max);
-
-        ::api::Config {
-            restrictions: self.restrictions.clone(),
-            value_bytes_max,
-            txn_bytes_max: self.txn_bytes_max,
-            json_bytes_max: default.json_bytes_max.max(txn_bytes),
-            wait_default: self.wait_default.min(wait_max),
-            wait_max,
-            discovery_max_stale: self.discovery_max_stale,
-            use_cache: self.use_cache,
-            ..default
-        }
-    }
+    /// The prefixes of the paths that respond 403.
+    pub block_endpoints: Vec<String>,
+    /// The networks from which writes are accepted; empty for all clients.
+    pub allow_write_from: Vec<IpNet>,
+    /// The largest value of a key.
+    pub value_bytes_max: usize,
+    /// The largest body of a transaction.
+    pub txn_bytes_max: Option<usize>,
+    /// The wait of a blocking query that names none.
+    pub wait_default: Duration,
+    /// The longest wait of a blocking query.
+    pub wait_max: Duration,
+    /// How stale reads of the catalog may be if they name no consistency mode.
+    pub discovery_max_stale: Option<Duration>,
+    /// Whether `?cached` has an effect.
+    pub use_cache: bool,
 }
 
 pub(super) fn read(values: &Values<'_>, warnings: &mut Vec<String>) -> Result<HttpLimits, Problem> {
@@ -55,7 +42,8 @@ pub(super) fn read(values: &Values<'_>, warnings: &mut Vec<String>) -> Result<Ht
         client_connections_max: usize::try_from(values.limits_http_max_conns_per_client.get())
             .ok()
             .filter(|limit| *limit != 0),
-        restrictions: restrictions(values)?,
+        block_endpoints: blocked_paths(values)?,
+        allow_write_from: writers(values)?,
         value_bytes_max: values.limits_kv_max_value_size.size_limit(VALUE_BYTES_MAX, warnings)?,
         txn_bytes_max: Some(values.limits_txn_max_req_len.size_limit(TXN_BYTES_MAX, warnings)?)
             .filter(|size| *size != 0),
@@ -66,20 +54,21 @@ pub(super) fn read(values: &Values<'_>, warnings: &mut Vec<String>) -> Result<Ht
     })
 }
 
-fn restrictions(values: &Values<'_>) -> Result<Restrictions, Problem> {
-    let (block, writers) =
-        (values.http_config_block_endpoints, values.http_config_allow_write_http_from);
+fn blocked_paths(values: &Values<'_>) -> Result<Vec<String>, Problem> {
+    let block = values.http_config_block_endpoints;
     if let Some(path) = block.strings().find(|path| !path.starts_with('/')) {
         return Err(block.problem(format!("{}: {path:?} must begin with a slash", block.path)));
     }
+    Ok(block.strings().map(str::to_owned).collect())
+}
+
+fn writers(values: &Values<'_>) -> Result<Vec<IpNet>, Problem> {
+    let writers = values.http_config_allow_write_http_from;
     let networks = writers.strings().map(|value| {
         let why = || format!("{}: {value:?} is not a network such as 10.0.0.0/8", writers.path);
         value.parse().ok().ok_or_else(|| writers.problem(why()))
     });
-    Ok(Restrictions {
-        block_endpoints: block.strings().map(str::to_owned).collect(),
-        allow_write_from: networks.collect::<Result<_, _>>()?,
-    })
+    networks.collect()
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use model::{KvSource, Text};
 use serde_json::Value;
-use server::KvReplication;
+use specs::KvReplication;
 
 use super::node::{InvalidDatacenter, datacenter_name};
 use crate::keys;

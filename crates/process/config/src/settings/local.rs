@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use agent::Definitions;
 use model::{BehaviorChange, BehaviorVersion};
+use specs::definition::Definitions;
 
 use crate::definitions;
 use crate::keys::Values;

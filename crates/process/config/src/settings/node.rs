@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use agent::{PROTOCOL_DEFAULT, PROTOCOL_MAX, PROTOCOL_MIN};
 use model::node_meta;
+use specs::{PROTOCOL_DEFAULT, PROTOCOL_MAX, PROTOCOL_MIN};
 
 use crate::Host;
 use crate::field::Text;

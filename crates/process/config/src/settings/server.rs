@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ::server::{HistoryConfig, JournalLimits};
+use journal::{HistoryConfig, Limits as JournalLimits};
 use model::AutopilotConfig;
 
 use super::kv_replication;
@@ -27,7 +27,7 @@ pub struct ServerConfig {
     /// The settings of history.
     pub history: HistoryConfig,
     /// The keys to copy from other datacenters. Servers only.
-    pub kv_replication: Vec<::server::KvReplication>,
+    pub kv_replication: Vec<specs::KvReplication>,
     /// The rules of autopilot, until an operator writes others.
     pub autopilot: AutopilotConfig,
     /// Whether `cleanup_dead_servers` is set, and not a default.

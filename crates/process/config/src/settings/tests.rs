@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use agent::discover;
-use agent::join::{JoinAddress, Retry};
+use discovery::discover;
+use discovery::join::{JoinAddress, Retry};
 use model::{DefaultPolicy, DownPolicy};
 use telemetry::logging::{Facility, LogLevel};
 use telemetry::metrics::{self, Telemetry};
@@ -55,7 +55,7 @@ fn defaults() {
     assert_eq!(settings.network.ports.https, None);
     assert_eq!((settings.server.raft_multiplier, settings.node.protocol), (5, 2));
     assert_eq!(settings.server.session_ttl_min, Duration::from_secs(10));
-    let history = ::server::HistoryConfig { bootstrap: true, ..Default::default() };
+    let history = journal::HistoryConfig { bootstrap: true, ..Default::default() };
     assert_eq!(settings.server.history, history);
     assert_eq!(settings.acl, AclConfig::default());
     assert_eq!(settings.process.log_level, LogLevel::Info);
@@ -579,7 +579,7 @@ fn access_control() {
     )
     .unwrap();
     let expected = AclConfig {
-        server: server::Acl {
+        server: specs::Acl {
             datacenter: "dc1".to_owned(),
             default_policy: DefaultPolicy::Deny,
             down_policy: DownPolicy::Allow,
@@ -587,7 +587,7 @@ fn access_control() {
             master_token: "root".to_owned(),
             replication_token: "secret-r".to_owned(),
             enforce_version_8: true,
-            ..server::Acl::default()
+            ..specs::Acl::default()
         },
         token: "secret-t".to_owned(),
         agent_master_token: "secret-m".to_owned(),

@@ -83,7 +83,28 @@ pub(super) fn api_config(settings: &Settings, tokens: &TokenStore) -> api::Confi
         translate_wan_addrs: settings.dns.translate_wan_addrs,
         seed: rand::random(),
         ui: settings.api.ui_dir.clone().map(api::UiFiles::Directory).or(embedded),
-        ..settings.api.limits.api_config()
+        ..api_limits(settings)
+    }
+}
+
+/// Returns the default configuration of the API with the configured limits.
+pub(super) fn api_limits(settings: &Settings) -> api::Config {
+    let (limits, default) = (&settings.api.limits, api::Config::default());
+    // Values grow by a third in base64.
+    let txn_bytes = limits.txn_bytes_max.unwrap_or(2 * limits.value_bytes_max);
+    api::Config {
+        restrictions: api::Restrictions {
+            block_endpoints: limits.block_endpoints.clone(),
+            allow_write_from: limits.allow_write_from.clone(),
+        },
+        value_bytes_max: limits.value_bytes_max,
+        txn_bytes_max: limits.txn_bytes_max,
+        json_bytes_max: default.json_bytes_max.max(txn_bytes),
+        wait_default: limits.wait_default.min(limits.wait_max),
+        wait_max: limits.wait_max,
+        discovery_max_stale: limits.discovery_max_stale,
+        use_cache: limits.use_cache,
+        ..default
     }
 }
 

@@ -19,7 +19,7 @@ pub(super) fn handler(
     callers: Callers,
     is_held: netrpc::IsHeld,
 ) -> HashicorpHandler {
-    let api::Config { wait_default, wait_max, .. } = settings.api.limits.api_config();
+    let api::Config { wait_default, wait_max, .. } = super::describe::api_limits(settings);
     let (known, own) = (callers.clone(), Text::from(settings.node.datacenter.as_str()));
     let config = netrpc::inbound::Config {
         datacenter: own.clone(),

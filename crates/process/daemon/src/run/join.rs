@@ -3,9 +3,9 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use agent::discover::Discover;
 use agent::join::{self, RetriesExhausted, Sources, SystemResolver};
 use config::Settings;
+use discovery::discover::Discover;
 use gossip::Gossip;
 
 use super::say;
@@ -97,7 +97,7 @@ pub(super) async fn until_dropped(settings: &Settings, gossip: &Gossip) -> Infal
 
 fn providers(settings: &Settings) -> Vec<Box<dyn Discover>> {
     let discovery = settings.gossip.discovery.iter().chain(&settings.gossip.lan.providers);
-    discovery.map(agent::discover::Config::open).collect()
+    discovery.map(discovery::discover::Config::open).collect()
 }
 
 /// Retries the join whenever this agent is alone.

@@ -30,7 +30,8 @@ pub(super) async fn retry_join(settings: &Settings, wan: Option<&Gossip>) -> Inf
     let unjoined = if is_alone() { &pool.start_join[..] } else { &[] };
     let addresses = [unjoined, &pool.retry_join].concat();
     if !addresses.is_empty() || !pool.providers.is_empty() {
-        let providers: Vec<_> = pool.providers.iter().map(agent::discover::Config::open).collect();
+        let providers: Vec<_> =
+            pool.providers.iter().map(discovery::discover::Config::open).collect();
         let sources = Sources { providers: &providers, ..sources(settings, &addresses) };
         if let Some(wan) = wan {
             let join = |addresses| agent::join_through(wan, addresses);

@@ -13,8 +13,8 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::thread;
 use std::time::Duration;
 
-use agent::Severity;
 use locks::Mutex;
+use readings::Severity;
 
 use crate::StartError;
 

@@ -11,7 +11,7 @@ use super::aggregate::Aggregate;
 use super::export::ExportQueue;
 use super::quantiles::Window;
 
-pub(super) const INTERVAL_SECONDS: i64 = agent::METRICS_INTERVAL_SECONDS as i64;
+pub(super) const INTERVAL_SECONDS: i64 = readings::METRICS_INTERVAL_SECONDS as i64;
 
 /// The number of intervals kept, including the current one.
 pub(super) const INTERVALS_MAX: usize = 7;

@@ -255,7 +255,7 @@ pub struct HttpRequest {
 
 impl HttpRequest {
     /// Parses the method and the headers.
-    pub(crate) fn head(&self) -> Result<(Method, HeaderMap), InvalidCheck> {
+    pub fn head(&self) -> Result<(Method, HeaderMap), InvalidCheck> {
         let method = match self.method.as_str() {
             "" => Method::GET,
             text => text.parse().map_err(|_| InvalidCheck::Method(text.to_owned()))?,

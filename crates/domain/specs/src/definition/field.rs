@@ -19,7 +19,7 @@ pub struct Field {
     /// The key in configuration files and requests, followed by its aliases. Each may lack its underscores.
     pub keys: &'static [&'static str],
     /// The name in the files of the data directory.
-    pub(crate) stored_name: &'static str,
+    pub stored_name: &'static str,
 }
 
 impl Field {
@@ -47,7 +47,7 @@ macro_rules! slots {
 
         impl Slot<'_> {
             /// Whether the value differs from its default.
-            pub(crate) fn is_set(&self) -> bool {
+            pub fn is_set(&self) -> bool {
                 match self {
                     $(Self::$variant(value) => **value != <$type>::default(),)*
                 }

@@ -33,6 +33,15 @@ impl CheckDefinition {
     }
 }
 
+/// The services and checks defined in configuration files.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Definitions {
+    /// Services with their checks.
+    pub services: Vec<ServiceDefinition>,
+    /// Checks of the node, and additional checks of services.
+    pub checks: Vec<CheckDefinition>,
+}
+
 /// The target of an alias check.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Alias {
@@ -100,7 +109,7 @@ impl Status {
     }
 
     /// The status of a catalog entry. Unknown ones are critical.
-    pub(crate) fn of(check: &Check) -> Self {
+    pub fn of(check: &Check) -> Self {
         Self::from_name(&check.status).unwrap_or(Self::Critical)
     }
 
@@ -127,7 +136,7 @@ impl CheckKind {
     }
 
     /// Whether the original has this kind of check.
-    pub(crate) fn is_in_original(&self) -> bool {
+    pub fn is_in_original(&self) -> bool {
         match self {
             Self::Ttl(_)
             | Self::Script { .. }
@@ -154,7 +163,7 @@ impl CheckKind {
     }
 
     /// The check's `Type` in the catalog.
-    pub(crate) fn check_type(&self) -> CheckType {
+    pub fn check_type(&self) -> CheckType {
         match self {
             Self::Ttl(_) => CheckType::Ttl,
             Self::Script { .. } => CheckType::Script,
@@ -169,7 +178,7 @@ impl CheckKind {
     }
 
     /// The settings of TLS, if the check may use it.
-    pub(crate) fn tls(&self) -> Option<&TlsOptions> {
+    pub fn tls(&self) -> Option<&TlsOptions> {
         match self {
             Self::Http { tls, .. } => Some(tls),
             Self::Tcp { tls, .. } | Self::Grpc { tls, .. } | Self::H2Ping { tls, .. } => {
@@ -184,7 +193,7 @@ impl CheckKind {
     }
 
     /// Interval and timeout; `None` for TTL and alias checks.
-    pub(crate) fn timing(&self) -> Option<Timing> {
+    pub fn timing(&self) -> Option<Timing> {
         match self {
             Self::Ttl(_) | Self::Alias(_) => None,
             Self::Script { timing, .. }
@@ -198,7 +207,7 @@ impl CheckKind {
     }
 
     /// The size of its strings in bytes.
-    pub(crate) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         let size = match self {
             Self::Ttl(_) => 0,
             Self::Script { script, .. } => script.size(),
