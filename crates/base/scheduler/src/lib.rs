@@ -9,6 +9,7 @@
 
 pub mod backlog;
 pub mod current_task;
+mod erased;
 pub mod grid;
 mod offload;
 mod pool;

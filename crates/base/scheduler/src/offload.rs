@@ -8,9 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::{Semaphore, oneshot};
 
+use crate::erased::{self, Output, Pending, Work};
 use crate::pool::Pool;
 use crate::profile::RequestLabel;
-use crate::spawned;
+use crate::spawned::spawn_erased;
 
 /// With a nice value of 10, a thread gets a tenth of a contended core: it yields to the event loop, and still makes
 /// progress on a busy machine. The second thread keeps one very long job from delaying all others.
@@ -47,40 +48,45 @@ pub fn is_offloaded() -> bool {
 ///
 /// # Panics
 /// If the work panics.
-pub async fn offload<T: Send + 'static>(
+pub fn offload<T: Send + 'static>(
     priority: Priority,
     work: impl FnOnce() -> T + Send + 'static,
-) -> T {
-    let result = if HAS_THREADS.load(Ordering::Relaxed) {
-        let pool = match priority {
-            Priority::Low => &LOW,
-            Priority::Normal => &NORMAL,
+) -> impl Future<Output = T> + Send + 'static {
+    erased::output(offload_erased(priority, erased::work(work)))
+}
+
+fn offload_erased(priority: Priority, work: Work) -> Pending {
+    Box::pin(async move {
+        let result = if HAS_THREADS.load(Ordering::Relaxed) {
+            let pool = match priority {
+                Priority::Low => &LOW,
+                Priority::Normal => &NORMAL,
+            };
+            submit(pool, work).await.expect("a pool runs every job")
+        } else {
+            tokio::task::yield_now().await;
+            run(work)
         };
-        submit(pool, work).await.expect("a pool runs every job")
-    } else {
-        tokio::task::yield_now().await;
-        run(work)
-    };
-    result.unwrap_or_else(|panic| resume_unwind(panic))
+        result.unwrap_or_else(|panic| resume_unwind(panic))
+    })
 }
 
 /// Like [`offload`] at low priority, once the work has one of the `permits`. Its turn comes even while the caller is suspended.
-pub async fn offload_in_turn<T: Send + 'static>(
+pub fn offload_in_turn<T: Send + 'static>(
     permits: &Arc<Semaphore>,
     work: impl FnOnce() -> T + Send + 'static,
-) -> T {
-    let turn = Arc::clone(permits).acquire_owned();
-    spawned(async move {
-        let permit = turn.await;
-        offload(Priority::Low, move || (work(), permit).0).await
-    })
-    .await
+) -> impl Future<Output = T> + Send + 'static {
+    erased::output(offload_erased_in_turn(Arc::clone(permits), erased::work(work)))
 }
 
-fn submit<T: Send + 'static>(
-    pool: &'static Pool,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> oneshot::Receiver<std::thread::Result<T>> {
+fn offload_erased_in_turn(permits: Arc<Semaphore>, work: Work) -> Pending {
+    spawn_erased(Box::pin(async move {
+        let permit = permits.acquire_owned().await;
+        offload_erased(Priority::Low, Box::new(move || (work(), permit).0)).await
+    }))
+}
+
+fn submit(pool: &'static Pool, work: Work) -> oneshot::Receiver<std::thread::Result<Output>> {
     let (sender, receiver) = oneshot::channel();
     let label = RequestLabel::continued(";offloaded");
     pool.submit(Box::new(move || {
@@ -93,7 +99,7 @@ fn submit<T: Send + 'static>(
     receiver
 }
 
-fn run<T>(work: impl FnOnce() -> T) -> std::thread::Result<T> {
+fn run(work: Work) -> std::thread::Result<Output> {
     IS_OFFLOADED.set(true);
     let result = catch_unwind(AssertUnwindSafe(work));
     IS_OFFLOADED.set(false);
@@ -103,8 +109,12 @@ fn run<T>(work: impl FnOnce() -> T) -> std::thread::Result<T> {
 /// Frees a value off the event loop. Freeing a million rows takes a tenth of a second.
 pub fn drop_in_background(value: impl Send + 'static) {
     if HAS_THREADS.load(Ordering::Relaxed) && !is_offloaded() {
-        LOW.submit(Box::new(move || drop(run(|| drop(value)))));
+        drop_erased(Box::new(value));
     }
+}
+
+fn drop_erased(value: Output) {
+    LOW.submit(Box::new(move || drop(run(erased::work(|| drop(value))))));
 }
 
 /// A value that is freed by [`drop_in_background`], for futures and streams that can be cancelled while they hold it.
@@ -144,6 +154,15 @@ mod tests {
     use std::thread;
 
     use super::*;
+
+    /// Queues work at once, and returns its typed result.
+    fn submit<T: Send + 'static>(
+        pool: &'static Pool,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = Option<std::thread::Result<T>>> {
+        let result = super::submit(pool, erased::work(work));
+        async { Some(result.await.ok()?.map(|it| *it.downcast().unwrap())) }
+    }
 
     #[tokio::test]
     async fn without_threads_other_tasks_run_first() {

@@ -4,6 +4,7 @@ use std::panic::resume_unwind;
 
 use tokio::task::JoinSet;
 
+use crate::erased::{self, Output, Pending};
 use crate::profile::RequestLabel;
 
 /// Runs a future in a task of its own, which is aborted when the result is dropped.
@@ -13,18 +14,26 @@ use crate::profile::RequestLabel;
 ///
 /// # Panics
 /// If the future panics.
-pub async fn spawned<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> T {
-    let mut task = JoinSet::new();
-    match RequestLabel::continued("") {
-        Some(label) => task.spawn(label.attach(Box::pin(future))),
-        None => task.spawn(future),
-    };
-    match task.join_next().await {
-        Some(Ok(output)) => output,
-        Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
-        // The runtime is shutting down, and drops the caller too.
-        Some(Err(_)) | None => std::future::pending().await,
-    }
+pub fn spawned<T: Send + 'static>(
+    future: impl Future<Output = T> + Send + 'static,
+) -> impl Future<Output = T> + Send + 'static {
+    erased::output(spawn_erased(Box::pin(async move { Box::new(future.await) as Output })))
+}
+
+pub(crate) fn spawn_erased(future: Pending) -> Pending {
+    Box::pin(async move {
+        let mut task = JoinSet::new();
+        match RequestLabel::continued("") {
+            Some(label) => task.spawn(label.attach(future)),
+            None => task.spawn(future),
+        };
+        match task.join_next().await {
+            Some(Ok(output)) => output,
+            Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
+            // The runtime is shutting down, and drops the caller too.
+            Some(Err(_)) | None => std::future::pending().await,
+        }
+    })
 }
 
 #[cfg(test)]

@@ -351,11 +351,11 @@ impl Consensus {
     }
 
     /// Reads the id, the members and the last log entry from the data directory of a stopped server.
-    pub async fn inspect(
+    pub fn inspect(
         config: &Config,
         disk: Arc<dyn Disk>,
-    ) -> Result<DirectoryInfo, StartError> {
-        recovery::inspect(config, &disk).await
+    ) -> BoxFuture<'_, Result<DirectoryInfo, StartError>> {
+        Box::pin(async move { recovery::inspect(config, &disk).await })
     }
 
     /// Replaces the members of a stopped server by these voters, after a majority was lost for good. This server must be
@@ -364,13 +364,15 @@ impl Consensus {
     /// Entries that only the lost servers hold are lost. Every listed server must get the same list while none of them
     /// runs, and no other server may ever come back with its old directory.
     /// Blocks while it reads and writes.
-    pub async fn recover(
+    pub fn recover(
         config: &Config,
         disk: Arc<dyn Disk>,
         voters: Vec<Peer>,
-    ) -> Result<(), StartError> {
-        recovery::recover(config, &disk, voters).await?;
-        Ok(manifest::remove(&*disk)?)
+    ) -> BoxFuture<'_, Result<(), StartError>> {
+        Box::pin(async move {
+            recovery::recover(config, &disk, voters).await?;
+            Ok(manifest::remove(&*disk)?)
+        })
     }
 
     /// Returns the index after which the cluster may have given up committed entries, and used their indexes again: where
@@ -711,8 +713,8 @@ impl Consensus {
 
     /// Handles a message that a peer sent through its [`Transport`], and returns the response. Never panics on malformed
     /// input.
-    pub async fn handle(&self, message: Bytes) -> Bytes {
-        self.member.handler.handle(message).await
+    pub fn handle(&self, message: Bytes) -> BoxFuture<'_, Bytes> {
+        Box::pin(self.member.handler.handle(message))
     }
 
     /// Writes a checkpoint, and returns when it is on disk. Returns at once if the state machine declines to provide one.

@@ -5,10 +5,10 @@ use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd as _, AsRawFd};
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use locks::Mutex;
 use tls::{PeerIdentity, Tls};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
@@ -130,11 +130,30 @@ impl Listener {
     }
 
     /// Serves connections with this handler until `stop` is ready. Then closes every connection, and returns when no task is left.
-    pub async fn serve(
+    pub fn serve(
         self,
         rpc_handler: Arc<dyn RpcHandler>,
         tls: Option<Tls>,
-        stop: impl Future<Output = ()>,
+        stop: impl Future<Output = ()> + Send + 'static,
+    ) -> BoxFuture<'static, ()> {
+        self.serve_boxed(rpc_handler, tls, Box::pin(stop))
+    }
+
+    /// Neither generic nor `async`, so that connections are compiled once, in this crate and with its optimization.
+    fn serve_boxed(
+        self,
+        rpc_handler: Arc<dyn RpcHandler>,
+        tls: Option<Tls>,
+        stop: BoxFuture<'static, ()>,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(self.accept_until(rpc_handler, tls, stop))
+    }
+
+    async fn accept_until(
+        self,
+        rpc_handler: Arc<dyn RpcHandler>,
+        tls: Option<Tls>,
+        mut stop: BoxFuture<'static, ()>,
     ) {
         let Self { socket, config, raft_runtime, hashicorp } = self;
         let handler = Arc::new(ConnectionHandler {
@@ -151,7 +170,6 @@ impl Listener {
         let limits = SourceLimits::new(config.connections_max, config.budgets());
         let mut connections = JoinSet::new();
         let mut is_full = false;
-        let mut stop = pin!(stop);
         loop {
             let accepted = tokio::select! {
                 biased;

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{Consensus, Disk, NodeId, Peer, Transport};
+use futures::future::BoxFuture;
 use gossip::Gossip;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -133,12 +134,12 @@ impl std::fmt::Debug for GossipContext<'_> {
 /// # Errors
 /// See [`RecoveryError`]. The file stays in place, unless it is outdated. The server must not start, because it would run
 /// with a configuration that the operator meant to replace.
-pub async fn recover(
-    path: &Path,
-    log: &consensus::Config,
+pub fn recover<'a>(
+    path: &'a Path,
+    log: &'a consensus::Config,
     disk: Arc<dyn Disk>,
-) -> Result<Option<Vec<String>>, RecoveryError> {
-    recover_members(path, log, disk, None).await
+) -> BoxFuture<'a, Result<Option<Vec<String>>, RecoveryError>> {
+    Box::pin(recover_members(path, log, disk, None))
 }
 
 /// Like [`recover`], but uses gossip to identify servers whose addresses have changed.
@@ -147,13 +148,13 @@ pub async fn recover(
 ///
 /// # Errors
 /// As for [`recover`].
-pub async fn recover_with_gossip(
-    path: &Path,
-    log: &consensus::Config,
+pub fn recover_with_gossip<'a>(
+    path: &'a Path,
+    log: &'a consensus::Config,
     disk: Arc<dyn Disk>,
-    context: GossipContext<'_>,
-) -> Result<Option<Vec<String>>, RecoveryError> {
-    recover_members(path, log, disk, Some(context)).await
+    context: GossipContext<'a>,
+) -> BoxFuture<'a, Result<Option<Vec<String>>, RecoveryError>> {
+    Box::pin(recover_members(path, log, disk, Some(context)))
 }
 
 /// Returns the addresses in the file without applying them, or `None` without a file.

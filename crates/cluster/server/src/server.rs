@@ -252,8 +252,8 @@ impl Server {
     }
 
     /// Samples this server's gauges periodically. Never returns.
-    pub async fn sample_metrics(&self) {
-        crate::metrics::sampler::run(&self.core).await;
+    pub fn sample_metrics(&self) -> BoxFuture<'_, ()> {
+        Box::pin(crate::metrics::sampler::run(&self.core))
     }
 
     /// Returns the index of the last applied log entry, and the digest of the state at that entry.
@@ -304,11 +304,11 @@ impl Server {
     ///
     /// # Errors
     /// If `id` is not its generation, or it has no leader.
-    pub async fn keep_generation(
+    pub fn keep_generation(
         &self,
         id: protocol::GenerationId,
-    ) -> Result<Vec<String>, KeepError> {
-        generation::keep(&self.core.local, &self.core.leadership, id).await
+    ) -> BoxFuture<'_, Result<Vec<String>, KeepError>> {
+        Box::pin(generation::keep(&self.core.local, &self.core.leadership, id))
     }
 
     /// Returns this server's copy of the table of the certificate authority.
@@ -369,13 +369,13 @@ impl Server {
     ///
     /// The server keeps running until [`shutdown`](Self::shutdown). A single server only leaves the
     /// gossip pools.
-    pub async fn leave(&self) {
-        leave::leave(&self.core).await;
+    pub fn leave(&self) -> BoxFuture<'_, ()> {
+        Box::pin(leave::leave(&self.core))
     }
 
     /// Sends the writes of other members elsewhere, and hands over the leadership. Call it before the listener stops; it takes at most 2 s.
-    pub async fn prepare_stop(&self) {
-        self.core.stopping.prepare(&self.core.local).await;
+    pub fn prepare_stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.core.stopping.prepare(&self.core.local))
     }
 
     /// Stops; returns when everything is on disk and nothing runs any more.

@@ -8,7 +8,6 @@ use std::fmt;
 use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -143,7 +142,12 @@ impl Listener {
     }
 
     /// Answers requests until `shutdown` resolves, then stops all tasks.
-    pub async fn serve(self, config: Config, cluster: Cluster, shutdown: impl Future<Output = ()>) {
+    pub async fn serve(
+        self,
+        config: Config,
+        cluster: Cluster,
+        shutdown: impl Future<Output = ()> + Send + 'static,
+    ) {
         let token = config.token.clone();
         self.serve_reloading(watch::channel(config).1, move || token.clone(), cluster, shutdown)
             .await;
@@ -151,15 +155,36 @@ impl Listener {
 
     /// Like [`serve`](Self::serve), but new requests follow the latest settings, and each lookup calls `token` instead of
     /// using [`Config::token`].
-    pub async fn serve_reloading(
+    pub fn serve_reloading(
         self,
-        mut config: watch::Receiver<Config>,
+        config: watch::Receiver<Config>,
         token: impl Fn() -> model::Text + Send + Sync + 'static,
         cluster: Cluster,
-        shutdown: impl Future<Output = ()>,
+        shutdown: impl Future<Output = ()> + Send + 'static,
+    ) -> BoxFuture<'static, ()> {
+        self.serve_boxed(config, TokenSource(Arc::new(token)), cluster, Box::pin(shutdown))
+    }
+
+    /// Neither generic nor `async`, so that requests are compiled once, in this crate and with its optimization.
+    fn serve_boxed(
+        self,
+        config: watch::Receiver<Config>,
+        token: TokenSource,
+        cluster: Cluster,
+        shutdown: BoxFuture<'static, ()>,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(self.answer_until(config, token, cluster, shutdown))
+    }
+
+    async fn answer_until(
+        self,
+        mut config: watch::Receiver<Config>,
+        token: TokenSource,
+        cluster: Cluster,
+        mut shutdown: BoxFuture<'static, ()>,
     ) {
         let Self { udp, tcp } = self;
-        let (local, token) = (tcp.local_addr().ok(), TokenSource(Arc::new(token)));
+        let local = tcp.local_addr().ok();
         let latest = |config: &mut watch::Receiver<Config>| {
             let mut config = config.borrow_and_update().clone();
             config.recursors.retain(|it| !local.is_some_and(|local| is_self(*it, local)));
@@ -172,7 +197,6 @@ impl Listener {
             }
             std::future::pending::<()>().await;
         };
-        let mut shutdown = pin!(shutdown);
         // A separate task, so that many datagrams can't hold up connections.
         let mut connection_task = JoinSet::new();
         let accepted = resolver.clone();

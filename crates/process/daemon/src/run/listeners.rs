@@ -61,12 +61,7 @@ impl Listeners {
         let serve_dns = |listener: dns::Listener| {
             let token = components.tokens.shared(agent::TokenKind::Dns);
             let cluster = components.node.cluster.clone();
-            Box::pin(listener.serve_reloading(
-                dns.subscribe(),
-                move || token.get(),
-                cluster,
-                until(&stopped),
-            ))
+            listener.serve_reloading(dns.subscribe(), move || token.get(), cluster, until(&stopped))
         };
         let dns: Vec<_> = self.dns.into_iter().map(serve_dns).collect();
         // The task ends with its first listener, so that the main loop notices a failure.

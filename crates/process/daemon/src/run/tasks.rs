@@ -1,5 +1,6 @@
 //! Stopping and awaiting background tasks.
 
+use futures::future::BoxFuture;
 use locks::watch;
 use tokio::task::JoinHandle;
 
@@ -17,6 +18,11 @@ pub(super) fn spawn_until(
     stopped: &watch::Receiver<bool>,
     work: impl Future<Output = ()> + Send + 'static,
 ) -> JoinHandle<()> {
+    spawn_boxed(stopped, Box::pin(work))
+}
+
+/// Not generic, so that all these tasks share one copy of tokio's code.
+fn spawn_boxed(stopped: &watch::Receiver<bool>, work: BoxFuture<'static, ()>) -> JoinHandle<()> {
     let stopped = until(stopped);
     tokio::spawn(async move {
         tokio::select! {
