@@ -25,7 +25,7 @@ impl UsageError {
 }
 
 /// The arguments after the subcommand's name.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Arguments {
     words: Vec<String>,
 }
@@ -33,6 +33,11 @@ pub struct Arguments {
 impl Arguments {
     pub(crate) fn new(words: impl Iterator<Item = String>) -> Self {
         Self { words: words.collect() }
+    }
+
+    /// Returns all words, for another program.
+    pub(crate) fn into_words(self) -> Vec<String> {
+        self.words
     }
 
     pub(crate) fn is_help_requested(&self) -> bool {

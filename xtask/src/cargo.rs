@@ -14,6 +14,11 @@ pub fn root() -> PathBuf {
         .to_owned()
 }
 
+/// Returns the build directory.
+pub(crate) fn target_dir() -> PathBuf {
+    root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
+}
+
 /// Returns a command of the cargo that runs this program, in the root of the workspace.
 pub fn cargo(words: &[&str]) -> Command {
     let program = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());

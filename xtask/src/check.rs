@@ -1,22 +1,29 @@
-//! The commands `check`, `fix` and `tidy`.
+//! The commands `check`, `lint`, `fix` and `tidy`.
 
 use std::process::Command;
 
 use anyhow::{Result, bail};
 
 use crate::arguments::Arguments;
-use crate::cargo::{cargo, has, output, root, run};
+use crate::cargo::{cargo, has, output, root, run, target_dir};
 use crate::package::licenses;
 use crate::steps::Steps;
-use crate::tidy;
+use crate::{development, tidy};
 
-/// Runs everything that a change must pass. CI runs this command.
+/// Runs everything that a change must pass, also if the first part fails.
 pub(crate) fn check(arguments: Arguments) -> Result<()> {
+    arguments.clone().expect_no_operands()?;
+    lint(arguments.clone()).and(development::test(arguments))
+}
+
+/// Runs the checks that run no test.
+pub(crate) fn lint(arguments: Arguments) -> Result<()> {
     arguments.expect_no_operands()?;
     let mut steps = Steps::default();
     steps.run("format", || format(&["--check"]));
     steps.run("tidy", tidy_rules);
     steps.run("licenses", licenses::check);
+    steps.run("dependencies", dependencies);
     steps.run("shell scripts", shell_scripts);
     steps.run("lints", || {
         run(&mut cargo(&[
@@ -34,10 +41,6 @@ pub(crate) fn check(arguments: Arguments) -> Result<()> {
     steps.run("documentation", || {
         run(cargo(&["doc", "--workspace", "--no-deps", "--locked", "--quiet"])
             .env("RUSTDOCFLAGS", "-D warnings"))
-    });
-    steps.run("tests", tests);
-    steps.run("examples in documentation", || {
-        run(&mut cargo(&["test", "--workspace", "--doc", "--locked", "--quiet"]))
     });
     steps.finish()
 }
@@ -87,6 +90,14 @@ fn tidy_rules() -> Result<()> {
     }
 }
 
+/// Checks the bans, licenses and sources of `deny.toml`. Its advisories need a database, and change without a commit.
+fn dependencies() -> Result<()> {
+    if !has("deny") {
+        return crate::cargo::skip("cargo-deny is not installed");
+    }
+    run(&mut cargo(&["deny", "--locked", "check", "bans", "licenses", "sources"]))
+}
+
 /// Lints the shell scripts, some of which run as root on users' machines.
 fn shell_scripts() -> Result<()> {
     if Command::new("shellcheck").arg("--version").output().is_err() {
@@ -107,22 +118,6 @@ fn format(flags: &[&str]) -> Result<()> {
 
 /// Type-checks the fuzz targets. It reuses the dependencies that the lints have checked, and doesn't compile libFuzzer.
 fn check_fuzz_targets(flags: &[&str]) -> Result<()> {
-    let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
     let words = ["check", "--manifest-path", "fuzz/Cargo.toml", "--no-default-features", "--quiet"];
-    run(cargo(&words).args(flags).arg("--target-dir").arg(target))
-}
-
-/// Runs all tests except doc tests, which nextest can't run.
-fn tests() -> Result<()> {
-    let mut command = if has("nextest") {
-        cargo(&["nextest", "run", "--workspace", "--locked", "--no-fail-fast"])
-    } else {
-        cargo(&["test", "--workspace", "--all-targets", "--locked", "--no-fail-fast"])
-    };
-    run(never_write(&mut command))
-}
-
-/// Keeps insta and proptest from writing files beside the sources.
-pub(crate) fn never_write(command: &mut Command) -> &mut Command {
-    command.env("INSTA_UPDATE", "no").env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "true")
+    run(cargo(&words).args(flags).arg("--target-dir").arg(target_dir()))
 }

@@ -14,6 +14,7 @@ pub mod cargo;
 mod check;
 mod cluster;
 mod console;
+mod development;
 mod docs;
 mod package;
 mod planted;
@@ -46,11 +47,24 @@ struct Command {
 /// All commands, in the order of the usage.
 const COMMANDS: &[Command] = &[
     Command {
-        name: "check",
-        operands: "",
-        about: "check format, lints, tidy rules, documentation and all tests; change no file",
-        run: check::check,
+        name: "run",
+        operands: "[ARGUMENT…]",
+        about: "build the program without optimization, and run it with these arguments",
+        run: development::run,
     },
+    Command {
+        name: "test",
+        operands: "",
+        about: "run all tests, and name those that were skipped for want of a tool",
+        run: development::test,
+    },
+    Command {
+        name: "lint",
+        operands: "",
+        about: "check format, lints, tidy rules, dependencies and documentation; change no file",
+        run: check::lint,
+    },
+    Command { name: "check", operands: "", about: "run lint and test", run: check::check },
     Command { name: "fix", operands: "", about: "fix lints and format", run: check::fix },
     Command {
         name: "tidy",
@@ -190,7 +204,8 @@ pub fn main(own: &[(&str, Run)]) -> ExitCode {
         return ExitCode::from(2);
     };
     let arguments = Arguments::new(words);
-    if arguments.is_help_requested() {
+    // The arguments of `run` are those of the program.
+    if arguments.is_help_requested() && command.name != "run" {
         println!("usage: cargo xtask {} {}\n\n{}", command.name, command.operands, command.about);
         return ExitCode::SUCCESS;
     }

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::arguments::{Arguments, parse_number, unknown_name};
 use crate::cargo::{cargo, has, remove_package_variables, root, run};
-use crate::check::never_write;
+use crate::development::never_write;
 use crate::steps::Steps;
 
 /// The modules of deterministic simulations from a seed.

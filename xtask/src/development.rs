@@ -1,0 +1,72 @@
+//! The commands `run` and `test`, the two of the README. They need only rustup and a C compiler, and share one build.
+
+use std::collections::BTreeSet;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+use anyhow::{Context as _, Result};
+
+use crate::arguments::Arguments;
+use crate::cargo::{self, cargo, has, remove_package_variables, target_dir};
+use crate::steps::Steps;
+
+/// The variable that names the file in which `testkit::skip` lists the skipped tests.
+const SKIPPED_TESTS: &str = "SKIPPED_TESTS";
+
+/// Builds the program without optimization, and becomes it.
+pub(crate) fn run(arguments: Arguments) -> Result<()> {
+    // With an example among its targets, cargo gives the dependencies the features that tests need. A plain `cargo run`
+    // doesn't, so the tests would compile tokio and all above it again.
+    let targets = ["--bin", "consul", "--example", "nothing"];
+    cargo::run(cargo(&["build", "--workspace", "--locked"]).args(targets))?;
+    let mut program = Command::new(target_dir().join("debug/consul"));
+    remove_package_variables(&mut program);
+    Err(program.args(arguments.into_words()).exec()).context("starting the program")
+}
+
+/// Runs all tests, and names those that lack a tool.
+pub(crate) fn test(arguments: Arguments) -> Result<()> {
+    arguments.expect_no_operands()?;
+    let skipped = tempfile::NamedTempFile::new().context("creating a temporary file")?;
+    let run = |words: &[&str]| {
+        let mut command = cargo(words);
+        command.args(["--workspace", "--locked", "--no-fail-fast"]);
+        cargo::run(never_write(&mut command).env(SKIPPED_TESTS, skipped.path()))
+    };
+    let mut steps = Steps::default();
+    // nextest runs the test programs at the same time, but no example in documentation.
+    steps.run("tests", || {
+        run(if has("nextest") { &["nextest", "run"] } else { &["test", "--all-targets"] })
+    });
+    steps.run("examples in documentation", || run(&["test", "--doc", "--quiet"]));
+    let outcome = steps.finish();
+    let listed = std::fs::read_to_string(skipped.path()).context("reading the skipped tests")?;
+    println!("\n{}", skipped_summary(&listed));
+    outcome
+}
+
+fn skipped_summary(listed: &str) -> String {
+    let tests = BTreeSet::from_iter(listed.lines());
+    if tests.is_empty() {
+        return "No test was skipped.".to_owned();
+    }
+    let lines = String::from_iter(tests.iter().map(|test| format!("\n  {test}")));
+    format!("These tests were skipped; CONTRIBUTING.md lists the tools that they need:{lines}")
+}
+
+/// Keeps insta and proptest from writing files beside the sources.
+pub(crate) fn never_write(command: &mut Command) -> &mut Command {
+    command.env("INSTA_UPDATE", "no").env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "true")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_skipped_test_is_named_once() {
+        assert_eq!(skipped_summary(""), "No test was skipped.");
+        let summary = skipped_summary("b: no dig\na: no jq\nb: no dig\n");
+        assert!(summary.ends_with("need:\n  a: no jq\n  b: no dig"), "{summary}");
+    }
+}
