@@ -8,11 +8,13 @@ mod decode;
 mod encode;
 mod indent;
 mod list;
+mod table;
 
 pub(crate) use decode::{DecodeError, Reader, decode};
 pub(crate) use encode::{Base64, Encode, Lossy, Object, object};
 use indent::indent;
 pub(crate) use list::{Envelope, list_body, parts_body};
+pub(crate) use table::{Decode, DecodeFields, EncodeFields, ignore, omit, omit_empty, table};
 
 /// Encodes a value as compact or indented JSON.
 pub(crate) fn render(value: &(impl Encode + ?Sized), pretty: bool) -> Vec<u8> {

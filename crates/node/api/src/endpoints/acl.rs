@@ -28,7 +28,7 @@ use crate::call::{
 };
 use crate::endpoints::session::CreatedId;
 use crate::error::{bad_request, cluster_error, not_found};
-use crate::json::{DecodeError, Encode, Reader, decode, object};
+use crate::json::{Decode, decode, ignore, table};
 
 const MISSING: &str = "Missing ACL";
 
@@ -54,8 +54,8 @@ fn set(call: Call<'_>, expected: Body) -> Result<ResponseFuture, Response> {
     Ok(ResponseFuture::new(async move {
         let bytes = collect_json(&api, call.body).await?;
         let mut token = match expected {
-            Body::Optional => decode_optional_body(&bytes, read_token)?,
-            Body::WithId => decode_body(&bytes, read_token)?,
+            Body::Optional => decode_optional_body(&bytes, AclToken::read)?,
+            Body::WithId => decode_body(&bytes, AclToken::read)?,
         };
         drop(bytes);
         if matches!(expected, Body::WithId) && token.id.is_empty() {
@@ -129,40 +129,24 @@ fn write_options(call: &Call<'_>) -> WriteOptions {
     WriteOptions { datacenter: call.api.config.acl_datacenter.clone(), ..call.write_options() }
 }
 
-fn read_token(reader: &mut Reader<'_>) -> Result<AclToken, DecodeError> {
-    let mut token = AclToken::default();
-    reader.object(|reader, name| {
-        let field = match name {
-            b"id" => &mut token.id,
-            b"name" => &mut token.name,
-            b"type" => {
-                return reader.text().map(|kind| token.kind = kind.unwrap_or_default().into());
-            }
-            b"rules" => &mut token.rules,
-            _ => return reader.skip(),
-        };
-        *field = reader.text()?.unwrap_or_default();
-        Ok(())
-    })?;
-    Ok(token)
-}
-
-impl Encode for AclToken {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("ID", &self.id)
-                .field("Name", &self.name)
-                .field("Type", &Text::from(self.kind.name()))
-                .field("Rules", &self.rules)
-                .field("CreateIndex", &self.create_index)
-                .field("ModifyIndex", &self.modify_index);
-        });
-    }
-}
+table!(Encode, Decode for AclToken {
+    id = "ID",
+    name = "Name",
+    kind = "Type",
+    rules = "Rules",
+    create_index = "CreateIndex" read(ignore),
+    modify_index = "ModifyIndex" read(ignore),
+});
 
 pub(crate) fn fuzz(bytes: &[u8]) {
-    let _ = decode(bytes, read_token);
+    let _ = decode(bytes, AclToken::read);
     let _ = decode(bytes, agent_token::read_token);
-    let _ = decode(bytes, authorize::read_actions);
-    body::fuzz(bytes);
+    let _ = decode(bytes, body::read_objects::<authorize::Action>);
+    let _ = decode(bytes, body::read_bootstrap);
+    let _ = decode(bytes, body::read_token);
+    let _ = decode(bytes, model::AclPolicy::read);
+    let _ = decode(bytes, model::AclRole::read);
+    let _ = decode(bytes, model::AuthMethod::read);
+    let _ = decode(bytes, model::BindingRule::read);
+    let _ = decode(bytes, login::read_login);
 }

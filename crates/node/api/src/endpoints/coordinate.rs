@@ -9,7 +9,7 @@ use model::{
 use crate::call::{Call, ResponseFuture, collect_json, decode_body, json_rows};
 use crate::endpoints::catalog::skip_or_refuse;
 use crate::error::cluster_error;
-use crate::json::{DecodeError, Encode, Envelope, Reader, decode, object};
+use crate::json::{Decode, DecodeError, Encode, Envelope, Reader, decode, object, table};
 
 /// The most dimensions that are decoded. Servers check the exact number.
 const DIMENSIONS_MAX: usize = 64;
@@ -67,9 +67,9 @@ fn read_update(reader: &mut Reader<'_>) -> Result<(NodeCoordinate, Text), Decode
     let mut datacenter = Text::default();
     let mut update = NodeCoordinate { node: Text::default(), coord: Coordinate::default() };
     reader.object(|reader, name| match name {
-        b"node" => reader.text().map(|node| update.node = node.unwrap_or_default()),
-        b"datacenter" => reader.text().map(|name| datacenter = name.unwrap_or_default()),
-        b"coord" => read_coordinate(reader).map(|coord| update.coord = coord),
+        b"node" => update.node.decode(reader),
+        b"datacenter" => datacenter.decode(reader),
+        b"coord" => update.coord.decode(reader),
         b"segment" => match reader.text()?.filter(|segment| !segment.is_empty()) {
             Some(_) => Err(DecodeError::Value("there are no network segments; omit it".to_owned())),
             None => Ok(()),
@@ -79,20 +79,12 @@ fn read_update(reader: &mut Reader<'_>) -> Result<(NodeCoordinate, Text), Decode
     Ok((update, datacenter))
 }
 
-fn read_coordinate(reader: &mut Reader<'_>) -> Result<Coordinate, DecodeError> {
-    let mut coord = Coordinate::default();
-    reader.object(|reader, name| {
-        let field = match name {
-            b"vec" => return read_vector(reader).map(|vec| coord.vec = vec),
-            b"error" => &mut coord.error,
-            b"adjustment" => &mut coord.adjustment,
-            b"height" => &mut coord.height,
-            _ => return reader.skip(),
-        };
-        reader.f64().map(|number| *field = number.unwrap_or_default())
-    })?;
-    Ok(coord)
-}
+table!(Encode, Decode for Coordinate {
+    vec = "Vec" read(read_vector),
+    error = "Error",
+    adjustment = "Adjustment",
+    height = "Height",
+});
 
 fn read_vector(reader: &mut Reader<'_>) -> Result<Vec<f64>, DecodeError> {
     let mut vector = Vec::new();
@@ -156,17 +148,6 @@ impl Encode for Shown<'_, NodeCoordinate> {
                 o.field("Segment", "");
             }
             o.field("Coord", &self.0.coord);
-        });
-    }
-}
-
-impl Encode for Coordinate {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Vec", &self.vec)
-                .field("Error", &self.error)
-                .field("Adjustment", &self.adjustment)
-                .field("Height", &self.height);
         });
     }
 }

@@ -20,7 +20,7 @@ use crate::call::{
 };
 use crate::endpoints::catalog::skip_or_refuse;
 use crate::error::{cluster_error, internal_error, not_found};
-use crate::json::{DecodeError, Encode, Envelope, Object, Reader, decode, object};
+use crate::json::{Decode, DecodeError, Encode, Envelope, Object, Reader, decode, object, table};
 
 const MISSING_SESSION: &str = "Missing session";
 
@@ -149,26 +149,17 @@ struct SessionBody {
     ttl: Text,
 }
 
-impl SessionBody {
-    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let mut request = Self::default();
-        reader.object(|reader, name| {
-            match name {
-                b"name" => request.name = reader.text()?.unwrap_or_default(),
-                b"node" => request.node = reader.text()?,
-                b"checks" => request.checks.of_any = reader.texts()?,
-                b"nodechecks" => request.checks.of_node = reader.texts()?,
-                b"servicechecks" => request.checks.of_services = read_service_checks(reader)?,
-                b"lockdelay" => request.lock_delay = reader.duration()?.map(seconds_if_small),
-                b"behavior" => request.behavior = reader.text()?.unwrap_or_default(),
-                b"ttl" => request.ttl = reader.text()?.unwrap_or_default(),
-                _ => skip_or_refuse(reader, name)?,
-            }
-            Ok(())
-        })?;
-        Ok(request)
-    }
-}
+table!(Decode for SessionBody {
+    name = "Name",
+    node = "Node",
+    checks.of_any = "Checks",
+    checks.of_node = "NodeChecks",
+    checks.of_services = "ServiceChecks" read(read_service_checks),
+    lock_delay = "LockDelay" read(read_lock_delay),
+    behavior = "Behavior",
+    ttl = "TTL",
+    _ => skip_or_refuse,
+});
 
 fn read_service_checks(reader: &mut Reader<'_>) -> Result<Vec<Text>, DecodeError> {
     let mut ids = Vec::new();
@@ -182,6 +173,10 @@ fn read_service_checks(reader: &mut Reader<'_>) -> Result<Vec<Text>, DecodeError
         Ok(())
     })?;
     Ok(ids)
+}
+
+fn read_lock_delay(reader: &mut Reader<'_>) -> Result<Option<GoDuration>, DecodeError> {
+    Ok(reader.duration()?.map(seconds_if_small))
 }
 
 /// Converts a delay below 1000 ns: as in the original, such a number is in seconds.

@@ -15,7 +15,7 @@ use crate::endpoints::catalog::{EncodeRow, RowFormat};
 use crate::endpoints::kv::encode_entry;
 use crate::endpoints::query::write_meta;
 use crate::error::{bad_request, cluster_error, too_large};
-use crate::json::{Encode, Envelope, Object, decode, object};
+use crate::json::{Encode, Envelope, Object, decode, object, table};
 
 mod body;
 mod catalog_op;
@@ -171,13 +171,10 @@ impl EncodeRow for TxnRow {
     }
 }
 
-impl Encode for TxnError {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("OpIndex", &self.op_index).field("What", &self.what);
-        });
-    }
-}
+table!(Encode for TxnError {
+    op_index = "OpIndex",
+    what = "What",
+});
 
 pub(crate) fn fuzz(bytes: &[u8]) {
     let _ = decode(bytes, TxnBody::read)

@@ -97,20 +97,12 @@ async fn no_field_of_an_answer_is_gone() {
     let shown: BTreeSet<&str> =
         fields.iter().filter_map(|field| field.rsplit([' ', '.']).next()).collect();
     for (file, code) in released::code("api") {
-        for call in [".field(", ".object("] {
-            for text in code.split(call).skip(1) {
-                let name = text.trim_start().strip_prefix('"');
-                let name = name.and_then(|text| text.split('"').next());
-                // Names in lower case are fields of log messages, or keys of maps.
-                let name =
-                    name.filter(|name| name.starts_with(|first: char| first.is_ascii_uppercase()));
-                if let Some(name) = name {
-                    assert!(
-                        shown.contains(name),
-                        "{file} writes {name}, which no transcript shows"
-                    );
-                }
-            }
+        let calls = [".field(", ".object("].into_iter().flat_map(|call| code.split(call).skip(1));
+        let names = calls.filter_map(quoted).chain(table_keys(&code, "Encode", "write(omit)"));
+        // Names in lower case are fields of log messages, or keys of maps.
+        for name in names.filter(|name| name.starts_with(|first: char| first.is_ascii_uppercase()))
+        {
+            assert!(shown.contains(name), "{file} writes {name}, which no transcript shows");
         }
     }
     released::assert_released("answers", fields);
@@ -120,6 +112,20 @@ async fn no_field_of_an_answer_is_gone() {
 fn quoted(text: &str) -> Option<&str> {
     let text = text.trim_start().strip_prefix('"')?;
     text.split('"').next()
+}
+
+/// The keys of the tables whose head names this direction, without the rows that exclude themselves from it.
+fn table_keys<'a>(code: &'a str, direction: &str, exclusion: &str) -> Vec<&'a str> {
+    let mut keys = Vec::new();
+    for table in code.split("\ntable!(").skip(1) {
+        let mut lines = table.lines().take_while(|line| *line != "});");
+        let (traits, _) = lines.next().unwrap().split_once(" for ").unwrap();
+        if traits.contains(direction) {
+            let rows = lines.filter(|row| !row.contains(exclusion));
+            keys.extend(rows.filter_map(|row| quoted(row.split_once(" = ")?.1)));
+        }
+    }
+    keys
 }
 
 /// The first word of each line in the lists: the module that had the name when it was released.
@@ -146,6 +152,9 @@ pub(crate) fn request_fields() -> BTreeSet<String> {
     let keys = keys.flat_map(|key| [(*key).to_owned(), key.replace('_', "")]);
     let mut fields: BTreeSet<_> = keys.map(|key| format!("definition {key}")).collect();
     for (file, code) in released::code("api") {
+        for key in table_keys(&code, "Decode", "read(ignore)") {
+            fields.insert(format!("{} {}", subject(&file), key.to_lowercase()));
+        }
         for text in code.split("b\"").skip(1) {
             let Some((name, after)) = text.split_once('"') else {
                 continue;

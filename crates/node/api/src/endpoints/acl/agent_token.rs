@@ -4,11 +4,10 @@ use agent::{Authorization, TokenKind};
 use http_server::{Response, StatusCode};
 use model::{Access, Error, Resource, Text, TokenId};
 
-use super::body::{read_object, read_text};
 use crate::call::{Call, ResponseFuture, collect_json, decode_body};
 use crate::error::permission_denied;
 use crate::error::{bad_request, internal_error, not_found};
-use crate::json::{DecodeError, Reader};
+use crate::json::{Decode, DecodeError, Reader};
 use crate::state::Api;
 
 /// The longest token. The agent sends it with each of its requests.
@@ -50,8 +49,10 @@ async fn authorize(api: &Api, caller: Text) -> Result<(), Error> {
 }
 
 pub(super) fn read_token(reader: &mut Reader<'_>) -> Result<Text, DecodeError> {
-    read_object(reader, |reader, name, token| match name {
-        b"token" => read_text(reader, token),
+    let mut token = Text::default();
+    reader.object(|reader, name| match name {
+        b"token" => token.decode(reader),
         _ => reader.skip(),
-    })
+    })?;
+    Ok(token)
 }

@@ -1,23 +1,28 @@
 //! `/v1/acl/auth-method` and `/v1/acl/auth-methods`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use gocompat::GoDuration;
 use http_server::Response;
 use model::{AclOp, AuthMethod, AuthMethodGet, AuthMethodList, ConfigValue, Text};
 
-use super::body::{read_object, read_text, read_ttl};
+use super::body::read_ttl;
 use super::requests;
 use crate::call::{Call, ResponseFuture, decode_body, json_list};
 use crate::endpoints::catalog::fields::skip_or_refuse;
 use crate::error::bad_request;
-use crate::json::{DecodeError, Encode, Object, Reader, object};
+use crate::json::{
+    Decode, DecodeError, Encode, EncodeFields, Object, Reader, ignore, object, omit, omit_empty,
+    table,
+};
 
 /// Replaces the method with the name in the path, or creates one.
 pub(crate) fn put(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let name = Text::from(call.path_param);
     Ok(requests::write(call, move |body| {
-        let mut method = decode_body(body, read_method)?;
+        let mut method = decode_body(body, AuthMethod::read)?;
         let is_update = !name.is_empty();
         if is_update && !method.name.is_empty() && method.name != name {
             return Err(bad_request(
@@ -50,23 +55,33 @@ pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     })
 }
 
-pub(super) fn read_method(reader: &mut Reader<'_>) -> Result<AuthMethod, DecodeError> {
-    read_object(reader, |reader, name, method: &mut AuthMethod| match name {
-        b"name" => read_text(reader, &mut method.name),
-        b"type" => read_text(reader, &mut method.kind),
-        b"displayname" => read_text(reader, &mut method.display_name),
-        b"description" => read_text(reader, &mut method.description),
-        b"tokenlocality" => read_text(reader, &mut method.token_locality),
-        b"maxtokenttl" => read_ttl(reader).map(|it| method.max_token_ttl = it.unwrap_or_default()),
-        b"config" => reader.map(read_value).map(|values| {
-            method.config = values
-                .into_iter()
-                .flatten()
-                .filter_map(|(key, value)| Some((key, value?)))
-                .collect();
-        }),
-        _ => skip_or_refuse(reader, name),
-    })
+table!(EncodeFields, Decode for AuthMethod {
+    name = "Name",
+    kind = "Type",
+    display_name = "DisplayName" write(omit_empty),
+    description = "Description" write(omit_empty),
+    token_locality = "TokenLocality" write(omit_empty),
+    max_token_ttl = "MaxTokenTTL" read(read_max_ttl) write(write_max_ttl),
+    is_global = "Global" read(ignore),
+    create_index = "CreateIndex" read(ignore),
+    modify_index = "ModifyIndex" read(ignore),
+    config = "Config" read(read_config) write(omit),
+    _ => skip_or_refuse,
+});
+
+fn read_max_ttl(reader: &mut Reader<'_>) -> Result<Duration, DecodeError> {
+    read_ttl(reader).map(Option::unwrap_or_default)
+}
+
+fn write_max_ttl(o: &mut Object<'_>, key: &'static str, ttl: &Duration) {
+    if !ttl.is_zero() {
+        o.field(key, &GoDuration::from(*ttl).to_string());
+    }
+}
+
+fn read_config(reader: &mut Reader<'_>) -> Result<BTreeMap<Text, ConfigValue>, DecodeError> {
+    let values = reader.map(read_value)?.unwrap_or_default();
+    Ok(values.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())
 }
 
 fn read_value(reader: &mut Reader<'_>) -> Result<Option<ConfigValue>, DecodeError> {
@@ -83,35 +98,17 @@ struct Listed(Arc<AuthMethod>);
 
 impl Encode for Listed {
     fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| method_fields(o, &self.0));
+        object(out, |o| self.0.encode_fields(o));
     }
 }
 
 impl Encode for AuthMethod {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
-            method_fields(o, self);
+            self.encode_fields(o);
             o.field("Config", &self.config);
         });
     }
-}
-
-fn method_fields(o: &mut Object<'_>, method: &AuthMethod) {
-    o.field("Name", &method.name).field("Type", &method.kind);
-    for (name, text) in [
-        ("DisplayName", &method.display_name),
-        ("Description", &method.description),
-        ("TokenLocality", &method.token_locality),
-    ] {
-        if !text.is_empty() {
-            o.field(name, text);
-        }
-    }
-    if !method.max_token_ttl.is_zero() {
-        o.field("MaxTokenTTL", &GoDuration::from(method.max_token_ttl).to_string());
-    }
-    o.field("Global", &method.is_global);
-    o.field("CreateIndex", &method.create_index).field("ModifyIndex", &method.modify_index);
 }
 
 impl Encode for ConfigValue {

@@ -3,12 +3,11 @@
 use http_server::Response;
 use model::{Login, Operation, OperationResponse};
 
-use super::body::{read_object, read_text};
 use crate::call::{Call, ResponseFuture, collect_json, decode_body, json};
 use crate::endpoints::catalog::fields::skip_or_refuse;
 use crate::endpoints::operator::unexpected_response;
 use crate::error::acl_error;
-use crate::json::{DecodeError, Reader, render};
+use crate::json::{Decode, DecodeError, Reader, render};
 
 /// The description of a token without `Meta`.
 const DESCRIPTION: &str = "token created via login";
@@ -41,9 +40,10 @@ pub(crate) fn logout(call: Call<'_>) -> Result<ResponseFuture, Response> {
 }
 
 pub(super) fn read_login(reader: &mut Reader<'_>) -> Result<Login, DecodeError> {
-    read_object(reader, |reader, name, login: &mut Login| match name {
-        b"authmethod" => read_text(reader, &mut login.method),
-        b"bearertoken" => read_text(reader, &mut login.bearer.0),
+    let mut login = Login::default();
+    reader.object(|reader, name| match name {
+        b"authmethod" => login.method.decode(reader),
+        b"bearertoken" => login.bearer.0.decode(reader),
         b"meta" => reader.pairs().map(|meta| {
             if let Some(meta) = meta.filter(|it| !it.is_empty()) {
                 login.description =
@@ -51,5 +51,6 @@ pub(super) fn read_login(reader: &mut Reader<'_>) -> Result<Login, DecodeError> 
             }
         }),
         _ => skip_or_refuse(reader, name),
-    })
+    })?;
+    Ok(login)
 }

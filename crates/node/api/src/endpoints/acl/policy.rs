@@ -4,13 +4,12 @@ use http_server::Response;
 use model::{AclOp, AclPolicy, PolicyGet, PolicyList};
 use scheduler::Priority;
 
-use super::body::read_policy;
 use super::requests::{self, parse_id, path_link, same_id};
 use super::rows::encode_listed_policy;
 use super::selectors;
 use crate::call::{Call, ResponseFuture, decode_body, json_rows, with_meta};
 use crate::error::acl_error;
-use crate::json::Envelope;
+use crate::json::{Decode, Envelope};
 
 /// The most bytes of rules in a list that are hashed on the event loop.
 const INLINE_BYTES_MAX: usize = 128 << 10;
@@ -19,7 +18,7 @@ const INLINE_BYTES_MAX: usize = 128 << 10;
 pub(crate) fn put(call: Call<'_>) -> Result<ResponseFuture, Response> {
     if call.path_param.is_empty() {
         return Ok(requests::write(call, |body| {
-            let policy = decode_body(body, read_policy)?;
+            let policy = decode_body(body, AclPolicy::read)?;
             // Older servers can't decode the field, and `true` is its default.
             Ok(AclOp::PolicyCreate(AclPolicy {
                 enforce: policy.enforce.filter(|it| !it),
@@ -29,7 +28,7 @@ pub(crate) fn put(call: Call<'_>) -> Result<ResponseFuture, Response> {
     }
     let id = parse_id(call.path_param, "policy")?;
     Ok(requests::write(call, move |body| {
-        let policy = decode_body(body, read_policy)?;
+        let policy = decode_body(body, AclPolicy::read)?;
         Ok(AclOp::PolicyUpdate(AclPolicy { id: same_id(id, policy.id)?, ..policy }))
     }))
 }

@@ -3,21 +3,21 @@
 use http_server::Response;
 use model::{AclOp, AclRole, RoleGet, RoleList};
 
-use super::body::read_role;
 use super::requests::{self, link_filter, parse_id, path_link, same_id};
 use super::selectors;
 use crate::call::{Call, ResponseFuture, decode_body, json_list};
+use crate::json::Decode;
 
 /// Replaces the role with the id in the path, or creates one.
 pub(crate) fn put(call: Call<'_>) -> Result<ResponseFuture, Response> {
     if call.path_param.is_empty() {
         return Ok(requests::write(call, |body| {
-            decode_body(body, read_role).map(AclOp::RoleCreate)
+            decode_body(body, AclRole::read).map(AclOp::RoleCreate)
         }));
     }
     let id = parse_id(call.path_param, "role")?;
     Ok(requests::write(call, move |body| {
-        let role = decode_body(body, read_role)?;
+        let role = decode_body(body, AclRole::read)?;
         Ok(AclOp::RoleUpdate(AclRole { id: same_id(id, role.id)?, ..role }))
     }))
 }

@@ -1,13 +1,19 @@
 //! Tokens, policies and roles as JSON. Empty lists are omitted, as in Consul.
 
+use acl::templates::Template;
 use model::{
     AclLink, AclPolicy, AclRole, AclWritten, Index, NodeIdentity, Privileges, REDACTED_TOKEN,
-    ServiceIdentity, TemplatedPolicy, TimeDetail, Token,
+    ServiceIdentity, TemplatedPolicy, Text, TimeDetail, Token, TokenKind,
 };
 use sha2::{Digest, Sha256};
 
+use super::body::{read_objects, read_variables};
 use super::time;
-use crate::json::{Base64, Encode, Lossy, Object, object};
+use crate::endpoints::catalog::fields::skip_or_refuse;
+use crate::json::{
+    Base64, DecodeError, Encode, EncodeFields, Lossy, Object, Reader, ignore, object, omit,
+    omit_empty, table,
+};
 
 /// The response of `/v1/acl/bootstrap`, which repeats the secret for clients of the legacy API.
 pub(super) struct Bootstrapped<'a>(pub(super) &'a Token);
@@ -54,10 +60,10 @@ pub(super) fn encode_listed_token(token: &Token, is_redacted: bool, out: &mut Ve
 fn token_fields(o: &mut Object<'_>, token: &Token, secret: &[u8]) {
     let details = &token.details;
     let content = |o: &mut Object<'_>| {
-        privilege_fields(o.field("Description", &token.description), &details.privileges);
+        details.privileges.encode_fields(o.field("Description", &token.description));
         o.field("Local", &details.is_local);
         if token.legacy_type.is_legacy() {
-            o.field("Legacy", &true).field("Type", &model::Text::from(token.legacy_type.name()));
+            o.field("Legacy", &true).field("Type", &token.legacy_type);
         }
     };
     content(o.field("AccessorID", &details.accessor).field("SecretID", &Lossy(secret)));
@@ -69,6 +75,29 @@ fn token_fields(o: &mut Object<'_>, token: &Token, secret: &[u8]) {
     }
     o.field("CreateTime", &time::format(details.created_ms, TimeDetail::default()));
     version_fields(o, content, &token.legacy_rules, [token.create_index, token.modify_index]);
+}
+
+impl Encode for TokenKind {
+    fn encode(&self, out: &mut Vec<u8>) {
+        Text::from(self.name()).encode(out);
+    }
+}
+
+// The tables of policies and roles write the fields that `version_fields` hashes.
+table!(EncodeFields, Decode for AclPolicy {
+    id = "ID" write(omit),
+    name = "Name",
+    description = "Description",
+    datacenters = "Datacenters" write(omit_empty),
+    enforce = "Enforce" write(omit_unless_false),
+    rules = "Rules" write(omit),
+    _ => skip_or_refuse,
+});
+
+fn omit_unless_false(o: &mut Object<'_>, key: &'static str, flag: &Option<bool>) {
+    if *flag == Some(false) {
+        o.field(key, flag);
+    }
 }
 
 impl Encode for AclPolicy {
@@ -91,23 +120,21 @@ pub(super) fn encode_listed_policy(policy: &AclPolicy, out: &mut Vec<u8>) {
 }
 
 fn policy_fields(o: &mut Object<'_>, policy: &AclPolicy) {
-    let content = |o: &mut Object<'_>| {
-        o.field("Name", &policy.name).field("Description", &policy.description);
-        list_field(o, "Datacenters", &policy.datacenters);
-        if !policy.is_enforced() {
-            o.field("Enforce", &false);
-        }
-    };
+    let content = |o: &mut Object<'_>| policy.encode_fields(o);
     content(o.field("ID", &policy.id));
     version_fields(o, content, &policy.rules, [policy.create_index, policy.modify_index]);
 }
 
+table!(EncodeFields, Decode for AclRole {
+    id = "ID" write(omit),
+    name = "Name",
+    description = "Description",
+    ..privileges,
+});
+
 impl Encode for AclRole {
     fn encode(&self, out: &mut Vec<u8>) {
-        let content = |o: &mut Object<'_>| {
-            o.field("Name", &self.name).field("Description", &self.description);
-            privilege_fields(o, &self.privileges);
-        };
+        let content = |o: &mut Object<'_>| self.encode_fields(o);
         object(out, |o| {
             content(o.field("ID", &self.id));
             version_fields(o, content, b"", [self.create_index, self.modify_index]);
@@ -128,54 +155,51 @@ fn version_fields(
     o.field("Hash", &Base64(&hash)).field("CreateIndex", &created).field("ModifyIndex", &modified);
 }
 
-fn privilege_fields(o: &mut Object<'_>, privileges: &Privileges) {
-    list_field(o, "Policies", &privileges.policies);
-    list_field(o, "Roles", &privileges.roles);
-    list_field(o, "ServiceIdentities", &privileges.service_identities);
-    list_field(o, "NodeIdentities", &privileges.node_identities);
-    list_field(o, "TemplatedPolicies", &privileges.templates);
-}
+table!(EncodeFields, Decode for Privileges {
+    policies = "Policies" read(read_objects) write(omit_empty),
+    roles = "Roles" read(read_objects) write(omit_empty),
+    service_identities = "ServiceIdentities" read(read_objects) write(omit_empty),
+    node_identities = "NodeIdentities" read(read_objects) write(omit_empty),
+    templates = "TemplatedPolicies" read(read_templates) write(omit_empty),
+    _ => skip_or_refuse,
+});
 
-fn list_field(o: &mut Object<'_>, name: &'static str, list: &[impl Encode]) {
-    if !list.is_empty() {
-        o.field(name, list);
+table!(Encode, Decode for AclLink {
+    id = "ID",
+    name = "Name",
+});
+
+table!(Encode, Decode for ServiceIdentity {
+    name = "ServiceName",
+    datacenters = "Datacenters" write(omit_empty),
+});
+
+table!(Encode, Decode for NodeIdentity {
+    name = "NodeName",
+    datacenter = "Datacenter",
+});
+
+table!(Encode, Decode for TemplatedPolicy {
+    id = "TemplateID" read(ignore),
+    template = "TemplateName",
+    name = "TemplateVariables" read(read_variables) write(write_variables),
+    datacenters = "Datacenters" write(omit_empty),
+});
+
+/// Decodes templated policies, and gives each the id of its template.
+fn read_templates(reader: &mut Reader<'_>) -> Result<Vec<TemplatedPolicy>, DecodeError> {
+    let mut policies: Vec<TemplatedPolicy> = read_objects(reader)?;
+    for policy in &mut policies {
+        policy.id = Template::find(&policy.template).map_or("", |it| it.id).into();
     }
+    Ok(policies)
 }
 
-impl Encode for AclLink {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("ID", &self.id).field("Name", &self.name);
-        });
-    }
-}
-
-impl Encode for ServiceIdentity {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            list_field(o.field("ServiceName", &self.name), "Datacenters", &self.datacenters)
-        });
-    }
-}
-
-impl Encode for NodeIdentity {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("NodeName", &self.name).field("Datacenter", &self.datacenter);
-        });
-    }
-}
-
-impl Encode for TemplatedPolicy {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("TemplateID", &self.id).field("TemplateName", &self.template);
-            if !self.name.is_empty() {
-                o.object("TemplateVariables", |o| {
-                    o.field("Name", &self.name);
-                });
-            }
-            list_field(o, "Datacenters", &self.datacenters);
+/// Writes the only variable of a template, if it is set.
+pub(super) fn write_variables(o: &mut Object<'_>, key: &'static str, name: &Text) {
+    if !name.is_empty() {
+        o.object(key, |o| {
+            o.field("Name", name);
         });
     }
 }

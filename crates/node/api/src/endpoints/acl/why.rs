@@ -16,7 +16,7 @@ use scheduler::Priority;
 use super::requests::parse_id;
 use crate::call::{Call, ResponseFuture, json};
 use crate::error::{acl_error, bad_request, not_found};
-use crate::json::{Encode, object};
+use crate::json::{Encode, object, table};
 use crate::state::Api;
 
 /// Explains the decision for the token with an accessor. The servers require `acl` read for each object.
@@ -139,19 +139,15 @@ async fn is_listed(api: &Api, accessor: Uuid, options: &ReadOptions) -> Result<b
     Ok(tokens.iter().any(|token| token.details.accessor == accessor))
 }
 
-impl Encode for Verdict {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Allowed", &self.allowed)
-                .field("Reason", &self.reason)
-                .field("Overridden", &self.overridden)
-                .field("WouldDeny", &self.would_deny)
-                .field("OtherDatacenters", &self.other_datacenters)
-                .field("Conflicts", &self.conflicts)
-                .field("ProposedPolicy", &self.proposed_policy);
-        });
-    }
-}
+table!(Encode for Verdict {
+    allowed = "Allowed",
+    reason = "Reason",
+    overridden = "Overridden",
+    would_deny = "WouldDeny",
+    other_datacenters = "OtherDatacenters",
+    conflicts = "Conflicts",
+    proposed_policy = "ProposedPolicy",
+});
 
 impl Encode for SourcedRule {
     fn encode(&self, out: &mut Vec<u8>) {

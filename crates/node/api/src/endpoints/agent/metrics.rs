@@ -14,7 +14,7 @@ use http_server::{Response, StatusCode};
 use model::Access;
 
 use crate::call::{Call, ResponseFuture, json};
-use crate::json::{Encode, object, render};
+use crate::json::{Encode, object, render, table};
 
 /// The content type of the Prometheus text format. Without the version Prometheus guesses the format.
 const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -81,29 +81,23 @@ impl Encode for MetricsSnapshot {
     }
 }
 
-impl Encode for Gauge {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Name", &self.name).field("Value", &self.value).field("Labels", &self.labels);
-        });
-    }
-}
+table!(Encode for Gauge {
+    name = "Name",
+    value = "Value",
+    labels = "Labels",
+});
 
-impl Encode for SampledValue {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Name", &self.name)
-                .field("Count", &self.count)
-                .field("Rate", &self.rate)
-                .field("Sum", &self.sum)
-                .field("Min", &self.min)
-                .field("Max", &self.max)
-                .field("Mean", &self.mean)
-                .field("Stddev", &self.deviation)
-                .field("Labels", &self.labels);
-        });
-    }
-}
+table!(Encode for SampledValue {
+    name = "Name",
+    count = "Count",
+    rate = "Rate",
+    sum = "Sum",
+    min = "Min",
+    max = "Max",
+    mean = "Mean",
+    deviation = "Stddev",
+    labels = "Labels",
+});
 
 /// Encodes the metrics in the Prometheus text format: each name with its type, followed by a line for each set of labels.
 fn prometheus(totals: &Totals) -> String {

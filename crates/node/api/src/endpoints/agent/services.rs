@@ -18,7 +18,7 @@ use crate::endpoints::agent::origin;
 use crate::endpoints::catalog::{EncodeRow, RowFormat};
 use crate::error::permission_denied;
 use crate::error::{bad_request, internal_error, not_found};
-use crate::json::{DecodeError, Object, Reader, decode};
+use crate::json::{Decode, Object, decode, table};
 
 impl Call<'_> {
     /// The local state of the agent, with the permissions of the request's token.
@@ -166,7 +166,7 @@ pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (local, ids) = (call.local(), call.unknown_ids());
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
-        let CheckUpdate { status, output } = decode_body(&body, read_update)?;
+        let CheckUpdate { status, output } = decode_body(&body, CheckUpdate::read)?;
         drop(body);
         let Some(status) = Status::from_name(&status) else {
             return Err(bad_request(format!("Invalid check status: '{status}'")));
@@ -260,18 +260,10 @@ struct CheckUpdate {
     output: Text,
 }
 
-fn read_update(reader: &mut Reader<'_>) -> Result<CheckUpdate, DecodeError> {
-    let mut update = CheckUpdate::default();
-    reader.object(|reader, name| {
-        match name {
-            b"status" => update.status = reader.text()?.unwrap_or_default(),
-            b"output" => update.output = reader.text()?.unwrap_or_default(),
-            _ => reader.skip()?,
-        }
-        Ok(())
-    })?;
-    Ok(update)
-}
+table!(Decode for CheckUpdate {
+    status = "Status",
+    output = "Output",
+});
 
 /// Truncates the output to `max` bytes and appends its original size.
 fn truncate_output(output: Text, max: usize) -> Text {
@@ -285,7 +277,7 @@ fn truncate_output(output: Text, max: usize) -> Text {
 }
 
 pub(crate) fn fuzz(bytes: &[u8]) {
-    if let Ok(update) = decode(bytes, read_update) {
+    if let Ok(update) = decode(bytes, CheckUpdate::read) {
         let _ = truncate_output(update.output, OUTPUT_BYTES_DEFAULT);
     }
 }

@@ -5,10 +5,8 @@ use model::{
     RegistrationMode, Service, ServicePort, Text,
 };
 
-use super::fields::{
-    read_definition, read_locality, read_ports, read_service_field, skip_or_refuse,
-};
-use crate::json::{DecodeError, Reader};
+use super::fields::{read_definition, read_ports, read_service_field, skip_or_refuse};
+use crate::json::{Decode, DecodeError, Reader};
 
 /// Decodes a registration, applies the defaults, and returns it with its datacenter.
 pub(super) fn read_registration(
@@ -22,7 +20,7 @@ pub(super) fn read_registration(
             b"datacenter" => datacenter = reader.text()?,
             b"skipnodeupdate" => keeps_node = reader.bool()?.unwrap_or_default(),
             b"nodemeta" => node.meta = reader.pairs()?.unwrap_or_default(),
-            b"locality" => locality = read_locality(reader)?,
+            b"locality" => locality.decode(reader)?,
             b"service" => service = read_service(reader)?,
             b"check" => check = read_check(reader)?,
             b"checks" => {
@@ -64,7 +62,7 @@ pub(super) fn read_registration(
 pub(crate) fn read_node(reader: &mut Reader<'_>) -> Result<Node, DecodeError> {
     let (mut node, mut locality) = (Node::default(), Locality::default());
     reader.object(|reader, name| match name {
-        b"locality" => read_locality(reader).map(|it| locality = it),
+        b"locality" => locality.decode(reader),
         b"meta" => reader.pairs().map(|meta| node.meta = meta.unwrap_or_default()),
         b"modifyindex" => reader.u64().map(|index| node.modify_index = index.unwrap_or(0)),
         _ => read_node_field(reader, name, &mut node),

@@ -1,4 +1,4 @@
-//! Decoders for the fields of services and checks that Consul added after 0.7.1.
+//! The JSON of the fields of services and checks that Consul added after 0.7.1.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use model::{
     ServiceAddresses, ServicePort, StoredDefinition, Text, TextMap, Weights, node_meta,
 };
 
-use crate::json::{DecodeError, Reader};
+use crate::json::{Decode, DecodeError, Encode, Reader, object, omit_empty, table};
 
 const NO_MESH: &str = "the service mesh is not supported; remove this field";
 
@@ -85,8 +85,21 @@ pub(crate) fn read_meta(reader: &mut Reader<'_>) -> Result<TextMap, DecodeError>
     Ok(meta)
 }
 
+table!(Encode, Decode for ServiceAddress {
+    address = "Address",
+    port = "Port",
+});
+
 pub(crate) fn read_addresses(reader: &mut Reader<'_>) -> Result<ServiceAddresses, DecodeError> {
-    Ok(reader.map(read_address)?.unwrap_or_default())
+    Ok(reader.map(ServiceAddress::read)?.unwrap_or_default())
+}
+
+impl Encode for Weights {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Passing", &self.passing).field("Warning", &self.warning);
+        });
+    }
 }
 
 pub(crate) fn read_weights(reader: &mut Reader<'_>) -> Result<Weights, DecodeError> {
@@ -99,6 +112,12 @@ pub(crate) fn read_weights(reader: &mut Reader<'_>) -> Result<Weights, DecodeErr
     Weights::new(passing.unwrap_or(0), warning.unwrap_or(0)).map_err(DecodeError::Value)
 }
 
+table!(Encode, Decode for ServicePort {
+    name = "Name",
+    port = "Port",
+    is_default = "Default",
+});
+
 pub(crate) fn read_ports(reader: &mut Reader<'_>) -> Result<Vec<ServicePort>, DecodeError> {
     const PORTS_MAX: usize = 1_000;
     let mut ports = Vec::new();
@@ -106,43 +125,20 @@ pub(crate) fn read_ports(reader: &mut Reader<'_>) -> Result<Vec<ServicePort>, De
         if ports.len() == PORTS_MAX {
             return Err(DecodeError::Value(format!("a service has at most {PORTS_MAX} ports")));
         }
-        let mut port = ServicePort::default();
-        reader.object(|reader, name| match name {
-            b"name" => reader.text().map(|it| port.name = it.unwrap_or_default()),
-            b"port" => reader.i64().map(|it| port.port = it.unwrap_or(0)),
-            b"default" => reader.bool().map(|it| port.is_default = it.unwrap_or(false)),
-            _ => reader.skip(),
-        })?;
-        ports.push(port);
-        Ok(())
+        ServicePort::read(reader).map(|port| ports.push(port))
     })?;
     Ok(ports)
 }
 
-pub(super) fn read_locality(reader: &mut Reader<'_>) -> Result<Locality, DecodeError> {
-    let mut locality = Locality::default();
-    reader.object(|reader, name| match name {
-        b"region" => reader.text().map(|it| locality.region = it.unwrap_or_default()),
-        b"zone" => reader.text().map(|it| locality.zone = it.unwrap_or_default()),
-        _ => reader.skip(),
-    })?;
-    Ok(locality)
-}
+table!(Encode, Decode for Locality {
+    region = "Region" write(omit_empty),
+    zone = "Zone" write(omit_empty),
+});
 
 pub(crate) fn read_service_locality(reader: &mut Reader<'_>) -> Result<Locality, DecodeError> {
-    let locality = read_locality(reader)?;
+    let locality = Locality::read(reader)?;
     locality.validate().map_err(DecodeError::Value)?;
     Ok(locality)
-}
-
-fn read_address(reader: &mut Reader<'_>) -> Result<ServiceAddress, DecodeError> {
-    let (mut address, mut port) = (None, None);
-    reader.object(|reader, name| match name {
-        b"address" => reader.text().map(|text| address = text),
-        b"port" => reader.i64().map(|number| port = number),
-        _ => reader.skip(),
-    })?;
-    Ok(ServiceAddress { address: address.unwrap_or_default(), port: port.unwrap_or(0) })
 }
 
 /// Decodes HTTP header values by name.

@@ -5,10 +5,7 @@ use std::sync::Arc;
 
 use gocompat::GoDuration;
 use http_server::Response;
-use model::{
-    Check, DefinitionValue, Instance, Locality, Node, Service, ServiceAddress, ServicePort, Text,
-    Weights,
-};
+use model::{Check, DefinitionValue, Instance, Node, Service, Text};
 
 use crate::call::{Call, json_rows};
 use crate::json::{Encode, Envelope, Lossy, Object, object};
@@ -237,45 +234,6 @@ fn write_check(check: &Check, service_tags: &[Text], o: &mut Object<'_>, format:
             .field("Definition", check.definition());
     }
     o.field("CreateIndex", &check.create_index).field("ModifyIndex", &check.modify_index);
-}
-
-impl Encode for Weights {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Passing", &self.passing).field("Warning", &self.warning);
-        });
-    }
-}
-
-impl Encode for ServiceAddress {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Address", &self.address).field("Port", &self.port);
-        });
-    }
-}
-
-impl Encode for ServicePort {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Name", &self.name)
-                .field("Port", &self.port)
-                .field("Default", &self.is_default);
-        });
-    }
-}
-
-impl Encode for Locality {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            if !self.region.is_empty() {
-                o.field("Region", &self.region);
-            }
-            if !self.zone.is_empty() {
-                o.field("Zone", &self.zone);
-            }
-        });
-    }
 }
 
 impl Encode for DefinitionValue {

@@ -11,7 +11,7 @@ use model::{BehaviorVersion, Lane, PreparedQuery, REDACTED_TOKEN, Text, Token, T
 use crate::call::{Call, json_rows};
 use crate::endpoints::catalog::RowFormat;
 use crate::endpoints::session::write_session;
-use crate::json::{Encode, Envelope, Object, object, render};
+use crate::json::{Encode, Envelope, Object, object, render, table};
 
 /// What the JSON of an image depends on besides the image.
 pub(super) struct ImageFormat {
@@ -154,13 +154,10 @@ impl Encode for Author {
     }
 }
 
-impl Encode for Gap {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("From", &self.from).field("To", &self.to);
-        });
-    }
-}
+table!(Encode for Gap {
+    from = "From",
+    to = "To",
+});
 
 impl Encode for Reverted {
     fn encode(&self, out: &mut Vec<u8>) {

@@ -8,7 +8,7 @@ use model::{Command, Lane, LaneUsage, Operation, OperationResponse, SourceUsage}
 use crate::call::{Call, ResponseFuture, collect_json, json};
 use crate::endpoints::operator::{operate, unexpected_response};
 use crate::error::{bad_request, cluster_error};
-use crate::json::{DecodeError, Encode, Reader, decode, object};
+use crate::json::{DecodeError, Encode, Reader, decode, object, table};
 
 /// Returns the budget and the load of each lane.
 pub(crate) fn limits(call: Call<'_>) -> Result<ResponseFuture, Response> {
@@ -70,14 +70,10 @@ impl Encode for LaneUsage {
     }
 }
 
-impl Encode for SourceUsage {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Address", &self.address)
-                .field("Rate", &self.rate)
-                .field("Bytes", &self.bytes)
-                .field("Refused", &self.refused)
-                .field("Waiting", &self.waiting);
-        });
-    }
-}
+table!(Encode for SourceUsage {
+    address = "Address",
+    rate = "Rate",
+    bytes = "Bytes",
+    refused = "Refused",
+    waiting = "Waiting",
+});

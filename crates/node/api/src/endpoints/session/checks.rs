@@ -98,7 +98,7 @@ impl Encode for ServiceCheck<'_> {
 mod tests {
     use super::*;
     use crate::endpoints::session::SessionBody;
-    use crate::json::decode;
+    use crate::json::{Decode, decode};
 
     fn read_back(body: &str, reader: BehaviorVersion) -> String {
         let given = decode(body.as_bytes(), SessionBody::read).unwrap().checks;

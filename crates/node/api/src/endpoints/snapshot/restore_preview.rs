@@ -8,7 +8,7 @@ use scheduler::{Priority, offload};
 use crate::call::{Call, ResponseFuture, json};
 use crate::endpoints::snapshot::{PART_PARAMETERS, part, restore_options, upload};
 use crate::error::internal_error;
-use crate::json::{Encode, object};
+use crate::json::{Encode, object, table};
 
 /// Compares the snapshot in the body, or a part of it, with the state of the cluster.
 ///
@@ -43,13 +43,12 @@ impl Encode for Preview {
     }
 }
 
-impl Encode for RestoreChanges {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Added", &self.added.names).field("AddedCount", &self.added.count);
-            o.field("Changed", &self.changed.names).field("ChangedCount", &self.changed.count);
-            o.field("Removed", &self.removed.names).field("RemovedCount", &self.removed.count);
-            o.field("SameCount", &self.same);
-        });
-    }
-}
+table!(Encode for RestoreChanges {
+    added.names = "Added",
+    added.count = "AddedCount",
+    changed.names = "Changed",
+    changed.count = "ChangedCount",
+    removed.names = "Removed",
+    removed.count = "RemovedCount",
+    same = "SameCount",
+});
