@@ -11,7 +11,6 @@ use model::Access;
 use crate::call::{Call, ResponseFuture};
 use crate::error::{bad_request, internal_error};
 
-mod content_hash;
 mod debug_config;
 pub(crate) mod definition;
 pub(crate) mod doctor;

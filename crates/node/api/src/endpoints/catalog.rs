@@ -22,15 +22,18 @@ use crate::state::Api;
 
 mod body;
 pub(crate) mod fields;
+mod hashstructure;
 mod node_services;
 mod rows;
+mod service;
 
-pub(crate) use body::{read_check, read_node, read_service};
+pub(crate) use body::{read_check, read_node};
 use body::{read_deregistration, read_registration};
 pub(crate) use fields::skip_or_refuse;
 pub(crate) use node_services::{node, node_services};
-use rows::ServiceNode;
 pub(crate) use rows::{EncodeRow, RowFormat};
+use service::ServiceNode;
+pub(crate) use service::{ShortService, content_hash, read_service};
 
 /// The longest list of service names that is encoded on the event loop.
 const INLINE_SERVICES_MAX: usize = 4096;

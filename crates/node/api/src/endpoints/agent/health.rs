@@ -7,10 +7,9 @@ use agent::local::{LocalState, ServiceHealth};
 use http_server::{Response, StatusCode};
 use model::{Service, Text};
 
-use super::content_hash::content_hash;
 use super::services::AgentService;
 use crate::call::{Call, ResponseFuture, json};
-use crate::endpoints::catalog::{EncodeRow, RowFormat};
+use crate::endpoints::catalog::{EncodeRow, RowFormat, content_hash};
 use crate::error::not_found;
 use crate::error::permission_denied;
 use crate::json::Object;

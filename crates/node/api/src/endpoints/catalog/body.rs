@@ -2,10 +2,11 @@
 
 use model::{
     Check, CheckType, DeregisterTarget, Deregistration, Locality, Node, Registration,
-    RegistrationMode, Service, ServicePort, Text,
+    RegistrationMode, Service, Text,
 };
 
-use super::fields::{read_definition, read_ports, read_service_field, skip_or_refuse};
+use super::fields::{read_definition, skip_or_refuse};
+use super::service::read_service;
 use crate::json::{Decode, DecodeError, Reader};
 
 /// Decodes a registration, applies the defaults, and returns it with its datacenter.
@@ -84,33 +85,6 @@ fn read_node_field(
         _ => skip_or_refuse(reader, name)?,
     }
     Ok(())
-}
-
-/// Decodes a service; `None` for `null`.
-pub(crate) fn read_service(reader: &mut Reader<'_>) -> Result<Option<Service>, DecodeError> {
-    let (mut service, mut ports) = (Service::default(), Vec::new());
-    let is_present = reader.object(|reader, name| {
-        match name {
-            b"id" => service.id = reader.text()?.unwrap_or_default(),
-            b"service" => service.name = reader.text()?.unwrap_or_default(),
-            b"tags" => service.tags = reader.texts()?,
-            b"address" => service.address = reader.text()?.unwrap_or_default(),
-            b"port" => service.port = reader.i64()?.unwrap_or_default(),
-            b"ports" => ports = read_ports(reader)?,
-            b"enabletagoverride" => {
-                service.enable_tag_override = reader.bool()?.unwrap_or_default();
-            }
-            b"modifyindex" => service.modify_index = reader.u64()?.unwrap_or(0),
-            _ => read_service_field(reader, name, &mut service)?,
-        }
-        Ok(())
-    })?;
-    ServicePort::validate_all(&ports, service.port).map_err(DecodeError::Value)?;
-    service.set_ports(ports);
-    if service.id.is_empty() {
-        service.id = service.name.clone();
-    }
-    Ok(is_present.then_some(service))
 }
 
 /// Decodes a check; `None` for `null`.

@@ -3,34 +3,13 @@
 use std::collections::BTreeMap;
 
 use model::{
-    DEFINITION_FIELDS, DefinitionType, DefinitionValue, Locality, Service, ServiceAddress,
-    ServiceAddresses, ServicePort, StoredDefinition, Text, TextMap, Weights, node_meta,
+    DEFINITION_FIELDS, DefinitionType, DefinitionValue, Locality, ServiceAddress, ServiceAddresses,
+    ServicePort, StoredDefinition, Text, TextMap, Weights, node_meta,
 };
 
 use crate::json::{Decode, DecodeError, Encode, Reader, object, omit_empty, table};
 
 const NO_MESH: &str = "the service mesh is not supported; remove this field";
-
-/// Decodes a later field of a service in the catalog, refuses it, or skips it.
-pub(crate) fn read_service_field(
-    reader: &mut Reader<'_>,
-    name: &[u8],
-    service: &mut Service,
-) -> Result<(), DecodeError> {
-    match name {
-        b"meta" => service.meta = read_meta(reader)?,
-        b"weights" => service.set_weights(read_weights(reader)?),
-        b"taggedaddresses" | b"tagged_addresses" => {
-            service.set_tagged_addresses(read_addresses(reader)?);
-        }
-        b"socketpath" | b"socket_path" => {
-            service.set_socket_path(reader.text()?.unwrap_or_default())
-        }
-        b"locality" => service.set_locality(read_service_locality(reader)?),
-        _ => skip_or_refuse_in_service(reader, name)?,
-    }
-    Ok(())
-}
 
 /// Skips an unknown field of a service, unless it asks for something unsupported.
 pub(crate) fn skip_or_refuse_in_service(

@@ -1,11 +1,11 @@
-//! The JSON of nodes, services and checks.
+//! The formats of rows, and the JSON of nodes, checks and instances.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gocompat::GoDuration;
 use http_server::Response;
-use model::{Check, DefinitionValue, Instance, Node, Service, Text};
+use model::{Check, DefinitionValue, Instance, Node, Text};
 
 use crate::call::{Call, json_rows};
 use crate::json::{Encode, Envelope, Lossy, Object, object};
@@ -53,7 +53,7 @@ impl RowFormat {
     }
 
     /// Whether to write a field that legacy responses have only if it is set.
-    fn shows(&self, is_empty: bool) -> bool {
+    pub(super) fn shows(&self, is_empty: bool) -> bool {
         !(self.is_legacy && is_empty)
     }
 
@@ -106,7 +106,7 @@ impl EncodeRow for Node {
     }
 }
 
-fn write_node_identity(node: &Node, o: &mut Object<'_>, format: &RowFormat) {
+pub(super) fn write_node_identity(node: &Node, o: &mut Object<'_>, format: &RowFormat) {
     if format.shows(node.id.is_empty()) {
         o.field("ID", &node.id);
     }
@@ -115,89 +115,6 @@ fn write_node_identity(node: &Node, o: &mut Object<'_>, format: &RowFormat) {
         o.field("Datacenter", &format.datacenter);
     }
     o.field("TaggedAddresses", &node.tagged_addresses);
-}
-
-impl EncodeRow for Service {
-    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
-        let no_tags: Option<&[Text]> = if format.is_legacy { None } else { Some(&[]) };
-        let Self {
-            id,
-            name,
-            tags,
-            address,
-            port,
-            enable_tag_override,
-            meta,
-            create_index,
-            modify_index,
-            details: _,
-        } = self;
-        o.field("ID", id)
-            .field("Service", name)
-            .field("Tags", &tags.as_deref().or(no_tags))
-            .field("Address", address)
-            .field("Port", port)
-            .field("EnableTagOverride", enable_tag_override);
-        if format.shows(meta.is_empty()) {
-            o.field("Meta", meta);
-        }
-        if !format.is_legacy {
-            o.field("Weights", &self.weights());
-            if !self.tagged_addresses().is_empty() {
-                o.field("TaggedAddresses", self.tagged_addresses());
-            }
-            if !self.socket_path().is_empty() {
-                o.field("SocketPath", &Lossy(self.socket_path()));
-            }
-            if !self.ports().is_empty() {
-                o.field("Ports", self.ports());
-            }
-            if let Some(locality) = self.locality() {
-                o.field("Locality", locality);
-            }
-        }
-        o.field("CreateIndex", create_index).field("ModifyIndex", modify_index);
-    }
-}
-
-/// A service instance in the format of `/v1/catalog/service/`: the fields of node and service in one object.
-pub(super) struct ServiceNode<'a>(pub(super) &'a Instance);
-
-impl EncodeRow for ServiceNode<'_> {
-    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
-        let Instance { node, service, .. } = self.0;
-        write_node_identity(node, o, format);
-        let node_meta = node.shown_meta();
-        if format.shows(node_meta.is_empty()) {
-            o.field("NodeMeta", &*node_meta);
-        }
-        o.field("ServiceID", &service.id)
-            .field("ServiceName", &service.name)
-            .field("ServiceTags", service.tags.as_deref().unwrap_or_default())
-            .field("ServiceAddress", &service.address);
-        if format.shows(service.meta.is_empty()) {
-            o.field("ServiceMeta", &service.meta);
-        }
-        if !format.is_legacy {
-            o.field("ServiceWeights", &service.weights());
-            if !service.tagged_addresses().is_empty() {
-                o.field("ServiceTaggedAddresses", service.tagged_addresses());
-            }
-            if !service.socket_path().is_empty() {
-                o.field("ServiceSocketPath", &Lossy(service.socket_path()));
-            }
-            if !service.ports().is_empty() {
-                o.field("ServicePorts", service.ports());
-            }
-            if let Some(locality) = service.locality() {
-                o.field("ServiceLocality", locality);
-            }
-        }
-        o.field("ServicePort", &service.port)
-            .field("ServiceEnableTagOverride", &service.enable_tag_override)
-            .field("CreateIndex", &service.create_index)
-            .field("ModifyIndex", &service.modify_index);
-    }
 }
 
 impl EncodeRow for Instance {

@@ -1,9 +1,9 @@
 //! The JSON of the rows of summaries.
 
 use jiff::Timestamp;
-use model::{ChangeTime, CheckSummary, KeySummary, NodeSummary, Service, ServiceSummary, Weights};
+use model::{ChangeTime, CheckSummary, KeySummary, NodeSummary, ServiceSummary};
 
-use crate::endpoints::catalog::{EncodeRow, RowFormat};
+use crate::endpoints::catalog::{EncodeRow, RowFormat, ShortService};
 use crate::json::{Encode, object};
 
 /// A row of a summary.
@@ -52,7 +52,7 @@ impl Encode for ServiceSummary {
 
 impl Encode for NodeSummary {
     fn encode(&self, out: &mut Vec<u8>) {
-        let services: Vec<_> = self.services.iter().map(|it| ServiceRow(it)).collect();
+        let services: Vec<_> = self.services.iter().map(|it| ShortService(it)).collect();
         object(out, |o| {
             o.field("Node", &self.node.name)
                 .field("Address", &self.node.address)
@@ -62,23 +62,6 @@ impl Encode for NodeSummary {
                 o.field("Meta", &*meta);
             }
             o.field("Services", &services).field("Checks", &self.checks);
-        });
-    }
-}
-
-/// A service with only those fields of a current Consul that are set, since the lists are long.
-struct ServiceRow<'a>(&'a Service);
-
-impl Encode for ServiceRow<'_> {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            self.0.write_fields(o, &RowFormat::legacy());
-            if self.0.weights() != Weights::default() {
-                o.field("Weights", &self.0.weights());
-            }
-            if !self.0.tagged_addresses().is_empty() {
-                o.field("TaggedAddresses", self.0.tagged_addresses());
-            }
         });
     }
 }
