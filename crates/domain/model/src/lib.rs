@@ -22,6 +22,7 @@ mod event;
 pub mod history;
 mod kv;
 mod open_enum;
+pub mod operation;
 mod operator;
 pub mod pages;
 mod query;
@@ -103,6 +104,7 @@ pub use kv::replication::{
 };
 pub use kv::txn::{TXN_OPS_MAX, TxnError, TxnOutcome, TxnRead, TxnResult};
 pub use kv::{KvEntry, KvGet, KvKeys, KvList, KvOp, KvParts, KvVerb, VALUE_MAX};
+pub use operation::{Operation, OperationResponse, TypedOperation};
 pub use operator::autopilot::{AutopilotConfig, AutopilotSet, ClusterHealth, ServerHealth};
 pub use operator::comparison::{
     ComparedServer, DigestReport, DigestRequest, NotCompared, RepairPhase, StateComparison,
@@ -110,10 +112,7 @@ pub use operator::comparison::{
 };
 pub use operator::lanes::{Lane, LaneUsage, SourceUsage};
 pub use operator::version::{LEGACY_VERSION, server_meta};
-pub use operator::{
-    KeyringPool, KeyringVerb, Operation, OperationResponse, Peers, RaftConfiguration, RaftServer,
-    ServerRole,
-};
+pub use operator::{KeyringPool, KeyringVerb, Peers, RaftConfiguration, RaftServer, ServerRole};
 pub use query::details::QueryDetails;
 pub use query::{
     ExecuteOptions, ExplainedQuery, PreparedQuery, QueryExecute, QueryExecuteRemote, QueryExplain,

@@ -98,38 +98,7 @@ impl Request {
     pub fn is_idempotent(&self) -> bool {
         match self {
             Self::Read(..) | Self::Ping => true,
-            Self::Operate(operation, _) => match operation {
-                Operation::Trust(request) => request.is_idempotent(),
-                Operation::Peers
-                | Operation::Datacenters
-                | Operation::DatacenterCoordinates
-                | Operation::Probe
-                | Operation::RaftConfiguration
-                | Operation::KvReplication
-                | Operation::AutopilotConfig
-                | Operation::AutopilotHealth
-                | Operation::Limits
-                | Operation::ReportArchives(_)
-                | Operation::CompareStates
-                | Operation::RequestDigests(_)
-                | Operation::Keyring(_)
-                | Operation::PoolKeyring { .. }
-                | Operation::ResolveToken
-                | Operation::ResolveRules(_)
-                | Operation::AclVersion(_)
-                | Operation::AclReplication
-                | Operation::AclReplicationAcceptLoss
-                | Operation::SessionRenew(_)
-                | Operation::UpdateCoordinate(_)
-                | Operation::BootstrapPromise { .. } => true,
-                Operation::RaftRemovePeer(_)
-                | Operation::TransferLeader(_)
-                | Operation::ReportDigests(_)
-                | Operation::Revert(_)
-                | Operation::Login(_)
-                | Operation::Logout
-                | Operation::FireEvent(_) => false,
-            },
+            Self::Operate(operation, _) => operation.is_idempotent(),
             Self::Write(..) => false,
         }
     }

@@ -257,42 +257,6 @@ impl ReadRequest {
 }
 
 impl Operation {
-    /// Returns the name for log lines.
-    pub fn name(&self) -> &'static str {
-        match self {
-            Self::Peers => "Peers",
-            Self::Datacenters => "Datacenters",
-            Self::DatacenterCoordinates => "DatacenterCoordinates",
-            Self::Probe => "Probe",
-            Self::RaftConfiguration => "RaftConfiguration",
-            Self::RaftRemovePeer(_) => "RaftRemovePeer",
-            Self::Keyring(_) => "Keyring",
-            Self::PoolKeyring { .. } => "PoolKeyring",
-            Self::ResolveToken => "ResolveToken",
-            Self::ResolveRules(_) => "ResolveRules",
-            Self::AclVersion(_) => "AclVersion",
-            Self::AclReplication => "AclReplication",
-            Self::AclReplicationAcceptLoss => "AclReplicationAcceptLoss",
-            Self::SessionRenew(_) => "SessionRenew",
-            Self::FireEvent(_) => "FireEvent",
-            Self::UpdateCoordinate(_) => "UpdateCoordinate",
-            Self::BootstrapPromise { .. } => "BootstrapPromise",
-            Self::TransferLeader(_) => "TransferLeader",
-            Self::AutopilotConfig => "AutopilotConfig",
-            Self::AutopilotHealth => "AutopilotHealth",
-            Self::Limits => "Limits",
-            Self::Trust(_) => "Trust",
-            Self::Login(_) => "Login",
-            Self::Logout => "Logout",
-            Self::Revert(_) => "Revert",
-            Self::ReportArchives(_) => "ReportArchives",
-            Self::CompareStates => "CompareStates",
-            Self::RequestDigests(_) => "RequestDigests",
-            Self::ReportDigests(_) => "ReportDigests",
-            Self::KvReplication => "KvReplication",
-        }
-    }
-
     /// Checks that the caller's token allows the operation.
     ///
     /// # Errors
