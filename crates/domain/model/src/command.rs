@@ -11,35 +11,71 @@ use crate::{
     TxnOp, TxnOutcome,
 };
 
-/// A change of the replicated state. The variant's name is its tag in the log and must never change.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Command {
+/// Declares [`Command`] from a table.
+///
+/// A row has the variant and the results of `token_check` and `lane`. These are expressions, which may use the payload.
+macro_rules! commands {
+    ($(
+        $(#[$meta:meta])*
+        $name:ident $(($payload:ident: $type:ty))? $({ $($fields:tt)* })?,
+        token $token:expr, lane $lane:expr;
+    )*) => {
+        /// A change of the replicated state. The variant's name is its tag in the log and must never change.
+        #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+        pub enum Command { $($(#[$meta])* $name $(($type))? $({ $($fields)* })?,)* }
+
+        #[allow(unused_variables, reason = "few rows depend on their payload")]
+        impl Command {
+            /// Returns the name for log lines.
+            pub fn name(&self) -> &'static str {
+                if let Self::KeepUnchanged(command) = self {
+                    return command.name();
+                }
+                match self { $(Self::$name { .. } => stringify!($name),)* }
+            }
+
+            /// Returns how the sender's token is checked before the command is proposed.
+            pub fn token_check(&self) -> TokenCheck {
+                use TokenCheck::*;
+                match self { $(Self::$name { $(0: $payload,)? .. } => $token,)* }
+            }
+
+            /// Returns the lane of a client's command.
+            pub fn lane(&self) -> Lane {
+                use Lane::*;
+                match self { $(Self::$name { $(0: $payload,)? .. } => $lane,)* }
+            }
+        }
+    };
+}
+
+commands! {
     /// Registers a node, a service and checks. Returns [`CommandResponse::Nothing`].
-    Register(Box<Registration>),
+    Register(it: Box<Registration>), token registration_check(it), lane Lane::of_registration(it);
     /// Deregisters a node, a service or a check. Returns [`CommandResponse::Nothing`].
-    Deregister(Deregistration),
+    Deregister(it: Deregistration), token ExistsIfVersion8, lane Catalog;
     /// Executes one operation on a key. Returns [`CommandResponse::Applied`].
-    Kv(KvOp),
+    Kv(op: KvOp), token Exists, lane Lane::of_key(op);
     /// Executes several operations on keys atomically. Returns [`CommandResponse::Txn`].
-    Txn(Vec<KvOp>),
+    Txn(ops: Vec<KvOp>), token Exists, lane Lane::of_keys(ops);
     /// Executes operations on the catalog and on keys atomically. Returns [`CommandResponse::CatalogTxn`].
-    CatalogTxn(Vec<TxnOp>),
+    CatalogTxn(ops: Vec<TxnOp>), token Exists, lane Lane::of_operations(ops);
     /// Creates a session. Returns [`CommandResponse::Id`].
-    SessionCreate(Box<Session>),
+    SessionCreate(session: Box<Session>), token ExistsIfVersion8, lane Sessions;
     /// Destroys a session. Returns [`CommandResponse::Nothing`], even if there is no such session.
-    SessionDestroy(Uuid),
+    SessionDestroy(id: Uuid), token ExistsIfVersion8, lane Sessions;
     /// Creates or replaces an ACL token. Returns [`CommandResponse::Id`].
-    AclSet(Box<AclToken>),
+    AclSet(token: Box<AclToken>), token Management, lane Catalog;
     /// Deletes an ACL token. Returns [`CommandResponse::Nothing`], even if there is no such token.
-    AclDelete(TokenId),
+    AclDelete(id: TokenId), token Management, lane Catalog;
     /// Changes the replica of the ACL datacenter's tokens. Returns [`CommandResponse::Nothing`].
-    AclReplicate(AclReplicate),
+    AclReplicate(changes: AclReplicate), token Management, lane Consensus;
     /// Creates or replaces a prepared query. Returns [`CommandResponse::Id`].
-    QuerySet(Box<QuerySet>),
+    QuerySet(set: Box<QuerySet>), token Exists, lane Catalog;
     /// Deletes a prepared query. Returns [`CommandResponse::Nothing`].
-    QueryDelete(Uuid),
+    QueryDelete(id: Uuid), token Exists, lane Catalog;
     /// Updates the network coordinates of nodes. Returns [`CommandResponse::Nothing`].
-    Coordinates(Vec<NodeCoordinate>),
+    Coordinates(coordinates: Vec<NodeCoordinate>), token Skip, lane Health;
     /// Destroys a session whose TTL has expired. Has no effect in another term of the log. Returns
     /// [`CommandResponse::Nothing`], even if there is no such session.
     SessionExpire {
@@ -47,35 +83,44 @@ pub enum Command {
         id: Uuid,
         /// The term of the leader whose timer has expired. The leader of a later term has timers of its own.
         term: u64,
-    },
+    }, token Skip, lane Consensus;
     /// Starts the lock-delay of the keys that sessions have lost up to this log index. Returns
     /// [`CommandResponse::Nothing`].
-    LockDelaysBegin(u64),
+    LockDelaysBegin(log_index: u64), token Skip, lane Consensus;
     /// Removes the tombstones of deletions up to this index. Returns [`CommandResponse::Nothing`].
-    TombstoneReap(Index),
+    TombstoneReap(index: Index), token Skip, lane Consensus;
     /// Starts a restore. Returns [`CommandResponse::Nothing`].
-    RestoreBegin(RestoreBegin),
+    RestoreBegin(begin: RestoreBegin), token Management, lane Consensus;
     /// Adds a chunk of records to a restore. Returns [`CommandResponse::Nothing`].
-    RestoreChunk(RestoreChunk),
+    RestoreChunk(chunk: RestoreChunk), token Management, lane Consensus;
     /// Makes the restored state the current one. Returns [`CommandResponse::Nothing`].
-    RestoreCommit(RestoreCommit),
+    RestoreCommit(commit: RestoreCommit), token Management, lane Consensus;
     /// Changes the keys that are copied from another datacenter. Returns [`CommandResponse::Applied`].
-    KvReplication(KvReplicationOp),
+    KvReplication(op: KvReplicationOp), token Exists, lane Keys;
     /// Changes a token, policy or role. Returns [`CommandResponse::Acl`], or nothing for a deletion.
-    Acl(Box<AclOp>),
+    Acl(op: Box<AclOp>), token if op.is_bootstrap() { Skip } else { Management }, lane Catalog;
     /// Replaces the rules of autopilot. Returns [`CommandResponse::Applied`].
-    AutopilotSet(Box<AutopilotSet>),
+    AutopilotSet(set: Box<AutopilotSet>), token Exists, lane Consensus;
     /// Sets the budgets of these lanes in writes per second; 0 for none. Returns [`CommandResponse::Nothing`].
-    LimitsSet(Vec<(Lane, u64)>),
+    LimitsSet(budgets: Vec<(Lane, u64)>), token Exists, lane Consensus;
     /// Executes a command, and leaves each key, node, service and check that it would write unchanged as it is, with its
     /// modify index. Returns what that command returns.
     ///
     /// Only the leader creates it, for a sender with [`crate::BehaviorChange::UnchangedWrites`].
-    KeepUnchanged(Box<Self>),
+    KeepUnchanged(command: Box<Self>), token command.token_check(), lane command.lane();
     /// Configures or purges history, or writes earlier versions of objects.
-    History(Box<HistoryOp>),
+    History(op: Box<HistoryOp>),
+        token Management, lane if matches!(**op, HistoryOp::Revert(_)) { Keys } else { Consensus };
     /// Changes the table of the authority. Only the leader proposes it. Returns [`CommandResponse::Applied`].
-    Trust(Box<crate::trust::TrustChange>),
+    Trust(change: Box<crate::trust::TrustChange>), token Management, lane Consensus;
+}
+
+/// Before version 8 of the ACL rules, everyone may register nodes and checks, even with an unknown token.
+fn registration_check(registration: &Registration) -> TokenCheck {
+    match &registration.service {
+        Some(service) if service.name != CONSUL => TokenCheck::Exists,
+        _ => TokenCheck::ExistsIfVersion8,
+    }
 }
 
 impl Command {
@@ -101,45 +146,6 @@ impl Command {
         match self {
             Self::KeepUnchanged(command) => command,
             command => command,
-        }
-    }
-
-    /// Returns how the sender's token is checked before the command is proposed.
-    pub fn token_check(&self) -> TokenCheck {
-        match self {
-            Self::KeepUnchanged(command) => command.token_check(),
-            Self::Acl(op) if op.is_bootstrap() => TokenCheck::Skip,
-            Self::Acl(_)
-            | Self::AclSet(_)
-            | Self::AclDelete(_)
-            | Self::AclReplicate(_)
-            | Self::History(_)
-            | Self::Trust(_)
-            | Self::RestoreBegin(_)
-            | Self::RestoreChunk(_)
-            | Self::RestoreCommit(_) => TokenCheck::Management,
-            // Before version 8 of the ACL rules, everyone may register nodes and checks, even with an unknown token.
-            Self::Register(registration)
-                if (registration.service.as_ref()).is_none_or(|service| service.name == CONSUL) =>
-            {
-                TokenCheck::ExistsIfVersion8
-            }
-            Self::Register(_)
-            | Self::Kv(_)
-            | Self::Txn(_)
-            | Self::CatalogTxn(_)
-            | Self::KvReplication(_)
-            | Self::AutopilotSet(_)
-            | Self::LimitsSet(_)
-            | Self::QuerySet(_)
-            | Self::QueryDelete(_) => TokenCheck::Exists,
-            Self::Deregister(_) | Self::SessionCreate(_) | Self::SessionDestroy(_) => {
-                TokenCheck::ExistsIfVersion8
-            }
-            Self::SessionExpire { .. }
-            | Self::LockDelaysBegin(_)
-            | Self::Coordinates(_)
-            | Self::TombstoneReap(_) => TokenCheck::Skip,
         }
     }
 }

@@ -30,38 +30,6 @@ pub trait StateLookup {
 }
 
 impl Command {
-    /// Returns the name for log lines.
-    pub fn name(&self) -> &'static str {
-        match self {
-            Self::Register(_) => "Register",
-            Self::Deregister(_) => "Deregister",
-            Self::KeepUnchanged(command) => command.name(),
-            Self::Kv(_) => "Kv",
-            Self::Txn(_) => "Txn",
-            Self::CatalogTxn(_) => "CatalogTxn",
-            Self::AutopilotSet(_) => "AutopilotSet",
-            Self::LimitsSet(_) => "LimitsSet",
-            Self::History(_) => "History",
-            Self::Trust(_) => "Trust",
-            Self::KvReplication(_) => "KvReplication",
-            Self::SessionCreate(_) => "SessionCreate",
-            Self::SessionDestroy(_) => "SessionDestroy",
-            Self::SessionExpire { .. } => "SessionExpire",
-            Self::LockDelaysBegin(_) => "LockDelaysBegin",
-            Self::Acl(_) => "Acl",
-            Self::AclSet(_) => "AclSet",
-            Self::AclDelete(_) => "AclDelete",
-            Self::AclReplicate(_) => "AclReplicate",
-            Self::QuerySet(_) => "QuerySet",
-            Self::QueryDelete(_) => "QueryDelete",
-            Self::Coordinates(_) => "Coordinates",
-            Self::TombstoneReap(_) => "TombstoneReap",
-            Self::RestoreBegin(_) => "RestoreBegin",
-            Self::RestoreChunk(_) => "RestoreChunk",
-            Self::RestoreCommit(_) => "RestoreCommit",
-        }
-    }
-
     /// Checks that the sender's token allows the command.
     ///
     /// `Ok(Some(response))` rejects the command with that response: a transaction reports the missing rule for each

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{CatalogRow, Command, Error, KvOp, KvVerb, TxnOp};
+use crate::{CatalogRow, Error, KvOp, KvVerb, Registration, TxnOp};
 
 /// A class of writes. Earlier variants have a higher priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -40,7 +40,19 @@ impl Lane {
         Self::ALL.into_iter().find(|it| *it != Self::Consensus && it.name().as_bytes() == name)
     }
 
-    fn of_key(op: &KvOp) -> Self {
+    pub(crate) fn of_registration(it: &Registration) -> Self {
+        if it.service.is_none() && !it.checks.is_empty() { Self::Health } else { Self::Catalog }
+    }
+
+    pub(crate) fn of_keys(ops: &[KvOp]) -> Self {
+        Self::of_transaction(ops.iter().map(Self::of_key))
+    }
+
+    pub(crate) fn of_operations(ops: &[TxnOp]) -> Self {
+        Self::of_transaction(ops.iter().filter_map(Self::of_operation))
+    }
+
+    pub(crate) fn of_key(op: &KvOp) -> Self {
         let has_session =
             matches!(op.verb, KvVerb::Lock(_) | KvVerb::Unlock(_) | KvVerb::CheckSession(_));
         if has_session { Self::Sessions } else { Self::Keys }
@@ -58,43 +70,6 @@ impl Lane {
     /// A transaction with a lock is a lock write. Any other has the lowest lane of its writes.
     fn of_transaction(lanes: impl Iterator<Item = Self>) -> Self {
         lanes.max_by_key(|lane| (*lane == Self::Sessions, *lane)).unwrap_or(Self::Keys)
-    }
-}
-
-impl Command {
-    /// Returns the lane of a client's command.
-    pub fn lane(&self) -> Lane {
-        match self {
-            Self::KeepUnchanged(command) => command.lane(),
-            Self::Kv(op) => Lane::of_key(op),
-            Self::Txn(ops) => Lane::of_transaction(ops.iter().map(Lane::of_key)),
-            Self::CatalogTxn(ops) => {
-                Lane::of_transaction(ops.iter().filter_map(Lane::of_operation))
-            }
-            Self::SessionCreate(_) | Self::SessionDestroy(_) => Lane::Sessions,
-            Self::Register(it) if it.service.is_none() && !it.checks.is_empty() => Lane::Health,
-            Self::Coordinates(_) => Lane::Health,
-            Self::Register(_)
-            | Self::Deregister(_)
-            | Self::QuerySet(_)
-            | Self::QueryDelete(_)
-            | Self::Acl(_)
-            | Self::AclSet(_)
-            | Self::AclDelete(_) => Lane::Catalog,
-            Self::KvReplication(_) => Lane::Keys,
-            Self::History(op) if matches!(**op, crate::history::HistoryOp::Revert(_)) => Lane::Keys,
-            Self::LimitsSet(_)
-            | Self::History(_)
-            | Self::AutopilotSet(_)
-            | Self::AclReplicate(_)
-            | Self::Trust(_)
-            | Self::SessionExpire { .. }
-            | Self::LockDelaysBegin(_)
-            | Self::TombstoneReap(_)
-            | Self::RestoreBegin(_)
-            | Self::RestoreChunk(_)
-            | Self::RestoreCommit(_) => Lane::Consensus,
-        }
     }
 }
 
@@ -147,7 +122,7 @@ impl Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{CatalogVerb, Check, Registration, Service, Text};
+    use crate::{CatalogVerb, Check, Command, Service, Text};
 
     #[test]
     fn commands_have_their_lanes() {
