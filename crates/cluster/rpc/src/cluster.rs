@@ -8,7 +8,7 @@ use futures::TryFutureExt as _;
 use futures::future::BoxFuture;
 use model::{
     Command, CommandResponse, Error, Operation, OperationResponse, Peers, ReadRequest,
-    ReadResponse, Text, TypedRead,
+    ReadResponse, Text, TypedOperation, TypedRead, operation,
 };
 use protocol::{
     Consistency, Leveled as _, Meta, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary,
@@ -202,14 +202,17 @@ impl Cluster {
 
     /// Runs an operation outside of the replicated state.
     ///
+    /// A struct of [`model::operation`] returns its own response type, and an [`Operation`] an [`OperationResponse`].
+    ///
     /// # Errors
     /// The servers' errors.
-    pub async fn operate(
+    pub async fn operate<O: TypedOperation>(
         &self,
-        operation: Operation,
+        operation: O,
         options: OperateOptions,
-    ) -> Result<OperationResponse, Error> {
-        self.backend.operate(operation, options).await
+    ) -> Result<O::Response, Error> {
+        let response = self.backend.operate(operation.into(), options).await?;
+        O::from_response(response).ok_or_else(unexpected_response)
     }
 
     /// Returns the leader and the voters, without a request to the leader.
@@ -217,10 +220,7 @@ impl Cluster {
     /// # Errors
     /// If no server can be reached.
     pub async fn peers(&self) -> Result<Peers, Error> {
-        match self.operate(Operation::Peers, OperateOptions::default()).await? {
-            OperationResponse::Peers(peers) => Ok(peers),
-            _ => Err(unexpected_response()),
-        }
+        self.operate(operation::Peers, OperateOptions::default()).await
     }
 }
 

@@ -1,8 +1,7 @@
 //! The lists of datacenters, which servers before feature level 3 don't have.
 
-use model::{DatacenterCoordinates, Error, Operation, OperationResponse, Text};
+use model::{DatacenterCoordinates, Error, Text, TypedOperation, operation};
 
-use crate::remote::unexpected_response;
 use crate::{Cluster, OperateOptions};
 
 impl Cluster {
@@ -12,11 +11,7 @@ impl Cluster {
     /// # Errors
     /// If no server responds.
     pub async fn datacenters(&self) -> Result<Option<Vec<Text>>, Error> {
-        match self.list(Operation::Datacenters).await? {
-            Some(OperationResponse::Datacenters(names)) => Ok(Some(names)),
-            Some(_) => Err(unexpected_response()),
-            None => Ok(None),
-        }
+        self.list(operation::Datacenters).await
     }
 
     /// Returns the WAN coordinates of the servers by datacenter; `None` as for [`Self::datacenters`].
@@ -26,14 +21,10 @@ impl Cluster {
     pub async fn datacenter_coordinates(
         &self,
     ) -> Result<Option<Vec<DatacenterCoordinates>>, Error> {
-        match self.list(Operation::DatacenterCoordinates).await? {
-            Some(OperationResponse::DatacenterCoordinates(lists)) => Ok(Some(lists)),
-            Some(_) => Err(unexpected_response()),
-            None => Ok(None),
-        }
+        self.list(operation::DatacenterCoordinates).await
     }
 
-    async fn list(&self, operation: Operation) -> Result<Option<OperationResponse>, Error> {
+    async fn list<O: TypedOperation>(&self, operation: O) -> Result<Option<O::Response>, Error> {
         match self.operate(operation, OperateOptions::default()).await {
             // This agent has sent nothing. The error of a failed call would be `Error::Remote`.
             Err(Error::NoServers | Error::Unavailable(_) | Error::ServerTooOld(_)) => Ok(None),

@@ -1,6 +1,6 @@
 //! Token lookups, which work with servers of every release.
 
-use model::{Error, Operation, OperationResponse, ResolvedToken, Text};
+use model::{Error, ResolvedToken, Text, operation};
 
 use crate::{Cluster, OperateOptions};
 
@@ -12,11 +12,11 @@ impl Cluster {
     pub async fn resolve_token(&self, token: Text) -> Result<ResolvedToken, Error> {
         let options = OperateOptions { token, ..OperateOptions::default() };
         let mut result =
-            self.operate(Operation::ResolveRules(Text::default()), options.clone()).await;
+            self.operate(operation::ResolveRules(Text::default()), options.clone()).await;
         if result.as_ref().is_err_and(Error::is_server_too_old) {
-            result = self.operate(Operation::ResolveToken, options).await;
+            result = self.operate(operation::ResolveToken, options).await;
         }
-        resolved(result?)
+        Ok(*result?)
     }
 
     /// Asks what a token may do in another datacenter. Only the ACL datacenter evaluates policies for one that isn't its own.
@@ -30,13 +30,6 @@ impl Cluster {
         acl_datacenter: Text,
     ) -> Result<ResolvedToken, Error> {
         let options = OperateOptions { token, datacenter: acl_datacenter, stale: false };
-        resolved(self.operate(Operation::ResolveRules(datacenter), options).await?)
-    }
-}
-
-fn resolved(response: OperationResponse) -> Result<ResolvedToken, Error> {
-    match response {
-        OperationResponse::Policy(resolved) => Ok(*resolved),
-        _ => Err(Error::Internal("unexpected response to a token lookup".to_owned())),
+        Ok(*self.operate(operation::ResolveRules(datacenter), options).await?)
     }
 }

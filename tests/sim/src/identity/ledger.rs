@@ -7,7 +7,7 @@ use std::time::Duration;
 use authority::join_token::Invitation;
 use locks::Mutex;
 use model::trust::{JoinToken, TrustRequest, TrustResponse};
-use model::{Error, Operation, OperationResponse, Text};
+use model::{Text, operation};
 use rpc::OperateOptions;
 use server::{TrustTable, WallClock as _};
 
@@ -68,10 +68,7 @@ impl Ledger {
     ) -> CallOutcome<TrustResponse> {
         let options = OperateOptions { token, ..OperateOptions::default() };
         let call = async {
-            match server.cluster.operate(Operation::Trust(Box::new(request)), options).await? {
-                OperationResponse::Trust(response) => Ok(*response),
-                other => Err(Error::Internal(format!("unexpected response {other:?}"))),
-            }
+            Ok(*server.cluster.operate(operation::Trust(Box::new(request)), options).await?)
         };
         self.world.call(server, TIMEOUT, Box::pin(call)).await
     }

@@ -3,7 +3,7 @@
 use model::history::{
     Configure, HistoryOp, Image, Kind, Point, Purge, Refusal, RevertRequest, RevertTarget, Reverted,
 };
-use model::{Command, Operation, OperationResponse, RestoreMode, RestorePart, Section, Text};
+use model::{Command, RestoreMode, RestorePart, Section, Text, operation};
 use rand::RngExt;
 use rpc::{OperateOptions, RestoreOptions, SaveOptions};
 
@@ -149,14 +149,10 @@ impl Caller {
     async fn reverse(&mut self, request: RevertTarget, target: StepId) -> Option<()> {
         let (server, token) = (self.server()?, self.identity.secret.clone());
         let operation =
-            Operation::Revert(Box::new(RevertRequest { target: request, dry_run: false }));
+            operation::Revert(Box::new(RevertRequest { target: request, dry_run: false }));
         let call =
             server.cluster.operate(operation, OperateOptions { token, ..Default::default() });
-        let OperationResponse::Reverted(outcome) =
-            self.authored(&server, UNLESS_UNCHANGED, call).await?
-        else {
-            return None;
-        };
+        let outcome = self.authored(&server, UNLESS_UNCHANGED, call).await?;
         if matches!(*outcome, Err(Refusal::Changed(..))) {
             self.run.count("conflicts of undo or revert");
         }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use model::{
-    Behavior, Command, CommandResponse, Error, KvEntry, KvGet, KvOp, KvVerb, Operation,
-    OperationResponse, Session, SessionInfo, Text, Uuid,
+    Behavior, Command, CommandResponse, Error, KvEntry, KvGet, KvOp, KvVerb, Session, SessionInfo,
+    Text, Uuid, operation,
 };
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -160,17 +160,15 @@ impl LockClient {
             return false;
         }
         let called = self.world.now();
-        let renew = Operation::SessionRenew(session.id);
+        let renew = operation::SessionRenew(session.id);
         let call = handle.cluster.operate(renew, OperateOptions::default());
         match self.world.call(handle, TIMEOUT, call).await {
-            CallOutcome::Answer(OperationResponse::Session(Some(_))) => {
+            CallOutcome::Answer(Some(_)) => {
                 self.record(session.number, EventKind::Renewed, called, true);
                 self.set_renewal();
             }
-            CallOutcome::Answer(OperationResponse::Session(None)) => {
-                self.record_gone(&session, called)
-            }
-            CallOutcome::Answer(_) | CallOutcome::Refused(_) | CallOutcome::Unknown => {}
+            CallOutcome::Answer(None) => self.record_gone(&session, called),
+            CallOutcome::Refused(_) | CallOutcome::Unknown => {}
         }
         true
     }

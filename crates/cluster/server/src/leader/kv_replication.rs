@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::{
-    Command, CommandResponse, Error, Index, KvCursor, KvPage, KvPass, KvReplicationOp, KvSource,
+    Command, CommandResponse, Error, Index, KvCursor, KvPage, KvPass, KvReplicationOp,
     ReadRequest, ReadResponse, Text,
 };
 use protocol::FeatureLevel;

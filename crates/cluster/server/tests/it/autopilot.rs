@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use model::{
-    AutopilotConfig, AutopilotSet, ClusterHealth, Command, CommandResponse, Operation,
-    OperationResponse,
-};
+use model::{AutopilotConfig, AutopilotSet, ClusterHealth, Command, CommandResponse, operation};
 use server::NotReady;
 use tokio::time::sleep;
 
@@ -18,10 +15,7 @@ async fn configure(env: &TestServers, config: AutopilotConfig, cas: Option<u64>)
 
 async fn health_after(env: &TestServers, seconds: u64) -> ClusterHealth {
     sleep(Duration::from_secs(seconds)).await;
-    match env.operate(env.follower().await, Operation::AutopilotHealth, false).await {
-        Ok(OperationResponse::AutopilotHealth(health)) => health,
-        other => panic!("{other:?}"),
-    }
+    env.operate(env.follower().await, operation::AutopilotHealth, false).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -66,8 +60,7 @@ async fn rules_are_compared_by_index_and_survive_a_checkpoint() {
     env.servers[&1].consensus().checkpoint().await.unwrap();
     env.kill(1).await;
     env.run(1).await;
-    let result = env.operate(1, Operation::AutopilotConfig, false).await;
-    let Ok(OperationResponse::AutopilotConfig(stored)) = result else { panic!("{result:?}") };
+    let stored = env.operate(1, operation::AutopilotConfig, false).await.unwrap();
     assert_eq!(stored.min_quorum, 5);
     assert!(configure(&env, rules, Some(stored.modify_index)).await);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus::NodeId;
 use model::{
     DigestReport, DigestRequest, KvGet, NotCompared, Operation, OperationResponse, StateComparison,
-    StateStatus, Uuid,
+    StateStatus, Uuid, operation,
 };
 use protocol::FeatureLevel;
 use rpc::Consistency;
@@ -35,10 +35,7 @@ async fn followers(env: &TestServers) -> Vec<NodeId> {
 }
 
 async fn compare(env: &TestServers, through: NodeId) -> StateComparison {
-    match env.operate(through, Operation::CompareStates, false).await {
-        Ok(OperationResponse::StateComparison(comparison)) => comparison,
-        other => panic!("{other:?}"),
-    }
+    env.operate(through, operation::CompareStates, false).await.unwrap()
 }
 
 fn result(comparison: &StateComparison, id: NodeId) -> (StateStatus, String) {
@@ -52,8 +49,7 @@ async fn stale_value(env: &TestServers, id: NodeId, key: &str) -> String {
 }
 
 async fn unhealthy(env: &TestServers) -> Vec<String> {
-    let result = env.operate(env.leader().await, Operation::AutopilotHealth, false).await;
-    let Ok(OperationResponse::AutopilotHealth(health)) = result else { panic!("{result:?}") };
+    let health = env.operate(env.leader().await, operation::AutopilotHealth, false).await.unwrap();
     health.servers.into_iter().filter(|it| !it.healthy).map(|it| it.server.node).collect()
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{CommandResponse, Error, KvGet, Operation, OperationResponse, Text};
+use model::{CommandResponse, Error, KvGet, Text, operation};
 use rpc::{
     CallError, Cluster, Hop, ReadOptions, Request, RestoreOptions, RpcClient, SaveOptions,
     ServerError, WriteOptions,
@@ -63,10 +63,7 @@ async fn probed() -> (Federation, Cluster, u64) {
 }
 
 async fn listed(env: &Federation) -> Vec<Text> {
-    match env.dc(1).operate(11, Operation::Datacenters, false).await {
-        Ok(OperationResponse::Datacenters(names)) => names,
-        other => panic!("{other:?}"),
-    }
+    env.dc(1).operate(11, operation::Datacenters, false).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -234,10 +231,7 @@ async fn coordinates_are_listed_by_datacenter_without_the_suffix() {
     let env = Federation::start(&[1, 1]).await;
     let has_coordinate = || env.dc(2).wan[&21].coordinate_of("server-11.dc1").is_some();
     env.dc(2).wait_until("dc1 has a coordinate", has_coordinate).await;
-    let response = env.dc(2).operate(21, Operation::DatacenterCoordinates, false).await;
-    let Ok(OperationResponse::DatacenterCoordinates(list)) = response else {
-        panic!("{response:?}")
-    };
+    let list = env.dc(2).operate(21, operation::DatacenterCoordinates, false).await.unwrap();
     let rows = list.iter().map(|it| format!("{} {}", it.datacenter, it.coordinates[0].node));
     assert_eq!(rows.collect::<Vec<_>>(), ["dc1 server-11", "dc2 server-21"]);
 }

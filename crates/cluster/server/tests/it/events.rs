@@ -1,7 +1,7 @@
 //! User events reach the whole pool from any server, with or without a leader.
 
 use gossip::Event;
-use model::{Error, EventFilters, NewEvent, Operation, OperationResponse, Text, Uuid};
+use model::{Error, EventFilters, NewEvent, Operation, Text, Uuid, operation};
 use rpc::OperateOptions;
 use tokio::time::timeout;
 
@@ -12,11 +12,7 @@ fn deploy(payload: &[u8]) -> NewEvent {
 }
 
 async fn fire(env: &TestServers, id: u64, event: &NewEvent) -> Result<Uuid, Error> {
-    let operation = Operation::FireEvent(Box::new(event.clone()));
-    match env.operate(id, operation, false).await? {
-        OperationResponse::Fired(id) => Ok(id),
-        other => panic!("{other:?}"),
-    }
+    env.operate(id, operation::FireEvent(Box::new(event.clone())), false).await
 }
 
 /// Waits for the next user event.

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use model::{
-    AclInfo, Command, CommandResponse, Error, KvGet, KvOp, KvVerb, Operation, OperationResponse,
-    Session, Text,
+    AclInfo, Command, CommandResponse, Error, KvGet, KvOp, KvVerb, Operation, Session, Text,
+    operation,
 };
 use rpc::{
-    CallError, Consistency, Hop, OperateOptions, ReadOptions, Request, Response, RpcClient,
-    SaveOptions, ServerAddress, ServerError, WriteOptions,
+    CallError, Consistency, Hop, ReadOptions, Request, Response, RpcClient, SaveOptions,
+    ServerAddress, ServerError, WriteOptions,
 };
 use tokio::time::{Instant, sleep};
 
@@ -70,8 +70,7 @@ async fn a_partitioned_server_reports_no_leader() {
     assert!(meta.last_contact >= Duration::from_secs(19), "{meta:?}");
     assert!(!meta.known_leader);
 
-    let peers = env.cluster(follower).operate(Operation::Peers, OperateOptions::default()).await;
-    let Ok(OperationResponse::Peers(peers)) = peers else { panic!("{peers:?}") };
+    let peers = env.cluster(follower).peers().await.unwrap();
     assert_eq!((peers.leader.as_str(), peers.servers.len()), ("", 3));
 }
 
@@ -284,10 +283,7 @@ async fn any_server_accepts_operator_requests() {
     let env = TestServers::start(3).await;
     let (leader, follower) = (env.leader().await, env.follower().await);
     for (id, stale) in [(leader, false), (follower, false), (follower, true)] {
-        let result = env.operate(id, Operation::RaftConfiguration, stale).await;
-        let Ok(OperationResponse::RaftConfiguration(result)) = result else {
-            panic!("{result:?}");
-        };
+        let result = env.operate(id, operation::RaftConfiguration, stale).await.unwrap();
         assert_eq!(result.servers.len(), 3);
         assert!(result.servers.iter().all(|server| server.voter));
         let leads: Vec<&str> = result

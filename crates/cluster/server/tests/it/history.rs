@@ -14,8 +14,8 @@ use model::history::{
     RevertTarget, Reverted, ShownImage, Status,
 };
 use model::{
-    AclToken, Command, CommandResponse, DefaultPolicy, Error, Index, KvVerb, Operation,
-    OperationResponse, Text, TokenKind, TypedRead,
+    AclToken, Command, CommandResponse, DefaultPolicy, Error, Index, KvVerb, Text, TokenKind,
+    TypedRead, operation,
 };
 use rpc::{Cluster, OperateOptions, ReadOptions, WriteOptions};
 use server::{Acl, BootstrapMode, Config};
@@ -204,11 +204,8 @@ impl Client {
     ) -> Result<Result<Reverted, Refusal>, Error> {
         let ReadOptions { token, datacenter, .. } = self.options.clone();
         let options = OperateOptions { token, datacenter, stale: false };
-        let operation = Operation::Revert(Box::new(RevertRequest { target, dry_run }));
-        match self.cluster.operate(operation, options).await? {
-            OperationResponse::Reverted(outcome) => Ok(*outcome),
-            other => panic!("{other:?}"),
-        }
+        let operation = operation::Revert(Box::new(RevertRequest { target, dry_run }));
+        Ok(*self.cluster.operate(operation, options).await?)
     }
 
     async fn undo(&self, index: Index, force: bool) -> Result<Result<Reverted, Refusal>, Error> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gossip::Status;
 use model::KeyringVerb::{Install, List, Remove, Use};
-use model::{KeyringPool, KeyringVerb, Operation, OperationResponse};
+use model::{KeyringPool, KeyringVerb, operation};
 use rpc::OperateOptions;
 use tokio::time::sleep;
 
@@ -28,10 +28,7 @@ async fn encrypted() -> Federation {
 }
 
 async fn keyring(env: &Federation, id: u64, verb: KeyringVerb) -> Vec<KeyringPool> {
-    match env.cluster(id).operate(Operation::Keyring(verb), OperateOptions::default()).await {
-        Ok(OperationResponse::Keyring(pools)) => pools,
-        other => panic!("{other:?}"),
-    }
+    env.cluster(id).operate(operation::Keyring(verb), OperateOptions::default()).await.unwrap()
 }
 
 fn rotation() -> [KeyringVerb; 3] {

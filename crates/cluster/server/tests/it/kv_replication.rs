@@ -5,7 +5,7 @@ use std::time::Duration;
 use model::KvReplicationState::{Current, Failing};
 use model::{
     AclToken, Command, DefaultPolicy, KvEntry, KvList, KvOp, KvReplicationOp, KvReplicationStatus,
-    KvSource, KvVerb, Operation, OperationResponse, Text,
+    KvSource, KvVerb, Text, operation,
 };
 use rpc::{OperateOptions, ReadOptions, WriteOptions};
 use server::{Config, KvReplication};
@@ -57,8 +57,8 @@ async fn wait_for(
     for _ in 0..600 {
         let options = OperateOptions { token: "root".into(), ..OperateOptions::default() };
         let target = env.cluster(env.dc(2).leader().await);
-        match target.operate(Operation::KvReplication, options).await {
-            Ok(OperationResponse::KvReplication(list)) if condition(&list[0]) => {
+        match target.operate(operation::KvReplication, options).await {
+            Ok(list) if condition(&list[0]) => {
                 return list[0].clone();
             }
             other => last = Some(other),

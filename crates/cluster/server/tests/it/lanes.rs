@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use futures::future::{join, join_all};
-use model::{
-    Command, CommandResponse, KvOp, KvVerb, Lane, LaneUsage, Operation, OperationResponse, Uuid,
-};
+use model::{Command, CommandResponse, KvOp, KvVerb, Lane, LaneUsage, Uuid, operation};
 use rpc::Source;
 use tokio::time::{sleep, timeout};
 
@@ -13,10 +11,7 @@ use crate::servers::TestServers;
 use crate::setup::set;
 
 async fn keys_lane(env: &TestServers, id: u64) -> LaneUsage {
-    match env.operate(id, Operation::Limits, false).await {
-        Ok(OperationResponse::Limits(mut lanes)) => lanes.pop().unwrap(),
-        other => panic!("{other:?}"),
-    }
+    env.operate(id, operation::Limits, false).await.unwrap().pop().unwrap()
 }
 
 fn limit_all(limit: u64) -> Command {

@@ -8,7 +8,7 @@ use gossip::{Event, Gossip, sim::LinkConditions};
 use model::{
     CatalogNode, CatalogNodes, Check, Command, Coordinate, CoordinateNodes, Error, HealthNode,
     KeyringVerb, KvGet, Node, NodeCoordinate, Operation, OperationResponse, PASSING, Registration,
-    SERF_HEALTH, Text,
+    SERF_HEALTH, Text, operation,
 };
 use protocol::FeatureLevel;
 use rand::rngs::StdRng;
@@ -66,10 +66,7 @@ async fn servers_that_expect_each_other_become_a_cluster() {
         until_health(&env, id, &name(id), Some(PASSING)).await;
         assert!(has_service(&env, id, &name(id)).await);
     }
-    let result = env.operate(2, Operation::RaftConfiguration, false).await;
-    let Ok(OperationResponse::RaftConfiguration(result)) = result else {
-        panic!("{result:?}");
-    };
+    let result = env.operate(2, operation::RaftConfiguration, false).await.unwrap();
     // As in the original, whose log begins with the entry that holds the members.
     assert_eq!(result.index, 1);
     let mut names: Vec<String> = result.servers.into_iter().map(|server| server.node).collect();
@@ -516,10 +513,7 @@ async fn a_new_leader_is_announced() {
 #[tokio::test(start_paused = true)]
 async fn keyring_queries_reach_all_members() {
     let env = TestServers::expecting(3).await;
-    let result = env.operate(1, Operation::Keyring(KeyringVerb::List), false).await;
-    let Ok(OperationResponse::Keyring(pools)) = result else {
-        panic!("{result:?}");
-    };
+    let pools = env.operate(1, operation::Keyring(KeyringVerb::List), false).await.unwrap();
     let [pool] = &pools[..] else {
         panic!("{pools:?}");
     };
@@ -610,10 +604,7 @@ async fn wait_for_addresses(env: &TestServers, addresses: &[(NodeId, &str)]) {
             })
     };
     env.wait_until("all addresses are up to date", || env.servers.values().all(is_known)).await;
-    let result = env.operate(1, Operation::RaftConfiguration, false).await;
-    let Ok(OperationResponse::RaftConfiguration(result)) = result else {
-        panic!("{result:?}");
-    };
+    let result = env.operate(1, operation::RaftConfiguration, false).await.unwrap();
     for (id, at) in addresses {
         let name = peer(*id).name;
         let mut servers = result.servers.iter();

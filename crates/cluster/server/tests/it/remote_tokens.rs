@@ -5,10 +5,7 @@ mod replication;
 
 use std::time::Duration;
 
-use model::{
-    AclToken, Command, DefaultPolicy, Error, KvGet, Operation, OperationResponse, TokenId,
-    TokenKind,
-};
+use model::{AclToken, Command, DefaultPolicy, Error, KvGet, TokenId, TokenKind, TypedOperation};
 use rpc::{OperateOptions, ReadOptions, WriteOptions};
 use server::Acl;
 use tokio::time::{Instant, sleep};
@@ -83,12 +80,12 @@ async fn read_at_once(env: &Federation, token: &str) -> Result<(), Error> {
     result.map(drop)
 }
 
-async fn operate(
+async fn operate<O: TypedOperation>(
     env: &Federation,
     id: u64,
     token: &str,
-    operation: Operation,
-) -> Result<OperationResponse, Error> {
+    operation: O,
+) -> Result<O::Response, Error> {
     let options = OperateOptions { token: token.into(), ..OperateOptions::default() };
     env.cluster(id).operate(operation, options).await
 }

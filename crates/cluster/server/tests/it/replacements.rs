@@ -5,8 +5,7 @@ use std::time::Duration;
 use consensus::NodeId;
 use gossip::Claim;
 use model::{
-    AutopilotConfig, AutopilotSet, CatalogNode, Command, Error, HealthNode, Operation,
-    OperationResponse, Text,
+    AutopilotConfig, AutopilotSet, CatalogNode, Command, Error, HealthNode, Text, operation,
 };
 use rpc::{Consistency, Hop, Request, RpcClient as _, ServerAddress};
 use server::BootstrapMode;
@@ -66,8 +65,7 @@ async fn a_majority_remembers_the_level_and_the_name_of_an_absent_server() {
     for via in [1, 2] {
         set_cleanup(&env, via, false).await.unwrap();
     }
-    let result = env.operate(1, Operation::RaftConfiguration, false).await;
-    let Ok(OperationResponse::RaftConfiguration(found)) = result else { panic!("{result:?}") };
+    let found = env.operate(1, operation::RaftConfiguration, false).await.unwrap();
     assert_eq!(found.servers[2].node, "server-3");
     for seconds in [30, 150] {
         sleep(SECOND * seconds).await;

@@ -11,7 +11,7 @@ use consensus::{NodeId, Peer, Transport, TransportError, TransportFuture};
 use gossip::Gossip;
 use gossip::sim::Net;
 use locks::Mutex;
-use model::{Command, CommandResponse, Error, Index, Operation, OperationResponse, TypedRead};
+use model::{Command, CommandResponse, Error, Index, TypedOperation, TypedRead};
 use rpc::{
     Cluster, Consistency, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary, WithMeta,
     WriteOptions,
@@ -417,12 +417,12 @@ impl TestServers {
         cluster.restore(options, setup::stream(archive)).await
     }
 
-    pub(crate) async fn operate(
+    pub(crate) async fn operate<O: TypedOperation>(
         &self,
         id: NodeId,
-        operation: Operation,
+        operation: O,
         stale: bool,
-    ) -> Result<OperationResponse, Error> {
+    ) -> Result<O::Response, Error> {
         let options = OperateOptions { stale, ..OperateOptions::default() };
         self.cluster(id).operate(operation, options).await
     }

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use model::{
-    CatalogNode, Command, CommandResponse, Error, KvOp, KvVerb, Node, Operation, OperationResponse,
-    Registration, Session, SessionInfo, SessionStatus, Text, Uuid, parse_uuid,
+    CatalogNode, Command, CommandResponse, Error, KvOp, KvVerb, Node, Registration, Session,
+    SessionInfo, SessionStatus, Text, Uuid, operation, parse_uuid,
 };
 use rpc::{Cluster, Consistency, OperateOptions, ReadOptions, WriteOptions};
 use server::WallClock;
@@ -55,11 +55,7 @@ async fn create_session(cluster: &Cluster, ttl: &str, lock_delay: Duration) -> U
 }
 
 async fn renew(cluster: &Cluster, id: Uuid) -> Result<Option<Arc<Session>>, Error> {
-    let result = cluster.operate(Operation::SessionRenew(id), OperateOptions::default());
-    match result.await? {
-        OperationResponse::Session(session) => Ok(session),
-        other => panic!("{other:?}"),
-    }
+    cluster.operate(operation::SessionRenew(id), OperateOptions::default()).await
 }
 
 async fn session_info(

@@ -140,11 +140,9 @@ impl Sites {
             let response = self.hosts[&1]
                 .0
                 .cluster()
-                .operate(model::Operation::RaftConfiguration, options)
+                .operate(model::operation::RaftConfiguration, options)
                 .await;
-            let Ok(model::OperationResponse::RaftConfiguration(raft)) = response else {
-                panic!("{response:?}")
-            };
+            let raft = response.unwrap();
             let mut addresses: Vec<_> =
                 raft.servers.iter().map(|server| server.address.clone()).collect();
             addresses.sort();

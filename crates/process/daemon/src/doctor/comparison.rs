@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use doctor::facts::{ComparedState, Observed, StateStatus};
-use model::{ComparedServer, Operation, OperationResponse, Text};
+use model::{ComparedServer, Text, operation};
 use rpc::{Cluster, OperateOptions};
 
 use super::timeout::within;
@@ -13,10 +13,8 @@ const TIMEOUT: Duration = Duration::from_millis(2500);
 
 pub(super) async fn collect(cluster: &Cluster, token: Text) -> Observed<Vec<ComparedState>> {
     let options = OperateOptions { token, ..OperateOptions::default() };
-    match within(TIMEOUT, cluster.operate(Operation::CompareStates, options)).await? {
-        OperationResponse::StateComparison(it) => Ok(it.servers.into_iter().map(to_fact).collect()),
-        _ => Err("unexpected response type".to_owned()),
-    }
+    let comparison = within(TIMEOUT, cluster.operate(operation::CompareStates, options)).await?;
+    Ok(comparison.servers.into_iter().map(to_fact).collect())
 }
 
 fn to_fact(ComparedServer { server, status, tables }: ComparedServer) -> ComparedState {

@@ -1,17 +1,15 @@
 //! Asks the leader for the use of the write lanes, with the caller's token.
 
 use doctor::facts::{Lane, Observed};
-use model::{LaneUsage, Operation, OperationResponse, Text};
+use model::{LaneUsage, Text, operation};
 use rpc::{Cluster, OperateOptions};
 
 use super::timeout::bounded;
 
 pub(super) async fn collect(cluster: &Cluster, token: Text) -> Observed<Vec<Lane>> {
     let options = OperateOptions { token, ..OperateOptions::default() };
-    match bounded(cluster.operate(Operation::Limits, options)).await? {
-        OperationResponse::Limits(lanes) => Ok(lanes.iter().map(to_fact).collect()),
-        _ => Err("unexpected response type".to_owned()),
-    }
+    let lanes = bounded(cluster.operate(operation::Limits, options)).await?;
+    Ok(lanes.iter().map(to_fact).collect())
 }
 
 fn to_fact(usage: &LaneUsage) -> Lane {

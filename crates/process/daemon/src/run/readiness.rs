@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use model::{Operation, OperationResponse};
-use rpc::{Cluster, OperateOptions};
+use rpc::Cluster;
 
 use super::node::{Node, Role};
 
@@ -25,9 +24,8 @@ pub(super) fn endpoint(node: &Node) -> api::Readiness {
 
 /// Succeeds if a server responds, and knows a leader.
 async fn reaches_leader(cluster: Cluster) -> Result<(), String> {
-    let peers = cluster.operate(Operation::Peers, OperateOptions::default());
-    match tokio::time::timeout(TIMEOUT, peers).await {
-        Ok(Ok(OperationResponse::Peers(peers))) if !peers.leader.is_empty() => Ok(()),
+    match tokio::time::timeout(TIMEOUT, cluster.peers()).await {
+        Ok(Ok(peers)) if !peers.leader.is_empty() => Ok(()),
         Ok(Ok(_)) => Err("this agent's server knows no leader".to_owned()),
         Ok(Err(error)) => Err(format!("this agent reaches no server: {error}")),
         Err(_) => Err(format!("no server has responded to this agent within {TIMEOUT:?}")),

@@ -2,8 +2,8 @@
 
 use model::{
     ANONYMOUS_ACCESSOR, AclInfo, AclList, AclObjects, AclToken, CatalogTxnRead,
-    GLOBAL_MANAGEMENT_ID, Grant, KvList, KvOp, KvVerb, Operation, OperationResponse, Policy,
-    PolicyList, ResolvedToken, TokenGet, TokenId, TokenList, TokenSelf, TxnOp, TxnRead, Uuid,
+    GLOBAL_MANAGEMENT_ID, Grant, KvList, KvOp, KvVerb, Policy, PolicyList, ResolvedToken, TokenGet,
+    TokenId, TokenList, TokenSelf, TxnOp, TxnRead, Uuid, operation,
 };
 use rpc::{OperateOptions, RestoreOptions};
 use tokio::time::sleep;
@@ -114,8 +114,7 @@ async fn a_token_and_its_clone_expire_also_for_older_agents() {
     let source = token.details.accessor;
     let clone = root.token(AclOp::TokenClone { source, token: Token::default() }).await;
     let options = OperateOptions { token: token.secret.0.clone(), ..OperateOptions::default() };
-    let response = root.0.operate(Operation::ResolveToken, options).await.unwrap();
-    let OperationResponse::Policy(resolved) = response else { panic!("{response:?}") };
+    let resolved = root.0.operate(operation::ResolveToken, options).await.unwrap();
     let ResolvedToken { grant, ttl, expires_in } = *resolved;
     assert_eq!((grant, expires_in), (Grant::Rules(Policy::new([], Access::Deny)), None));
     assert!(ttl <= MINUTE);

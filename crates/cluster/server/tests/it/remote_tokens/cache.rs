@@ -1,6 +1,6 @@
 //! Cached answers and down policies.
 
-use model::{DownPolicy, NodeLookup};
+use model::{DownPolicy, NodeLookup, operation};
 
 use super::*;
 
@@ -12,11 +12,8 @@ async fn answers_are_kept_for_the_ttl_of_the_source_and_refreshed_in_the_backgro
     set_token(&env, token("cached", "read")).await;
     sleep(TTL / 2).await;
     assert!(may_write(&env, "cached", "app").await);
-    let resolved = operate(&env, 21, "cached", Operation::ResolveToken).await.unwrap();
-    assert!(
-        matches!(&resolved, OperationResponse::Policy(policy) if policy.ttl <= TTL / 2),
-        "agents get only the rest of the TTL: {resolved:?}"
-    );
+    let resolved = operate(&env, 21, "cached", operation::ResolveToken).await.unwrap();
+    assert!(resolved.ttl <= TTL / 2, "agents get only the rest of the TTL: {resolved:?}");
     for pause in [TTL, 30 * SECOND + TTL] {
         sleep(pause).await;
         read_at_once(&env, "cached").await.unwrap();
@@ -74,8 +71,8 @@ async fn an_outage_is_named_and_revives_no_revoked_token() {
     for result in [
         write(&env, "cached", "app").await,
         read_at_once(&env, "cached").await,
-        operate(&env, 21, "cached", Operation::ResolveToken).await.map(drop),
-        operate(&env, 21, "root", Operation::AclReplicationAcceptLoss).await.map(drop),
+        operate(&env, 21, "cached", operation::ResolveToken).await.map(drop),
+        operate(&env, 21, "root", operation::AclReplicationAcceptLoss).await.map(drop),
     ] {
         let error = result.unwrap_err().to_string();
         assert!(error.starts_with(&format!("Permission denied: {CAUSE}")), "{error}");

@@ -1,6 +1,8 @@
 //! The replica and its status.
 
-use model::{AclList, AclReplicationStatus, Index, RestoreMode, RestorePart, Section, TokenKind};
+use model::{
+    AclList, AclReplicationStatus, Index, RestoreMode, RestorePart, Section, TokenKind, operation,
+};
 use rpc::{RestoreOptions, SaveOptions};
 
 use super::*;
@@ -14,10 +16,7 @@ fn replicating(token: &str) -> Acl {
 }
 
 async fn status(env: &Federation, id: u64) -> AclReplicationStatus {
-    match operate(env, id, "", Operation::AclReplication).await {
-        Ok(OperationResponse::AclReplication(status)) => *status,
-        other => panic!("{other:?}"),
-    }
+    *operate(env, id, "", operation::AclReplication).await.unwrap()
 }
 
 /// Returns the ids of the tokens in a server's datacenter, and their index.
@@ -133,7 +132,7 @@ async fn lost_tokens_are_retained_until_the_loss_is_accepted() {
     assert!(status(&env, 21).await.last_error_message.contains(COMMAND));
     assert_eq!(write(&env, "other", "app").await, Err(Error::AclNotFound));
     outage(&env).await;
-    let accept = |id, token| operate(&env, id, token, Operation::AclReplicationAcceptLoss);
+    let accept = |id, token| operate(&env, id, token, operation::AclReplicationAcceptLoss);
     assert!(matches!(accept(21, "other").await, Err(Error::PermissionDeniedBecause(_))));
     assert!(matches!(accept(11, "root").await, Err(Error::Invalid(_))));
     assert!(may_write(&env, "other", "app").await);
