@@ -2,9 +2,7 @@
 
 use agent::{Authorization, EventList};
 use http_server::{BodyError, Response};
-use model::{
-    Access, EventFilters, NewEvent, Operation, OperationResponse, Resource, Text, UserEvent,
-};
+use model::{Access, EventFilters, NewEvent, Resource, Text, UserEvent, operation};
 use rpc::event::SIZE_MAX;
 
 use crate::call::{Call, ResponseFuture, json, mark_filtered};
@@ -30,13 +28,11 @@ pub(crate) fn fire(call: Call<'_>) -> Result<ResponseFuture, Response> {
         })?;
         let event = NewEvent { name, payload: Text::from(&payload[..]), filters, id: None };
         rpc::event::validate(&event).map_err(|error| cluster_error(&error))?;
-        let operation = Operation::FireEvent(Box::new(event.clone()));
+        let operation = operation::FireEvent(Box::new(event.clone()));
         let result = cluster.operate(operation, options).await;
-        match result.map_err(|error| cluster_error(&error))? {
-            // As in the original, the Lamport time is 0: it isn't assigned yet.
-            OperationResponse::Fired(id) => Ok(json(&event.with_id(id), pretty)),
-            _ => Err(internal_error("unexpected response type from the server")),
-        }
+        let id = result.map_err(|error| cluster_error(&error))?;
+        // As in the original, the Lamport time is 0: it isn't assigned yet.
+        Ok(json(&event.with_id(id), pretty))
     }))
 }
 

@@ -9,13 +9,12 @@ use std::time::Duration;
 
 use http_server::{Response, StatusCode};
 use model::history::{HistoryKv, HistoryOp, HistoryStatus, Refusal, RevertRequest, RevertTarget};
-use model::{Command, CommandResponse, Operation, OperationResponse, Text, TypedRead};
+use model::{Command, CommandResponse, Text, TypedRead, operation};
 use rpc::{ReadOptions, WithMeta};
 
 use crate::call::options::parse_u64;
 use crate::call::{Call, ResponseFuture, collect_json, decode_body, json, json_list, with_meta};
 use crate::endpoints::kv;
-use crate::endpoints::operator::unexpected_response;
 use crate::error::{bad_request, history_error};
 use parameters::Parameters;
 pub use parameters::{PointError, parse_point};
@@ -151,13 +150,10 @@ fn reverse(call: &Call<'_>, request: RevertRequest) -> ResponseFuture {
     let (cluster, options, pretty) =
         (call.api.cluster.clone(), call.leader_options(), call.pretty());
     ResponseFuture::new(async move {
-        let result = cluster.operate(Operation::Revert(Box::new(request)), options).await;
-        Ok(match result.map_err(|error| history_error(&error))? {
-            OperationResponse::Reverted(outcome) => match *outcome {
-                Ok(reverted) => json(&reverted, pretty),
-                Err(refused) => refusal::response(&refused, pretty),
-            },
-            other => unexpected_response(&other),
+        let result = cluster.operate(operation::Revert(Box::new(request)), options).await;
+        Ok(match *result.map_err(|error| history_error(&error))? {
+            Ok(reverted) => json(&reverted, pretty),
+            Err(refused) => refusal::response(&refused, pretty),
         })
     })
 }

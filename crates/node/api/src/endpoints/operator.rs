@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use http_server::{Response, StatusCode};
 use model::{
-    BehaviorChange, KeyringPool, KeyringVerb, Operation, OperationResponse, RaftConfiguration,
-    RaftServer,
+    BehaviorChange, KeyringPool, KeyringVerb, RaftConfiguration, RaftServer, TypedOperation,
+    operation,
 };
 use rpc::OperateOptions;
 
@@ -59,11 +59,8 @@ impl Format {
 /// Returns the Raft configuration.
 pub(crate) fn raft_configuration(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (format, pretty) = (Format::of(&call), call.pretty());
-    Ok(operate(&call, Operation::RaftConfiguration, move |result| match result {
-        OperationResponse::RaftConfiguration(configuration) => {
-            json(&Shown(&configuration, format), pretty)
-        }
-        other => unexpected_response(&other),
+    Ok(operate(&call, operation::RaftConfiguration, move |configuration| {
+        json(&Shown(&configuration, format), pretty)
     }))
 }
 
@@ -80,7 +77,7 @@ pub(crate) fn raft_remove_peer(call: Call<'_>) -> Result<ResponseFuture, Respons
         }
     };
     let address = String::from_utf8_lossy(address).into_owned();
-    Ok(operate(&call, Operation::RaftRemovePeer(address), |_| Response::new(StatusCode::OK)))
+    Ok(operate(&call, operation::RaftRemovePeer(address), |()| Response::new(StatusCode::OK)))
 }
 
 /// Transfers leadership, as in Consul after 0.7.1. The optional `?id` is the node id or the `ip:port` of the new leader.
@@ -88,7 +85,9 @@ pub(crate) fn raft_transfer_leader(call: Call<'_>) -> Result<ResponseFuture, Res
     let address = call.query.non_empty("id");
     let address = address.map(|address| String::from_utf8_lossy(address).into_owned());
     let pretty = call.pretty();
-    Ok(operate(&call, Operation::TransferLeader(address), move |_| json(&TransferResponse, pretty)))
+    Ok(operate(&call, operation::TransferLeader(address), move |()| {
+        json(&TransferResponse, pretty)
+    }))
 }
 
 /// The response to a successful leadership transfer.
@@ -98,15 +97,12 @@ struct TransferResponse;
 pub(crate) fn keys(call: Call<'_>) -> Result<ResponseFuture, Response> {
     check_relay_factor(&call)?;
     let (format, pretty, verb) = (Format::of(&call), call.pretty(), KeyringVerb::List);
-    let operation = if is_local_only(&call)? {
-        Operation::PoolKeyring { wan: false, verb }
+    let respond = move |pools: Vec<KeyringPool>| json(&format.list(&pools), pretty);
+    Ok(if is_local_only(&call)? {
+        operate(&call, operation::PoolKeyring { wan: false, verb }, respond)
     } else {
-        Operation::Keyring(verb)
-    };
-    Ok(operate(&call, operation, move |result| match result {
-        OperationResponse::Keyring(pools) => json(&format.list(&pools), pretty),
-        other => unexpected_response(&other),
-    }))
+        operate(&call, operation::Keyring(verb), respond)
+    })
 }
 
 /// Installs a gossip key on all members. They then accept messages that are encrypted with it.
@@ -136,14 +132,11 @@ fn change_keys(
     let api = call.api.clone();
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
-        let operation = Operation::Keyring(verb(decode_body(&body, read_key)?));
+        let operation = operation::Keyring(verb(decode_body(&body, read_key)?));
         let result = api.cluster.operate(operation, options).await;
-        match result.map_err(|error| cluster_error(&error))? {
-            OperationResponse::Keyring(pools) => match pool_errors(&pools) {
-                Some(text) => Err(internal_error(text)),
-                None => Ok(Response::new(StatusCode::OK)),
-            },
-            other => Err(unexpected_response(&other)),
+        match pool_errors(&result.map_err(|error| cluster_error(&error))?) {
+            Some(text) => Err(internal_error(text)),
+            None => Ok(Response::new(StatusCode::OK)),
         }
     }))
 }
@@ -197,10 +190,10 @@ fn check_relay_factor(call: &Call<'_>) -> Result<(), Response> {
 }
 
 /// Sends the operation to a server and converts its result with `respond`.
-pub(crate) fn operate(
+pub(crate) fn operate<O: TypedOperation + 'static>(
     call: &Call<'_>,
-    operation: Operation,
-    respond: impl FnOnce(OperationResponse) -> Response + Send + 'static,
+    operation: O,
+    respond: impl FnOnce(O::Response) -> Response + Send + 'static,
 ) -> ResponseFuture {
     let options = options(call);
     let cluster = call.api.cluster.clone();
@@ -216,10 +209,6 @@ fn options(call: &Call<'_>) -> OperateOptions {
         datacenter: call.datacenter(),
         stale: call.query.has("stale"),
     }
-}
-
-pub(crate) fn unexpected_response(result: &OperationResponse) -> Response {
-    internal_error(format!("unexpected response type from the server: {result:?}"))
 }
 
 /// Decodes `{"Key":"…"}`.

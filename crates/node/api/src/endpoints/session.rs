@@ -8,8 +8,8 @@ use std::time::Duration;
 use gocompat::GoDuration;
 use http_server::Response;
 use model::{
-    Behavior, BehaviorVersion, Command, CommandResponse, Operation, OperationResponse, Session,
-    SessionInfo, SessionList, SessionNode, SessionStatus, Text, TypedRead, Uuid, parse_typed_uuid,
+    Behavior, BehaviorVersion, Command, CommandResponse, Session, SessionInfo, SessionList,
+    SessionNode, SessionStatus, Text, TypedRead, Uuid, operation, parse_typed_uuid,
 };
 use rpc::{ReadOptions, WithMeta};
 
@@ -82,15 +82,10 @@ pub(crate) fn renew(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let output = Output::of(&call);
     let cluster = call.api.cluster.clone();
     Ok(ResponseFuture::new(async move {
-        let result = cluster.operate(Operation::SessionRenew(id), options).await;
+        let result = cluster.operate(operation::SessionRenew(id), options).await;
         match result.map_err(|error| cluster_error(&error))? {
-            OperationResponse::Session(Some(session)) => {
-                Ok(output.list(vec![without_expiry(session)]))
-            }
-            OperationResponse::Session(None) => {
-                Err(not_found(format!("Session id '{typed}' not found")))
-            }
-            _ => Err(internal_error("unexpected response type from the server")),
+            Some(session) => Ok(output.list(vec![without_expiry(session)])),
+            None => Err(not_found(format!("Session id '{typed}' not found"))),
         }
     }))
 }

@@ -1,11 +1,11 @@
 //! `/v1/status/`: the Raft leader and peers. Any server can respond.
 
 use http_server::Response;
-use model::{Operation, OperationResponse, Peers, Text};
+use model::{Peers, Text, operation};
 use rpc::OperateOptions;
 
 use crate::call::{Call, ResponseFuture, json};
-use crate::error::{cluster_error, internal_error};
+use crate::error::cluster_error;
 
 /// Returns the address of the leader, or an empty string without one.
 pub(crate) fn leader(call: Call<'_>) -> Result<ResponseFuture, Response> {
@@ -25,9 +25,8 @@ fn read_peers(call: &Call<'_>, render: fn(&Peers, bool) -> Response) -> Response
         if call.api.config.legacy_responses { Text::default() } else { call.datacenter() };
     let options = OperateOptions { datacenter, ..OperateOptions::default() };
     ResponseFuture::new(async move {
-        match cluster.operate(Operation::Peers, options).await {
-            Ok(OperationResponse::Peers(peers)) => Ok(render(&peers, pretty)),
-            Ok(_) => Err(internal_error("a server sent a response of the wrong type")),
+        match cluster.operate(operation::Peers, options).await {
+            Ok(peers) => Ok(render(&peers, pretty)),
             Err(error) => Err(cluster_error(&error)),
         }
     })

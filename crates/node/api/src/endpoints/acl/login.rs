@@ -1,11 +1,10 @@
 //! `/v1/acl/login` and `/v1/acl/logout`.
 
 use http_server::Response;
-use model::{Login, Operation, OperationResponse};
+use model::{Login, operation};
 
 use crate::call::{Call, ResponseFuture, collect_json, decode_body, json};
 use crate::endpoints::catalog::fields::skip_or_refuse;
-use crate::endpoints::operator::unexpected_response;
 use crate::error::acl_error;
 use crate::json::{Decode, DecodeError, Reader, render};
 
@@ -20,9 +19,8 @@ pub(crate) fn login(call: Call<'_>) -> Result<ResponseFuture, Response> {
         if login.description.is_empty() {
             login.description = DESCRIPTION.into();
         }
-        match api.cluster.operate(Operation::Login(Box::new(login)), options).await {
-            Ok(OperationResponse::Token(token)) => Ok(json(&token, pretty)),
-            Ok(other) => Err(unexpected_response(&other)),
+        match api.cluster.operate(operation::Login(Box::new(login)), options).await {
+            Ok(token) => Ok(json(&token, pretty)),
             Err(error) => Err(acl_error(&error)),
         }
     }))
@@ -34,7 +32,7 @@ pub(crate) fn logout(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = rpc::OperateOptions { token: call.request_token(), ..call.leader_options() };
     let (cluster, pretty) = (call.api.cluster.clone(), call.pretty());
     Ok(ResponseFuture::new(async move {
-        cluster.operate(Operation::Logout, options).await.map_err(|error| acl_error(&error))?;
+        cluster.operate(operation::Logout, options).await.map_err(|error| acl_error(&error))?;
         Ok(json(&true, pretty))
     }))
 }

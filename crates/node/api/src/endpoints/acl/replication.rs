@@ -2,10 +2,10 @@
 
 use http_server::Response;
 use jiff::Timestamp;
-use model::{AclReplicationStatus, Operation, OperationResponse};
+use model::{AclReplicationStatus, operation};
 
 use crate::call::{Call, ResponseFuture, json};
-use crate::error::{cluster_error, internal_error};
+use crate::error::cluster_error;
 use crate::json::{Encode, object};
 
 /// Returns the status of ACL replication.
@@ -15,9 +15,8 @@ pub(crate) fn status(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let is_legacy = call.api.config.legacy_responses;
     Ok(ResponseFuture::new(async move {
         let show = |status: &AclReplicationStatus| json(&Status { status, is_legacy }, pretty);
-        match cluster.operate(Operation::AclReplication, options).await {
-            Ok(OperationResponse::AclReplication(status)) => Ok(show(&status)),
-            Ok(_) => Err(internal_error("unexpected response type from the server")),
+        match cluster.operate(operation::AclReplication, options).await {
+            Ok(status) => Ok(show(&status)),
             // A datacenter with older servers doesn't replicate.
             Err(error) if error.is_server_too_old() => Ok(show(&AclReplicationStatus::default())),
             Err(error) => Err(cluster_error(&error)),
@@ -30,7 +29,7 @@ pub(crate) fn accept_loss(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (cluster, options, pretty) =
         (call.api.cluster.clone(), call.leader_options(), call.pretty());
     Ok(ResponseFuture::new(async move {
-        let result = cluster.operate(Operation::AclReplicationAcceptLoss, options).await;
+        let result = cluster.operate(operation::AclReplicationAcceptLoss, options).await;
         result.map_err(|error| cluster_error(&error))?;
         Ok(json(&true, pretty))
     }))

@@ -7,8 +7,8 @@ use acl::{Action, Defaults, Question, SourcedRule, TokenRules, Verdict};
 use http_server::Response;
 use jiff::Timestamp;
 use model::{
-    ANONYMOUS, AclPolicy, AclRole, DefaultPolicy, Error, Grant, Operation, OperationResponse,
-    PolicyGet, Resource, RoleGet, Text, Token, TokenGet, TokenKind, TokenList, Uuid,
+    ANONYMOUS, AclPolicy, AclRole, DefaultPolicy, Error, Grant, PolicyGet, Resource, RoleGet, Text,
+    Token, TokenGet, TokenKind, TokenList, Uuid, operation,
 };
 use rpc::{OperateOptions, ReadOptions};
 use scheduler::Priority;
@@ -131,8 +131,8 @@ impl Holder {
 async fn is_listed(api: &Api, accessor: Uuid, options: &ReadOptions) -> Result<bool, Error> {
     let (token, datacenter) = (options.token.clone(), options.datacenter.clone());
     let at_leader = OperateOptions { token, datacenter, stale: false };
-    let status = api.cluster.operate(Operation::AclReplication, at_leader).await?;
-    if !matches!(status, OperationResponse::AclReplication(it) if it.replicated_index > 0) {
+    let status = api.cluster.operate(operation::AclReplication, at_leader).await?;
+    if status.replicated_index == 0 {
         return Ok(false);
     }
     let tokens = api.cluster.read(TokenList, options.clone()).await?.response;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use agent::{Authorization, Member, MemberStatus, Membership};
 use http_server::{Response, StatusCode};
-use model::{Access, BehaviorChange, Error, Operation, OperationResponse, Resource};
+use model::{Access, BehaviorChange, Error, Resource, operation};
 use rpc::{Cluster, OperateOptions};
 use tokio::time::{sleep, timeout};
 
@@ -57,7 +57,7 @@ pub(crate) fn force_leave(call: Call<'_>) -> Result<ResponseFuture, Response> {
             // The leader may have restarted since the failure, and know the server only from its log.
             let remove = async {
                 let address = find_peer(&cluster, &node, &options).await.ok()??;
-                cluster.operate(Operation::RaftRemovePeer(address), options).await.ok()
+                cluster.operate(operation::RaftRemovePeer(address), options).await.ok()
             };
             let _ = timeout(REMOVAL_WAIT, remove).await;
         } else if !is_known {
@@ -66,7 +66,7 @@ pub(crate) fn force_leave(call: Call<'_>) -> Result<ResponseFuture, Response> {
             let Some(address) = found.map_err(|error| lookup_failed(&node, &error))? else {
                 return Err(unknown_member(&api, &node));
             };
-            let removed = cluster.operate(Operation::RaftRemovePeer(address), options).await;
+            let removed = cluster.operate(operation::RaftRemovePeer(address), options).await;
             removed.map_err(|error| cluster_error(&error))?;
         }
         Ok(Response::new(StatusCode::OK))
@@ -124,10 +124,7 @@ async fn find_peer(
     node: &str,
     options: &OperateOptions,
 ) -> Result<Option<String>, Error> {
-    let response = cluster.operate(Operation::RaftConfiguration, options.clone()).await?;
-    let OperationResponse::RaftConfiguration(configuration) = response else {
-        return Err(Error::Internal("a server sent a response of the wrong type".to_owned()));
-    };
+    let configuration = cluster.operate(operation::RaftConfiguration, options.clone()).await?;
     let servers = &configuration.servers;
     let Some(peer) = servers.iter().find(|server| server.node == node && !server.leader) else {
         return Ok(None);

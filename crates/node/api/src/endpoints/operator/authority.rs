@@ -7,7 +7,7 @@ use model::trust::{
     Enrollment, JoinRole, JoinToken, NewJoinToken, Root, TrustRequest, TrustResponse, TrustRow,
     TrustStatus,
 };
-use model::{Operation, OperationResponse, TimeDetail, parse_uuid};
+use model::{TimeDetail, operation, parse_uuid};
 use rpc::{Cluster, OperateOptions};
 use sha2::{Digest as _, Sha256};
 
@@ -24,11 +24,8 @@ async fn ask(
     request: TrustRequest,
     options: OperateOptions,
 ) -> Result<TrustResponse, Response> {
-    match cluster.operate(Operation::Trust(Box::new(request)), options).await {
-        Ok(OperationResponse::Trust(response)) => Ok(*response),
-        Ok(other) => Err(super::unexpected_response(&other)),
-        Err(error) => Err(history_error(&error)),
-    }
+    let result = cluster.operate(operation::Trust(Box::new(request)), options).await;
+    Ok(*result.map_err(|error| history_error(&error))?)
 }
 
 /// Sends a request whose response is the status.

@@ -7,13 +7,13 @@ use gocompat::GoDuration;
 use http_server::{Response, StatusCode};
 use model::{
     AutopilotConfig, AutopilotSet, BehaviorVersion, ClusterHealth, Command, CommandResponse,
-    Operation, OperationResponse, ServerHealth,
+    ServerHealth, operation,
 };
 
 use crate::call::options::parse_u64;
 use crate::call::{Call, ResponseFuture, collect_json, json};
 use crate::endpoints::acl::replication::rfc3339;
-use crate::endpoints::operator::{Format, Shown, operate, unexpected_response};
+use crate::endpoints::operator::{Format, Shown, operate};
 use crate::error::{bad_request, cluster_error};
 use crate::json::{DecodeError, Encode, Object, Reader, decode, object};
 
@@ -23,10 +23,7 @@ const UNSUPPORTED: [&str; 2] = ["RedundancyZoneTag", "UpgradeVersionTag"];
 /// Returns the rules.
 pub(crate) fn configuration(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let pretty = call.pretty();
-    Ok(operate(&call, Operation::AutopilotConfig, move |result| match result {
-        OperationResponse::AutopilotConfig(config) => json(&config, pretty),
-        other => unexpected_response(&other),
-    }))
+    Ok(operate(&call, operation::AutopilotConfig, move |config| json(&config, pretty)))
 }
 
 /// Replaces the rules; with `?cas` only if they have that index.
@@ -70,11 +67,8 @@ fn with_health(
     let (cluster, options, pretty) =
         (call.api.cluster.clone(), call.leader_options(), call.pretty());
     ResponseFuture::new(async move {
-        match cluster.operate(Operation::AutopilotHealth, options).await {
-            Ok(OperationResponse::AutopilotHealth(health)) => {
-                Ok(show(Shown(&health, format), pretty))
-            }
-            Ok(other) => Err(unexpected_response(&other)),
+        match cluster.operate(operation::AutopilotHealth, options).await {
+            Ok(health) => Ok(show(Shown(&health, format), pretty)),
             Err(error) => Err(cluster_error(&error)),
         }
     })

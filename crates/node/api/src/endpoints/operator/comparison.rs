@@ -1,10 +1,9 @@
 //! `/v1/operator/verify`: the comparison of the servers' states.
 
 use http_server::Response;
-use model::{ComparedServer, Operation, OperationResponse, StateComparison, StateStatus};
+use model::{ComparedServer, StateComparison, StateStatus, operation};
 
 use crate::call::{Call, ResponseFuture, json};
-use crate::endpoints::operator::unexpected_response;
 use crate::error::cluster_error;
 use crate::json::{Encode, object};
 
@@ -13,11 +12,8 @@ pub(crate) fn verify(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (cluster, options, pretty) =
         (call.api.cluster.clone(), call.leader_options(), call.pretty());
     Ok(ResponseFuture::new(async move {
-        let result = cluster.operate(Operation::CompareStates, options).await;
-        match result.map_err(|error| cluster_error(&error))? {
-            OperationResponse::StateComparison(comparison) => Ok(json(&comparison, pretty)),
-            other => Err(unexpected_response(&other)),
-        }
+        let result = cluster.operate(operation::CompareStates, options).await;
+        Ok(json(&result.map_err(|error| cluster_error(&error))?, pretty))
     }))
 }
 

@@ -1,13 +1,10 @@
 //! `/v1/operator/replication`: the replication of keys from other datacenters.
 
 use http_server::{Response, StatusCode};
-use model::{
-    Command, KvReplicationOp, KvReplicationState, KvReplicationStatus, Operation,
-    OperationResponse, Text,
-};
+use model::{Command, KvReplicationOp, KvReplicationState, KvReplicationStatus, Text, operation};
 
 use crate::call::{Call, ResponseFuture, json};
-use crate::endpoints::operator::{operate, unexpected_response};
+use crate::endpoints::operator::operate;
 use crate::error::{bad_request, cluster_error};
 use crate::json::{Encode, object};
 use crate::percent::{self, Part};
@@ -15,10 +12,7 @@ use crate::percent::{self, Part};
 /// Returns the status of each replication.
 pub(crate) fn status(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let pretty = call.pretty();
-    Ok(operate(&call, Operation::KvReplication, move |result| match result {
-        OperationResponse::KvReplication(list) => json(&list, pretty),
-        other => unexpected_response(&other),
-    }))
+    Ok(operate(&call, operation::KvReplication, move |list| json(&list, pretty)))
 }
 
 /// Deletes the copies whose deletion is held.

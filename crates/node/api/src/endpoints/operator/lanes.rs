@@ -3,20 +3,17 @@
 use std::collections::BTreeMap;
 
 use http_server::Response;
-use model::{Command, Lane, LaneUsage, Operation, OperationResponse, SourceUsage};
+use model::{Command, Lane, LaneUsage, SourceUsage, operation};
 
 use crate::call::{Call, ResponseFuture, collect_json, json};
-use crate::endpoints::operator::{operate, unexpected_response};
+use crate::endpoints::operator::operate;
 use crate::error::{bad_request, cluster_error};
 use crate::json::{DecodeError, Encode, Reader, decode, object, table};
 
 /// Returns the budget and the load of each lane.
 pub(crate) fn limits(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let pretty = call.pretty();
-    Ok(operate(&call, Operation::Limits, move |result| match result {
-        OperationResponse::Limits(lanes) => json(&Limits(lanes), pretty),
-        other => unexpected_response(&other),
-    }))
+    Ok(operate(&call, operation::Limits, move |lanes| json(&Limits(lanes), pretty)))
 }
 
 /// Changes the budgets of the lanes that the body names.
