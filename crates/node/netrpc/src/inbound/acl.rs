@@ -6,9 +6,8 @@ use std::time::SystemTime;
 
 use model::{
     AclLink, AclOp, AclPolicy, AclWritten, BehaviorChange, Command, CommandResponse, Error, Grant,
-    LinkedObjects, Operation, OperationResponse, PolicyGet, PolicyList, REDACTED_TOKEN, RoleGet,
-    RoleList, Text, TokenGet, TokenId, TokenLinks, TokenList, TokenSelf, TypedRead, Uuid,
-    parse_uuid,
+    LinkedObjects, PolicyGet, PolicyList, REDACTED_TOKEN, RoleGet, RoleList, Text, TokenGet,
+    TokenId, TokenLinks, TokenList, TokenSelf, TypedRead, Uuid, operation, parse_uuid,
 };
 use rpc::{Meta, WithMeta};
 
@@ -370,8 +369,6 @@ pub(super) async fn resolve_roles(call: Call<'_>, request: RoleBatchRequest) -> 
 }
 
 pub(super) async fn replication_status(call: Call<'_>, options: WriteRequest) -> Reply {
-    match call.operate(Operation::AclReplication, &options).await? {
-        OperationResponse::AclReplication(status) => Ok(encode(&ReplicationStatus::from(*status))),
-        _ => Err(unexpected()),
-    }
+    let status = call.operate(operation::AclReplication, &options).await?;
+    Ok(encode(&ReplicationStatus::from(*status)))
 }

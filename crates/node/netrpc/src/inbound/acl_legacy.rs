@@ -1,8 +1,8 @@
 //! The methods of `ACL` before Consul 1.4. The datacenter that manages the ACLs answers them.
 
 use model::{
-    Access, AclInfo, AclList, Command, Error, Grant, Operation, OperationResponse, Policy,
-    RULES_ELSEWHERE, ResolvedToken, Resource, Text, TokenId,
+    Access, AclInfo, AclList, Command, Error, Grant, Policy, RULES_ELSEWHERE, ResolvedToken,
+    Resource, Text, TokenId, operation,
 };
 use rpc::{OperateOptions, WithMeta};
 
@@ -62,23 +62,22 @@ async fn resolve_for_caller(call: Call<'_>, token: Text) -> Result<Box<ResolvedT
     let Config { datacenter: own, acl_datacenter, datacenter_of, .. } = call.config();
     let caller =
         if own == acl_datacenter { datacenter_of(call.caller.address) } else { Some(own.clone()) };
-    let (lookup, datacenter) = match caller {
-        Some(caller) if caller == *own => (Operation::ResolveToken, Text::default()),
-        Some(caller) => (Operation::ResolveRules(caller), own.clone()),
-        // Servers answer this only for the tokens that are the same in all datacenters.
-        None => (Operation::ResolveToken, own.clone()),
-    };
+    let is_own = caller.as_ref() == Some(own);
+    let datacenter = if is_own { Text::default() } else { own.clone() };
     let is_remote = !datacenter.is_empty();
     let options = OperateOptions { token, datacenter, ..OperateOptions::default() };
-    match call.operate(lookup, options).await {
-        Ok(OperationResponse::Policy(token)) => Ok(token),
-        Ok(_) => Err(unexpected()),
+    let result = match caller {
+        Some(caller) if !is_own => call.operate(operation::ResolveRules(caller), options).await,
+        // For a caller of an unknown datacenter, servers resolve only the tokens that are the same in all datacenters.
+        _ => call.operate(operation::ResolveToken, options).await,
+    };
+    match result {
         // After any other error the caller applies its down policy, which may allow everything.
         Err(error) if is_remote && matches!(error.kind(), Error::Invalid(_)) => {
             tracing::debug!("refused a token for {}: {error}", call.caller.address);
             Err(Error::AclNotFound)
         }
-        Err(error) => Err(error),
+        result => result,
     }
 }
 

@@ -2,12 +2,12 @@
 
 use model::{
     AclOp, AuthMethodGet, AuthMethodList, BindingRule, BindingRuleGet, BindingRuleList, Login,
-    Operation, OperationResponse,
+    operation,
 };
 use rpc::WithMeta;
 
 use super::acl::{delete, write};
-use super::call::{Call, Reply, unexpected};
+use super::call::{Call, Reply};
 use crate::codec::acl::Token;
 use crate::codec::acl_login::{
     LoginRequest, Method, MethodRequest, MethodResponse, MethodSetRequest, Methods, Rule,
@@ -74,13 +74,11 @@ pub(super) async fn rules(call: Call<'_>, request: RuleListRequest) -> Reply {
 
 pub(super) async fn login(call: Call<'_>, LoginRequest { auth, options }: LoginRequest) -> Reply {
     let login = Login::from(auth);
-    match call.operate(Operation::Login(Box::new(login)), &options).await? {
-        OperationResponse::Token(token) => Ok(encode(&Token::from(&*token))),
-        _ => Err(unexpected()),
-    }
+    let token = call.operate(operation::Login(Box::new(login)), &options).await?;
+    Ok(encode(&Token::from(&*token)))
 }
 
 pub(super) async fn logout(call: Call<'_>, options: WriteRequest) -> Reply {
-    call.operate(Operation::Logout, &options).await?;
+    call.operate(operation::Logout, &options).await?;
     Ok(encode(&true))
 }

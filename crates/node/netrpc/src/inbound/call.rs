@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::{
-    BehaviorVersion, Command, CommandResponse, Error, Operation, OperationResponse, Text, TypedRead,
-};
+use model::{BehaviorVersion, Command, CommandResponse, Error, Text, TypedOperation, TypedRead};
 use rpc::{Cluster, OperateOptions, ReadOptions, WithMeta, WriteOptions};
 use scheduler::{Priority, backlog};
 
@@ -80,11 +78,11 @@ impl<'a> Call<'a> {
         self.cluster().write(command, WriteOptions { token, datacenter, behavior: self.behavior })
     }
 
-    pub(super) fn operate(
+    pub(super) fn operate<O: TypedOperation>(
         self,
-        operation: Operation,
+        operation: O,
         options: impl Into<OperateOptions>,
-    ) -> impl Future<Output = Result<OperationResponse, Error>> {
+    ) -> impl Future<Output = Result<O::Response, Error>> {
         self.cluster().operate(operation, options.into())
     }
 

@@ -4,30 +4,23 @@ use std::collections::BTreeMap;
 
 use model::{
     AutopilotSet, BehaviorChange, CatalogUsage, Command, CommandResponse, Error, KeyringVerb,
-    Operation, OperationResponse, Peers, RaftServer,
+    RaftServer, operation,
 };
 use rpc::{Meta, OperateOptions, WithMeta};
 
-use super::call::{Call, Reply, unexpected};
+use super::call::{Call, Reply};
 use crate::codec::operator::{
     AutopilotSetRequest, AutopilotState, ClusterHealth, KeyringRequest, KeyringResponses,
     RaftConfiguration, RemovePeerRequest, UsageReport, UsageRequest,
 };
 use crate::codec::{Empty, QueryOptions, encode, non_empty};
 
-async fn read_peers(call: Call<'_>, options: &QueryOptions) -> Result<Peers, Error> {
-    match call.operate(Operation::Peers, options).await? {
-        OperationResponse::Peers(peers) => Ok(peers),
-        _ => Err(unexpected()),
-    }
-}
-
 pub(super) async fn leader(call: Call<'_>, options: QueryOptions) -> Reply {
-    Ok(encode(&read_peers(call, &options).await?.leader))
+    Ok(encode(&call.operate(operation::Peers, &options).await?.leader))
 }
 
 pub(super) async fn peers(call: Call<'_>, options: QueryOptions) -> Reply {
-    Ok(encode(&read_peers(call, &options).await?.servers))
+    Ok(encode(&call.operate(operation::Peers, &options).await?.servers))
 }
 
 /// Lets the address of a server be its id for callers that know no other.
@@ -38,10 +31,7 @@ fn apply_behavior(call: Call<'_>, server: &mut RaftServer) {
 }
 
 pub(super) async fn raft_configuration(call: Call<'_>, options: QueryOptions) -> Reply {
-    let response = call.operate(Operation::RaftConfiguration, &options).await?;
-    let OperationResponse::RaftConfiguration(mut found) = response else {
-        return Err(unexpected());
-    };
+    let mut found = call.operate(operation::RaftConfiguration, &options).await?;
     found.servers.iter_mut().for_each(|server| apply_behavior(call, server));
     let servers = found.servers.into_iter().map(Into::into).collect();
     Ok(encode(&RaftConfiguration { servers, index: found.index }))
@@ -49,15 +39,12 @@ pub(super) async fn raft_configuration(call: Call<'_>, options: QueryOptions) ->
 
 pub(super) async fn remove_peer(call: Call<'_>, request: RemovePeerRequest) -> Reply {
     let server = non_empty(request.id).unwrap_or(request.address);
-    call.operate(Operation::RaftRemovePeer(server), &request.options).await?;
+    call.operate(operation::RaftRemovePeer(server), &request.options).await?;
     Ok(encode(&Empty {}))
 }
 
 pub(super) async fn autopilot(call: Call<'_>, options: QueryOptions) -> Reply {
-    match call.operate(Operation::AutopilotConfig, &options).await? {
-        OperationResponse::AutopilotConfig(config) => Ok(encode(&config)),
-        _ => Err(unexpected()),
-    }
+    Ok(encode(&call.operate(operation::AutopilotConfig, &options).await?))
 }
 
 pub(super) async fn set_autopilot(call: Call<'_>, request: AutopilotSetRequest) -> Reply {
@@ -68,8 +55,7 @@ pub(super) async fn set_autopilot(call: Call<'_>, request: AutopilotSetRequest) 
 
 async fn read_health(call: Call<'_>, options: QueryOptions) -> Result<model::ClusterHealth, Error> {
     let options = OperateOptions { stale: false, ..(&options).into() };
-    let response = call.operate(Operation::AutopilotHealth, options).await?;
-    let OperationResponse::AutopilotHealth(mut health) = response else { return Err(unexpected()) };
+    let mut health = call.operate(operation::AutopilotHealth, options).await?;
     health.servers.iter_mut().for_each(|it| apply_behavior(call, &mut it.server));
     Ok(health)
 }
@@ -114,17 +100,12 @@ pub(super) async fn keyring(call: Call<'_>, request: KeyringRequest) -> Reply {
             "argument error: LocalOnly can only be used for List operations",
         ));
     }
-    let operation = if request.forwarded || request.local_only {
-        Operation::PoolKeyring { wan: false, verb }
-    } else {
-        Operation::Keyring(verb)
-    };
     // The receiver runs it, whatever datacenter it names.
     let options = OperateOptions { token: request.options.token, ..OperateOptions::default() };
-    match call.operate(operation, options).await? {
-        OperationResponse::Keyring(pools) => {
-            Ok(encode(&KeyringResponses { pools, meta: Meta::default() }))
-        }
-        _ => Err(unexpected()),
-    }
+    let pools = if request.forwarded || request.local_only {
+        call.operate(operation::PoolKeyring { wan: false, verb }, options).await?
+    } else {
+        call.operate(operation::Keyring(verb), options).await?
+    };
+    Ok(encode(&KeyringResponses { pools, meta: Meta::default() }))
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use model::{
-    BehaviorChange, Command, Error, Operation, OperationResponse, SessionInfo, SessionList,
-    SessionNode, TypedRead, Uuid,
+    BehaviorChange, Command, Error, SessionInfo, SessionList, SessionNode, TypedRead, Uuid,
+    operation,
 };
 use rpc::{Meta, OperateOptions, WithMeta};
 
-use super::call::{Call, Reply, id_reply, unexpected};
+use super::call::{Call, Reply, id_reply};
 use crate::codec::catalog::NodeRequest;
 use crate::codec::session::{Session, SessionIdRequest, SessionRequest, Sessions};
 use crate::codec::{QueryOptions, non_empty};
@@ -43,11 +43,7 @@ pub(super) async fn get(call: Call<'_>, request: SessionIdRequest) -> Reply {
 pub(super) async fn renew(call: Call<'_>, request: SessionIdRequest) -> Reply {
     // Only the leader has the timers.
     let options = OperateOptions { stale: false, ..(&request.options).into() };
-    let OperationResponse::Session(session) =
-        call.operate(Operation::SessionRenew(id(&request)), options).await?
-    else {
-        return Err(unexpected());
-    };
+    let session = call.operate(operation::SessionRenew(id(&request)), options).await?;
     let index = session.as_ref().map_or(0, |it| it.modify_index);
     reply(call, Vec::from_iter(session), Meta { index, known_leader: true, ..Meta::default() })
         .await

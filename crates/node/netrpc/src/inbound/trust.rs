@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use authority::spiffe::{self, Facts};
 use model::trust::{SignedRequest, TrustRequest, TrustResponse};
-use model::{Error, Operation, OperationResponse};
+use model::{Error, operation};
 use rpc::{Meta, OperateOptions};
 
 use super::call::{Call, Reply, unexpected};
@@ -30,10 +30,7 @@ async fn ask(
     options: OperateOptions,
 ) -> Result<TrustResponse, Error> {
     require_auto_encrypt(call)?;
-    match call.operate(Operation::Trust(Box::new(request)), options).await? {
-        OperationResponse::Trust(response) => Ok(*response),
-        _ => Err(unexpected()),
-    }
+    Ok(*call.operate(operation::Trust(Box::new(request)), options).await?)
 }
 
 async fn issue(
