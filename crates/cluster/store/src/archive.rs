@@ -7,10 +7,11 @@
 //! To save a snapshot, call [`size`], then [`write()`], with the same view.
 //! To restore one, call [`verify`] on the file, then split it into [`Chunks`], which a [`Loader`] on every server reads.
 //! For a partial restore these are [`resolve_target`], [`resolve_source`], [`verify_part`] and [`Chunks::of_part`], and the loaded part is merged into the current state.
-//! A new type of record is a file here with `encode` and `decode`, and a variant of [`RecordKind`]; the compiler then reports what else it needs.
+//! A new type of record is a table in `hashicorp`, a function here that decodes and validates it, and a variant of [`RecordKind`]; the compiler then reports what else it needs.
 
 use std::io::{self, Write};
 
+use hashicorp::encode_record;
 use model::Index;
 use wire::msgpack::{DecodeError, Decoder, Encoder};
 
@@ -19,17 +20,12 @@ use crate::tables::Table;
 use crate::view::View;
 
 mod acl;
-mod acl_fields;
-mod acl_login;
-mod acl_policy;
-mod acl_token;
 mod catalog;
-mod catalog_details;
 mod coordinate;
 mod enterprise;
 mod error;
-mod fields;
-mod health;
+#[cfg(test)]
+mod former;
 mod import;
 mod invalid_record;
 mod items;
@@ -52,6 +48,7 @@ pub use error::{RecordPosition, StateError};
 pub use import::{RecordFilter, Warnings};
 pub use invalid_record::{InvalidRecord, RowError, UuidError};
 pub use items::{Item, ItemKind, ItemReader, ItemVisitor, is_known};
+use kind::begin;
 pub use kind::{RecordKind, TypeName, is_newer, type_name};
 pub use loader::Loader;
 pub use mesh_authority::MeshAuthority;
@@ -123,27 +120,25 @@ fn for_each_record<E>(
         }
     }
     for row in state.coordinates.iter() {
-        emit(&|out| {
-            coordinate::encode(begin(out, RecordKind::Coordinates), &row.node, &row.coord)
-        })?;
+        emit(&|out| coordinate::encode(begin(out, RecordKind::Coordinates), row))?;
     }
     for row in state.sessions.iter() {
         emit(&|out| session::encode(begin(out, RecordKind::Session), row))?;
     }
     for row in state.acls.iter() {
-        emit(&|out| acl_token::encode_record(out, row))?;
+        emit(&|out| acl::encode_token(out, row))?;
     }
     for row in state.acl_definitions.policies.stored() {
-        emit(&|out| acl_policy::encode_policy(begin(out, RecordKind::AclPolicy), row))?;
+        emit(&|out| encode_record(begin(out, RecordKind::AclPolicy), row))?;
     }
     for row in state.acl_definitions.roles.stored() {
-        emit(&|out| acl_policy::encode_role(begin(out, RecordKind::AclRole), row))?;
+        emit(&|out| encode_record(begin(out, RecordKind::AclRole), row))?;
     }
     for row in state.acl_definitions.auth_methods.stored() {
-        emit(&|out| acl_login::encode_method(begin(out, RecordKind::AuthMethod), row))?;
+        emit(&|out| encode_record(begin(out, RecordKind::AuthMethod), row))?;
     }
     for row in state.acl_definitions.binding_rules.stored() {
-        emit(&|out| acl_login::encode_rule(begin(out, RecordKind::BindingRule), row))?;
+        emit(&|out| encode_record(begin(out, RecordKind::BindingRule), row))?;
     }
     for row in state.trust.iter() {
         emit(&|out| trust::encode(begin(out, RecordKind::Trust), row))?;
@@ -161,11 +156,6 @@ fn for_each_record<E>(
         emit(&|out| kv_replication::encode(begin(out, RecordKind::ReplicatedKey), &key))?;
     }
     Ok(())
-}
-
-fn begin(out: &mut Vec<u8>, kind: RecordKind) -> &mut Vec<u8> {
-    out.push(kind.byte());
-    out
 }
 
 fn encode_header(out: &mut Vec<u8>, last_index: Index) {

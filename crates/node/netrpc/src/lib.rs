@@ -5,6 +5,8 @@
 mod caller;
 pub mod codec;
 
+#[cfg(test)]
+mod former;
 pub mod framing;
 pub mod inbound;
 mod link;

@@ -5,11 +5,13 @@
 use std::collections::BTreeSet;
 
 use acl::templates::Template;
+use hashicorp::Reader;
+use hashicorp::query::Target;
 use model::{Privileges, Text};
 use wire::msgpack::{Decoder, Record as RawRecord};
 
 use super::verify::refused;
-use super::{InvalidRecord, Record, RecordKind, StateError, enterprise, is_newer, query};
+use super::{InvalidRecord, Record, RecordKind, StateError, enterprise, is_newer};
 
 /// The most messages that [`Warnings`] lists.
 const WARNINGS_MAX: usize = 1000;
@@ -124,8 +126,8 @@ impl RecordFilter {
             return false;
         }
         let targets = field(object, "Service.Failover.Targets")
-            .and_then(|mut value| query::targets(&mut value).ok());
-        if targets.iter().flatten().any(|datacenter| datacenter.is_empty()) {
+            .and_then(|value| Reader::part_of_record(value).value::<Vec<Target>>().ok());
+        if targets.iter().flatten().any(|target| target.datacenter.is_empty()) {
             self.warnings.add(&format!(
                 "prepared query {name:?} loses the Targets that are not datacenters"
             ));

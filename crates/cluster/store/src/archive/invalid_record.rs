@@ -1,7 +1,12 @@
 //! Errors of invalid records, with texts close to those of the original's crashes.
 
+pub use hashicorp::UuidError;
+use hashicorp::{ITEMS_MAX, parse_saved_uuid};
 use model::RESTORE_RECORD_MAX;
 use wire::msgpack::DecodeError;
+
+/// The original's text for the step that restores a token.
+pub(super) const ACL_STEP: &str = "failed restoring acl";
 
 /// The error of an invalid record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -34,6 +39,30 @@ pub enum InvalidRecord {
     Other(String),
 }
 
+impl InvalidRecord {
+    /// Returns the error of an invalid token, policy, role, auth method or binding rule.
+    pub(super) const fn acl(fault: RowError) -> Self {
+        Self::Row { step: ACL_STEP, fault }
+    }
+}
+
+impl From<hashicorp::DecodeError> for InvalidRecord {
+    fn from(error: hashicorp::DecodeError) -> Self {
+        use hashicorp::DecodeError as Cause;
+        match error {
+            Cause::Format(error) => Self::Decode(error),
+            Cause::TooManyItems(name) => Self::TooMany(name),
+            Cause::TooManyElements => Self::Other(format!("failed decoding: {error}")),
+            // Only the tables of ACL records validate ids, times and namespaces.
+            Cause::BadId(error) => Self::acl(RowError::BadKey(error)),
+            Cause::NoId => Self::acl(RowError::NoKey),
+            Cause::Invalid(_) | Cause::Enterprise { .. } => {
+                Self::Other(format!("{ACL_STEP}: {error}"))
+            }
+        }
+    }
+}
+
 /// The error of an invalid row.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RowError {
@@ -63,28 +92,12 @@ pub enum RowError {
     Behavior(String),
 }
 
-/// The error of parsing a UUID.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum UuidError {
-    /// The text doesn't have 36 characters.
-    #[error("UUID must be 36 characters")]
-    Length,
-    /// The text has 36 characters but isn't a UUID.
-    #[error("Invalid UUID")]
-    Form,
-}
-
-/// The maximum length of a list or map in a record.
-///
-/// Each item needs several times more memory than its encoding, so a record of many empty items could exhaust the memory.
-pub(super) const ITEMS_MAX: u32 = 65_536;
-
 /// Parses a required UUID.
 pub(super) fn key_uuid(text: &[u8]) -> Result<model::Uuid, RowError> {
     if text.is_empty() {
         return Err(RowError::NoKey);
     }
-    uuid(text).map_err(RowError::BadKey)
+    parse_saved_uuid(text).map_err(RowError::BadKey)
 }
 
 /// Parses an optional UUID.
@@ -95,12 +108,5 @@ pub(super) fn reference_uuid(
     if text.is_empty() {
         return Ok(None);
     }
-    uuid(text).map(Some).map_err(|bad| RowError::BadReference(index, bad))
-}
-
-fn uuid(text: &[u8]) -> Result<model::Uuid, UuidError> {
-    if text.len() != 36 {
-        return Err(UuidError::Length);
-    }
-    model::parse_uuid(text).ok_or(UuidError::Form)
+    parse_saved_uuid(text).map(Some).map_err(|bad| RowError::BadReference(index, bad))
 }

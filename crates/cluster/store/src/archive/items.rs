@@ -1,5 +1,6 @@
 //! The items of a snapshot, one by one, for comparing and verifying snapshots.
 
+use hashicorp::encode_record;
 use model::{
     AclPolicy, AclRole, AclToken, AuthMethod, BindingRule, Check, KvParts, Node, NodeCoordinate,
     PreparedQuery, Registration, Service, Session, Text,
@@ -8,7 +9,7 @@ use model::{
 use super::invalid_record::InvalidRecord;
 use super::kind::RecordKind;
 use super::validator::{Record, RecordValidator};
-use super::{acl, acl_login, acl_policy, acl_token, catalog, coordinate, query, session};
+use super::{acl, catalog, coordinate, query, session};
 use crate::tables::acl_policy::Definition;
 use crate::view::View;
 
@@ -272,9 +273,9 @@ impl ItemVisitor {
         let content = self.content(|out| {
             if row.fits_original() {
                 // A legacy token is the same with and without a stored accessor.
-                acl::encode(out, &AclToken { details: None, ..without_indexes });
+                encode_record(out, &AclToken { details: None, ..without_indexes });
             } else {
-                acl_token::encode_record(out, &without_indexes);
+                acl::encode_token(out, &without_indexes);
             }
         });
         each(Item {
@@ -286,7 +287,7 @@ impl ItemVisitor {
     }
 
     fn policy(&mut self, row: &AclPolicy, each: &mut impl FnMut(Item<'_>)) {
-        let content = self.content(|out| acl_policy::encode_policy(out, &row.with_indexes(0, 0)));
+        let content = self.content(|out| encode_record(out, &row.with_indexes(0, 0)));
         each(Item {
             kind: ItemKind::Policy,
             identity: row.id.as_bytes(),
@@ -296,18 +297,18 @@ impl ItemVisitor {
     }
 
     fn role(&mut self, row: &AclRole, each: &mut impl FnMut(Item<'_>)) {
-        let content = self.content(|out| acl_policy::encode_role(out, &row.with_indexes(0, 0)));
+        let content = self.content(|out| encode_record(out, &row.with_indexes(0, 0)));
         each(Item { kind: ItemKind::Role, identity: row.id.as_bytes(), name: &row.name, content });
     }
 
     fn auth_method(&mut self, row: &AuthMethod, each: &mut impl FnMut(Item<'_>)) {
-        let content = self.content(|out| acl_login::encode_method(out, &row.with_indexes(0, 0)));
+        let content = self.content(|out| encode_record(out, &row.with_indexes(0, 0)));
         let identity = &row.name.to_lowercase();
         each(Item { kind: ItemKind::AuthMethod, identity, name: &row.name, content });
     }
 
     fn binding_rule(&mut self, row: &BindingRule, each: &mut impl FnMut(Item<'_>)) {
-        let content = self.content(|out| acl_login::encode_rule(out, &row.with_indexes(0, 0)));
+        let content = self.content(|out| encode_record(out, &row.with_indexes(0, 0)));
         let id = row.id.to_string();
         each(Item {
             kind: ItemKind::BindingRule,
@@ -331,7 +332,8 @@ impl ItemVisitor {
 
     fn coordinate(&mut self, row: &NodeCoordinate, each: &mut impl FnMut(Item<'_>)) {
         let lower = row.node.to_lowercase();
-        let content = self.content(|out| coordinate::encode(out, &lower, &row.coord));
+        let row = NodeCoordinate { node: lower.clone(), coord: row.coord.clone() };
+        let content = self.content(|out| coordinate::encode(out, &row));
         each(Item { kind: ItemKind::Coordinate, identity: &lower, name: &lower, content });
     }
 

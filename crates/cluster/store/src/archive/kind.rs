@@ -163,6 +163,12 @@ pub const fn is_newer(byte: u8) -> bool {
     byte >= 9 && type_name(byte).is_some() && RecordKind::from_byte(byte).is_none()
 }
 
+/// Appends the type byte with which a record begins.
+pub(super) fn begin(out: &mut Vec<u8>, kind: RecordKind) -> &mut Vec<u8> {
+    out.push(kind.byte());
+    out
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

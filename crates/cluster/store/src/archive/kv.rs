@@ -1,9 +1,10 @@
 //! Records of keys (type 2), and of tombstones (type 5), which have the same format.
+//!
+//! They have no table in `hashicorp`: most records are keys, and this decoder borrows key and value.
 
-use model::{Index, KvParts};
+use model::{Index, KvParts, Uuid};
 use wire::msgpack::{Decoder, Encoder};
 
-use super::fields::put_uuid;
 use super::invalid_record::{InvalidRecord, RowError, reference_uuid};
 
 /// The fields, in the order of the original's declaration.
@@ -19,7 +20,10 @@ pub(super) fn encode(out: &mut Vec<u8>, entry: &KvParts<'_>) {
     out.raw(b"LockIndex").uint(entry.lock_index);
     out.raw(b"ModifyIndex").uint(entry.modify_index);
     out.raw(b"Session");
-    put_uuid(&mut out, entry.session);
+    match entry.session {
+        None => out.raw(b""),
+        Some(id) => out.raw(id.hyphenated().encode_lower(&mut Uuid::encode_buffer()).as_bytes()),
+    };
     out.raw(b"Value");
     if entry.value.is_empty() {
         out.nil();

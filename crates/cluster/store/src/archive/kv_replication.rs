@@ -2,7 +2,6 @@
 
 use wire::msgpack::{Decoder, Encoder};
 
-use super::fields::text;
 use super::invalid_record::InvalidRecord;
 use crate::tables::kv_replication::ReplicatedKey;
 
@@ -24,8 +23,8 @@ pub(super) fn decode(bytes: &[u8]) -> Result<ReplicatedKey, InvalidRecord> {
         match field {
             0 => key.is_held = value.bool()?,
             1 => key.index = value.uint()?,
-            2 => key.suffix = text(value)?,
-            _ => key.target_prefix = text(value)?,
+            2 => key.suffix = value.raw()?.into(),
+            _ => key.target_prefix = value.raw()?.into(),
         }
         Ok::<_, InvalidRecord>(())
     })?;

@@ -1,9 +1,9 @@
 //! Records of sessions (type 3).
 
+use hashicorp::session::ServiceCheck;
+use hashicorp::{Encode, Form, Reader, Writer};
 use model::{Behavior, Session, Text};
-use wire::msgpack::{Decoder, Encoder};
 
-use super::fields::{list, put_texts, put_uuid, text, texts};
 use super::invalid_record::{InvalidRecord, RowError, key_uuid};
 
 /// The fields, in the order of the original's declaration, then those that replace `Checks` in newer releases.
@@ -22,19 +22,18 @@ const FIELDS: [&str; 11] = [
 ];
 
 pub(super) fn encode(out: &mut Vec<u8>, session: &Session) {
-    let mut out = Encoder::new(out);
-    out.map_len(9);
-    out.raw(b"Behavior").raw(session.behavior.as_str().as_bytes());
-    out.raw(b"Checks");
-    put_texts(&mut out, Some(&session.checks));
-    out.raw(b"CreateIndex").uint(session.create_index);
-    out.raw(b"ID");
-    put_uuid(&mut out, Some(session.id));
-    out.raw(b"LockDelay").int(session.lock_delay);
-    out.raw(b"ModifyIndex").uint(session.modify_index);
-    out.raw(b"Name").raw(&session.name);
-    out.raw(b"Node").raw(&session.node);
-    out.raw(b"TTL").raw(&session.ttl);
+    let fields: [(&str, &dyn Encode); _] = [
+        ("Behavior", &session.behavior.as_str().as_bytes()),
+        ("Checks", &session.checks),
+        ("CreateIndex", &session.create_index),
+        ("ID", &session.id),
+        ("LockDelay", &session.lock_delay),
+        ("ModifyIndex", &session.modify_index),
+        ("Name", &session.name),
+        ("Node", &session.node),
+        ("TTL", &session.ttl),
+    ];
+    Writer::new(out, Form::Snapshot).object(&fields, &[]);
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Session, InvalidRecord> {
@@ -42,25 +41,28 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Session, InvalidRecord> {
     let mut id: &[u8] = b"";
     let mut behavior: &[u8] = b"";
     let mut later_checks = Vec::new();
-    let mut decoder = Decoder::new(bytes);
-    decoder.fields(&FIELDS, |value, field| {
-        match field {
-            0 => id = value.raw()?,
-            1 => session.name = text(value)?,
-            2 => session.node = text(value)?,
-            3 => session.checks = texts(value, "Checks")?.unwrap_or_default(),
-            4 => session.lock_delay = value.int()?,
-            5 => behavior = value.raw()?,
-            6 => session.ttl = text(value)?,
-            7 => session.create_index = value.uint()?,
-            8 => session.modify_index = value.uint()?,
-            9 => later_checks.extend(texts(value, "NodeChecks")?.unwrap_or_default()),
-            _ => later_checks
-                .extend(list(value, "ServiceChecks", service_check)?.unwrap_or_default()),
+    let mut input = Reader::record(bytes);
+    let mut fields = input.fields(&FIELDS)?;
+    while let Some(key) = fields.next_key(&mut input)? {
+        match key {
+            "ID" => id = input.string()?,
+            "Name" => session.name = input.value()?,
+            "Node" => session.node = input.value()?,
+            "Checks" => session.checks = input.value()?,
+            "LockDelay" => session.lock_delay = input.value()?,
+            "Behavior" => behavior = input.string()?,
+            "TTL" => session.ttl = input.value()?,
+            "CreateIndex" => session.create_index = input.value()?,
+            "ModifyIndex" => session.modify_index = input.value()?,
+            "NodeChecks" => later_checks.extend(input.value::<Vec<Text>>()?),
+            "ServiceChecks" => {
+                let checks: Vec<ServiceCheck> = input.value()?;
+                later_checks.extend(checks.into_iter().map(|check| check.id));
+            }
+            _ => input.skip()?,
         }
-        Ok::<_, InvalidRecord>(())
-    })?;
-    decoder.finish()?;
+    }
+    input.finish()?;
     for check in later_checks {
         if !session.checks.contains(&check) {
             session.checks.push(check);
@@ -81,14 +83,4 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Session, InvalidRecord> {
         });
     }
     Ok(session)
-}
-
-/// Decodes a service check of newer releases: its id, and a namespace, which is ignored.
-fn service_check(value: &mut Decoder<'_>) -> Result<Text, InvalidRecord> {
-    let mut id = Text::default();
-    value.fields(&["ID"], |value, _| {
-        id = text(value)?;
-        Ok::<_, InvalidRecord>(())
-    })?;
-    Ok(id)
 }

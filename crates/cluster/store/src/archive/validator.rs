@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hashicorp::encode_record;
 use model::trust::TrustRow;
 use model::{
     AclPolicy, AclRole, AclToken, AuthMethod, BindingRule, Index, KvParts, NodeCoordinate,
@@ -9,12 +10,9 @@ use model::{
 };
 use protocol::{Feature, FeatureLevel, Leveled};
 
-use super::invalid_record::{InvalidRecord, RowError};
-use super::kind::RecordKind;
-use super::{
-    ReplicatedKey, acl, acl_login, acl_policy, acl_token, begin, catalog, coordinate, kv,
-    kv_replication, query, session, trust,
-};
+use super::invalid_record::{ACL_STEP, InvalidRecord, RowError};
+use super::kind::{RecordKind, begin};
+use super::{ReplicatedKey, acl, catalog, coordinate, kv, kv_replication, query, session, trust};
 
 /// The maximum valid index. It is far beyond any real index, and leaves room for the log to continue from it.
 pub(crate) const INDEX_MAX: Index = 1 << 62;
@@ -90,24 +88,18 @@ impl Record<'_> {
             }
             Self::Kv(entry) => kv::encode(begin(out, RecordKind::Kvs), entry),
             Self::Session(row) => session::encode(begin(out, RecordKind::Session), row),
-            Self::Acl(row) => acl_token::encode_record(out, row),
-            Self::AclPolicy(row) => {
-                acl_policy::encode_policy(begin(out, RecordKind::AclPolicy), row)
-            }
-            Self::AclRole(row) => acl_policy::encode_role(begin(out, RecordKind::AclRole), row),
-            Self::AuthMethod(row) => {
-                acl_login::encode_method(begin(out, RecordKind::AuthMethod), row)
-            }
-            Self::BindingRule(row) => {
-                acl_login::encode_rule(begin(out, RecordKind::BindingRule), row)
-            }
+            Self::Acl(row) => acl::encode_token(out, row),
+            Self::AclPolicy(row) => encode_record(begin(out, RecordKind::AclPolicy), row),
+            Self::AclRole(row) => encode_record(begin(out, RecordKind::AclRole), row),
+            Self::AuthMethod(row) => encode_record(begin(out, RecordKind::AuthMethod), row),
+            Self::BindingRule(row) => encode_record(begin(out, RecordKind::BindingRule), row),
             Self::Trust(row) => trust::encode(begin(out, RecordKind::Trust), row),
             Self::Tombstone(key, index) => {
                 kv::encode_tombstone(begin(out, RecordKind::Tombstone), key, *index);
             }
             Self::Coordinates(batch) => {
                 for row in batch {
-                    coordinate::encode(begin(out, RecordKind::Coordinates), &row.node, &row.coord);
+                    coordinate::encode(begin(out, RecordKind::Coordinates), row);
                 }
             }
             Self::Query(row) => query::encode(begin(out, RecordKind::Query), row),
@@ -155,23 +147,35 @@ impl RecordValidator {
                 check_index("failed inserting session", session.modify_index)?;
                 Record::Session(session)
             }
-            RecordKind::AclPolicy => Record::AclPolicy(acl_policy::decode_policy(object)?),
-            RecordKind::AclRole => Record::AclRole(acl_policy::decode_role(object)?),
+            RecordKind::AclPolicy => {
+                let policy = acl::decode_policy(object)?;
+                check_index(ACL_STEP, policy.modify_index)?;
+                Record::AclPolicy(policy)
+            }
+            RecordKind::AclRole => {
+                let role = acl::decode_role(object)?;
+                check_index(ACL_STEP, role.modify_index)?;
+                Record::AclRole(role)
+            }
             RecordKind::AuthMethod => {
-                let method = acl_login::decode_method(object)?;
+                let method = acl::decode_method(object)?;
                 check_index("failed restoring auth method", method.modify_index)?;
                 Record::AuthMethod(method)
             }
             RecordKind::BindingRule => {
-                let rule = acl_login::decode_rule(object)?;
+                let rule = acl::decode_rule(object)?;
                 check_index("failed restoring binding rule", rule.modify_index)?;
                 Record::BindingRule(rule)
             }
             RecordKind::Trust => Record::Trust(trust::decode(object)?),
             RecordKind::Acl | RecordKind::AclToken => {
-                let decode = if kind == RecordKind::Acl { acl::decode } else { acl_token::decode };
+                let decode = if kind == RecordKind::Acl {
+                    acl::decode_legacy_token
+                } else {
+                    acl::decode_token
+                };
                 let token = decode(object)?;
-                check_index("failed restoring acl", token.modify_index)?;
+                check_index(ACL_STEP, token.modify_index)?;
                 Record::Acl(token)
             }
             RecordKind::Tombstone => {

@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use model::{
-    AclLink, AclPolicy, AclReplicationStatus, AclRole, NodeIdentity, Privileges, ServiceIdentity,
-    TemplatedPolicy, Text, Uuid,
-};
+use hashicorp::records;
+use model::{AclPolicy, AclReplicationStatus, AclRole, Text, Uuid};
 use rpc::Meta;
 use sha2::{Digest as _, Sha256};
 
-use super::{QueryOptions, Time, Value, WriteRequest, encode, non_empty};
+use super::{QueryOptions, Time, Value, WriteRequest, encode};
 
 records! {
     /// A token. Lists have the same fields, or fewer.
@@ -32,19 +30,6 @@ records! {
     Role {
         hash: Text = "Hash",
         ..row: AclRole,
-    }
-
-    /// A templated policy.
-    Templated {
-        id: Text = "TemplateID",
-        template: Text = "TemplateName",
-        variables: Option<Variables> = "TemplateVariables",
-        datacenters: Vec<Text> = "Datacenters",
-    }
-
-    /// The variables of a templated policy.
-    Variables {
-        name: Text = "Name",
     }
 
     /// The request of `ACL.BootstrapTokens`, whose response is a [`Token`].
@@ -181,64 +166,6 @@ records! {
     }
 }
 
-fields!(model::Token {
-    details.accessor = "AccessorID",
-    secret = "SecretID",
-    description = "Description",
-    details.privileges.roles = "Roles",
-    details.is_local = "Local",
-    details.auth_method = "AuthMethod",
-    legacy_type = "Type",
-    legacy_rules = "Rules",
-    create_index = "CreateIndex",
-    modify_index = "ModifyIndex",
-    ..details.privileges,
-});
-
-fields!(AclPolicy {
-    id = "ID",
-    name = "Name",
-    description = "Description",
-    rules = "Rules",
-    datacenters = "Datacenters",
-    create_index = "CreateIndex",
-    modify_index = "ModifyIndex",
-});
-
-fields!(AclRole {
-    id = "ID",
-    name = "Name",
-    description = "Description",
-    create_index = "CreateIndex",
-    modify_index = "ModifyIndex",
-    ..privileges,
-});
-
-fields!(Privileges {
-    policies = "Policies",
-    service_identities = "ServiceIdentities",
-    node_identities = "NodeIdentities",
-    templates = "TemplatedPolicies",
-});
-
-fields!(AclReplicationStatus {
-    enabled = "Enabled",
-    running = "Running",
-    source_datacenter = "SourceDatacenter",
-    replicated_index = "ReplicatedIndex",
-    last_error_message = "LastErrorMessage",
-});
-
-objects! {
-    AclLink { id = "ID", name = "Name", }
-    ServiceIdentity { name = "ServiceName", datacenters = "Datacenters", }
-    NodeIdentity { name = "NodeName", datacenter = "Datacenter", }
-}
-
-converted! {
-    TemplatedPolicy => Templated,
-}
-
 /// Returns a value for `Hash`. Their agents only compare these, so any hash of the content will do.
 pub(super) fn hash(content: &impl Value) -> Text {
     Sha256::digest(encode(content))[..].into()
@@ -289,19 +216,6 @@ impl From<&AclRole> for Role {
     fn from(row: &AclRole) -> Self {
         let content = AclRole { create_index: 0, modify_index: 0, ..row.clone() };
         Self { hash: hash(&Self { hash: Text::default(), row: content }), row: row.clone() }
-    }
-}
-
-impl From<&TemplatedPolicy> for Templated {
-    fn from(policy: &TemplatedPolicy) -> Self {
-        let TemplatedPolicy { id, template, name, datacenters } = policy.clone();
-        Self { id, template, variables: non_empty(Variables { name }), datacenters }
-    }
-}
-
-impl From<Templated> for TemplatedPolicy {
-    fn from(Templated { id, template, variables, datacenters }: Templated) -> Self {
-        Self { id, template, name: variables.unwrap_or_default().name, datacenters }
     }
 }
 

@@ -1,5 +1,6 @@
 //! `ACL.Authorize`, with which an agent asks what a token may do in another datacenter.
 
+use hashicorp::records;
 use model::Text;
 
 use super::QueryOptions;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hashicorp::records;
 use model::{AclToken, Text};
 use rpc::Meta;
 
@@ -74,17 +75,6 @@ records! {
     EventRule {
         prefix: Text = "Event",
         access: Text = "Policy",
-    }
-}
-
-objects! {
-    AclToken {
-        id = "ID",
-        name = "Name",
-        kind = "Type",
-        rules = "Rules",
-        create_index = "CreateIndex",
-        modify_index = "ModifyIndex",
     }
 }
 

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use hashicorp::acl::Variables;
+use hashicorp::acl_login::without_nil;
+use hashicorp::records;
 use model::{AuthMethod, BindingRule, ConfigValue, Secret, Text, TextMap, Uuid};
 use rpc::Meta;
-use wire::msgpack::Encoder;
 
-use super::acl::Variables;
-use super::{DecodeError, QueryOptions, Reader, Value, WriteRequest, non_empty};
+use super::{QueryOptions, WriteRequest};
 
 records! {
     /// An auth method. Lists have no configuration.
@@ -90,55 +91,6 @@ records! {
     }
 }
 
-fields!(AuthMethod {
-    name = "Name",
-    kind = "Type",
-    display_name = "DisplayName",
-    description = "Description",
-    max_token_ttl = "MaxTokenTTL",
-    token_locality = "TokenLocality",
-    create_index = "CreateIndex",
-    modify_index = "ModifyIndex",
-});
-
-fields!(BindingRule {
-    id = "ID",
-    description = "Description",
-    auth_method = "AuthMethod",
-    selector = "Selector",
-    bind_type = "BindType",
-    bind_name = "BindName",
-    create_index = "CreateIndex",
-    modify_index = "ModifyIndex",
-});
-
-impl Value for ConfigValue {
-    fn encode(&self, out: &mut Encoder<'_>) {
-        match self {
-            Self::Text(it) => it.encode(out),
-            Self::Number(it) => it.encode(out),
-            Self::Bool(it) => it.encode(out),
-            Self::List(it) => it.encode(out),
-            Self::Map(it) => it.encode(out),
-        }
-    }
-
-    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(match input.decoder.peek().unwrap_or_default() {
-            0x80..=0x8f | 0xde | 0xdf => Self::Map(Value::decode(input)?),
-            0x90..=0x9f | 0xdc | 0xdd => Self::List(Value::decode(input)?),
-            0xa0..=0xbf | 0xc4..=0xc6 | 0xd9..=0xdb => Self::Text(Value::decode(input)?),
-            0xc2 | 0xc3 => Self::Bool(Value::decode(input)?),
-            #[allow(
-                clippy::cast_possible_truncation,
-                reason = "Go reads all numbers of JSON as floats"
-            )]
-            0xca | 0xcb => Self::Number(f64::decode(input)? as i64),
-            _ => Self::Number(Value::decode(input)?),
-        })
-    }
-}
-
 impl From<&AuthMethod> for Method {
     fn from(method: &AuthMethod) -> Self {
         let mut row = method.clone();
@@ -149,15 +101,13 @@ impl From<&AuthMethod> for Method {
 
 impl From<Method> for AuthMethod {
     fn from(Method { config, row }: Method) -> Self {
-        let config = config.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
-        Self { config, ..row }
+        Self { config: without_nil(config), ..row }
     }
 }
 
 impl From<&BindingRule> for Rule {
     fn from(rule: &BindingRule) -> Self {
-        let variables = non_empty(Variables { name: rule.bind_variable.clone() });
-        Self { variables, row: rule.clone() }
+        Self { variables: Variables::of(&rule.bind_variable), row: rule.clone() }
     }
 }
 

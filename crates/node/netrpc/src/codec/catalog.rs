@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use hashicorp::catalog::{FLAT_SERVICE, Weights, use_default_port};
+use hashicorp::table::Row as _;
+use hashicorp::{overlay, records};
 use model::{
     Check, DeregisterTarget, Deregistration, Error, Instance, Locality, Registration,
-    RegistrationMode, Service, ServiceAddress, ServiceAddresses, ServicePort, Text, TextMap,
+    RegistrationMode, Service, Text, TextMap,
 };
 use rpc::Meta;
 
@@ -24,31 +27,6 @@ records! {
         locality: Option<Locality> = "Locality",
         create_index: u64 = "CreateIndex",
         modify_index: u64 = "ModifyIndex",
-    }
-
-    /// A service. Its `Kind` is empty unless it belongs to the service mesh.
-    NodeService {
-        kind: Text = "Kind",
-        id: Text = "ID",
-        name: Text = "Service",
-        tags: Option<Vec<Text>> = "Tags",
-        address: Text = "Address",
-        tagged_addresses: ServiceAddresses = "TaggedAddresses",
-        meta: Option<TextMap> = "Meta",
-        port: i64 = "Port",
-        ports: Option<Vec<ServicePort>> = "Ports",
-        socket_path: Text = "SocketPath",
-        weights: Option<Weights> = "Weights",
-        enable_tag_override: bool = "EnableTagOverride",
-        locality: Option<Locality> = "Locality",
-        create_index: u64 = "CreateIndex",
-        modify_index: u64 = "ModifyIndex",
-    }
-
-    /// The weights of a service.
-    Weights {
-        passing: i64 = "Passing",
-        warning: i64 = "Warning",
     }
 
     /// A service with its node, in one flat struct.
@@ -175,38 +153,21 @@ records! {
     }
 }
 
-/// The service of a [`ServiceNode`], whose keys have a prefix.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct NodeServiceFields {
-    row: NodeService,
+overlay! {
+    /// The service of a write. Its `Kind` is empty unless it belongs to the service mesh.
+    pub NodeService {
+        kind: Text = "Kind",
+        weights: Option<Weights> = "Weights",
+        ..row: Service = Service::table(),
+    }
 }
 
-fields!(NodeServiceFields {
-    row.kind = "ServiceKind",
-    row.id = "ServiceID",
-    row.name = "ServiceName",
-    row.tags = "ServiceTags",
-    row.address = "ServiceAddress",
-    row.tagged_addresses = "ServiceTaggedAddresses",
-    row.meta = "ServiceMeta",
-    row.port = "ServicePort",
-    row.ports = "ServicePorts",
-    row.socket_path = "ServiceSocketPath",
-    row.weights = "ServiceWeights",
-    row.enable_tag_override = "ServiceEnableTagOverride",
-    row.locality = "ServiceLocality",
-    row.create_index = "CreateIndex",
-    row.modify_index = "ModifyIndex",
-});
-
-objects! {
-    Locality { region = "Region", zone = "Zone", }
-    ServiceAddress { address = "Address", port = "Port", }
-    ServicePort { name = "Name", port = "Port", is_default = "Default", }
-}
-
-converted! {
-    Service => NodeService,
+overlay! {
+    /// The service of a [`ServiceNode`], whose `Meta` is never nil.
+    pub NodeServiceFields {
+        meta: TextMap = "ServiceMeta",
+        ..row: Service = FLAT_SERVICE,
+    }
 }
 
 impl Node {
@@ -235,51 +196,10 @@ impl From<Node> for model::Node {
     }
 }
 
-/// Anti-entropy tells nil from empty. Agents have nil for no `Meta`, and an empty map for no `TaggedAddresses`.
 impl From<&Service> for NodeService {
     fn from(service: &Service) -> Self {
-        let model::Weights { passing, warning } = service.weights();
-        Self {
-            kind: Text::default(),
-            id: service.id.clone(),
-            name: service.name.clone(),
-            tags: service.tags.clone(),
-            address: service.address.clone(),
-            tagged_addresses: service.tagged_addresses().clone(),
-            meta: non_empty(service.meta.clone()),
-            port: service.port,
-            ports: non_empty(service.ports().to_vec()),
-            socket_path: service.socket_path().into(),
-            weights: Some(Weights { passing: passing.into(), warning: warning.into() }),
-            enable_tag_override: service.enable_tag_override,
-            locality: service.locality().cloned(),
-            create_index: service.create_index,
-            modify_index: service.modify_index,
-        }
-    }
-}
-
-impl From<NodeService> for Service {
-    fn from(row: NodeService) -> Self {
-        let Weights { passing, warning } = row.weights.unwrap_or_default();
-        let mut service = Self {
-            id: row.id,
-            name: row.name,
-            tags: row.tags,
-            address: row.address,
-            port: row.port,
-            enable_tag_override: row.enable_tag_override,
-            meta: row.meta.unwrap_or_default(),
-            create_index: row.create_index,
-            modify_index: row.modify_index,
-            details: None,
-        };
-        service.set_weights(model::Weights::new(passing, warning).unwrap_or_default());
-        service.set_tagged_addresses(row.tagged_addresses);
-        service.set_socket_path(row.socket_path);
-        service.set_ports(row.ports.unwrap_or_default());
-        service.set_locality(row.locality.unwrap_or_default());
-        service
+        let weights = Some(service.weights().into());
+        Self { kind: Text::default(), weights, row: service.clone() }
     }
 }
 
@@ -288,7 +208,7 @@ impl NodeService {
     ///
     /// # Errors
     /// For invalid weights, proxies and gateways. The last two are denials, after which an agent goes on to its other services.
-    pub fn registered(self) -> Result<Service, Error> {
+    pub fn registered(mut self) -> Result<Service, Error> {
         if !self.kind.is_empty() {
             return Err(Error::PermissionDeniedBecause(format!(
                 "these servers have no service mesh, which a service of the kind {:?} needs",
@@ -296,9 +216,10 @@ impl NodeService {
             )));
         }
         if let Some(Weights { passing, warning }) = self.weights {
-            model::Weights::new(passing, warning).map_err(Error::Invalid)?;
+            self.row.set_weights(model::Weights::new(passing, warning).map_err(Error::Invalid)?);
         }
-        Ok(self.into())
+        use_default_port(&mut self.row);
+        Ok(self.row)
     }
 }
 
@@ -307,9 +228,8 @@ impl ServiceNode {
     pub fn new(instance: &Instance, datacenter: &Text) -> Self {
         let Node { id, name, address, datacenter, tagged_addresses, meta, .. } =
             Node::new(&instance.node, datacenter);
-        let mut row = NodeService::from(&*instance.service.shown_on(&instance.node));
-        row.meta.get_or_insert_default();
-        let service = NodeServiceFields { row };
+        let mut row = Arc::unwrap_or_clone(instance.service.shown_on(&instance.node));
+        let service = NodeServiceFields { meta: std::mem::take(&mut row.meta), row };
         Self {
             node_id: id,
             node: name,
@@ -327,9 +247,11 @@ impl From<ServiceNode> for Instance {
         let ServiceNode { node_id: id, node: name, address, tagged_addresses, .. } = row;
         let node =
             Node { id, name, address, tagged_addresses, meta: row.node_meta, ..Node::default() };
+        let mut service = Service { meta: row.service.meta, ..row.service.row };
+        use_default_port(&mut service);
         Self {
             node: Arc::new(node.into()),
-            service: Arc::new(row.service.row.into()),
+            service: Arc::new(service),
             checks: Vec::new(),
             rendered: Default::default(),
         }

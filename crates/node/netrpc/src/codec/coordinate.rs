@@ -1,6 +1,7 @@
 //! Network coordinates: the methods of `Coordinate`.
 
-use model::{Coordinate, NodeCoordinate, Text};
+use hashicorp::records;
+use model::{NodeCoordinate, Text};
 use rpc::Meta;
 
 use super::WriteRequest;
@@ -24,9 +25,4 @@ records! {
         area: Text = "AreaID",
         coordinates: Vec<NodeCoordinate> = "Coordinates",
     }
-}
-
-objects! {
-    Coordinate { vec = "Vec", error = "Error", adjustment = "Adjustment", height = "Height", }
-    NodeCoordinate { node = "Node", coord = "Coord", }
 }

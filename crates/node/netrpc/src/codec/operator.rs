@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hashicorp::records;
 use model::{AutopilotConfig, Error, KeyringPool, KeyringVerb, Text, TextMap};
 use rpc::Meta;
 
@@ -121,28 +122,6 @@ records! {
     KeyringResponses {
         pools: Vec<KeyringPool> = "Responses",
         ..meta: Meta,
-    }
-}
-
-objects! {
-    AutopilotConfig {
-        cleanup_dead_servers = "CleanupDeadServers",
-        last_contact_threshold = "LastContactThreshold",
-        max_trailing_logs = "MaxTrailingLogs",
-        min_quorum = "MinQuorum",
-        server_stabilization_time = "ServerStabilizationTime",
-        disable_upgrade_migration = "DisableUpgradeMigration",
-        create_index = "CreateIndex",
-        modify_index = "ModifyIndex",
-    }
-    KeyringPool {
-        wan = "WAN",
-        datacenter = "Datacenter",
-        messages = "Messages",
-        keys = "Keys",
-        primary_keys = "PrimaryKeys",
-        members = "NumNodes",
-        error = "Error",
     }
 }
 

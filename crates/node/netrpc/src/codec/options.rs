@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use hashicorp::records;
 use model::{Text, TextMap};
-use rpc::{Consistency, Meta, OperateOptions, ReadOptions, WriteOptions};
+use rpc::{Consistency, OperateOptions, ReadOptions, WriteOptions};
 
 records! {
     /// A body without fields.
@@ -39,15 +40,6 @@ records! {
         source: Source = "Source",
         peer: Text = "PeerName",
         ..options: QueryOptions,
-    }
-}
-
-objects! {
-    Meta {
-        index = "Index",
-        last_contact = "LastContact",
-        known_leader = "KnownLeader",
-        is_filtered = "ResultsFilteredByACLs",
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use hashicorp::records;
+use hashicorp::session::ServiceCheck;
 use model::{
     Behavior, BehaviorChange, BehaviorVersion, CheckLists, Error, SERF_HEALTH, Text, Uuid,
 };
@@ -23,11 +25,6 @@ records! {
         ttl: Text = "TTL",
         create_index: u64 = "CreateIndex",
         modify_index: u64 = "ModifyIndex",
-    }
-
-    /// The check of a service.
-    ServiceCheck {
-        id: Text = "ID",
     }
 
     /// The request of `Session.Apply`, whose response is the id.

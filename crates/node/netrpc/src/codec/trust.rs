@@ -1,5 +1,6 @@
 //! The certificates of `auto_encrypt`: `AutoEncrypt.Sign`, and the methods of `ConnectCA` that renew them.
 
+use hashicorp::records;
 use model::Text;
 use rpc::Meta;
 

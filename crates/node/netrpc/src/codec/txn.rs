@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use hashicorp::records;
 use model::{CatalogRow, CatalogVerb, Check, Error, Service, Text, TxnError, TxnOp, TxnRow};
 use rpc::Meta;
 
 use super::QueryOptions;
 use super::catalog::{Node, NodeService};
-use super::health::{HealthCheck, registered_check};
+use super::health::registered_check;
 use super::kv::DirEntry;
 
 records! {
@@ -65,7 +66,7 @@ records! {
     /// The check of an operation, with the peer that it belongs to.
     PeerCheck {
         peer: Text = "PeerName",
-        ..row: HealthCheck,
+        ..row: Check,
     }
 
     /// The response. That of a write has no metadata.
@@ -123,12 +124,12 @@ impl From<&TxnOp> for Op {
                 op.node = Some(Box::new(NodeOp { verb, node }));
             }
             CatalogRow::Service(node, service) => {
-                let service =
-                    PeerService { peer, row: NodeService { modify_index, ..service.into() } };
+                let mut service = PeerService { peer, row: service.into() };
+                service.row.row.modify_index = modify_index;
                 op.service = Some(Box::new(ServiceOp { verb, node: node.clone(), service }));
             }
             CatalogRow::Check(check) => {
-                let check = PeerCheck { peer, row: HealthCheck { modify_index, ..check.into() } };
+                let check = PeerCheck { peer, row: Check { modify_index, ..check.clone() } };
                 op.check = Some(Box::new(CheckOp { verb, check }));
             }
         }
@@ -146,7 +147,7 @@ impl TryFrom<Op> for TxnOp {
                 ("Node", op.verb, op.node.row.modify_index, CatalogRow::Node(op.node.row.into()))
             }
             Op { service: Some(op), .. } => {
-                let index = op.service.row.modify_index;
+                let index = op.service.row.row.modify_index;
                 (
                     "Service",
                     op.verb,
@@ -156,7 +157,7 @@ impl TryFrom<Op> for TxnOp {
             }
             Op { check: Some(op), .. } => {
                 let index = op.check.row.modify_index;
-                ("Check", op.verb, index, CatalogRow::Check(registered_check(op.check.row.into())))
+                ("Check", op.verb, index, CatalogRow::Check(registered_check(op.check.row)))
             }
             _ => return Err(Error::invalid("expected an operation on KV, Node, Service or Check")),
         };

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use acl::RuleSources;
 use model::{
     ANONYMOUS, AclPolicy, AclRole, AclToken, DefaultPolicy, Error, Grant, LinkedObjects,
-    ReadResponse, ResolvedToken, Text, TokenDetails, TokenKind, Uuid,
+    ReadResponse, ResolvedToken, Text, TokenKind, Uuid,
 };
 use rpc::{CallError, Meta, WithMeta};
 use scheduler::Priority;
@@ -28,22 +28,7 @@ type PoliciesById = BTreeMap<Uuid, Arc<AclPolicy>>;
 
 /// Converts a token to a row, which has either privileges or the rules of a legacy token.
 pub(super) fn row(token: Token) -> AclToken {
-    let token = model::Token::from(token);
-    let (kind, rules) = match token.legacy_type {
-        _ if !token.details.privileges.is_empty() => (TokenKind::Privileged, Text::default()),
-        TokenKind::Management => (TokenKind::Management, token.legacy_rules),
-        _ if !token.legacy_rules.is_empty() => (TokenKind::Client, token.legacy_rules),
-        kind => (kind, Text::default()),
-    };
-    AclToken {
-        id: token.secret.0,
-        name: token.description,
-        kind,
-        rules,
-        create_index: token.create_index,
-        modify_index: token.modify_index,
-        details: (token.details != TokenDetails::default()).then(|| Box::new(token.details)),
-    }
+    hashicorp::acl::token_row(token.into())
 }
 
 /// Reads the token with this secret, and the index of all tokens. It needs no permission.

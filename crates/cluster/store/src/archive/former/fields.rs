@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use model::{Text, TextMap, Uuid};
 use wire::msgpack::{Decoder, Encoder};
 
-use super::invalid_record::{ITEMS_MAX, InvalidRecord};
+use super::invalid_record::InvalidRecord;
+
+const ITEMS_MAX: u32 = 65_536;
 
 pub(super) fn text(value: &mut Decoder<'_>) -> Result<Text, InvalidRecord> {
     Ok(Text::from(value.raw()?))
