@@ -24,8 +24,6 @@ mod catalog;
 mod coordinate;
 mod enterprise;
 mod error;
-#[cfg(test)]
-mod former;
 mod import;
 mod invalid_record;
 mod items;

@@ -5,8 +5,6 @@
 mod caller;
 pub mod codec;
 
-#[cfg(test)]
-mod former;
 pub mod framing;
 pub mod inbound;
 mod link;
