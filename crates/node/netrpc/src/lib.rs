@@ -4,6 +4,7 @@
 
 mod caller;
 pub mod codec;
+mod connection_error;
 
 pub mod framing;
 pub mod inbound;

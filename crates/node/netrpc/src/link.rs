@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
+use crate::connection_error::ConnectionError;
 use crate::yamux::{Event, Session, Side};
 
 /// The size of one read. It bounds the calls that start in one step of the event loop.
@@ -57,8 +58,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Link<T> {
     pub(crate) fn read(
         &mut self,
         cx: &mut Context<'_>,
-        mut handle: impl FnMut(&mut Session, Event<'_>) -> Result<(), String>,
-    ) -> Result<usize, String> {
+        mut handle: impl FnMut(&mut Session, Event<'_>) -> Result<(), ConnectionError>,
+    ) -> Result<usize, ConnectionError> {
         if self.session.control_len() >= CONTROL_MAX {
             return Ok(0);
         }
@@ -67,22 +68,22 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Link<T> {
         let Poll::Ready(result) = Pin::new(&mut self.io).poll_read(cx, &mut buffer) else {
             return Ok(0);
         };
-        result.map_err(|error| format!("reading: {error}"))?;
+        result.map_err(ConnectionError::Read)?;
         let mut input = buffer.filled();
         if input.is_empty() {
-            return Err("closed by the peer".to_owned());
+            return Err(ConnectionError::ClosedByPeer);
         }
         self.last_received = Instant::now();
-        while let Some(event) = self.session.receive(&mut input).map_err(|it| it.to_string())? {
+        while let Some(event) = self.session.receive(&mut input)? {
             handle(&mut self.session, event)?;
         }
         Ok(buffer.filled().len())
     }
 
     /// Writes once. Returns whether bytes were written.
-    pub(crate) fn write(&mut self, cx: &mut Context<'_>) -> Result<bool, String> {
+    pub(crate) fn write(&mut self, cx: &mut Context<'_>) -> Result<bool, ConnectionError> {
         match self.poll_write(cx) {
-            Poll::Ready(result) => result.map_err(|error| format!("writing: {error}")),
+            Poll::Ready(result) => result.map_err(ConnectionError::Write),
             Poll::Pending => Ok(false),
         }
     }
@@ -124,12 +125,12 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Link<T> {
     }
 
     /// Fails if data has waited for the socket or a window for too long. Call it every few seconds.
-    pub(crate) fn check_progress(&mut self) -> Result<(), String> {
+    pub(crate) fn check_progress(&mut self) -> Result<(), ConnectionError> {
         if self.session.backlog() == 0 && self.batch.is_empty() {
             self.last_progress = Instant::now();
         }
         if self.last_progress.elapsed() >= WRITE_TIMEOUT {
-            return Err("the peer does not read".to_owned());
+            return Err(ConnectionError::NotReading);
         }
         Ok(())
     }
@@ -137,7 +138,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Link<T> {
 
 /// Repeats `round`, which returns whether it has made progress, until it fails with the reason for the connection's end.
 pub(crate) async fn drive(
-    mut round: impl FnMut(&mut Context<'_>) -> Result<bool, String>,
+    mut round: impl FnMut(&mut Context<'_>) -> Result<bool, ConnectionError>,
 ) -> String {
     loop {
         let turn = std::future::poll_fn(|cx| {
@@ -146,12 +147,12 @@ pub(crate) async fn drive(
                     return Poll::Pending;
                 }
             }
-            Poll::Ready(Ok(()))
+            Poll::Ready(Ok::<_, ConnectionError>(()))
         });
         match turn.await {
             // Unlike a task that wakes itself, this lets the runtime poll sockets and timers first.
             Ok(()) => tokio::task::yield_now().await,
-            Err(reason) => return reason,
+            Err(reason) => return reason.to_string(),
         }
     }
 }

@@ -5,6 +5,7 @@ use rpc::Reservation;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
 
+use crate::connection_error::ConnectionError;
 use crate::framing::{CallHeader, Splitter};
 use crate::link::WRITE_TIMEOUT;
 
@@ -31,25 +32,25 @@ impl<T: AsyncRead + Unpin> Reader<T> {
         &mut self,
         mut splitter: Splitter,
         mut reservation: Option<Reservation>,
-    ) -> Result<Bytes, String> {
+    ) -> Result<Bytes, ConnectionError> {
         loop {
             let mut input = &self.unread[..];
-            let message = splitter.push(&mut input).map_err(|it| format!("invalid data: {it}"))?;
+            let message = splitter.push(&mut input).map_err(ConnectionError::invalid_data)?;
             self.unread.advance(self.unread.len() - input.len());
             if let Some(message) = message {
                 return Ok(message);
             }
             if reservation.as_mut().is_some_and(|it| !it.resize(splitter.buffered())) {
-                return Err("too many bytes of incomplete requests".to_owned());
+                return Err(ConnectionError::TooManyIncompleteBytes);
             }
             if self.fill(READ_SIZE).await? == 0 {
-                return Err("closed by the peer".to_owned());
+                return Err(ConnectionError::ClosedByPeer);
             }
         }
     }
 
     /// Reads the next bytes; `None` at the end.
-    pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, String> {
+    pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, ConnectionError> {
         let has_ended = self.unread.is_empty() && self.fill(CHUNK_SIZE).await? == 0;
         Ok((!has_ended).then(|| self.unread.split().freeze()))
     }
@@ -61,25 +62,29 @@ impl<T: AsyncRead + Unpin> Reader<T> {
         }
     }
 
-    async fn fill(&mut self, size: usize) -> Result<usize, String> {
+    async fn fill(&mut self, size: usize) -> Result<usize, ConnectionError> {
         self.unread.reserve(size);
         match self.io.read_buf(&mut self.unread).await {
             // 0.7.1 closes the socket under TLS without an alert. Messages and archives reveal a truncation themselves.
             Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => Ok(0),
-            result => result.map_err(|error| format!("reading: {error}")),
+            result => result.map_err(ConnectionError::Read),
         }
     }
 }
 
 /// Writes and flushes bytes, as long as the peer keeps reading.
-pub(crate) async fn write(io: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> Result<(), String> {
+pub(crate) async fn write(
+    io: &mut (impl AsyncWrite + Unpin),
+    bytes: &[u8],
+) -> Result<(), ConnectionError> {
     for chunk in bytes.chunks(CHUNK_SIZE) {
         let write = async {
             io.write_all(chunk).await?;
             io.flush().await
         };
-        let written = timeout(WRITE_TIMEOUT, write).await.map_err(|_| "the peer does not read")?;
-        written.map_err(|error| format!("writing: {error}"))?;
+        let written =
+            timeout(WRITE_TIMEOUT, write).await.map_err(|_| ConnectionError::NotReading)?;
+        written.map_err(ConnectionError::Write)?;
     }
     Ok(())
 }
@@ -90,10 +95,10 @@ pub(crate) async fn call(
     method: &'static str,
     body: &[u8],
     limit: usize,
-) -> Result<Bytes, String> {
+) -> Result<Bytes, ConnectionError> {
     write(&mut io, &[&CallHeader::request(method, 1)[..], body].concat()).await?;
     let message =
         Reader::new(io, &[]).message(Splitter::new(CallHeader::VALUES, limit), None).await?;
-    let (header, body) = CallHeader::split(message).map_err(|error| error.to_string())?;
-    if header.error.is_empty() { Ok(body) } else { Err(header.error) }
+    let (header, body) = CallHeader::split(message)?;
+    if header.error.is_empty() { Ok(body) } else { Err(ConnectionError::Reported(header.error)) }
 }

@@ -8,6 +8,7 @@ use tokio::io::AsyncRead;
 use tokio::time::timeout;
 use wire::msgpack::{DecodeError, Decoder, Encoder};
 
+use crate::connection_error::ConnectionError;
 use crate::framing::Splitter;
 use crate::reader::Reader;
 
@@ -96,8 +97,9 @@ pub(crate) async fn receive_archive(
             chunk = timeout(SILENCE_MAX, reader.chunk()) => chunk,
             () = archive.closed() => return,
         };
-        let chunk = chunk.unwrap_or_else(|_| Err("timed out waiting for the archive".to_owned()));
-        let Some(chunk) = chunk.map_err(StreamError).transpose() else {
+        let chunk = chunk
+            .unwrap_or_else(|_| Err(ConnectionError::Ended("timed out waiting for the archive")));
+        let Some(chunk) = chunk.map_err(|error| StreamError(error.to_string())).transpose() else {
             return archive.finish();
         };
         let has_failed = chunk.is_err();

@@ -7,6 +7,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::codec::trust::{SignRequest, SignedResponse};
 use crate::codec::{WriteRequest, decode, encode};
+use crate::connection_error::ConnectionError;
 use crate::reader;
 
 /// Asks the HashiCorp server of an [`rpc::enrollment::Issuer`] for a certificate. Returns the chain in PEM, and its root.
@@ -28,15 +29,17 @@ pub async fn certificate(
     let request = encode(&SignRequest { csr: csr.into(), options });
     let call = reader::call(stream, "AutoEncrypt.Sign", &request, RESPONSE_MAX as usize);
     let body = tokio::time::timeout(RESPONSE_TIMEOUT, call).await;
-    let body = body.unwrap_or_else(|_| Err(format!("no response within {RESPONSE_TIMEOUT:?}")));
-    let body = body.map_err(Failure::Unavailable)?;
-    read_response(&body, key)
-        .map_err(|why| Failure::Unavailable(format!("invalid response: {why}")))
+    let body = body.unwrap_or_else(|_| Err(ConnectionError::NoResponse(RESPONSE_TIMEOUT)));
+    body.and_then(|body| read_response(&body, key))
+        .map_err(|error| Failure::Unavailable(error.to_string()))
 }
 
-fn read_response(body: &[u8], key: &PrivateKey) -> Result<(String, Roots), String> {
-    let SignedResponse { issued, roots, .. } = decode(body).map_err(|error| error.to_string())?;
+fn read_response(body: &[u8], key: &PrivateKey) -> Result<(String, Roots), ConnectionError> {
+    let SignedResponse { issued, roots, .. } =
+        decode(body).map_err(ConnectionError::invalid_response)?;
     // Their former roots have no order. With more than one, our servers would take the agent for one that follows a rotation.
-    let active = roots.roots.iter().find(|it| it.active).ok_or("no root is active")?;
-    spiffe::accept(&issued.chain, &active.certificate, key).map_err(|error| error.to_string())
+    let active = roots.roots.iter().find(|it| it.active);
+    let active = active.ok_or_else(|| ConnectionError::invalid_response("no root is active"))?;
+    spiffe::accept(&issued.chain, &active.certificate, key)
+        .map_err(ConnectionError::invalid_response)
 }

@@ -12,6 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
+use crate::connection_error::ConnectionError;
 use crate::framing::{CallHeader, Splitter};
 use crate::link::{self, Link};
 use crate::yamux::{Event, Session, Side, StreamId};
@@ -114,7 +115,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         &mut self,
         cx: &mut Context<'_>,
         commands: &mut mpsc::UnboundedReceiver<Command>,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, ConnectionError> {
         // First, so that no call is sent on a connection that the server has closed.
         let mut has_progress =
             self.link.read(cx, |session, event| self.calls.handle(session, event))? > 0;
@@ -125,7 +126,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         for _ in 0..ROUND_COMMANDS_MAX {
             let Poll::Ready(command) = commands.poll_recv(cx) else { break };
             has_progress = true;
-            match command.ok_or("closed by this agent")? {
+            match command.ok_or(ConnectionError::Ended("closed by this agent"))? {
                 Command::Call(call) => {
                     if self.calls.running.is_empty() {
                         self.changed_at = Instant::now();
@@ -139,20 +140,20 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
             self.check_deadlines()?;
         }
         if self.link.session.is_exhausted() && self.calls.running.is_empty() {
-            return Err("no stream is left".to_owned());
+            return Err(ConnectionError::Ended("no stream is left"));
         }
         Ok(self.link.write(cx)? || has_progress)
     }
 
-    fn check_deadlines(&mut self) -> Result<(), String> {
+    fn check_deadlines(&mut self) -> Result<(), ConnectionError> {
         self.link.check_progress()?;
         if self.calls.running.is_empty() {
             let is_unused = self.changed_at.elapsed() >= IDLE_TIMEOUT;
-            return if is_unused { Err("idle for too long".to_owned()) } else { Ok(()) };
+            return if is_unused { Err(ConnectionError::Idle) } else { Ok(()) };
         }
         let silence = self.link.last_received().max(self.changed_at).elapsed();
         if silence >= SILENCE_MAX {
-            return Err("the server did not answer a ping".to_owned());
+            return Err(ConnectionError::Ended("the server did not answer a ping"));
         }
         if silence >= TICK {
             self.link.session.ping();
@@ -189,7 +190,7 @@ impl Calls {
         }
     }
 
-    fn handle(&mut self, session: &mut Session, event: Event<'_>) -> Result<(), String> {
+    fn handle(&mut self, session: &mut Session, event: Event<'_>) -> Result<(), ConnectionError> {
         let (id, mut data) = match event {
             Event::Data(id, data) => (id, data),
             Event::Closed(id) => {
@@ -198,14 +199,19 @@ impl Calls {
                 return Ok(());
             }
         };
-        let invalid = |reason: &dyn std::fmt::Display| format!("invalid response: {reason}");
-        let call = self.running.get_mut(&id).ok_or_else(|| invalid(&"no call waits for it"))?;
-        let Some(message) = call.response.push(&mut data).map_err(|it| invalid(&it))? else {
+        let call = self
+            .running
+            .get_mut(&id)
+            .ok_or_else(|| ConnectionError::invalid_response("no call waits for it"))?;
+        let Some(message) =
+            call.response.push(&mut data).map_err(ConnectionError::invalid_response)?
+        else {
             return Ok(());
         };
-        let (header, body) = CallHeader::split(message).map_err(|it| invalid(&it))?;
+        let (header, body) =
+            CallHeader::split(message).map_err(ConnectionError::invalid_response)?;
         if header.sequence != call.sequence || !data.is_empty() {
-            return Err(invalid(&"it belongs to another call"));
+            return Err(ConnectionError::invalid_response("it belongs to another call"));
         }
         // After some errors the server closes the stream.
         if header.error.is_empty() && self.idle.len() < IDLE_STREAMS_MAX && !session.has_output(id)

@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::connection::{self, Answer, Call, Command, LastReceived};
+use crate::connection_error::ConnectionError;
 use crate::reader;
 
 /// An address with the datacenter for which TLS has verified it.
@@ -98,7 +99,7 @@ impl Pool {
         self.spawn(async move {
             let reason = match dial(&dialer, &server, HashicorpProtocol::Yamux).await {
                 Ok(stream) => connection::run(stream, &mut received, last_received).await,
-                Err(reason) => reason,
+                Err(reason) => reason.to_string(),
             };
             tracing::debug!("connection to {} closed: {reason}", server.address);
             connection::refuse(received, &reason);
@@ -110,7 +111,7 @@ impl Pool {
     pub(crate) async fn dial_snapshot(
         &self,
         server: &ServerAddress,
-    ) -> Result<MaybeTlsStream, String> {
+    ) -> Result<MaybeTlsStream, ConnectionError> {
         dial(&self.dialer, server, HashicorpProtocol::Snapshot).await
     }
 
@@ -145,8 +146,10 @@ async fn dial(
     dialer: &Dialer,
     server: &ServerAddress,
     protocol: HashicorpProtocol,
-) -> Result<MaybeTlsStream, String> {
-    let mut stream = Box::pin(dialer.dial(server.address, &server.datacenter)).await?;
+) -> Result<MaybeTlsStream, ConnectionError> {
+    let mut stream = Box::pin(dialer.dial(server.address, &server.datacenter))
+        .await
+        .map_err(ConnectionError::Reported)?;
     reader::write(&mut stream, &[protocol.byte()]).await?;
     Ok(stream)
 }

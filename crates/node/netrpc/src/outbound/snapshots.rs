@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use super::errors;
 use super::pool::Pool;
+use crate::connection_error::ConnectionError;
 use crate::reader::{self, Reader};
 use crate::snapshot::{self, RESTORE, SAVE, SnapshotRequest};
 
@@ -63,8 +64,9 @@ async fn send_request(
     if request.datacenter.is_empty() {
         request.datacenter = server.datacenter.as_str().into();
     }
-    let mut stream = pool.dial_snapshot(server).await.map_err(CallError::not_sent)?;
-    reader::write(&mut stream, &request.encode()).await.map_err(CallError::not_sent)?;
+    let not_sent = |error: ConnectionError| CallError::not_sent(error.to_string());
+    let mut stream = pool.dial_snapshot(server).await.map_err(not_sent)?;
+    reader::write(&mut stream, &request.encode()).await.map_err(not_sent)?;
     Ok(stream)
 }
 
@@ -79,8 +81,10 @@ async fn receive_response(
         input.message(snapshot::splitter(), None).await.map(|message| (message, input))
     };
     let received = timeout(RESPONSE_TIMEOUT, exchange).await;
-    let received = received.unwrap_or_else(|_| Err("timed out waiting for the server".to_owned()));
-    let (message, input) = received.map_err(CallError::outcome_unknown)?;
+    let received = received
+        .unwrap_or_else(|_| Err(ConnectionError::Ended("timed out waiting for the server")));
+    let (message, input) =
+        received.map_err(|error| CallError::outcome_unknown(error.to_string()))?;
     let response = snapshot::decode_response(&message).map_err(errors::invalid_response)?;
     Ok((response.map_err(|text| errors::from_text(server, &text))?, input))
 }

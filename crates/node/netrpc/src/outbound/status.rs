@@ -8,6 +8,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout_at};
 use wire::msgpack::{DecodeError, Decoder};
 
+use crate::connection_error::ConnectionError;
 use crate::framing::EMPTY_BODY;
 use crate::reader;
 
@@ -50,16 +51,16 @@ async fn attempt(dialer: &Dialer, address: SocketAddr) -> Result<Vec<String>, Pe
     };
     timeout_at(deadline, Box::pin(ask(dialer, stream)))
         .await
-        .unwrap_or_else(|_| Err(format!("no response within {:?}", dialer.timeout)))
-        .map_err(PeersError::Unanswered)
+        .unwrap_or_else(|_| Err(ConnectionError::NoResponse(dialer.timeout)))
+        .map_err(|error| PeersError::Unanswered(error.to_string()))
 }
 
-async fn ask(dialer: &Dialer, stream: TcpStream) -> Result<Vec<String>, String> {
-    let mut stream =
-        dialer.secure(stream, &dialer.datacenter).await.map_err(|error| error.to_string())?;
+async fn ask(dialer: &Dialer, stream: TcpStream) -> Result<Vec<String>, ConnectionError> {
+    let secured = dialer.secure(stream, &dialer.datacenter).await;
+    let mut stream = secured.map_err(|error| ConnectionError::Reported(error.to_string()))?;
     reader::write(&mut stream, &[HashicorpProtocol::Calls.byte()]).await?;
     let body = reader::call(stream, "Status.Peers", &EMPTY_BODY, RESPONSE_MAX).await?;
-    decode_peers(&body).map_err(|error| format!("invalid response: {error}"))
+    decode_peers(&body).map_err(ConnectionError::invalid_response)
 }
 
 fn decode_peers(body: &[u8]) -> Result<Vec<String>, DecodeError> {

@@ -80,7 +80,7 @@ pub(super) async fn resolve(
     let default_policy = server.shared.config.default_policy;
     let compile = move || compile(&token, &sources, default_policy);
     let grant = scheduler::offload(Priority::Normal, compile).await;
-    resolved(grant.map_err(|text| errors::failed(Error::Invalid(text)))?, expires_in)
+    resolved(grant.map_err(errors::failed)?, expires_in)
 }
 
 /// Reads the roles and policies of a token, for an agent of another datacenter.
@@ -100,16 +100,16 @@ fn compile(
     token: &AclToken,
     sources: &RuleSources,
     default_policy: DefaultPolicy,
-) -> Result<Grant, String> {
+) -> Result<Grant, Error> {
     if token.kind == TokenKind::Management {
         return Ok(Grant::Everything);
     }
     if token.privileges().is_none() {
         let compiled = acl::legacy::compile(&token.rules, default_policy);
-        return compiled.map(Grant::Rules).map_err(|error| error.to_string());
+        return compiled.map(Grant::Rules).map_err(|error| Error::Invalid(error.to_string()));
     }
     let permissions = acl::compile(sources, default_policy, true, |_, _| {});
-    let permissions = permissions.map_err(|error| error.to_string())?;
+    let permissions = permissions.map_err(|error| Error::Invalid(error.to_string()))?;
     Ok(permissions.policy().cloned().map_or(Grant::Everything, Grant::Rules))
 }
 

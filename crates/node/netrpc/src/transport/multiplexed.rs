@@ -20,6 +20,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
 use super::call::Call;
 use super::pacing::Pacer;
 use super::{Calls, FIRST_REQUEST_TIMEOUT, IDLE_TIMEOUT, REQUEST_MAX};
+use crate::connection_error::ConnectionError;
 use crate::framing::{CallHeader, Response, Splitter};
 use crate::inbound::Kind;
 use crate::link::{self, Link};
@@ -74,12 +75,12 @@ struct Received {
 /// The stream of a connection.
 pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin {
     /// Starts or ends a time in which arriving data needn't wake the event loop.
-    fn set_paused(&mut self, is_paused: bool) -> Result<(), String>;
+    fn set_paused(&mut self, is_paused: bool) -> Result<(), ConnectionError>;
 }
 
 impl Socket for rpc::MaybeTlsStream {
-    fn set_paused(&mut self, is_paused: bool) -> Result<(), String> {
-        self.set_muted(is_paused).map_err(|error| format!("pacing: {error}"))
+    fn set_paused(&mut self, is_paused: bool) -> Result<(), ConnectionError> {
+        self.set_muted(is_paused).map_err(ConnectionError::Pacing)
     }
 }
 
@@ -138,7 +139,7 @@ struct Streams {
 
 impl<T: Socket> Connection<T> {
     /// Reads, runs calls and writes. Returns whether there was progress.
-    fn round(&mut self, cx: &mut Context<'_>) -> Result<bool, String> {
+    fn round(&mut self, cx: &mut Context<'_>) -> Result<bool, ConnectionError> {
         let mut has_progress = self.read(cx)?;
         for _ in 0..ROUND_CALLS_MAX {
             let Some(received) = self.streams.received.pop_front() else { break };
@@ -146,7 +147,7 @@ impl<T: Socket> Connection<T> {
             has_progress = true;
         }
         if self.reads.len() + self.others.len() > FUTURES_MAX {
-            return Err("too many cancelled calls".to_owned());
+            return Err(ConnectionError::Ended("too many cancelled calls"));
         }
         has_progress |= self.poll_calls(cx);
         // Each write costs a system call and wakes the peer, so short responses gather while more of them follow.
@@ -162,7 +163,7 @@ impl<T: Socket> Connection<T> {
     }
 
     /// Reads once, if it is time for that. Returns whether bytes have arrived.
-    fn read(&mut self, cx: &mut Context<'_>) -> Result<bool, String> {
+    fn read(&mut self, cx: &mut Context<'_>) -> Result<bool, ConnectionError> {
         if self.pause.take_if(|pause| pause.as_mut().poll(cx).is_ready()).is_some() {
             self.link.socket().set_paused(false)?;
         }
@@ -224,21 +225,21 @@ impl<T: Socket> Connection<T> {
         has_progress
     }
 
-    fn check_deadlines(&mut self) -> Result<(), String> {
+    fn check_deadlines(&mut self) -> Result<(), ConnectionError> {
         self.link.check_progress()?;
         if self.link.last_received().elapsed() >= READ_TIMEOUT {
-            return Err("no data from the peer".to_owned());
+            return Err(ConnectionError::Ended("no data from the peer"));
         }
         let is_idle = self.streams.running.is_empty() && self.link.session.backlog() == 0;
         if is_idle && Instant::now() >= self.idle_until {
-            return Err("idle for too long".to_owned());
+            return Err(ConnectionError::Idle);
         }
         Ok(())
     }
 }
 
 impl Streams {
-    fn handle(&mut self, session: &mut Session, event: Event<'_>) -> Result<(), String> {
+    fn handle(&mut self, session: &mut Session, event: Event<'_>) -> Result<(), ConnectionError> {
         match event {
             Event::Closed(id) => self.cancel(id),
             Event::Data(id, data) => {
@@ -251,7 +252,7 @@ impl Streams {
             }
         }
         if !self.reservation.resize(self.partial_size) {
-            return Err("too many bytes of incomplete requests".to_owned());
+            return Err(ConnectionError::TooManyIncompleteBytes);
         }
         Ok(())
     }
@@ -273,23 +274,23 @@ impl Streams {
         session: &mut Session,
         id: StreamId,
         mut data: &[u8],
-    ) -> Result<(), String> {
+    ) -> Result<(), ConnectionError> {
         const EARLY: &str = "a request arrived before the response to the last one";
         let is_received = self.received.iter().any(|it| it.id == id);
         if is_received || self.running.contains_key(&id) || session.has_output(id) {
-            return Err(EARLY.to_owned());
+            return Err(ConnectionError::Ended(EARLY));
         }
         let mut splitter =
             self.take_partial(id).unwrap_or_else(|| Splitter::new(CallHeader::VALUES, REQUEST_MAX));
-        let Some(message) = splitter.push(&mut data).map_err(|it| it.to_string())? else {
+        let Some(message) = splitter.push(&mut data)? else {
             self.partial_size += splitter.buffered();
             self.partial.insert(id, splitter);
             return Ok(());
         };
         if !data.is_empty() {
-            return Err(EARLY.to_owned());
+            return Err(ConnectionError::Ended(EARLY));
         }
-        let (header, body) = CallHeader::split(message).map_err(|it| it.to_string())?;
+        let (header, body) = CallHeader::split(message)?;
         if session.backlog() >= REFUSING_BACKLOG {
             let error = Error::Busy("the caller does not read its responses".to_owned());
             let response = header.respond(Err(crate::codec::error_text(&error)));

@@ -6,6 +6,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
 use super::{Calls, FIRST_REQUEST_TIMEOUT, IDLE_TIMEOUT, REQUEST_MAX};
+use crate::connection_error::ConnectionError;
 use crate::framing::{CallHeader, Splitter};
 use crate::reader::{self, Reader};
 
@@ -15,10 +16,13 @@ const INSECURE_REQUEST_MAX: usize = 16 << 10;
 /// Serves a connection until it ends, and returns the reason.
 pub(super) async fn serve(io: impl AsyncRead + AsyncWrite, calls: Calls) -> String {
     let Err(reason) = run(io, &calls).await;
-    reason
+    reason.to_string()
 }
 
-async fn run(io: impl AsyncRead + AsyncWrite, calls: &Calls) -> Result<Infallible, String> {
+async fn run(
+    io: impl AsyncRead + AsyncWrite,
+    calls: &Calls,
+) -> Result<Infallible, ConnectionError> {
     let (input, mut output) = tokio::io::split(io);
     let mut input = Reader::new(input, &[]);
     let size_max = if calls.caller.is_insecure { INSECURE_REQUEST_MAX } else { REQUEST_MAX };
@@ -26,18 +30,17 @@ async fn run(io: impl AsyncRead + AsyncWrite, calls: &Calls) -> Result<Infallibl
     loop {
         let splitter = Splitter::new(CallHeader::VALUES, size_max);
         let message = input.message(splitter, Some(calls.admission.reserve_partial()));
-        let message = timeout(patience, message).await.map_err(|_| "idle for too long")??;
-        let (header, body) =
-            CallHeader::split(message).map_err(|error| format!("invalid data: {error}"))?;
+        let message = timeout(patience, message).await.map_err(|_| ConnectionError::Idle)??;
+        let (header, body) = CallHeader::split(message).map_err(ConnectionError::invalid_data)?;
         let response = tokio::select! {
             biased;
             response = calls.start(header, body) => response,
-            () = input.closed() => return Err("closed by the peer".to_owned()),
+            () = input.closed() => return Err(ConnectionError::ClosedByPeer),
         };
         reader::write(&mut output, &response.into_bytes()).await?;
         if calls.caller.is_insecure {
             // Each attempt takes a turn of the listener.
-            return Err("its only call is answered".to_owned());
+            return Err(ConnectionError::Ended("its only call is answered"));
         }
         patience = IDLE_TIMEOUT;
     }

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::{FIRST_REQUEST_TIMEOUT, StateAccess};
 use crate::codec::error_text;
+use crate::connection_error::ConnectionError;
 use crate::reader::{self, Reader};
 use crate::snapshot::{self, RESTORE, SAVE, SnapshotRequest};
 
@@ -26,7 +27,7 @@ pub(super) async fn serve(
     let (input, mut output) = tokio::io::split(io);
     let mut input = Reader::new(input, received.as_slice());
     if let Err(reason) = run(&mut input, &mut output, caller, &state).await {
-        return reason;
+        return reason.to_string();
     }
     let close = async {
         let _ = output.shutdown().await;
@@ -41,11 +42,11 @@ async fn run(
     output: &mut (impl AsyncWrite + Unpin),
     caller: IpAddr,
     state: &StateAccess,
-) -> Result<(), String> {
+) -> Result<(), ConnectionError> {
     let message = input.message(snapshot::splitter(), Some(state.admission.reserve_partial()));
     let message =
-        timeout(FIRST_REQUEST_TIMEOUT, message).await.map_err(|_| "idle for too long")??;
-    let request = SnapshotRequest::decode(&message).map_err(|it| format!("invalid data: {it}"))?;
+        timeout(FIRST_REQUEST_TIMEOUT, message).await.map_err(|_| ConnectionError::Idle)??;
+    let request = SnapshotRequest::decode(&message).map_err(ConnectionError::invalid_data)?;
     let permit = state.check_released().and_then(|()| state.admission.admit(message.len(), false));
     let result = match &permit {
         Ok(_) => execute(request, input, caller, state).await,
@@ -62,7 +63,8 @@ async fn run(
     reader::write(output, &snapshot::encode_response(Ok(meta))).await?;
     if let Some(SnapshotStream { mut archive, .. }) = saved {
         while let Some(chunk) = archive.next().await {
-            reader::write(output, &chunk.map_err(|error| error.0)?).await?;
+            reader::write(output, &chunk.map_err(|error| ConnectionError::Reported(error.0))?)
+                .await?;
         }
     }
     Ok(())

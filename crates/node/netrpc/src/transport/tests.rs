@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use wire::msgpack::Encoder;
 
 use super::*;
+use crate::connection_error::ConnectionError;
 use crate::framing::{CallHeader, EMPTY_BODY, Splitter};
 use crate::outbound::{Pool, snapshots};
 use crate::reader::Reader;
@@ -34,7 +35,7 @@ struct Port {
 }
 
 impl multiplexed::Socket for tokio::io::DuplexStream {
-    fn set_paused(&mut self, _: bool) -> Result<(), String> {
+    fn set_paused(&mut self, _: bool) -> Result<(), ConnectionError> {
         Ok(())
     }
 }
