@@ -71,7 +71,7 @@ struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     fn start(old: &'a Path, new: &'a Path, folder: &Path) -> Result<Self> {
-        let mut agents = Vec::new();
+        let (mut agents, old_release) = (Vec::new(), release(old)?);
         for number in 2..=6 {
             let mut settings = json!({
                 "retry_join": ["127.0.0.2", "127.0.0.3", "127.0.0.4"],
@@ -81,12 +81,18 @@ impl<'a> Cluster<'a> {
                 settings["server"] = json!(true);
                 settings["bootstrap_expect"] = json!(3);
                 settings["acl_master_token"] = json!("root");
+                // Before 0.5.0, a server that is alone in the WAN pool keeps its changes of keys, and gossips them in any order
+                // when it joins. Two old servers would then differ by themselves.
+                if old_release >= datacenters::WAN_SINCE {
+                    settings["retry_join_wan"] = settings["retry_join"].clone();
+                    settings["retry_interval_wan"] = json!("1s");
+                }
             }
             let mut agent = Agent::new(folder, number, &settings);
             agent.start(old, false)?;
             agents.push(agent);
         }
-        let cluster = Self { old, old_release: release(old)?, new, agents };
+        let cluster = Self { old, old_release, new, agents };
         cluster.wait_until_healthy()?;
         // Agents send their coordinates some seconds later.
         retry(TIMEOUT, "the catalog has coordinates", || {

@@ -9,7 +9,7 @@ use super::{Agent, Cluster, Release, TIMEOUT, get_json};
 use crate::bench::connection::succeed;
 
 /// The first release whose agents reach other datacenters.
-const WAN_SINCE: Release = [0, 2];
+pub(super) const WAN_SINCE: Release = [0, 2];
 
 /// Joins a datacenter of one new server at 127.0.0.`number`, writes and reads in both directions, and lets it leave.
 pub(super) fn federate(cluster: &Cluster<'_>, folder: &Path, number: u8) -> Result<()> {

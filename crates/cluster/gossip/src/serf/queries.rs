@@ -112,8 +112,11 @@ impl Pool {
         }
     }
 
+    /// Also ends its gossip. A member that is alone would keep that until it joins a pool, and change the keys there.
     pub(crate) fn end_key_operation(&mut self, caller: u64) {
-        self.queries.running.remove(&caller);
+        if let Some(Running { key: (ltime, id), .. }) = self.queries.running.remove(&caller) {
+            self.queue.remove(Subject::Query(ltime, id));
+        }
     }
 
     fn remember_query(&mut self, query: &Query<'_>) {

@@ -390,7 +390,9 @@ impl Pool {
     fn merge(&mut self, now: Instant, state: &State<'_>, step: u64, replays_events: bool) {
         let clocks = state.clocks.unwrap_or_default();
         self.witness_clocks(clocks, step);
-        self.queries.changes_from.get_or_insert(clocks.queries.min(self.clocks.queries));
+        if state.clocks.is_some() {
+            self.queries.changes_from.get_or_insert(clocks.queries.min(self.clocks.queries));
+        }
         if !replays_events {
             self.events_from = self.events_from.max(clocks.events.min(self.clocks.events));
         }

@@ -105,6 +105,22 @@ fn a_removed_key_does_not_return_with_gossip_that_still_circulates() {
 }
 
 #[test]
+fn a_member_that_joins_does_not_bring_its_earlier_changes_of_keys() {
+    simulate(async {
+        let mut pool = encrypted(0, 3, [1; 16]).await;
+        let keyring = Some(Keyring::in_memory(vec![vec![1; 16]]).unwrap());
+        pool.add(Config { keyring, ..config(0, 3) }).await;
+        let key = encode_key(&[2; 16]);
+        for operation in [KeyOperation::List, KeyOperation::Install(key.clone())] {
+            assert_eq!(pool.members[3].keys(operation, LIMIT).await.responded, 1);
+        }
+        pool.join(3, 0).await;
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(pool.members[0].keys(KeyOperation::List, LIMIT).await.keys[&key], 1);
+    });
+}
+
+#[test]
 fn full_keyrings_are_listed_whole_although_datagrams_are_lost() {
     simulate(async {
         let keys = Vec::from_iter((0..KEYS_MAX).map(|it| vec![u8::try_from(it).unwrap(); 32]));
