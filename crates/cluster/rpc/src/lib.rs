@@ -12,6 +12,7 @@
 pub mod client_metrics;
 mod cluster;
 mod datacenter_lists;
+mod selection;
 
 mod calls;
 
@@ -84,6 +85,7 @@ pub use protocol::{
     WriteOptions,
 };
 pub use remote::{RPC_HOLD_TIMEOUT, RemoteBackend};
+pub use selection::{RowFilter, Selection, Selector};
 pub use server_list::ServerList;
 pub use stream::{Bodies, ByteSender, ByteStream, CheckedSender, StreamError, byte_stream};
 pub use streams::{Connect, Socket, serve_socket};

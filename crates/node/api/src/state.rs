@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use agent::Agent;
-use model::Text;
-use rpc::Cluster;
-use tokio::sync::Semaphore;
+use http_server::Response;
+use model::{BehaviorChange, Text};
+use rpc::{Cluster, Selector};
 
 use crate::config::Config;
+use crate::error::bad_request;
 use crate::rng::Rng;
 
 /// The number of query parameters that are accepted and have no effect.
@@ -23,20 +24,21 @@ pub(crate) struct Api {
     pub(crate) rng: Rng,
     /// A shared empty text, so that requests without `?dc` need no allocation.
     pub(crate) empty: Text,
-    /// Limits the filters that run in the background.
-    pub(crate) filter_permits: Arc<Semaphore>,
+    /// Compiles and evaluates filters.
+    pub(crate) selector: Arc<Selector<Response>>,
     /// Which of the parameters without effect have been logged.
     pub(crate) logged_parameters: [AtomicBool; HARMLESS_PARAMETERS],
 }
 
 impl Api {
     pub(crate) fn new(cluster: Cluster, agent: Agent, config: Config) -> Self {
+        let needs_quotes = config.behavior.has(BehaviorChange::Parameters);
         Self {
             cluster,
             agent,
             rng: Rng::new(config.seed),
             empty: Text::default(),
-            filter_permits: Arc::new(Semaphore::new(1)),
+            selector: Selector::new(needs_quotes, |error| bad_request(error.to_string())),
             logged_parameters: Default::default(),
             config,
         }

@@ -31,8 +31,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::{BehaviorVersion, Error, Text};
-use rpc::Cluster;
-use tokio::sync::Semaphore;
+use rpc::{Cluster, Selector};
 
 use self::methods::SIGN;
 pub(crate) use self::methods::{Kind, kind};
@@ -74,14 +73,15 @@ impl fmt::Debug for Config {
 pub struct Methods {
     cluster: Cluster,
     config: Config,
-    /// Lets one filter at a time use a background thread, so that other long work doesn't queue behind them.
-    filter_permits: Arc<Semaphore>,
+    selector: Arc<Selector<Error>>,
 }
 
 impl Methods {
     /// Creates the methods of this cluster.
     pub fn new(cluster: Cluster, config: Config) -> Self {
-        Self { cluster, config, filter_permits: Arc::new(Semaphore::new(1)) }
+        let needs_quotes = false;
+        let selector = Selector::new(needs_quotes, |error| Error::Invalid(error.to_string()));
+        Self { cluster, config, selector }
     }
 
     /// Returns the future of a call. Dropping it cancels the call.

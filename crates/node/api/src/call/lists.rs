@@ -8,9 +8,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use http_server::{HeaderValue, Response, ResponseBody, StatusCode};
 use locks::Mutex;
 use model::{Error, Text, TypedRead};
-use rpc::{
-    CacheControl, Cluster, List, ListBody, ListStream, Listed, ReadOptions, Subscribed, WithMeta,
-};
+use rpc::{CacheControl, Cluster, List, ListBody, Listed, ReadOptions, Subscribed, WithMeta};
 use scheduler::Priority;
 use tokio::sync::OnceCell;
 
@@ -134,17 +132,21 @@ pub(crate) fn json_array<T: Send + 'static>(
 ) -> Response {
     match list {
         ListBody::Whole(rows) => json_rows(Envelope::array(), rows, encode, pretty),
-        ListBody::Streamed(list) => json_body(json::parts_body(parts(*list), encode, pretty)),
+        ListBody::Streamed(list) => {
+            json_body(json::parts_body(logged(list.parts()), encode, pretty))
+        }
     }
 }
 
-/// Returns the parts of a streamed list. Its client can't be told why it breaks off, so the log is.
-pub(super) fn parts<R: 'static>(list: ListStream<R>) -> BoxStream<'static, Result<R, String>> {
+/// Logs why the parts of a streamed list break off, since its client can't be told.
+pub(super) fn logged<R: 'static>(
+    parts: BoxStream<'static, Result<R, Error>>,
+) -> BoxStream<'static, Result<R, String>> {
     let report = |error: Error| {
         tracing::warn!("aborting the response with a long list: {error}");
         error.to_string()
     };
-    list.parts().map_err(report).boxed()
+    parts.map_err(report).boxed()
 }
 
 /// Returns the response with a subscribed list, and renders it unless another request has.

@@ -39,7 +39,7 @@ impl Call<'_> {
             let show = |list| async move {
                 let list = match list {
                     ListBody::Streamed(list) if source.is_none() => {
-                        let parts = filter.apply_to_parts(lists::parts(*list));
+                        let parts = lists::logged(filter.apply_to_parts(list.parts()));
                         return Ok(json_body(json::parts_body(parts, encode, pretty)));
                     }
                     list => list.whole().await.map_err(|error| read_error(&error))?,

@@ -13,7 +13,7 @@ use model::{
 use rpc::WithMeta;
 
 use super::call::{Call, Reply, refuse_peer};
-use super::selection::Selection;
+use super::selection::RowFilter;
 use crate::codec::catalog::{
     DeregisterRequest, Node, NodeDump, NodeInfo, NodeRequest, NodeServiceList, NodeServices, Nodes,
     RegisterRequest, ServiceList, ServiceNode, ServiceNodes, ServiceRequest, Services,
@@ -51,7 +51,7 @@ pub(super) async fn nodes(call: Call<'_>, request: DatacenterRequest) -> Reply {
     let DatacenterRequest { node_meta, source, peer, options } = request;
     refuse_peer(&peer)?;
     let mut selection = call.selection(filter::catalog::node, &options).await?;
-    selection.0.extend(non_empty(node_meta).map(|wanted| has_node_meta(wanted, |node| node)));
+    selection.extend(non_empty(node_meta).map(|wanted| has_node_meta(wanted, |node| node)));
     let WithMeta { response, meta } = call.read_selected(CatalogNodes, selection, &options).await?;
     let rows = call.sort(response, |node| &node.name, &source, &options).await;
     let datacenter = call.datacenter(&options.datacenter);
@@ -90,7 +90,7 @@ pub(super) async fn instance_selection(
     call: Call<'_>,
     request: &ServiceRequest,
     schema: Schema<Instance>,
-) -> Result<(Option<Text>, Selection<Instance>), Error> {
+) -> Result<(Option<Text>, RowFilter<Instance>), Error> {
     refuse_peer(&request.peer)?;
     refuse_peer(&request.sameness_group)?;
     if request.connect || request.ingress {
@@ -105,9 +105,9 @@ pub(super) async fn instance_selection(
         ServiceRequest { tags, .. } => &tags[..],
     };
     let mut selection = call.selection(schema, &request.options).await?;
-    selection.0.extend(tags.iter().skip(1).map(|tag| has_tag(tag)));
+    selection.extend(tags.iter().skip(1).map(|tag| has_tag(tag)));
     let node_meta = non_empty(request.node_meta.clone());
-    selection.0.extend(node_meta.map(|wanted| has_node_meta(wanted, |row: &Instance| &row.node)));
+    selection.extend(node_meta.map(|wanted| has_node_meta(wanted, |row: &Instance| &row.node)));
     Ok((tags.first().cloned(), selection))
 }
 
@@ -171,10 +171,10 @@ async fn read_node(call: Call<'_>, request: NodeRequest) -> Result<NodeServiceLi
     let Some(model::NodeServices { node, services }) = response else {
         return Ok(NodeServiceList { found: ServiceList::default(), meta });
     };
-    let services = services.iter().map(|service| service.shown_on(&node)).collect();
+    let services: Vec<_> = services.iter().map(|service| service.shown_on(&node)).collect();
     let found = ServiceList {
         node: Some(Node::new(&node, &call.datacenter(&options.datacenter))),
-        services: non_empty(call.select(services, selection).await?),
+        services: non_empty(selection.apply(services).await?),
     };
     Ok(NodeServiceList { found, meta })
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use filter::Predicate;
 use model::{
     Check, CheckList, Error, HealthNode, HealthService, HealthState, Instance, MatchingChecks,
     NodeSummaries, NodeSummary, Text, TextMap, TypedRead,
@@ -21,7 +22,7 @@ pub(super) async fn service(call: Call<'_>, request: ServiceRequest) -> Reply {
     // Agents that ask for it don't look at the checks themselves, not even for DNS.
     match request.health_filter {
         0 | 2 => {}
-        1 => selection.0.push(Box::new(|row, _| !row.checks.iter().any(|it| it.is_critical()))),
+        1 => selection.extend([is_not_critical()]),
         other => return Err(Error::Invalid(format!("unknown HealthFilterType {other}"))),
     }
     let (passing_only, options) = (request.health_filter == 2, &request.options);
@@ -30,6 +31,10 @@ pub(super) async fn service(call: Call<'_>, request: ServiceRequest) -> Reply {
     let rows = call.sort(response, |row| &row.node.name, &request.source, options).await;
     let datacenter = call.datacenter(&options.datacenter);
     call.respond(rows.len(), move || Instances { instances: shown(&rows, &datacenter), meta }).await
+}
+
+fn is_not_critical() -> Predicate<Instance> {
+    Box::new(|row, _| !row.checks.iter().any(|it| it.is_critical()))
 }
 
 pub(super) fn shown(rows: &[Arc<Instance>], datacenter: &Text) -> Vec<CheckServiceNode> {
