@@ -9,11 +9,13 @@
 mod action;
 mod compile;
 mod denial_log;
+mod expansion;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod legacy;
 mod matching;
 pub mod policy;
+mod selection;
 mod sources;
 pub mod templates;
 mod verdict;
@@ -21,6 +23,8 @@ mod verdict;
 pub use action::{Action, check_question_count, is_allowed};
 pub use compile::{InvalidPolicy, compile, with_accessor};
 pub use denial_log::DenialLog;
+pub use expansion::{expanded_policies, linked_policies, synthetic_policy};
 pub use matching::{MatchingRules, Question};
+pub use selection::{TokenSelection, has_link};
 pub use sources::RuleSources;
 pub use verdict::{Defaults, SourcedRule, TokenRules, Verdict};

@@ -167,22 +167,16 @@ async fn expand(
     options: &QueryOptions,
     response: &mut TokenResponse,
 ) -> Result<(), Error> {
-    let mut ids = BTreeSet::from_iter(privileges.policies.iter().map(|link| link.id));
+    let mut roles = Vec::new();
     for link in &privileges.roles {
-        if let Some(role) = call.read(RoleGet(link.clone()), options).await?.response {
-            ids.extend(role.privileges.policies.iter().map(|link| link.id));
-            response.expanded_roles.push((&*role).into());
-        }
+        roles.extend(call.read(RoleGet(link.clone()), options).await?.response);
     }
-    for id in ids {
+    response.expanded_roles.extend(roles.iter().map(|role| Role::from(&**role)));
+    for id in acl::linked_policies(privileges, &roles) {
         let policy = call.read(PolicyGet(AclLink::by_id(id)), options).await?.response;
         response.expanded_policies.extend(policy.as_deref().map(Policy::from));
     }
     Ok(())
-}
-
-fn links(links: &[AclLink], wanted: Uuid) -> bool {
-    wanted.is_nil() || links.iter().any(|link| link.id == wanted)
 }
 
 pub(super) async fn tokens(call: Call<'_>, request: TokenListRequest) -> Reply {
@@ -194,19 +188,15 @@ pub(super) async fn tokens(call: Call<'_>, request: TokenListRequest) -> Reply {
             "the replication of tokens requires acl = \"write\"".to_owned(),
         ));
     }
-    let TokenListRequest {
-        include_local, include_global, policy, role, auth_method, service, ..
-    } = request;
-    let is_wanted = move |token: &model::Token| {
-        let privileges = &token.details.privileges;
-        (if token.details.is_local { include_local } else { include_global })
-            && links(&privileges.policies, policy)
-            && links(&privileges.roles, role)
-            && (auth_method.is_empty() || token.details.auth_method == auth_method)
-            && (service.is_empty()
-                || privileges.service_identities.iter().any(|it| it.name == service))
+    let selection = acl::TokenSelection {
+        includes_local: request.include_local,
+        includes_global: request.include_global,
+        policy: non_empty(request.policy),
+        role: non_empty(request.role),
+        service: non_empty(request.service),
+        auth_method: non_empty(request.auth_method),
     };
-    token_reply(call, response, meta, is_wanted).await
+    token_reply(call, response, meta, move |token| selection.matches(token)).await
 }
 
 pub(super) async fn token_batch(call: Call<'_>, request: TokenBatchRequest) -> Reply {
@@ -352,7 +342,9 @@ pub(super) async fn roles(
     RoleListRequest { policy, options }: RoleListRequest,
 ) -> Reply {
     let WithMeta { response, meta } = read_complete(call, RoleList, options).await?;
-    role_reply(call, response, meta, move |role| links(&role.privileges.policies, policy)).await
+    let policy = non_empty(policy);
+    role_reply(call, response, meta, move |role| acl::has_link(&role.privileges.policies, policy))
+        .await
 }
 
 pub(super) async fn role_batch(call: Call<'_>, request: RoleBatchRequest) -> Reply {

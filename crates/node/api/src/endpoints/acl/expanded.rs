@@ -3,15 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use acl::RuleSources;
 use http_server::Response;
-use model::{
-    AclPolicy, AclRole, Error, PolicyList, Privileges, RoleList, ServiceIdentity, TemplatedPolicy,
-    Text, Token, TokenGet, Uuid,
-};
+use model::{AclPolicy, AclRole, Error, PolicyList, RoleList, Token, TokenGet, Uuid};
 use rpc::{ReadOptions, WithMeta};
 use scheduler::Priority;
-use sha2::{Digest, Sha256};
 
 use super::requests::missing;
 use super::rows::write_token;
@@ -53,15 +48,8 @@ async fn expand(api: Arc<Api>, token: Arc<Token>, options: ReadOptions) -> Resul
 
 impl Encode for Expanded {
     fn encode(&self, out: &mut Vec<u8>) {
-        let of_roles = self.roles.iter().map(|role| &role.privileges);
-        let all = of_roles.chain([&self.token.details.privileges]);
-        let mut linked: BTreeSet<Uuid> =
-            all.clone().flat_map(|it| &it.policies).map(|it| it.id).collect();
-        let mut policies = self.policies.clone();
-        policies.retain(|policy| linked.contains(&policy.id));
-        policies.extend(
-            all.flat_map(synthetic_policies).filter(|it| linked.insert(it.id)).map(Arc::new),
-        );
+        let privileges = &self.token.details.privileges;
+        let policies = acl::expanded_policies(privileges, &self.roles, &self.policies);
         let settings = self.api.agent.settings();
         object(out, |o| {
             o.field("ExpandedPolicies", &policies)
@@ -73,44 +61,5 @@ impl Encode for Expanded {
                 .field("ResolvedByAgent", self.api.agent.node());
             write_token(o, &self.token);
         });
-    }
-}
-
-/// Returns a policy for each identity and templated policy.
-fn synthetic_policies(privileges: &Privileges) -> Vec<AclPolicy> {
-    let template = |template: &str, name: &Text, datacenters: &[Text]| TemplatedPolicy {
-        template: template.into(),
-        name: name.clone(),
-        datacenters: datacenters.to_vec(),
-        ..TemplatedPolicy::default()
-    };
-    let services =
-        (privileges.service_identities.iter()).map(|ServiceIdentity { name, datacenters }| {
-            template("builtin/service", name, datacenters)
-        });
-    let nodes = (privileges.node_identities.iter())
-        .map(|it| template("builtin/node", &it.name, std::slice::from_ref(&it.datacenter)));
-    services
-        .chain(nodes)
-        .chain(privileges.templates.iter().cloned())
-        .map(synthetic_policy)
-        .collect()
-}
-
-pub(super) fn synthetic_policy(mut source: TemplatedPolicy) -> AclPolicy {
-    let datacenters = std::mem::take(&mut source.datacenters);
-    let description =
-        format!("synthetic policy generated from templated policy: {}", source.template);
-    let everywhere = Privileges { templates: vec![source], ..Privileges::default() };
-    let rules = acl::templates::to_hcl(RuleSources::identities_of(&everywhere, &Text::default()));
-    let hash = Sha256::digest(format!("{rules}{datacenters:?}"));
-    let id = Uuid::from_slice(&hash[..16]).unwrap_or_default();
-    AclPolicy {
-        id,
-        name: format!("synthetic-policy-{}", id.simple()).into(),
-        description: description.into(),
-        rules: rules.into(),
-        datacenters,
-        ..AclPolicy::default()
     }
 }

@@ -44,13 +44,9 @@ pub(super) fn same_id(of_path: Uuid, of_body: Uuid) -> Result<Uuid, Response> {
     Err(bad_request("ID in URL and payload do not match"))
 }
 
-/// Returns a predicate for lists of links from a parameter such as `?policy=ID`.
-pub(super) fn link_filter(
-    parameter: Option<&[u8]>,
-    kind: &str,
-) -> Result<impl Fn(&[AclLink]) -> bool + Send + use<>, Response> {
-    let id = parameter.map(|text| parse_id(text, kind)).transpose()?;
-    Ok(move |links: &[AclLink]| id.is_none_or(|id| links.iter().any(|link| link.id == id)))
+/// Parses the value of a parameter such as `?policy=ID`.
+pub(super) fn id_parameter(value: Option<&[u8]>, kind: &str) -> Result<Option<Uuid>, Response> {
+    value.map(|text| parse_id(text, kind)).transpose()
 }
 
 /// Like [`Call::read`], with the status codes of [`acl_error`]. `show` gets whether to indent.

@@ -3,7 +3,7 @@
 use http_server::Response;
 use model::{AclOp, AclRole, RoleGet, RoleList};
 
-use super::requests::{self, link_filter, parse_id, path_link, same_id};
+use super::requests::{self, id_parameter, parse_id, path_link, same_id};
 use super::selectors;
 use crate::call::{Call, ResponseFuture, decode_body, json_list};
 use crate::json::Decode;
@@ -34,9 +34,9 @@ pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Lists all roles, or those with `?policy`.
 pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let has_policy = link_filter(call.query.non_empty("policy"), "policy")?;
+    let policy = id_parameter(call.query.non_empty("policy"), "policy")?;
     requests::read_list(&call, RoleList, selectors::role, move |mut roles, pretty| {
-        roles.retain(|role| has_policy(&role.privileges.policies));
+        roles.retain(|role| acl::has_link(&role.privileges.policies, policy));
         json_list(roles, pretty)
     })
 }

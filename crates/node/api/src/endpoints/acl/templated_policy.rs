@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use acl::synthetic_policy;
 use acl::templates::Template;
 use http_server::Response;
 use model::{Access, Resource, TemplatedPolicy, Text};
 
 use super::body::read_variables;
-use super::expanded::synthetic_policy;
 use crate::call::{Call, ResponseFuture, collect_json, decode_optional_body, json};
 use crate::error::{acl_error, bad_request};
 use crate::json::{Encode, object};

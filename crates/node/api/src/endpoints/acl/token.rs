@@ -9,7 +9,7 @@ use model::{
 };
 
 use super::body::{TokenBody, read_bootstrap, read_token};
-use super::requests::{self, link_filter, parse_id, same_id};
+use super::requests::{self, id_parameter, parse_id, same_id};
 use super::rows::encode_listed_token;
 use super::{expanded, selectors};
 use crate::call::{Call, ResponseFuture, decode_body, decode_optional_body, json, json_rows};
@@ -104,20 +104,17 @@ pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
             "can only filter by one of policy, role, serviceName, or authMethod at a time",
         ));
     }
-    let has_policy = link_filter(call.query.non_empty("policy"), "policy")?;
-    let has_role = link_filter(call.query.non_empty("role"), "role")?;
-    let service = call.query.non_empty("servicename").map(Text::from);
-    let auth_method = call.query.non_empty("authmethod").map(Text::from);
+    let selection = acl::TokenSelection {
+        includes_local: true,
+        includes_global: true,
+        policy: id_parameter(call.query.non_empty("policy"), "policy")?,
+        role: id_parameter(call.query.non_empty("role"), "role")?,
+        service: call.query.non_empty("servicename").map(Text::from),
+        auth_method: call.query.non_empty("authmethod").map(Text::from),
+    };
     let is_redacted = call.query.has("redact");
     requests::read_list(&call, TokenList, selectors::token, move |mut tokens, pretty| {
-        tokens.retain(|token| {
-            let privileges = &token.details.privileges;
-            let mut services = privileges.service_identities.iter();
-            has_policy(&privileges.policies)
-                && has_role(&privileges.roles)
-                && service.as_ref().is_none_or(|name| services.any(|it| it.name == *name))
-                && auth_method.as_ref().is_none_or(|name| token.details.auth_method == *name)
-        });
+        tokens.retain(|token| selection.matches(token));
         json_rows(
             Envelope::array(),
             tokens,
