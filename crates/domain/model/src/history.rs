@@ -6,6 +6,7 @@
 mod command;
 mod read;
 mod record;
+mod shown;
 
 use std::sync::Arc;
 
@@ -21,9 +22,10 @@ pub use command::{
 pub use read::{
     Archive, ArchivePosition, Author, Change, ChangeFilter, Changes, Cursor, Export, Gap,
     HistoryChanges, HistoryExport, HistoryKv, HistoryStatus, Missing, MissingReason, Point,
-    Position, Refusal, ShownImage, Status, Withheld,
+    Position, Refusal, Status, Withheld,
 };
 pub use record::{Action, Image, Kind, Record, RecordId, RowChange, Slot, Stamp};
+pub use shown::ShownImage;
 
 /// The number of purges that the state remembers for servers that were absent.
 pub const PURGES_KEPT: usize = 1000;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::history::{
     Author, Change, ChangeFilter, Image, Kind, Record, RowChange, ShownImage, Slot, Withheld,
 };
-use model::{Access, Check, Permissions, REDACTED_TOKEN, Resource, Row as _, Text, TokenId, Uuid};
+use model::{Access, Check, Permissions, Resource, Row as _, Text, Uuid};
 use store::View;
 
 /// A caller that reads changes.
@@ -201,27 +201,12 @@ impl<'a> Viewer<'a> {
         }
     }
 
-    /// Removes the secrets of tokens, which only an export has.
+    /// Removes the secrets, and the accessor of a token if it would help the caller to guess one.
     fn redact(&self, image: &Image) -> ShownImage {
-        match image {
-            Image::Token(row) => {
-                let mut token = self.view.show_token(row);
-                token.redact(&self.unobserved);
-                Arc::make_mut(&mut token).secret = TokenId(REDACTED_TOKEN.into());
-                ShownImage::Token(token)
-            }
-            Image::Query(row) if !row.token.is_empty() => {
-                let mut row = Arc::clone(row);
-                Arc::make_mut(&mut row).token = REDACTED_TOKEN.into();
-                ShownImage::Row(Image::Query(row))
-            }
-            Image::AuthMethod(row) => {
-                let mut row = Arc::clone(row);
-                Arc::make_mut(&mut row).hide_secret();
-                ShownImage::Row(Image::AuthMethod(row))
-            }
-            Image::Trust(row) => ShownImage::Row(Image::Trust(Arc::new(row.without_secrets()))),
-            image => ShownImage::Row(image.clone()),
-        }
+        ShownImage::new(image, |row| {
+            let mut token = self.view.show_token(row);
+            token.redact(&self.unobserved);
+            token
+        })
     }
 }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Action, Image, Kind, Record, RecordId, Timeline};
-use crate::{Filter, Index, KvEntry, Permissions, Text, Token};
+use super::{Action, Image, Kind, Record, RecordId, ShownImage, Timeline};
+use crate::{Filter, Index, KvEntry, Permissions, Text};
 
 /// A moment of the past. A time means the last record that is not after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -241,15 +241,6 @@ pub enum Withheld {
     Acl,
     /// A purge has removed it.
     Purged,
-}
-
-/// An image as the object's own route shows it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ShownImage {
-    /// Any object but a token. The token of a query is redacted.
-    Row(Image),
-    /// A token, whose secret is redacted.
-    Token(Arc<Token>),
 }
 
 /// A change as a client sees it.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use model::history::{
     Author, Change, ChangeFilter, Image, Kind, Record, RowChange, ShownImage, Slot, Withheld,
 };
-use model::{AclLink, AclToken, Index, REDACTED_TOKEN, Text, Token, TokenId, TokenKind};
+use model::{AclLink, AclToken, Index, Text, Token, TokenKind};
 use store::View;
 use uuid::Uuid;
 
@@ -210,7 +210,6 @@ impl Names {
 
     fn show_token(&self, row: &Arc<AclToken>) -> Arc<Token> {
         let mut token = Arc::unwrap_or_clone(self.view.show_token(row));
-        token.secret = TokenId(REDACTED_TOKEN.into());
         // The base hides the links to policies and roles that it doesn't have.
         if let Some(stored) = row.details.as_ref().filter(|_| row.kind != TokenKind::Management) {
             let named = |kind, links: &[AclLink]| {
@@ -228,6 +227,7 @@ impl Names {
         let RowChange { kind, name, before, after } = change;
         let (accessor, address) = (record.stamp.accessor, record.stamp.address.clone());
         let description = accessor.and_then(|it| self.name_of(Kind::Token, it)).unwrap_or_default();
+        let show = |image| ShownImage::new(image, |row| self.show_token(row));
         Change {
             index: record.index,
             time_ms: record.stamp.time_ms,
@@ -237,22 +237,9 @@ impl Names {
             kind: *kind,
             name: name.clone(),
             action: change.action(),
-            before: before.image().map(|image| self.redact(image)),
-            after: after.image().map(|image| self.redact(image)),
+            before: before.image().map(show),
+            after: after.image().map(show),
             withheld: [before, after].contains(&&Slot::Purged).then_some(Withheld::Purged),
-        }
-    }
-
-    /// Removes the secrets of tokens.
-    fn redact(&self, image: &Image) -> ShownImage {
-        match image {
-            Image::Token(row) => ShownImage::Token(self.show_token(row)),
-            Image::Query(row) if !row.token.is_empty() => {
-                let mut row = Arc::clone(row);
-                Arc::make_mut(&mut row).token = REDACTED_TOKEN.into();
-                ShownImage::Row(Image::Query(row))
-            }
-            image => ShownImage::Row(image.clone()),
         }
     }
 }

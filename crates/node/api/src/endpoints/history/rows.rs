@@ -6,7 +6,7 @@ use model::history::{
     Action, Archive, Author, Change, Changes, Cursor, Gap, Image, Kind, Reverted, ShownImage,
     Status, Withheld,
 };
-use model::{BehaviorVersion, Lane, PreparedQuery, REDACTED_TOKEN, Text, Token, TokenId};
+use model::{BehaviorVersion, Lane, Text};
 
 use crate::call::{Call, json_rows};
 use crate::endpoints::catalog::RowFormat;
@@ -77,11 +77,9 @@ impl Encode for Shown<'_, Change> {
 
 impl Encode for Shown<'_, ShownImage> {
     fn encode(&self, out: &mut Vec<u8>) {
-        match self.0 {
-            ShownImage::Row(image) => Shown(image, self.1).encode(out),
-            ShownImage::Token(token) => {
-                Token { secret: TokenId(REDACTED_TOKEN.into()), ..Token::clone(token) }.encode(out);
-            }
+        match self.0.clone().without_secrets() {
+            ShownImage::Row(image) => Shown(&image, self.1).encode(out),
+            ShownImage::Token(token) => token.encode(out),
         }
     }
 }
@@ -98,20 +96,13 @@ impl Encode for Shown<'_, Image> {
                 object(out, |o| write_session(session, rows.is_legacy, *behavior, o));
             }
             Image::Policy(policy) => policy.encode(out),
-            Image::AuthMethod(method) => {
-                let mut method = model::AuthMethod::clone(method);
-                method.hide_secret();
-                method.encode(out);
-            }
+            Image::AuthMethod(method) => method.encode(out),
             Image::BindingRule(rule) => rule.encode(out),
             Image::Trust(row) => row.encode(out),
             Image::Role(role) => role.encode(out),
-            // The stored form has the secret. A token is shown as a `ShownImage::Token`.
+            // A token is shown as a `ShownImage::Token`.
             Image::Token(_) => None::<bool>.encode(out),
-            Image::Query(query) => {
-                let token = Text::from(if query.token.is_empty() { "" } else { REDACTED_TOKEN });
-                rows.show(&PreparedQuery { token, ..PreparedQuery::clone(query) }).encode(out);
-            }
+            Image::Query(query) => rows.show(&**query).encode(out),
             Image::Autopilot(config) => config.encode(out),
             Image::Limits(budgets) => object(out, |o| {
                 o.field("Lanes", &budgets.iter().map(Budget).collect::<Vec<_>>());
