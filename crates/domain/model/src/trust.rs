@@ -219,7 +219,7 @@ impl TrustRow {
     pub fn without_secrets(&self) -> Self {
         let mut row = self.clone();
         match &mut row {
-            Self::Authority(it) => it.key = Secret::default(),
+            Self::Authority(it) => (it.key, it.origin) = Default::default(),
             Self::Cluster(it) => (it.gossip_keys, it.management_token) = Default::default(),
             Self::JoinToken(_) => {}
             Self::Node(it) | Self::Revoked(it) => it.token = TokenId::default(),

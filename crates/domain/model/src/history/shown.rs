@@ -98,7 +98,7 @@ mod tests {
     fn other_rows_lose_their_secrets() {
         let (secret, id) = (|| Secret("s3cret".into()), || TokenId("s3cret".into()));
         let trust = |row| Image::Trust(Arc::new(row));
-        let authority = Authority { key: secret(), ..Authority::default() };
+        let authority = Authority { key: secret(), origin: vec![secret()], ..Default::default() };
         let (gossip_keys, management_token) = (vec![secret()], id());
         let cluster = ClusterSettings { gossip_keys, management_token, ..Default::default() };
         let node = Enrollment { token: id(), ..Enrollment::default() };
