@@ -5,10 +5,8 @@
 //!
 //! | tag | meaning |
 //! | --- | --- |
-//! | `role` | `consul` for a server, `node` for a client agent |
-//! | `dc` | the datacenter |
+//! | `role`, `dc`, `port` | see [`MemberTags`] |
 //! | `id` | the node id |
-//! | `port` | the server's RPC port, at the member's IP address |
 //! | `bootstrap` | `1` in bootstrap mode |
 //! | `expect` | the value of `-bootstrap-expect` |
 //! | `_raft` | the Raft id: 16 hexadecimal digits, generated with the data directory |
@@ -22,6 +20,7 @@ use std::sync::Arc;
 
 use consensus::{NodeId, Peer};
 use gossip::{Gossip, Member, PoolKind, Status, TagsError};
+use model::member_tags::{DATACENTER, MemberTags, PORT, ROLE, SERVER};
 use protocol::FeatureLevel;
 use rpc::ServerAddress;
 
@@ -29,18 +28,9 @@ pub(crate) use crate::levels::require as require_level;
 use crate::local::LocalServer;
 use crate::{BootstrapMode, Config};
 
-const ROLE: &str = "role";
-pub(crate) const DATACENTER: &str = "dc";
-const PORT: &str = "port";
 const BOOTSTRAP: &str = "bootstrap";
 const EXPECT: &str = "expect";
 const RAFT: &str = "_raft";
-
-/// The `role` of a server.
-const SERVER: &str = "consul";
-
-/// The `role` of a client agent.
-const CLIENT: &str = "node";
 
 /// The largest plausible `expect` value.
 const EXPECT_MAX: usize = 64;
@@ -61,11 +51,12 @@ pub(crate) struct ServerInfo<S = String> {
 impl<'a, S: From<&'a str>> ServerInfo<S> {
     pub(crate) fn parse(member: &'a Member) -> Option<Self> {
         let tag = |name: &str| member.tags.get(name).map(String::as_str);
-        if tag(ROLE) != Some(SERVER) {
+        let claimed = MemberTags::parse(&member.tags);
+        if !claimed.is_server() {
             return None;
         }
-        let datacenter = tag(DATACENTER).filter(|name| !name.is_empty())?;
-        let port: u16 = tag(PORT)?.parse().ok().filter(|port| *port != 0)?;
+        let datacenter = claimed.datacenter.filter(|name| !name.is_empty())?;
+        let address = claimed.rpc_address(member.address.ip()).filter(|it| it.port() != 0)?;
         let start = if tag(BOOTSTRAP) == Some("1") {
             BootstrapMode::Bootstrap
         } else {
@@ -79,7 +70,7 @@ impl<'a, S: From<&'a str>> ServerInfo<S> {
         };
         Some(Self {
             name: S::from(member.name.as_str()),
-            address: SocketAddr::new(member.address.ip(), port),
+            address,
             datacenter: S::from(datacenter),
             id: match tag(RAFT) {
                 None => None,
@@ -198,8 +189,8 @@ pub(crate) fn node_id_of_peer(local: &LocalServer, peer: &Peer) -> String {
 
 /// Whether this member is a server or client agent of the datacenter.
 pub(crate) fn is_agent_of(member: &Member, datacenter: &str) -> bool {
-    let tag = |name: &str| member.tags.get(name).map(String::as_str);
-    matches!(tag(ROLE), Some(SERVER | CLIENT)) && tag(DATACENTER) == Some(datacenter)
+    let tags = MemberTags::parse(&member.tags);
+    tags.role.is_some() && tags.is_in(datacenter)
 }
 
 /// Adds this server's tags to `tags`.

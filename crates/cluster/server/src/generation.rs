@@ -20,6 +20,7 @@ use bytes::Bytes;
 use gossip::{Gossip, Member, Status};
 use locks::Mutex;
 use model::Error;
+use model::member_tags::MemberTags;
 use protocol::{GenerationId, GenerationTag};
 use rpc::ServerError;
 use tokio::sync::Notify;
@@ -28,7 +29,7 @@ use self::judge::Heard;
 use self::lineage::Generation;
 use self::record::{Files, Record};
 use self::statement::Statement;
-use crate::directory::{self, DATACENTER, ServerInfo};
+use crate::directory::{self, ServerInfo};
 use crate::leadership::LeaderTracker;
 use crate::local::LocalServer;
 
@@ -177,9 +178,9 @@ pub fn generations_in(gossip: &Gossip, datacenter: &str) -> BTreeMap<GenerationI
 
 fn alive_with_tags(gossip: &Gossip, datacenter: &str) -> Vec<(ServerInfo, GenerationTag)> {
     let members = directory::server_members(gossip);
-    let alive = members.iter().filter(|it| {
-        it.status == Status::Alive && it.tags.get(DATACENTER).is_some_and(|it| it == datacenter)
-    });
+    let alive = members
+        .iter()
+        .filter(|it| it.status == Status::Alive && MemberTags::parse(&it.tags).is_in(datacenter));
     alive.filter_map(|it| Some((ServerInfo::from_member(it)?, tag_of(it)?))).collect()
 }
 

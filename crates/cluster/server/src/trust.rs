@@ -8,6 +8,7 @@ use std::time::Duration;
 use authority::certificates::role_name;
 use authority::join_token::{self, Invitation};
 use gossip::Status;
+use model::member_tags::MemberTags;
 use model::trust::{
     Authority, ClusterSettings, JoinRole, JoinToken, NewJoinToken, Roots, RootsVersion,
     TrustChange, TrustRequest, TrustResponse, TrustRow, TrustStatus,
@@ -329,7 +330,7 @@ fn laggards(local: &LocalServer, authority: &Authority) -> Vec<String> {
         .filter(|_| local.config.trust.is_enrolled)
         .flat_map(gossip::Gossip::members);
     let wan = wan.filter(|it| {
-        it.status != Status::Left && it.tags.get("dc") != Some(&local.config.datacenter)
+        it.status != Status::Left && !MemberTags::parse(&it.tags).is_in(&local.config.datacenter)
     });
     lan.chain(wan.filter(is_behind)).map(|member| member.name).collect()
 }

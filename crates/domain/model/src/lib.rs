@@ -21,6 +21,7 @@ mod error;
 mod event;
 pub mod history;
 mod kv;
+pub mod member_tags;
 mod open_enum;
 pub mod operation;
 mod operator;

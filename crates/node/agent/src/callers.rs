@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use gossip::{Event, Gossip, Member};
 use locks::RwLock;
+use model::member_tags::MemberTags;
 use model::{BehaviorVersion, Text};
 use scheduler::Priority;
 
@@ -70,7 +71,7 @@ impl Callers {
         let address = member.address.ip().to_canonical();
         let mut known = self.0.write();
         let Known { legacy, datacenters } = &mut *known;
-        let datacenter = Text::from(member.tags.get("dc").map_or("", |it| it));
+        let datacenter = Text::from(MemberTags::parse(&member.tags).datacenter.unwrap_or_default());
         let agents = datacenters.entry(datacenter.clone()).or_default();
         if is_present && member.is_hashicorp {
             agents.insert(member.name.clone(), address);

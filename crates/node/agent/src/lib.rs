@@ -95,6 +95,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use locks::RwLock;
+use model::member_tags::{CLIENT, DATACENTER, PORT, ROLE, SERVER};
 use tokio::sync::{mpsc, oneshot};
 
 pub use acl::{AclResolver, Authorization};
@@ -392,7 +393,7 @@ impl Identity {
         let Self { node, datacenter, id, address, role, version, prerelease, revision, .. } = self;
         let revision: String = revision.chars().take(8).collect();
         let mut tags = BTreeMap::from([
-            ("dc".to_owned(), datacenter.clone()),
+            (DATACENTER.to_owned(), datacenter.clone()),
             ("vsn".to_owned(), settings.protocol.to_string()),
             ("vsn_min".to_owned(), PROTOCOL_MIN.to_string()),
             ("vsn_max".to_owned(), PROTOCOL_MAX.to_string()),
@@ -406,11 +407,11 @@ impl Identity {
         }
         match role {
             Role::Client => {
-                tags.insert("role".to_owned(), "node".to_owned());
+                tags.insert(ROLE.to_owned(), CLIENT.to_owned());
             }
             Role::Server(start) => {
-                tags.insert("role".to_owned(), "consul".to_owned());
-                tags.insert("port".to_owned(), settings.ports.server.to_string());
+                tags.insert(ROLE.to_owned(), SERVER.to_owned());
+                tags.insert(PORT.to_owned(), settings.ports.server.to_string());
                 match start {
                     BootstrapMode::Bootstrap => {
                         tags.insert("bootstrap".to_owned(), "1".to_owned());

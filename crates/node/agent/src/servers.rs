@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use gossip::{Claim, Event, Gossip, Member, Status};
+use model::member_tags::{self, DATACENTER, MemberTags, PORT, ROLE};
 use protocol::{FeatureLevel, GenerationTag};
 use rpc::{CallError, Hop, RemoteBackend, Request, RpcClient, ServerAddress};
 
@@ -21,7 +22,8 @@ const RAFT_ID: &str = "_raft";
 const FAILED_MAX: usize = 8;
 
 /// A member's claim to be a server.
-const SERVER: Claim = Claim { name: "role", value: "consul", identity: &["dc", "port", RAFT_ID] };
+const SERVER: Claim =
+    Claim { name: ROLE, value: member_tags::SERVER, identity: &[DATACENTER, PORT, RAFT_ID] };
 
 /// Makes a member of this pool count as a server only after it has responded to a call. `client` must verify the
 /// certificates of servers. The returned future makes the calls, until gossip stops.
@@ -30,7 +32,8 @@ pub fn require_certificates(
     client: Arc<dyn RpcClient>,
 ) -> impl Future<Output = ()> + Send + use<> {
     gossip.require_proof(SERVER, move |member: &Member| {
-        let server = member.tags.get("dc").and_then(|datacenter| server(member, datacenter));
+        let datacenter = MemberTags::parse(&member.tags).datacenter;
+        let server = datacenter.and_then(|datacenter| server(member, datacenter));
         let ping = server.map(|server| client.call(&server, Hop::First, Request::Ping));
         async move {
             let invalid = || CallError::not_sent("its tags name no RPC port");
@@ -151,8 +154,7 @@ fn may_end_outage(event: &Event, datacenter: &str) -> bool {
 /// it returns with the version that it had. One that is still starting has reported no level.
 fn level(member: &Member, datacenter: &str) -> Option<(String, FeatureLevel)> {
     let tag = |name: &str| member.tags.get(name).map(String::as_str);
-    let counts = tag("role") == Some("consul")
-        && tag("dc") == Some(datacenter)
+    let counts = MemberTags::parse(&member.tags).is_server_of(datacenter)
         && member.status != Status::Left
         && tag(RAFT_ID).or(tag(FeatureLevel::TAG)).is_some();
     counts.then(|| (member.name.clone(), FeatureLevel::from_tag(tag(FeatureLevel::TAG))))
@@ -172,11 +174,10 @@ fn server(member: &Member, datacenter: &str) -> Option<ServerAddress> {
 
 /// Returns the address of a member that is a server in this datacenter.
 fn address(member: &Member, datacenter: &str) -> Option<ServerAddress> {
-    let tag = |name: &str| member.tags.get(name).map(String::as_str);
-    let is_server = tag("role") == Some("consul") && tag("dc") == Some(datacenter);
-    let port: u16 = tag("port")?.parse().ok()?;
-    (is_server && port != 0).then(|| ServerAddress {
-        address: (member.address.ip(), port).into(),
+    let tags = MemberTags::parse(&member.tags);
+    let address = tags.rpc_address(member.address.ip())?;
+    (tags.is_server_of(datacenter) && address.port() != 0).then(|| ServerAddress {
+        address,
         node: member.name.clone(),
         datacenter: datacenter.to_owned(),
     })

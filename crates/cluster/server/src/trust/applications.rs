@@ -4,6 +4,7 @@ use authority::admission::{self, Admission, Context, Refusal};
 use authority::roots::Subject;
 use authority::{application, certificates, spiffe};
 use gossip::Status;
+use model::member_tags::MemberTags;
 use model::trust::{
     Application, ClusterSettings, Credential, Enrollment, Issued, Membership, SignedApplication,
     SignedRequest, TrustChange, TrustRow,
@@ -147,7 +148,7 @@ async fn join(
     verify(signed, applicant).await?;
     if let Some(name) = first.new_datacenter.as_ref().filter(|_| first.change.is_some()) {
         let mut servers = local.wan.iter().flat_map(gossip::Gossip::members);
-        if servers.any(|it| it.status == Status::Alive && it.tags.get("dc") == Some(name)) {
+        if servers.any(|it| it.status == Status::Alive && MemberTags::parse(&it.tags).is_in(name)) {
             return Err(Error::Invalid(format!(
                 "datacenter {name} exists; create tokens for its servers there"
             )));

@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use consensus::NodeId;
 use gossip::{Member, MemberRef, Status};
-
-use crate::directory::DATACENTER;
+use model::member_tags::MemberTags;
 
 /// The tag with the ids of a server's Raft configuration; absent while it has none.
 pub(super) const PEERS: &str = "_peers";
@@ -40,7 +39,7 @@ impl<'a> Claim<'a> {
     pub(super) fn of(member: MemberRef<'a>) -> Option<Self> {
         Some(Self {
             member,
-            datacenter: member.tags.get(DATACENTER)?,
+            datacenter: MemberTags::parse(member.tags).datacenter?,
             peers: member.tags.get(PEERS)?,
             time: member.tags.get(CLAIMED).and_then(|time| time.parse().ok()),
         })
@@ -84,7 +83,7 @@ impl<'a> Owners<'a> {
     /// Whether the server may get requests for its datacenter: it is of the cluster that owns the
     /// name, or no cluster does.
     pub(crate) fn accepts(&self, member: &Member) -> bool {
-        let owner = member.tags.get(DATACENTER).and_then(|name| self.0.get(name.as_str()));
+        let owner = MemberTags::parse(&member.tags).datacenter.and_then(|name| self.0.get(name));
         owner.is_none_or(|owner| {
             member.tags.get(PEERS).is_some_and(|peers| owner.shares_peer(peers))
         })
@@ -109,8 +108,7 @@ pub(super) fn check_join(ours: &[MemberRef<'_>], theirs: &[MemberRef<'_>]) -> Re
 /// datacenter then returns to the pool, possibly with new disks and therefore new ids.
 fn share_server(datacenter: &str, ours: &[MemberRef<'_>], theirs: &[MemberRef<'_>]) -> bool {
     let counts = |member: &&MemberRef<'_>| {
-        member.status != Status::Left
-            && member.tags.get(DATACENTER).is_some_and(|name| name == datacenter)
+        member.status != Status::Left && MemberTags::parse(member.tags).is_in(datacenter)
     };
     let known: BTreeSet<_> =
         ours.iter().filter(counts).map(|member| (member.name, member.address)).collect();
@@ -131,6 +129,8 @@ pub(super) fn conflict_message(one: &Claim<'_>, other: &Claim<'_>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use model::member_tags::DATACENTER;
+
     use Status::{Alive, Failed, Left};
 
     use super::*;

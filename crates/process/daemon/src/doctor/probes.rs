@@ -6,6 +6,7 @@ use doctor::facts::{Clients, Observed, Port, Probe, RemoteServer};
 use futures::FutureExt as _;
 use futures::future::join_all;
 use gossip::{Gossip, Member, Status};
+use model::member_tags::{MemberTags, ROLE, SERVER};
 use model::{Operation, OperationResponse, Peers};
 use rand::seq::SliceRandom as _;
 use rpc::{Hop, OperateOptions, Pool, Request, Response, RpcClient as _, ServerAddress};
@@ -27,10 +28,11 @@ fn outcome(to: &str, port: Port, address: SocketAddr, error: Option<String>) -> 
 }
 
 pub(super) fn rpc_address(member: &Member) -> Option<ServerAddress> {
+    let tags = MemberTags::parse(&member.tags);
     Some(ServerAddress {
-        address: SocketAddr::new(member.address.ip(), member.tags.get("port")?.parse().ok()?),
+        address: tags.rpc_address(member.address.ip())?,
         node: member.name.clone(),
-        datacenter: member.tags.get("dc")?.clone(),
+        datacenter: tags.datacenter?.to_owned(),
     })
 }
 
@@ -72,9 +74,7 @@ pub(super) async fn clients(gossip: &Gossip, requester: &str) -> Option<Clients>
     let (snapshot, requester) = (gossip.snapshot(), requester.to_owned());
     let choose = move || {
         let mut members = snapshot.into_members();
-        members.retain(|it| {
-            it.status == Status::Alive && it.tags.get("role").is_some_and(|role| role == "node")
-        });
+        members.retain(|it| it.status == Status::Alive && MemberTags::parse(&it.tags).is_client());
         let alive = members.len();
         members.shuffle(&mut rand::rng());
         members.sort_by_key(|it| it.name != requester);
@@ -89,7 +89,7 @@ pub(super) async fn clients(gossip: &Gossip, requester: &str) -> Option<Clients>
 
 /// Probes the servers of other datacenters that have not left the WAN pool.
 pub(super) async fn remote_servers(pool: &Pool, wan: &Gossip, own: &str) -> Vec<RemoteServer> {
-    let members = wan.members_tagged("role", "consul");
+    let members = wan.members_tagged(ROLE, SERVER);
     let mut servers: Vec<_> = members
         .iter()
         .filter_map(|it| Some((it, rpc_address(it)?)))

@@ -12,6 +12,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture, join_all};
 use gossip::{Gossip, Member, Status};
 use locks::Mutex;
+use model::member_tags::{MemberTags, ROLE, SERVER};
 use protocol::FeatureLevel;
 use rpc::{Pool, PoolConfig, ServerAddress};
 use tls::Tls;
@@ -138,7 +139,7 @@ impl Reporter {
     }
 
     pub(crate) fn hashicorp(&self) -> doctor::facts::Hashicorp {
-        let servers = self.gossip.members_tagged("role", "consul");
+        let servers = self.gossip.members_tagged(ROLE, SERVER);
         let mut alive = servers.iter().filter(|it| it.status == Status::Alive);
         doctor::facts::Hashicorp {
             servers: alive.clone().filter(|it| it.is_hashicorp).map(|it| it.name.clone()).collect(),
@@ -158,9 +159,10 @@ impl Reporter {
             node: node.to_owned(),
             datacenter: self.datacenter.clone(),
         };
-        let mut members = self.gossip.members_tagged("role", "consul").to_vec();
-        members
-            .retain(|it| it.status != Status::Left && it.tags.get("dc") == Some(&self.datacenter));
+        let mut members = self.gossip.members_tagged(ROLE, SERVER).to_vec();
+        members.retain(|it| {
+            it.status != Status::Left && MemberTags::parse(&it.tags).is_in(&self.datacenter)
+        });
         members.retain(|it| !it.is_hashicorp);
         // A renamed server is known under both names for a while.
         members.sort_by_key(|it| it.status != Status::Alive);

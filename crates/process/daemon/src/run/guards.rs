@@ -11,6 +11,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use gossip::{Encounter, Gate, Gossip, Member, PoolKind, Status};
 use locks::{Mutex, MutexGuard};
+use model::member_tags::{MemberTags, ROLE, SERVER};
 use netrpc::PeersError;
 use platform::file::{Readers, replace};
 use rpc::Dialer;
@@ -60,10 +61,8 @@ pub(super) struct Guards {
 
 /// Returns the RPC address of a server of this datacenter.
 fn server_address(member: &Member, datacenter: &str) -> Option<SocketAddr> {
-    let tag = |name: &str| member.tags.get(name).map(String::as_str);
-    let port =
-        tag("port").filter(|_| tag("role") == Some("consul") && tag("dc") == Some(datacenter))?;
-    Some(SocketAddr::new(member.address.ip(), port.parse().ok()?))
+    let tags = MemberTags::parse(&member.tags);
+    tags.rpc_address(member.address.ip()).filter(|_| tags.is_server_of(datacenter))
 }
 
 /// Whether the agents of a pool have had servers of this datacenter that are not ours. Each new leader sends an event.
@@ -115,7 +114,7 @@ impl Guards {
     }
 
     fn servers(&self) -> Arc<Vec<Member>> {
-        self.pools().first().map(|lan| lan.members_tagged("role", "consul")).unwrap_or_default()
+        self.pools().first().map(|lan| lan.members_tagged(ROLE, SERVER)).unwrap_or_default()
     }
 
     pub(super) fn attach_pools(&self, pools: Vec<Gossip>) {

@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use agent::join::{self, JoinAddress, Sources, SystemResolver};
 use config::Settings;
 use gossip::{Gossip, Status};
+use model::member_tags::{MemberTags, ROLE, SERVER};
 
 use super::say;
 use crate::doctor::NO_WAN_PORT;
@@ -52,9 +53,9 @@ pub(super) async fn retry_join(settings: &Settings, wan: Option<&Gossip>) -> Inf
 
 /// Counts this server's datacenter and the others that have an alive server.
 pub(super) fn live_datacenters(wan: &Gossip) -> usize {
-    let (local, servers) = (wan.local(), wan.members_tagged("role", "consul"));
+    let (local, servers) = (wan.local(), wan.members_tagged(ROLE, SERVER));
     let alive = servers.iter().filter(|server| server.status == Status::Alive).chain([&local]);
-    alive.filter_map(|server| server.tags.get("dc")).collect::<BTreeSet<_>>().len()
+    alive.filter_map(|it| MemberTags::parse(&it.tags).datacenter).collect::<BTreeSet<_>>().len()
 }
 
 fn sources<'a>(settings: &Settings, addresses: &'a [JoinAddress]) -> Sources<'a> {

@@ -9,6 +9,7 @@ use config::Settings;
 use gossip::keyring::KeyringError;
 use gossip::member_file::{FileStorage, Storage};
 use gossip::{Gossip, Keyring, Member, Sockets};
+use model::member_tags::MemberTags;
 
 use super::guards::Guards;
 use super::hashicorp::server_tags;
@@ -50,12 +51,12 @@ impl BoundPool {
             .await
             .with_context(|| format!("listening for gossip on {}", pool.bind))?;
         let datacenter = settings.node.datacenter.clone();
-        let admit = move |member: &Member| match member.tags.get("dc") {
-            Some(other) if *other == datacenter => Ok(()),
+        let admit = move |member: &Member| match MemberTags::parse(&member.tags).datacenter {
+            Some(other) if other == datacenter => Ok(()),
             other => Err(format!(
                 "Member '{}' part of wrong datacenter '{}'",
                 member.name,
-                other.map_or("", String::as_str)
+                other.unwrap_or_default()
             )),
         };
         let config = gossip::Config {
@@ -124,10 +125,9 @@ impl BoundPool {
 
 /// Keeps HashiCorp's LAN pools, which have no label, out of the WAN pool.
 fn admit_to_wan(member: &Member) -> Result<(), String> {
-    let tag = |name: &str| member.tags.get(name).map_or("", String::as_str);
-    if !member.is_hashicorp
-        || (tag("role") == "consul" && member.name.ends_with(&format!(".{}", tag("dc"))))
-    {
+    let tags = MemberTags::parse(&member.tags);
+    let suffix = format!(".{}", tags.datacenter.unwrap_or_default());
+    if !member.is_hashicorp || (tags.is_server() && member.name.ends_with(&suffix)) {
         return Ok(());
     }
     Err(format!("Member '{}' is not a server in a WAN pool", member.name))

@@ -12,6 +12,7 @@ use authority::directory::{Directory, Identity};
 use config::Settings;
 use gossip::{Gossip, Member, Status};
 use locks::watch;
+use model::member_tags::{MemberTags, ROLE, SERVER};
 use model::trust::{ClusterSettings, REVOKED_SERVERS_TAG, RootsVersion};
 use rpc::enrollment::Failure;
 use server::{Server, TrustTable};
@@ -241,7 +242,7 @@ impl Keeper {
     }
 
     fn other_servers(&self) -> Vec<Member> {
-        let servers = self.lan.members_tagged("role", "consul");
+        let servers = self.lan.members_tagged(ROLE, SERVER);
         servers
             .iter()
             .filter(|it| it.status == Status::Alive && it.name != self.files.settings.node.name)
@@ -270,9 +271,7 @@ impl Keeper {
     }
 
     fn server_addresses(&self) -> (Vec<String>, Vec<String>) {
-        let rpc = |it: &Member| {
-            Some(std::net::SocketAddr::new(it.address.ip(), it.tags.get("port")?.parse().ok()?))
-        };
+        let rpc = |it: &Member| MemberTags::parse(&it.tags).rpc_address(it.address.ip());
         let mut servers = self.other_servers();
         servers.sort_by_key(|it| it.address);
         servers.iter().filter_map(|it| Some((rpc(it)?.to_string(), it.address.to_string()))).unzip()
@@ -401,10 +400,11 @@ impl Keeper {
             return;
         }
         let is_primary = |it: &Member| {
-            it.status == Status::Alive && it.tags.get("dc") == Some(&cluster.primary_datacenter)
+            it.status == Status::Alive
+                && MemberTags::parse(&it.tags).is_in(&cluster.primary_datacenter)
         };
         let wan = self.wan.clone().filter(|it| {
-            is_due(JOIN_INTERVAL) && !it.members_tagged("role", "consul").iter().any(is_primary)
+            is_due(JOIN_INTERVAL) && !it.members_tagged(ROLE, SERVER).iter().any(is_primary)
         });
         let joins_lan = self.lan_join_interval().is_some_and(is_due);
         if joins_lan || wan.is_some() {
