@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::Member;
+use model::member_tags::{MemberRole, MemberTags};
 
 use super::table::Table;
 use super::{OK, http, output, usage_error};
@@ -61,7 +62,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     members.sort_by(|a, b| a.name.cmp(&b.name));
     let is_current = output::is_current(&client);
     if is_current {
-        members.sort_by_key(|member| member.tags.get("role").is_none_or(|role| role != "consul"));
+        members.sort_by_key(|member| !MemberTags::parse(&member.tags).is_server());
     }
     let status = output::print(parsed, console, &members, |console| match members.as_slice() {
         [] => {}
@@ -77,19 +78,20 @@ fn plain(members: &[Member], has_segments: bool) -> Table {
     let mut table = Table::new(COLUMNS);
     for member in members {
         let tag = |name: &str| member.tags.get(name).map(String::as_str);
-        let row = match tag("role") {
-            Some(role @ ("consul" | "node")) => [
-                if role == "consul" { "server" } else { "client" },
+        let claimed = MemberTags::parse(&member.tags);
+        let row = match claimed.role {
+            Some(role) => [
+                if role == MemberRole::Server { "server" } else { "client" },
                 // Agents older than 0.3 don't have this tag.
                 tag("build").map_or("< 0.3", |build| {
                     build.split_once(':').map_or(build, |(version, _)| version)
                 }),
                 tag("vsn").unwrap_or_default(),
-                tag("dc").unwrap_or_default(),
+                claimed.datacenter.unwrap_or_default(),
                 // What Consul shows without network segments.
-                if role == "consul" { "<all>" } else { "<default>" },
+                if role == MemberRole::Server { "<all>" } else { "<default>" },
             ],
-            _ => ["unknown", "", "", "", ""],
+            None => ["unknown", "", "", "", ""],
         };
         let [kind, build, protocol, datacenter, segment] = row;
         table.row([

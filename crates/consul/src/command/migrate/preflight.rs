@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use client::{Client, Member, QueryOptions};
+use model::member_tags::MemberTags;
 
 use super::freeze::{self, Servers, names};
 use super::journal::{Plan, Stage};
@@ -85,9 +86,9 @@ impl Side {
     }
 }
 
-/// Whether a member is a server (`consul`) or a client (`node`).
-pub(super) fn has_role(member: &Member, role: &str) -> bool {
-    member.tags.get("role").is_some_and(|it| it == role)
+/// Whether a member is a client agent.
+pub(super) fn is_client(member: &Member) -> bool {
+    MemberTags::parse(&member.tags).is_client()
 }
 
 fn contacts<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<String> {
@@ -130,7 +131,7 @@ pub(super) async fn check(
         return Err("Error: the token may not read the nodes of the new servers; name a management token of their cluster with -token-file".to_owned());
     }
     // All further findings would be about the wrong agent.
-    if new.tag("role") == Some("node") {
+    if new.members.iter().find(|it| it.name == new.node).is_some_and(is_client) {
         return Err("Error: -http-addr names a client agent; name a new server".to_owned());
     }
     if new.tag("raft_vsn").is_some() {
@@ -209,15 +210,15 @@ pub(super) async fn check(
         pause.as_secs_f64().ceil()
     ));
 
-    let is_client = |it: &&Member| !has_role(it, "consul");
+    let is_no_server = |it: &&Member| !MemberTags::parse(&it.tags).is_server();
     // A client stays, and passes the news on. The leader is the last resort.
-    let mut lan = contacts(old.members.iter().filter(is_client));
+    let mut lan = contacts(old.members.iter().filter(is_no_server));
     lan.extend(contacts(old.members.iter().filter(|it| it.name == old.node)));
     let wan = from
         .agent_members(true)
         .await
         .map_err(|error| format!("Error listing the WAN pool: {error}"))?;
-    let wan = contacts(wan.iter().filter(|it| it.tags.get("dc") != Some(&old.datacenter)));
+    let wan = contacts(wan.iter().filter(|it| !MemberTags::parse(&it.tags).is_in(&old.datacenter)));
     if !wan.is_empty() && to.agent_members(true).await.unwrap_or_default().is_empty() {
         section
             .missing

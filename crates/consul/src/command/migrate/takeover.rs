@@ -278,7 +278,7 @@ impl Takeover {
         let raft = self.restored.raft_configuration(&QueryOptions::default()).await;
         let members = self.restored.agent_members(false).await.map_err(asking)?;
         // The members of the plan may have been replaced since a join that it doesn't record.
-        if let Some(agent) = members.iter().find(|it| preflight::has_role(it, "node")) {
+        if let Some(agent) = members.iter().find(|it| preflight::is_client(it)) {
             return Err(format!(
                 "Error: the new servers have the client {}, so another restore could undo its writes. If it has made none, stop it, and remove it with 'consul force-leave -prune'",
                 printable(&agent.name)
