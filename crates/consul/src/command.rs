@@ -8,6 +8,7 @@ mod agent;
 mod autopilot;
 mod can_stop;
 mod catalog;
+mod cause;
 mod child;
 mod comparison;
 #[cfg(test)]
@@ -43,6 +44,7 @@ mod operator;
 mod operator_generation;
 mod operator_recover;
 mod operator_usage;
+mod outcome;
 mod output;
 mod reload;
 mod remote_session;
@@ -60,12 +62,12 @@ mod version;
 mod watch;
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
 use self::acl::AclCommand;
 use self::acl::logins::{LoginCommand, Subject};
+use self::outcome::{FAILED, Failure, OK, Status};
 use crate::console::{CheckedOutput, Console};
 use crate::flags::{self, ParseError, Parsed, Syntax};
 use client::AclKind;
@@ -81,10 +83,13 @@ pub struct Command {
 /// What a command does.
 #[derive(Debug, Clone, Copy)]
 enum Action {
-    /// Calls this function, which returns the exit status.
-    Call(fn(&Parsed, &mut Console<'_>) -> u8),
+    Call(Run),
     Acl(AclCommand),
+    Login(LoginCommand),
 }
+
+/// The function of a command.
+type Run = fn(&Parsed, &mut Console<'_>) -> Result<Status, Failure>;
 
 /// A command with subcommands, such as `kv`.
 struct Group {
@@ -96,36 +101,16 @@ struct Group {
 impl Command {
     /// All commands, sorted by name.
     pub const ALL: &'static [Self] = &[
-        Self::new(LoginCommand::Create(Subject::AuthMethod).syntax(), |parsed, console| {
-            LoginCommand::Create(Subject::AuthMethod).run(parsed, console)
-        }),
-        Self::new(LoginCommand::Delete(Subject::AuthMethod).syntax(), |parsed, console| {
-            LoginCommand::Delete(Subject::AuthMethod).run(parsed, console)
-        }),
-        Self::new(LoginCommand::List(Subject::AuthMethod).syntax(), |parsed, console| {
-            LoginCommand::List(Subject::AuthMethod).run(parsed, console)
-        }),
-        Self::new(LoginCommand::Read(Subject::AuthMethod).syntax(), |parsed, console| {
-            LoginCommand::Read(Subject::AuthMethod).run(parsed, console)
-        }),
-        Self::new(LoginCommand::Update(Subject::AuthMethod).syntax(), |parsed, console| {
-            LoginCommand::Update(Subject::AuthMethod).run(parsed, console)
-        }),
-        Self::new(LoginCommand::Create(Subject::BindingRule).syntax(), |parsed, console| {
-            LoginCommand::Create(Subject::BindingRule).run(parsed, console)
-        }),
-        Self::new(LoginCommand::Delete(Subject::BindingRule).syntax(), |parsed, console| {
-            LoginCommand::Delete(Subject::BindingRule).run(parsed, console)
-        }),
-        Self::new(LoginCommand::List(Subject::BindingRule).syntax(), |parsed, console| {
-            LoginCommand::List(Subject::BindingRule).run(parsed, console)
-        }),
-        Self::new(LoginCommand::Read(Subject::BindingRule).syntax(), |parsed, console| {
-            LoginCommand::Read(Subject::BindingRule).run(parsed, console)
-        }),
-        Self::new(LoginCommand::Update(Subject::BindingRule).syntax(), |parsed, console| {
-            LoginCommand::Update(Subject::BindingRule).run(parsed, console)
-        }),
+        Self::login(LoginCommand::Create(Subject::AuthMethod)),
+        Self::login(LoginCommand::Delete(Subject::AuthMethod)),
+        Self::login(LoginCommand::List(Subject::AuthMethod)),
+        Self::login(LoginCommand::Read(Subject::AuthMethod)),
+        Self::login(LoginCommand::Update(Subject::AuthMethod)),
+        Self::login(LoginCommand::Create(Subject::BindingRule)),
+        Self::login(LoginCommand::Delete(Subject::BindingRule)),
+        Self::login(LoginCommand::List(Subject::BindingRule)),
+        Self::login(LoginCommand::Read(Subject::BindingRule)),
+        Self::login(LoginCommand::Update(Subject::BindingRule)),
         Self::acl(AclCommand::Bootstrap),
         Self::acl(AclCommand::Create(AclKind::Policy)),
         Self::acl(AclCommand::Delete(AclKind::Policy)),
@@ -139,15 +124,9 @@ impl Command {
         Self::acl(AclCommand::Read(AclKind::Role)),
         Self::acl(AclCommand::Update(AclKind::Role)),
         Self::acl(AclCommand::SetAgentToken),
-        Self::new(LoginCommand::ListTemplates.syntax(), |parsed, console| {
-            LoginCommand::ListTemplates.run(parsed, console)
-        }),
-        Self::new(LoginCommand::PreviewTemplate.syntax(), |parsed, console| {
-            LoginCommand::PreviewTemplate.run(parsed, console)
-        }),
-        Self::new(LoginCommand::ReadTemplate.syntax(), |parsed, console| {
-            LoginCommand::ReadTemplate.run(parsed, console)
-        }),
+        Self::login(LoginCommand::ListTemplates),
+        Self::login(LoginCommand::PreviewTemplate),
+        Self::login(LoginCommand::ReadTemplate),
         Self::acl(AclCommand::CloneToken),
         Self::acl(AclCommand::Create(AclKind::Token)),
         Self::acl(AclCommand::Delete(AclKind::Token)),
@@ -168,25 +147,25 @@ impl Command {
         Self::new(&exec::SYNTAX, exec::run),
         Self::new(&force_leave::SYNTAX, force_leave::run),
         Self::new(&history::settings::DISABLE, |parsed, console| {
-            autopilot::run(parsed, console, history::settings::disable)
+            http::flags_only(parsed, console, history::settings::disable)
         }),
         Self::new(&history::settings::ENABLE, |parsed, console| {
-            autopilot::run(parsed, console, history::settings::enable)
+            http::flags_only(parsed, console, history::settings::enable)
         }),
         Self::new(&history::follow::SYNTAX, history::follow::run),
         Self::new(&history::list::SYNTAX, history::list::run),
         Self::new(&history::purge::SYNTAX, history::purge::run),
         Self::new(&history::settings::STATUS, |parsed, console| {
-            autopilot::run(parsed, console, history::settings::status)
+            http::flags_only(parsed, console, history::settings::status)
         }),
         Self::new(&history::undo::UNDO, history::undo::undo),
         Self::new(&info::SYNTAX, info::run),
         Self::new(&join::SYNTAX, join::run),
         Self::new(&join_token::CREATE, |parsed, console| {
-            autopilot::run(parsed, console, join_token::create)
+            http::flags_only(parsed, console, join_token::create)
         }),
         Self::new(&join_token::LIST, |parsed, console| {
-            autopilot::run(parsed, console, join_token::list)
+            http::flags_only(parsed, console, join_token::list)
         }),
         Self::new(&join_token::REVOKE, join_token::revoke),
         Self::new(&keygen::SYNTAX, keygen::run),
@@ -199,8 +178,10 @@ impl Command {
         Self::new(&history::undo::REVERT, history::undo::revert),
         Self::new(&leave::SYNTAX, leave::run),
         Self::new(&lock::SYNTAX, lock::run),
-        Self::new(&login::LOGIN, |parsed, console| autopilot::run(parsed, console, login::login)),
-        Self::new(&login::LOGOUT, |parsed, console| autopilot::run(parsed, console, login::logout)),
+        Self::new(&login::LOGIN, |parsed, console| http::flags_only(parsed, console, login::login)),
+        Self::new(&login::LOGOUT, |parsed, console| {
+            http::flags_only(parsed, console, login::logout)
+        }),
         Self::new(&maint::SYNTAX, maint::run),
         Self::new(&members::SYNTAX, members::run),
         Self::new(&migrate::BACK, migrate::back),
@@ -208,21 +189,23 @@ impl Command {
         Self::new(&migrate::TAKEOVER, migrate::takeover),
         Self::new(&monitor::SYNTAX, monitor::run),
         Self::new(&autopilot::GET_CONFIG, |parsed, console| {
-            autopilot::run(parsed, console, autopilot::get_config)
+            http::flags_only(parsed, console, autopilot::get_config)
         }),
         Self::new(&autopilot::SET_CONFIG, |parsed, console| {
-            autopilot::run(parsed, console, autopilot::set_config)
+            http::flags_only(parsed, console, autopilot::set_config)
         }),
         Self::new(&autopilot::STATE, |parsed, console| {
-            autopilot::run(parsed, console, autopilot::state)
+            http::flags_only(parsed, console, autopilot::state)
         }),
         Self::new(&can_stop::SYNTAX, can_stop::run),
         Self::new(&operator_generation::KEEP, operator_generation::keep),
-        Self::new(&lanes::LIMITS, |parsed, console| autopilot::run(parsed, console, lanes::limits)),
+        Self::new(&lanes::LIMITS, |parsed, console| {
+            http::flags_only(parsed, console, lanes::limits)
+        }),
         Self::new(&operator::RAFT, operator::raft),
         Self::new(&operator_recover::SYNTAX, operator_recover::run),
         Self::new(&operator_usage::INSTANCES, |parsed, console| {
-            autopilot::run(parsed, console, operator_usage::instances)
+            http::flags_only(parsed, console, operator_usage::instances)
         }),
         Self::new(&comparison::VERIFY, comparison::verify),
         Self::new(&reload::SYNTAX, reload::run),
@@ -244,20 +227,24 @@ impl Command {
         Self::new(&tls::create::AUTHORITY, tls::create::authority),
         Self::new(&tls::create::CERTIFICATE, tls::create::certificate),
         Self::new(&tls::REVOKE, tls::revoke),
-        Self::new(&tls::ROTATE, |parsed, console| autopilot::run(parsed, console, tls::rotate)),
-        Self::new(&tls::STATUS, |parsed, console| autopilot::run(parsed, console, tls::status)),
+        Self::new(&tls::ROTATE, |parsed, console| http::flags_only(parsed, console, tls::rotate)),
+        Self::new(&tls::STATUS, |parsed, console| http::flags_only(parsed, console, tls::status)),
         Self::new(&troubleshoot::PORTS, troubleshoot::ports),
         Self::new(&configtest::VALIDATE, configtest::validate),
         Self::new(&version::SYNTAX, version::run),
         Self::new(&watch::SYNTAX, watch::run),
     ];
 
-    const fn new(syntax: &'static Syntax, run: fn(&Parsed, &mut Console<'_>) -> u8) -> Self {
+    const fn new(syntax: &'static Syntax, run: Run) -> Self {
         Self { syntax, action: Action::Call(run) }
     }
 
     const fn acl(command: AclCommand) -> Self {
         Self { syntax: command.syntax(), action: Action::Acl(command) }
+    }
+
+    const fn login(command: LoginCommand) -> Self {
+        Self { syntax: command.syntax(), action: Action::Login(command) }
     }
 
     /// Returns the command's flags, arguments and help.
@@ -269,10 +256,11 @@ impl Command {
         self.syntax.parse_with(arguments, &unsupported::flags_of(self.syntax.name))
     }
 
-    fn run(self, parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+    fn run(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
         match self.action {
             Action::Call(run) => run(parsed, console),
             Action::Acl(command) => command.run(parsed, console),
+            Action::Login(command) => command.run(parsed, console),
         }
     }
 }
@@ -389,11 +377,6 @@ const GROUPS: &[Group] = &[
     },
 ];
 
-/// Exit status of a successful command.
-const OK: u8 = 0;
-/// Exit status of a failed command.
-const FAILED: u8 = 1;
-
 /// Runs the program with the arguments, standard streams and environment of the process.
 pub fn main() -> ExitCode {
     if let Some(status) = supervisor::run(std::env::args_os()) {
@@ -421,7 +404,7 @@ pub fn main() -> ExitCode {
     let status = match arguments.collect::<Result<Vec<_>, _>>() {
         Ok(arguments) => match strip_name(&arguments, entrypoint::NAME) {
             Some(rest) => entrypoint::run(rest, &mut console),
-            None => dispatch(&arguments, &mut console),
+            None => Status(dispatch(&arguments, &mut console)),
         },
         Err(argument) => {
             console.eprintln(format_args!("argument is not valid UTF-8: {}", argument.display()));
@@ -433,9 +416,9 @@ pub fn main() -> ExitCode {
     match stdout.finish() {
         Some(cause) if status == OK => {
             let _ = writeln!(stderr, "Error writing to standard output: {cause}");
-            ExitCode::from(FAILED)
+            ExitCode::from(FAILED.0)
         }
-        _ => ExitCode::from(status),
+        _ => ExitCode::from(status.0),
     }
 }
 
@@ -447,10 +430,11 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
         .find_map(|command| Some((*command, strip_name(words, command.syntax().name)?)));
     if wants_version(flags_before, words, chosen) {
         version::print(console);
-        return OK;
+        return OK.0;
     }
     if let Some(error) = [words, flags_before].into_iter().find_map(unsupported::refuse_command) {
-        return http::fail(console, error);
+        console.eprintln(error);
+        return FAILED.0;
     }
 
     let groups = GROUPS.iter().filter_map(|group| Some((group, strip_name(words, group.name)?)));
@@ -468,7 +452,7 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
             ));
             console.eprintln(syntax.hint());
         }
-        (Some((command, rest)), _) => return run(command, rest, console),
+        (Some((command, rest)), _) => return run(command, rest, console).0,
         (None, Some((group, rest))) => {
             console.eprintln(group_help(group));
             if let Some(word) = rest.first().filter(|word| !word.starts_with('-')) {
@@ -490,7 +474,7 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
             }
         }
     }
-    FAILED
+    FAILED.0
 }
 
 /// Returns whether the command line has a version flag.
@@ -512,36 +496,29 @@ fn strip_name<'a>(words: &'a [String], name: &str) -> Option<&'a [String]> {
     first.iter().eq(name.split(' ')).then_some(rest)
 }
 
-fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> u8 {
+fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> Status {
     let syntax = command.syntax();
-    match command.parse(arguments) {
-        Ok(parsed) => {
-            if let Err(status) = unsupported::check(syntax.name, &parsed, console) {
-                return status;
-            }
-            let status = command.run(&parsed, console);
-            hints::about_token(command.syntax(), console);
-            if status == FAILED
-                && let Some(hint) = typos::flag_among_arguments(syntax, &parsed)
-            {
-                console.eprintln(hint);
-            }
-            return status;
+    let parsed = match command.parse(arguments) {
+        Ok(parsed) => parsed,
+        Err(ParseError::Help) => {
+            console.println(syntax.help());
+            return FAILED;
         }
-        Err(ParseError::Help) => console.println(syntax.help()),
         Err(ParseError::Invalid(message)) => {
-            console.eprintln(message);
-            console.eprintln(syntax.hint());
+            return Failure::usage(message).report(syntax, console);
         }
+    };
+    if let Err(refused) = unsupported::check(syntax.name, &parsed, console) {
+        return refused.report(syntax, console);
     }
-    FAILED
-}
-
-/// Prints why a command line is invalid and where to find help, and returns the exit status.
-fn usage_error(console: &mut Console<'_>, syntax: &Syntax, message: impl Display) -> u8 {
-    console.eprintln(message);
-    console.eprintln(syntax.hint());
-    FAILED
+    let status = command.run(&parsed, console).unwrap_or_else(|it| it.report(syntax, console));
+    hints::about_token(syntax, console);
+    if status == FAILED
+        && let Some(hint) = typos::flag_among_arguments(syntax, &parsed)
+    {
+        console.eprintln(hint);
+    }
+    status
 }
 
 /// Returns the list of commands; a group is one entry.

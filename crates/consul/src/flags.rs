@@ -97,8 +97,8 @@ impl Flag {
         self.help
     }
 
-    fn check(&self, text: &str) -> Result<(), String> {
-        match self.value {
+    fn check(&self, text: &str) -> Result<(), ParseError> {
+        let checked = match self.value {
             Value::Text(_) | Value::List => Ok(()),
             Value::Switch(_) => parse_bool(text).map(drop).ok_or_else(|| {
                 format!(
@@ -111,7 +111,8 @@ impl Flag {
             Value::Duration(_) => GoDuration::parse(text)
                 .map(drop)
                 .map_err(|error| self.invalid(text, &error.to_string())),
-        }
+        };
+        checked.map_err(ParseError::Invalid)
     }
 
     fn invalid(&self, text: &str, reason: &str) -> String {
@@ -222,7 +223,7 @@ impl Syntax {
                     }
                 },
             };
-            flag.check(&value).map_err(ParseError::Invalid)?;
+            flag.check(&value)?;
             given.push((flag.name, value));
         }
         Ok(Parsed { given, arguments: rest.cloned().collect() })
@@ -460,7 +461,7 @@ mod tests {
         assert_eq!(merged, [(2, "a"), (1, "b"), (2, "c")]);
         assert_eq!(flags.meta.unwrap()["k"], "v=w");
         let error = MoreFlags::read(&parse("-meta=k").unwrap()).meta.unwrap_err();
-        assert_eq!(error, "invalid value \"k\" for flag -meta: expected key=value");
+        assert_eq!(error.to_string(), "invalid value \"k\" for flag -meta: expected key=value");
     }
 
     #[test]

@@ -16,7 +16,8 @@ use client::{AclObject, Client};
 
 use self::lookup::Lookup;
 use self::print::{Format, Outcome};
-use super::{OK, http, output, token_file};
+use super::outcome::{Failure, OK, Status};
+use super::{http, output, token_file};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 
@@ -71,17 +72,17 @@ impl AclCommand {
         }
     }
 
-    pub(super) fn run(self, parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-        let result = http::block_on(async {
-            // The format is checked first, so that a typo doesn't lose a new secret.
-            let format = Format::from_flags(parsed)?;
-            let failed = |error: anyhow::Error| format!("{}: {error:#}", self.failure());
-            let client = http::client(parsed, console).map_err(|error| failed(error.into()))?;
-            let outcome = self.execute(&client, parsed, console).await.map_err(failed)?;
-            let text = format.render(&outcome, output::is_current(&client), console);
-            console.write(text.as_bytes()).map_err(|error| format!("Error writing output: {error}"))
-        });
-        result.map_or_else(|error| http::fail(console, error), |()| OK)
+    pub(super) fn run(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+        // The format is checked first, so that a typo doesn't lose a new secret.
+        let format = Format::from_flags(parsed)?;
+        let client =
+            http::client_from(http::AgentFlags::read(parsed), console).context(self.failure())?;
+        let outcome = http::block_on(async {
+            self.execute(&client, parsed, console).await.context(self.failure())
+        })?;
+        let text = format.render(&outcome, output::is_current(&client), console);
+        console.write(text.as_bytes()).context("Error writing output")?;
+        Ok(OK)
     }
 
     fn failure(self) -> String {

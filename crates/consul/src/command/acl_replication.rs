@@ -1,8 +1,10 @@
 //! `consul acl replication`.
 
+use anyhow::Context as _;
 use client::AclReplication;
 
-use super::{OK, http};
+use super::http;
+use super::outcome::{Failure, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -24,39 +26,28 @@ pub(super) const SYNTAX: Syntax = Syntax {
     flags: &[ReplicationFlags::TABLE, http::DATACENTER, http::AGENT],
 };
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     // Flags after an argument are not parsed, and a lost -datacenter would delete in the wrong place.
     if let Some(argument) = parsed.arguments.first() {
-        return http::fail(
-            console,
-            format!("Unexpected argument {argument:?}: this command takes only flags"),
-        );
+        return Err(Failure::new(format!(
+            "Unexpected argument {argument:?}: this command takes only flags"
+        )));
     }
-    let client = match http::client(parsed, console) {
-        Ok(client) => client,
-        Err(error) => return http::fail(console, http::connect_error(&error)),
-    };
     let options = http::write_options(parsed);
-    let result = http::block_on(async {
+    http::with_client(parsed, console, async |client, console| {
         let status = client.acl_replication(&options.datacenter).await;
-        let status =
-            status.map_err(|error| format!("Error reading the replication status: {error}"))?;
-        if !ReplicationFlags::read(parsed).accept_loss {
-            return Ok(describe(status));
+        let status = status.context("Error reading the replication status")?;
+        if ReplicationFlags::read(parsed).accept_loss {
+            client
+                .acl_replication_accept_loss(&options)
+                .await
+                .context("Error accepting the loss")?;
+            console.println(format_args!("Deleted {} retained token(s)", status.retained_tokens));
+        } else {
+            describe(status).iter().for_each(|line| console.println(line));
         }
-        let accepted = client.acl_replication_accept_loss(&options).await;
-        accepted.map_err(|error| format!("Error accepting the loss: {error}"))?;
-        Ok(vec![format!("Deleted {} retained token(s)", status.retained_tokens)])
-    });
-    match result {
-        Ok(lines) => {
-            for line in lines {
-                console.println(line);
-            }
-            OK
-        }
-        Err(error) => http::fail(console, error),
-    }
+        Ok(())
+    })
 }
 
 fn describe(status: AclReplication) -> Vec<String> {

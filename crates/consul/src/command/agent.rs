@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use super::FAILED;
+use anyhow::{Context as _, Result, anyhow};
+
+use super::outcome::{Failure, Status};
 use crate::console::Console;
 use crate::flags::fields::{self, Each};
 use crate::flags::{Flag, Ordered, Parsed, Syntax, flags};
@@ -219,30 +221,25 @@ pub(super) const SETTINGS: &[Flag] = key_flags! {
     "atlas-endpoint": String => "atlas_endpoint",
 };
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let (settings, arguments) = match load(parsed, console.env_var("CONSUL_JOIN_TOKEN")) {
-        Ok(loaded) => loaded,
-        Err(problem) => {
-            console.eprintln(format_args!("==> {problem}"));
-            // Without files the mistake is in the command line.
-            let FileFlags { config_file, config_dir, .. } = FileFlags::read(parsed);
-            if config_file.is_empty() && config_dir.is_empty() {
-                if DataDirFlag::read(parsed).data_dir.is_none() && !ModeFlags::read(parsed).dev {
-                    console.eprintln(
-                        "Add -data-dir=<path> to store the agent's state there, or -dev to run a server in memory.",
-                    );
-                }
-                console.eprintln(SYNTAX.hint());
-            }
-            return FAILED;
-        }
-    };
-    match start(settings, &arguments, parsed, console) {
-        Ok(status) => status,
-        Err(problem) => {
-            console.eprintln(format_args!("==> Error starting agent: {problem:#}"));
-            FAILED
-        }
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    let loaded = load(parsed, console.env_var("CONSUL_JOIN_TOKEN"));
+    let (settings, arguments) = loaded.map_err(|problem| load_failure(&problem, parsed))?;
+    let status = start(settings, &arguments, parsed, console);
+    Ok(Status(status.context("==> Error starting agent")?))
+}
+
+/// Returns the failure for invalid settings. Without files the mistake is in the command line.
+fn load_failure(problem: &anyhow::Error, parsed: &Parsed) -> Failure {
+    const ADVICE: &str =
+        "Add -data-dir=<path> to store the agent's state there, or -dev to run a server in memory.";
+    let FileFlags { config_file, config_dir, .. } = FileFlags::read(parsed);
+    let message = format!("==> {problem:#}");
+    if !config_file.is_empty() || !config_dir.is_empty() {
+        Failure::new(message)
+    } else if DataDirFlag::read(parsed).data_dir.is_none() && !ModeFlags::read(parsed).dev {
+        Failure::usage(format!("{message}\n{ADVICE}"))
+    } else {
+        Failure::usage(message)
     }
 }
 
@@ -252,7 +249,7 @@ fn start(
     arguments: &Arguments,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> anyhow::Result<u8> {
+) -> Result<u8> {
     let RestoreFlags { restore, identity } = RestoreFlags::read(parsed);
     let mut fetch =
         |file: &mut std::fs::File| super::snapshot::copy_newest(&restore, &identity, file, console);
@@ -264,13 +261,13 @@ fn start(
     daemon::run::agent(settings, arguments)
 }
 
-fn load(parsed: &Parsed, join_token: Option<&str>) -> Result<(Settings, Arguments), String> {
+fn load(parsed: &Parsed, join_token: Option<&str>) -> Result<(Settings, Arguments)> {
     const JOIN_TOKEN: &str = keys::known("join_token");
     let mut arguments = arguments(parsed)?;
     if let Some(token) =
         join_token.filter(|it| !it.is_empty() && arguments.flags.get(JOIN_TOKEN).is_none())
     {
-        arguments.flags.set_text(JOIN_TOKEN, token).map_err(|it| it.to_string())?;
+        arguments.flags.set_text(JOIN_TOKEN, token).map_err(|it| anyhow!("{it}"))?;
     }
     if !parsed.arguments.is_empty() {
         // The words are not shown: they may be secrets, or flags with secrets.
@@ -281,28 +278,28 @@ fn load(parsed: &Parsed, join_token: Option<&str>) -> Result<(Settings, Argument
         ));
     }
     let settings = config::load(arguments.clone(), &Host::detect());
-    Ok((settings.map_err(|problem| problem.to_string())?, arguments))
+    Ok((settings.map_err(|problem| anyhow!("{problem}"))?, arguments))
 }
 
 /// Converts the flags of [`FILES`].
-pub(super) fn file_arguments(parsed: &Parsed) -> Result<Arguments, String> {
+pub(super) fn file_arguments(parsed: &Parsed) -> Result<Arguments> {
     let flags = FileFlags::read(parsed);
     let sources = Ordered::merge([((), &flags.config_file), ((), &flags.config_dir)]);
     let sources = sources.map(|((), path)| PathBuf::from(path)).collect();
     let mut arguments = Arguments { sources, hcl: flags.hcl, ..Arguments::default() };
     for format in flags.config_format.0.iter().filter(|format| !format.is_empty()) {
-        arguments.format = Some(format.parse::<config::Format>().map_err(|why| why.to_string())?);
+        arguments.format = Some(format.parse::<config::Format>().map_err(|why| anyhow!("{why}"))?);
     }
     Ok(arguments)
 }
 
 /// Converts the flags into the input of [`config::load`].
-pub(super) fn arguments(parsed: &Parsed) -> Result<Arguments, String> {
+pub(super) fn arguments(parsed: &Parsed) -> Result<Arguments> {
     let ModeFlags { dev, dc } = ModeFlags::read(parsed);
     let mut arguments = Arguments { dev, ..file_arguments(parsed)? };
     let mut flags = Document::new();
     let mut set =
-        |key, text: &str| flags.set_text(key, text).map_err(|error| format!("Error: {error}"));
+        |key, text: &str| flags.set_text(key, text).map_err(|error| anyhow!("Error: {error}"));
     for (name, text) in parsed.given_flags() {
         if let Some(flag) = ROLE.iter().chain(SETTINGS).find(|flag| flag.name() == name) {
             set(flag.key(), text)?;
@@ -327,7 +324,9 @@ mod tests {
 
     fn settings(line: &str) -> Result<Settings, String> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        load(&SYNTAX.parse(&words).unwrap(), None).map(|(settings, _)| settings)
+        load(&SYNTAX.parse(&words).unwrap(), None)
+            .map(|(settings, _)| settings)
+            .map_err(|it| format!("{it:#}"))
     }
 
     #[test]

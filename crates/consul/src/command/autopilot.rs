@@ -1,5 +1,6 @@
 //! `consul operator autopilot`.
 
+use anyhow::{Context as _, Result, bail};
 use client::{AutopilotConfiguration, AutopilotState, Client};
 use serde_json::Value;
 
@@ -52,35 +53,16 @@ pub(super) const STATE: Syntax = Syntax {
     flags: GET_CONFIG.flags,
 };
 
-/// Connects to the agent and runs a subcommand.
-pub(super) fn run(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-    action: impl AsyncFnOnce(&Client, &Parsed, &mut Console<'_>) -> Result<(), String>,
-) -> u8 {
-    // `-cleanup-dead-servers false` would otherwise turn the cleanup on.
-    if let Some(argument) = parsed.arguments.first() {
-        let error = format!("Unexpected argument {argument:?}: write flags as -name=value");
-        return http::fail(console, error);
-    }
-    http::with_client(parsed, console, async |client, console| {
-        action(client, parsed, console).await
-    })
-}
-
-async fn read(
-    client: &Client,
-    options: &client::QueryOptions,
-) -> Result<AutopilotConfiguration, String> {
+async fn read(client: &Client, options: &client::QueryOptions) -> Result<AutopilotConfiguration> {
     let rules = client.autopilot_configuration(options).await;
-    rules.map_err(|error| format!("Error querying Autopilot configuration: {error}"))
+    rules.context("Error querying Autopilot configuration")
 }
 
 pub(super) async fn get_config(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<(), String> {
+) -> Result<()> {
     let rules = read(client, &http::query_options(parsed)).await?;
     if output::wants_json(parsed)? {
         output::print_json(console, &rules);
@@ -104,7 +86,7 @@ pub(super) async fn set_config(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<(), String> {
+) -> Result<()> {
     let options = http::write_options(parsed);
     let query =
         client::QueryOptions { datacenter: options.datacenter.clone(), ..Default::default() };
@@ -120,8 +102,8 @@ pub(super) async fn set_config(
         rules.server_stabilization_time = time;
     }
     let is_written = client.autopilot_cas(&rules, &options).await;
-    if !is_written.map_err(|error| format!("Error setting Autopilot configuration: {error}"))? {
-        return Err("Configuration could not be atomically updated, please try again".to_owned());
+    if !is_written.context("Error setting Autopilot configuration")? {
+        bail!("Configuration could not be atomically updated, please try again");
     }
     console.println("Configuration updated!");
     if rules.modify_index == 0 && flags.cleanup_dead_servers.is_none() {
@@ -141,11 +123,11 @@ pub(super) async fn state(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<(), String> {
+) -> Result<()> {
     const COLUMNS: [&str; 8] =
         ["Name", "ID", "Status", "NodeStatus", "Healthy", "LastContact", "LastIndex", "Version"];
     let state = client.autopilot_state(&http::query_options(parsed)).await;
-    let state = state.map_err(|error| format!("Error querying Autopilot state: {error}"))?;
+    let state = state.context("Error querying Autopilot state")?;
     if output::wants_json(parsed)? {
         output::print_json(console, &state);
         return Ok(());

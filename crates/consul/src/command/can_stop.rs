@@ -4,12 +4,14 @@
 
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::{AutopilotState, Client, QueryOptions};
 use gocompat::GoDuration;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{OK, http, usage_error};
+use super::http;
+use super::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{GoTime, ParseError, Parsed, Syntax, flags};
 
@@ -43,33 +45,26 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The timeout of the requests of one attempt. An agent holds them for 7 s while there is no leader.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let parsed = match SYNTAX.parse_trailing(parsed) {
-        Ok(parsed) => parsed,
-        Err(ParseError::Invalid(reason)) => return usage_error(console, &SYNTAX, &reason),
-        Err(ParseError::Help) => return usage_error(console, &SYNTAX, "Put -h before NODE."),
-    };
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    let parsed = SYNTAX.parse_trailing(parsed).map_err(|error| match error {
+        ParseError::Invalid(reason) => Failure::usage(reason),
+        ParseError::Help => Failure::usage("Put -h before NODE."),
+    })?;
     let [node] = &parsed.arguments[..] else {
-        return usage_error(console, &SYNTAX, "Expected the name of one node.");
+        return Err(Failure::usage("Expected the name of one node."));
     };
     let Some(wait) =
         CanStopFlags::read(&parsed).wait.map_or(Some(Duration::ZERO), |it| it.to_std())
     else {
-        return usage_error(console, &SYNTAX, "-wait must not be negative.");
+        return Err(Failure::usage("-wait must not be negative."));
     };
-    let client = match http::client(&parsed, console) {
-        Ok(client) => client,
-        Err(error) => return http::fail(console, http::connect_error(&error)),
-    };
+    let client = http::client(&parsed, console)?;
     let datacenter = http::write_options(&parsed).datacenter;
     let options = QueryOptions { datacenter, ..QueryOptions::default() };
-    match http::block_on(decide(&client, &options, node, wait)) {
-        Ok(tally) => {
-            console.println(format_args!("{node} can be stopped: {tally}"));
-            OK
-        }
-        Err(reason) => http::fail(console, format!("Do not stop {node}: {reason}")),
-    }
+    let tally = http::block_on(decide(&client, &options, node, wait));
+    let tally = tally.with_context(|| format!("Do not stop {node}"))?;
+    console.println(format_args!("{node} can be stopped: {tally}"));
+    Ok(OK)
 }
 
 /// Asks the leader until the quorum is known to survive, or the time is up.
@@ -78,7 +73,7 @@ async fn decide(
     options: &QueryOptions,
     node: &str,
     wait: Duration,
-) -> Result<Tally, String> {
+) -> Result<Tally> {
     let (began, mut is_known) = (Instant::now(), false);
     loop {
         let attempt = async {
@@ -93,16 +88,18 @@ async fn decide(
         };
         let (reason, limit) = match timeout(ATTEMPT_TIMEOUT, attempt).await {
             Ok(Ok(_)) if !is_known => {
-                return Err("no node has this name, or the token may not read it".to_owned());
+                bail!("no node has this name, or the token may not read it");
             }
             Ok(Ok(tally)) if tally.confirmed >= tally.quorum() => return Ok(tally),
             Ok(Ok(tally)) if tally.healthy >= tally.quorum() => (
-                "too few of the other voters have responded to the leader lately".to_owned(),
+                anyhow!("too few of the other voters have responded to the leader lately"),
                 wait.max(CONFIRMATION_MAX),
             ),
-            Ok(Ok(tally)) => (tally.to_string(), wait),
-            Ok(Err(error)) => (format!("the health of the servers is unknown: {error}"), wait),
-            Err(_) => (format!("the agent has not responded within {ATTEMPT_TIMEOUT:?}"), wait),
+            Ok(Ok(tally)) => (anyhow!("{tally}"), wait),
+            Ok(Err(error)) => {
+                (anyhow!(error).context("the health of the servers is unknown"), wait)
+            }
+            Err(_) => (anyhow!("the agent has not responded within {ATTEMPT_TIMEOUT:?}"), wait),
         };
         if began.elapsed() >= limit {
             return Err(reason);
@@ -228,7 +225,7 @@ mod tests {
             ("s2 s1", "one node"),
         ] {
             let (status, output) = mock.run("operator can-stop", arguments);
-            assert!(status != OK && output.contains(expected), "{arguments}: {output}");
+            assert!(status != 0 && output.contains(expected), "{arguments}: {output}");
         }
     }
 }

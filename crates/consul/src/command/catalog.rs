@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::Context as _;
 use client::{CatalogFilter, CatalogServices, Client, NodeDetails};
 use serde::Serialize;
 
+use super::http;
+use super::outcome::{Failure, OK, Status};
 use super::output::{self, FORMAT};
 use super::table::Table;
-use super::{http, usage_error};
 use crate::console::Console;
 use crate::flags::{Pairs, Parsed, Syntax, flags};
 
@@ -87,7 +89,7 @@ pub(super) const SERVICES: Syntax = Syntax {
     ],
 };
 
-pub(super) fn datacenters(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn datacenters(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let read = async |client: &Client, _| client.catalog_datacenters().await;
     list(&DATACENTERS, parsed, console, read, |names, console| {
         for name in names {
@@ -96,7 +98,7 @@ pub(super) fn datacenters(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     })
 }
 
-pub(super) fn nodes(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn nodes(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = NodesFlags::read(parsed);
     let read = async |client: &Client, filter| {
         let filter = CatalogFilter { near: flags.near.clone(), ..filter };
@@ -113,7 +115,7 @@ pub(super) fn nodes(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     })
 }
 
-pub(super) fn services(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn services(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = ServicesFlags::read(parsed);
     let read = async |client: &Client, filter| {
         let node = Some(flags.node.as_str()).filter(|name| !name.is_empty());
@@ -132,28 +134,21 @@ fn list<T: Serialize>(
     console: &mut Console<'_>,
     read: impl AsyncFnOnce(&Client, CatalogFilter) -> Result<T, client::Error>,
     pretty: impl FnOnce(&T, &mut Console<'_>),
-) -> u8 {
+) -> Result<Status, Failure> {
     if let count @ 1.. = parsed.arguments.len() {
-        return usage_error(
-            console,
-            syntax,
-            format!("Too many arguments (expected 0, got {count})"),
-        );
+        return Err(Failure::usage(format!("Too many arguments (expected 0, got {count})")));
     }
     let subject = syntax.name.trim_start_matches("catalog ");
-    let result = http::block_on(async {
-        let client = http::client(parsed, console).map_err(|error| http::connect_error(&error))?;
-        let Criteria { filter, node_meta } = Criteria::read(parsed);
-        let expression = super::kv::read_data(&filter, FILTER_BYTES_MAX, console)?;
-        let expression = String::from_utf8(expression).map_err(|_| "-filter is not valid UTF-8")?;
-        let filter = CatalogFilter { expression, node_meta: node_meta?, near: String::new() };
-        let rows = read(&client, filter).await;
-        rows.map_err(|error| format!("Error listing {subject}: {error}"))
-    });
-    match result {
-        Ok(rows) => output::print(parsed, console, &rows, |console| pretty(&rows, console)),
-        Err(error) => http::fail(console, error),
-    }
+    let client = http::client(parsed, console)?;
+    let Criteria { filter, node_meta } = Criteria::read(parsed);
+    let expression = super::kv::read_data(&filter, FILTER_BYTES_MAX, console)?;
+    let expression = String::from_utf8(expression).ok().context("-filter is not valid UTF-8")?;
+    let filter = CatalogFilter { expression, node_meta: node_meta?, near: String::new() };
+    let rows = http::block_on(async {
+        read(&client, filter).await.with_context(|| format!("Error listing {subject}"))
+    })?;
+    output::print(parsed, console, &rows, |console| pretty(&rows, console))?;
+    Ok(OK)
 }
 
 /// Scripts look for this text of Consul.

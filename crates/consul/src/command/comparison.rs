@@ -1,14 +1,16 @@
 //! `consul operator verify`.
 
+use anyhow::Context as _;
 use client::{QueryOptions, StateComparison};
 
+use super::outcome::{FAILED, Failure, OK, Status};
 use super::table::Table;
-use super::{autopilot, http, output};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 
 /// The exit status if states differ.
-const MISMATCH: u8 = 2;
+const MISMATCH: Status = Status(2);
 
 pub(super) const VERIFY: Syntax = Syntax {
     name: "operator verify",
@@ -21,28 +23,26 @@ pub(super) const VERIFY: Syntax = Syntax {
     flags: &[output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
-pub(super) fn verify(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let mut has_mismatch = false;
-    let status = autopilot::run(parsed, console, async |client, parsed, console| {
-        let wants_json = output::wants_json(parsed)?;
-        let datacenter = http::write_options(parsed).datacenter;
-        let options = QueryOptions { datacenter, ..QueryOptions::default() };
-        let comparison = client.verify_states(&options).await;
-        let comparison = comparison.map_err(|error| format!("Error comparing servers: {error}"))?;
-        has_mismatch = comparison.mismatch;
-        let compared = comparison.servers.iter().filter(|it| it.reason.is_empty()).count();
-        if wants_json {
-            output::print_json(console, &comparison);
-        } else {
-            print(&comparison, compared, console);
-        }
-        if compared < comparison.servers.len().clamp(1, 2) {
-            Err("Error: no two servers could be compared".to_owned())
-        } else {
-            Ok(())
-        }
-    });
-    if has_mismatch { MISMATCH } else { status }
+pub(super) fn verify(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    http::refuse_arguments(parsed)?;
+    let client = http::client(parsed, console)?;
+    let wants_json = output::wants_json(parsed)?;
+    let datacenter = http::write_options(parsed).datacenter;
+    let options = QueryOptions { datacenter, ..QueryOptions::default() };
+    let comparison = http::block_on(async {
+        client.verify_states(&options).await.context("Error comparing servers")
+    })?;
+    let compared = comparison.servers.iter().filter(|it| it.reason.is_empty()).count();
+    if wants_json {
+        output::print_json(console, &comparison);
+    } else {
+        print(&comparison, compared, console);
+    }
+    if compared < comparison.servers.len().clamp(1, 2) {
+        let status = if comparison.mismatch { MISMATCH } else { FAILED };
+        return Err(Failure::new("Error: no two servers could be compared").with_status(status));
+    }
+    Ok(if comparison.mismatch { MISMATCH } else { OK })
 }
 
 fn print(comparison: &StateComparison, compared: usize, console: &mut Console<'_>) {

@@ -2,7 +2,10 @@
 
 use std::fmt::Write as _;
 
-use super::{Command, GROUPS, OK, http, subcommands, usage_error};
+use anyhow::Context as _;
+
+use super::outcome::{Failure, OK, Status};
+use super::{Command, GROUPS, subcommands};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 
@@ -20,23 +23,21 @@ pub(super) const SYNTAX: Syntax = Syntax {
 
 const SHELLS: [&str; 3] = ["bash", "zsh", "fish"];
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let script = match parsed.arguments.as_slice() {
         [shell] if shell == "bash" => bash(),
         [shell] if shell == "zsh" => zsh(),
         [shell] if shell == "fish" => fish(),
         [shell] => {
             let message = format!("unsupported shell {shell:?}: expected bash, zsh or fish");
-            return usage_error(console, &SYNTAX, message);
+            return Err(Failure::usage(message));
         }
         _ => {
-            return usage_error(console, &SYNTAX, "one shell must be specified: bash, zsh or fish");
+            return Err(Failure::usage("one shell must be specified: bash, zsh or fish"));
         }
     };
-    match console.write(script.as_bytes()) {
-        Ok(()) => OK,
-        Err(error) => http::fail(console, format_args!("Error writing the script: {error}")),
-    }
+    console.write(script.as_bytes()).context("Error writing the script")?;
+    Ok(OK)
 }
 
 /// Completion candidates after a command.

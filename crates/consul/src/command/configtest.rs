@@ -2,7 +2,10 @@
 
 use std::path::PathBuf;
 
-use super::{OK, agent, http, usage_error};
+use anyhow::{Context as _, Result, anyhow, bail};
+
+use super::agent;
+use super::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 use config::Host;
@@ -44,46 +47,38 @@ pub(super) const VALIDATE: Syntax = Syntax {
     ],
 };
 
-pub(super) fn test(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let arguments = match agent::file_arguments(parsed) {
-        Ok(arguments) => arguments,
-        Err(message) => return usage_error(console, &TEST, &message),
-    };
+const INVALID: &str = "Config validation failed";
+
+pub(super) fn test(parsed: &Parsed, _: &mut Console<'_>) -> Result<Status, Failure> {
+    let arguments = agent::file_arguments(parsed).map_err(Failure::usage)?;
     if arguments.sources.is_empty() && arguments.hcl.is_empty() {
         let message = "Must specify config using -config-file or -config-dir";
-        return usage_error(console, &TEST, message);
+        return Err(Failure::usage(message));
     }
-    match config::check_arguments(&arguments) {
-        Ok(()) => OK,
-        Err(error) => http::fail(console, format_args!("Config validation failed: {error}")),
-    }
+    config::check_arguments(&arguments).map_err(|error| anyhow!("{error}").context(INVALID))?;
+    Ok(OK)
 }
 
-pub(super) fn validate(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    match validate_settings(parsed) {
-        Ok(warnings) => {
-            for warning in warnings {
-                console.eprintln(format_args!("WARNING: {warning}"));
-            }
-            if !ValidateFlags::read(parsed).quiet {
-                console.println("Configuration is valid!");
-            }
-            OK
-        }
-        Err(error) => http::fail(console, format_args!("Config validation failed: {error}")),
+pub(super) fn validate(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    for warning in validate_settings(parsed).context(INVALID)? {
+        console.eprintln(format_args!("WARNING: {warning}"));
     }
+    if !ValidateFlags::read(parsed).quiet {
+        console.println("Configuration is valid!");
+    }
+    Ok(OK)
 }
 
 /// Validates the configuration and returns its warnings.
-fn validate_settings(parsed: &Parsed) -> Result<Vec<String>, String> {
+fn validate_settings(parsed: &Parsed) -> Result<Vec<String>> {
     let mut arguments = agent::arguments(parsed)?;
     let more = parsed.arguments.iter().map(PathBuf::from);
     arguments.sources.extend(more);
     if arguments.sources.is_empty() && arguments.hcl.is_empty() {
-        return Err("Must specify at least one config file or directory".to_owned());
+        bail!("Must specify at least one config file or directory");
     }
-    let settings = config::load(arguments, &Host::detect()).map_err(|error| error.to_string())?;
-    run::check(&settings).map_err(|error| format!("{error:#}"))?;
+    let settings = config::load(arguments, &Host::detect()).map_err(|error| anyhow!("{error}"))?;
+    run::check(&settings)?;
     let mut warnings = settings.diagnostics.warnings;
     for (keys, effect) in [
         (settings.diagnostics.no_effect, "has no effect in this version"),

@@ -10,9 +10,12 @@ mod tests;
 
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow, bail};
+
 use self::archive::Archive;
 use self::scrub::Scrubber;
-use super::{OK, http, usage_error};
+use super::http;
+use super::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{GoTime, Parsed, Syntax, flags};
 
@@ -51,7 +54,7 @@ const PARTS: [&str; 9] =
 const INTERVALS_MAX: u32 = 1000;
 
 /// Exit status if the archive lacks a part.
-const INCOMPLETE: u8 = 2;
+const INCOMPLETE: Status = Status(2);
 
 /// What to record, and where to.
 struct Plan {
@@ -63,28 +66,26 @@ struct Plan {
 }
 
 impl Plan {
-    fn from_flags(parsed: &Parsed) -> Result<Self, String> {
+    fn from_flags(parsed: &Parsed) -> Result<Self> {
         let flags = DebugFlags::read(parsed);
         if !parsed.arguments.is_empty() {
-            return Err("Too many arguments; name the archive with -output".to_owned());
+            bail!("Too many arguments; name the archive with -output");
         }
         let positive = |name: &str, time: &GoTime| {
             let span = time.to_std().filter(|span| !span.is_zero());
-            span.ok_or_else(|| format!("-{name} must be positive"))
+            span.with_context(|| format!("-{name} must be positive"))
         };
         let duration = positive("duration", &flags.duration)?;
         let interval = positive("interval", &flags.interval)?;
         if duration / INTERVALS_MAX > interval {
-            return Err(format!(
-                "-duration is more than {INTERVALS_MAX} intervals; raise -interval"
-            ));
+            bail!("-duration is more than {INTERVALS_MAX} intervals; raise -interval");
         }
         // `cluster` is Consul's former name of `members`.
         let parts = flags.capture.into_iter();
         let parts: Vec<_> =
             parts.map(|it| if it == "cluster" { "members".into() } else { it }).collect();
         if let Some(part) = parts.iter().find(|part| !PARTS.contains(&part.as_str())) {
-            return Err(format!("Unknown part {part:?}: expected one of {}", PARTS.join(", ")));
+            bail!("Unknown part {part:?}: expected one of {}", PARTS.join(", "));
         }
         let name = match flags.output.as_str() {
             dir if dir.is_empty() || dir.ends_with('/') => {
@@ -101,17 +102,11 @@ impl Plan {
     }
 }
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    match Plan::from_flags(parsed) {
-        Ok(plan) => save(&plan, parsed, console).unwrap_or_else(|error| http::fail(console, error)),
-        Err(message) => usage_error(console, &SYNTAX, message),
-    }
-}
-
-fn save(plan: &Plan, parsed: &Parsed, console: &mut Console<'_>) -> Result<u8, String> {
-    let client = http::client(parsed, console).map_err(|error| http::connect_error(&error))?;
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    let plan = &Plan::from_flags(parsed).map_err(Failure::usage)?;
+    let client = http::client(parsed, console)?;
     let mut scrubber = Scrubber::new(client.token().to_owned());
-    let writing = |error| format!("Error writing {}: {error}", plan.path);
+    let writing = |error| anyhow!("Error writing {}: {error}", plan.path);
     let mut archive = Archive::create(plan.path.as_ref(), plan.is_directory).map_err(writing)?;
     if ["metrics", "pprof", "logs"].iter().any(|part| plan.has(part)) {
         console.eprintln(format_args!("Recording for {}...", DebugFlags::read(parsed).duration.0));
@@ -124,7 +119,7 @@ fn save(plan: &Plan, parsed: &Parsed, console: &mut Console<'_>) -> Result<u8, S
         console.eprintln(format_args!("Failed to capture {name}: {cause}"));
     }
     if archive.is_empty() {
-        return Err("Nothing was captured; check -http-addr and -token".to_owned());
+        return Err(Failure::new("Nothing was captured; check -http-addr and -token"));
     }
     let status = if archive.failures.is_empty() { OK } else { INCOMPLETE };
     archive.finish().map_err(writing)?;

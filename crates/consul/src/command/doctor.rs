@@ -3,13 +3,15 @@
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, Error};
 use config::Host;
 use daemon::doctor::examine_files;
 use doctor::Finding;
 use doctor::Severity::{Critical, Info, Unchecked, Warning};
 
-use super::{OK, agent, http, output};
+use super::outcome::{Failure, OK, Status};
+use super::{agent, http, output};
 use crate::console::Console;
 use crate::flags::{GoTime, Parsed, Syntax, flags};
 
@@ -37,9 +39,9 @@ pub(super) const SYNTAX: Syntax = Syntax {
 };
 
 /// Exit statuses, as those of Nagios plugins.
-const EXIT_WARNING: u8 = 1;
-const EXIT_CRITICAL: u8 = 2;
-const EXIT_UNKNOWN: u8 = 3;
+const EXIT_WARNING: Status = Status(1);
+const EXIT_CRITICAL: Status = Status(2);
+const EXIT_UNKNOWN: Status = Status(3);
 
 /// The time for the agent's response. Resolving the token may wait 7 s for a leader.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -47,43 +49,40 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// The longest sample that agents accept.
 const SAMPLE_MAX: Duration = Duration::from_secs(5 * 60);
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let mut findings = match examine(parsed, console) {
-        Ok(findings) => findings,
-        Err(error) => return http::fail(console, error),
-    };
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    let mut findings = examine(parsed, console)?;
     findings.sort_by_key(|it| it.severity);
     output::print(parsed, console, &findings, |console| {
         for finding in &findings {
             console.println(telemetry::escape::line(&finding.to_string()));
         }
-    });
+    })?;
     let is_unread = findings.iter().any(|it| it.severity == Unchecked && it.check == "data-dir");
-    match findings.iter().map(|it| it.severity).find(|it| *it != Unchecked) {
+    Ok(match findings.iter().map(|it| it.severity).find(|it| *it != Unchecked) {
         Some(Critical) => EXIT_CRITICAL,
         Some(Warning) => EXIT_WARNING,
         Some(Info) if !is_unread => OK,
         Some(Info | Unchecked) | None => EXIT_UNKNOWN,
-    }
+    })
 }
 
-fn examine(parsed: &Parsed, console: &mut Console<'_>) -> Result<Vec<Finding>, String> {
+fn examine(parsed: &Parsed, console: &mut Console<'_>) -> Result<Vec<Finding>> {
     let flags = DoctorFlags::read(parsed);
     output::wants_json(parsed)?;
     if let Some(argument) = parsed.arguments.first() {
-        return Err(format!("Unexpected argument {argument:?}: use -config-dir or -data-dir"));
+        bail!("Unexpected argument {argument:?}: use -config-dir or -data-dir");
     }
     let mut arguments = agent::file_arguments(parsed)?;
     let has_config = !arguments.sources.is_empty() || !arguments.hcl.is_empty();
     let data_dir = Some(flags.data_dir.as_str()).filter(|it| !it.is_empty());
     if !has_config && data_dir.is_none() {
-        let client = http::client(parsed, console).map_err(|error| http::connect_error(&error))?;
+        let client = http::client(parsed, console)?;
         let sample = flags.sample.to_std().filter(|it| *it <= SAMPLE_MAX);
-        let sample = sample.ok_or("-sample must be between 0s and 5m")?;
+        let sample = sample.context("-sample must be between 0s and 5m")?;
         return http::block_on(async { Ok(ask_agent(&client, sample).await) });
     }
     if let Some(dir) = data_dir {
-        arguments.flags.set_text("data_dir", dir).map_err(|error| format!("Error: {error}"))?;
+        arguments.flags.set_text("data_dir", dir).map_err(|error| anyhow!("Error: {error}"))?;
     }
     let loaded = has_config.then(|| config::load(arguments, &Host::detect()));
     let settings = loaded.as_ref().and_then(|it| it.as_ref().ok());

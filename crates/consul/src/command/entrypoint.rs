@@ -11,7 +11,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow};
 use config::Host;
 use futures::{StreamExt as _, stream};
 use rustix::fs::Access;
@@ -19,7 +19,8 @@ use rustix::io::Errno;
 use rustix::process::{self, Pid, Signal, WaitOptions};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{FAILED, agent, subcommands};
+use super::outcome::{FAILED, Status};
+use super::{agent, subcommands};
 use crate::console::Console;
 
 /// The first argument that selects the entry point; no command has such a name.
@@ -53,7 +54,7 @@ const ADDRESS_VARIABLES: [(&str, &str, &str); 2] = [
 ];
 
 /// Runs a command of this program, or another program, and returns its exit status.
-pub(super) fn run(arguments: &[String], console: &mut Console<'_>) -> u8 {
+pub(super) fn run(arguments: &[String], console: &mut Console<'_>) -> Status {
     if arguments.first().is_some_and(|first| first == "agent") {
         for warning in ignored_variables(console) {
             console.eprintln(format_args!("==> WARNING: {warning}"));
@@ -170,7 +171,7 @@ fn not_writable(directory: &str, error: &io::Error) -> anyhow::Error {
 }
 
 /// Runs the command and returns its exit status as a shell would.
-async fn supervise(mut command: Command) -> Result<u8> {
+async fn supervise(mut command: Command) -> Result<Status> {
     let mut signals = stream::SelectAll::new();
     for kind in SIGNALS {
         let mut listener = signal(SignalKind::from_raw(kind.as_raw()))?;
@@ -195,7 +196,7 @@ async fn supervise(mut command: Command) -> Result<u8> {
             if ended == child {
                 let killed = status.terminating_signal().map(|number| 128 + number);
                 let code = status.exit_status().or(killed);
-                return Ok(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(FAILED));
+                return Ok(code.and_then(|code| u8::try_from(code).ok()).map_or(FAILED, Status));
             }
         }
     }

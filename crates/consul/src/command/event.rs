@@ -1,10 +1,12 @@
 //! `consul event`.
 
+use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use client::{Client, NewEvent};
 use gocompat::re2;
 
-use super::{OK, http, usage_error};
+use super::http;
+use super::outcome::{Failure, Status};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, flags};
 
@@ -41,49 +43,37 @@ pub(super) const SYNTAX: Syntax = Syntax {
     flags: &[EventFlags::TABLE, FILTERS, http::DATACENTER, http::AGENT],
 };
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let EventFlags { name } = EventFlags::read(parsed);
     if name.is_empty() {
-        return usage_error(console, &SYNTAX, "Event name must be specified");
+        return Err(Failure::usage("Event name must be specified"));
     }
     let payload = match parsed.arguments.as_slice() {
         [] => Bytes::new(),
         [payload] => Bytes::from(payload.clone()),
-        _ => return usage_error(console, &SYNTAX, "Too many command line arguments."),
+        _ => return Err(Failure::usage("Too many command line arguments.")),
     };
-    if let Err(error) = check_filters(parsed) {
-        return usage_error(console, &SYNTAX, error);
-    }
-    let client = match http::client(parsed, console) {
-        Ok(client) => client,
-        Err(error) => return http::fail(console, http::connect_error(&error)),
-    };
+    check_filters(parsed).map_err(Failure::usage)?;
     let event = NewEvent { name, payload, ..filters(parsed) };
     let options = http::write_options(parsed);
-    let fired = http::block_on(async {
-        locate_agent(&client).await?;
-        let fired = client.event_fire(&event, &options).await;
-        fired.map_err(|error| format!("Error firing event: {error}"))
-    });
-    match fired {
-        Ok(id) => {
-            console.println(format_args!("Event ID: {id}"));
-            OK
-        }
-        Err(error) => http::fail(console, error),
-    }
+    http::with_client(parsed, console, async |client, console| {
+        locate_agent(client).await?;
+        let id = client.event_fire(&event, &options).await.context("Error firing event")?;
+        console.println(format_args!("Event ID: {id}"));
+        Ok(())
+    })
 }
 
 /// Validates the filter flags.
-pub(super) fn check_filters(parsed: &Parsed) -> Result<(), String> {
+pub(super) fn check_filters(parsed: &Parsed) -> Result<()> {
     let flags = Filters::read(parsed);
     for (name, text) in [("node", &flags.node), ("service", &flags.service), ("tag", &flags.tag)] {
         if let Err(error) = re2::compile(text.as_bytes()) {
-            return Err(format!("Failed to compile {name} filter regexp: {error}"));
+            bail!("Failed to compile {name} filter regexp: {error}");
         }
     }
     if !flags.tag.is_empty() && flags.service.is_empty() {
-        return Err("Cannot provide tag filter without service filter.".to_owned());
+        bail!("Cannot provide tag filter without service filter.");
     }
     Ok(())
 }
@@ -100,9 +90,8 @@ pub(super) fn filters(parsed: &Parsed) -> NewEvent {
 }
 
 /// Returns the agent's node name and datacenter, or an error if there is no agent.
-pub(super) async fn locate_agent(client: &Client) -> Result<(String, String), String> {
-    let place = client.agent_node_and_datacenter().await;
-    place.map_err(|error| format!("Error querying Consul agent: {error}"))
+pub(super) async fn locate_agent(client: &Client) -> Result<(String, String)> {
+    client.agent_node_and_datacenter().await.context(http::QUERY_ERROR)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::io::Read as _;
 use std::pin::pin;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, ensure};
 use base64_simd::STANDARD;
 use client::{
     Client, KvPut, NewEvent, NewSession, PutCondition, QueryOptions, SessionBehavior, Wait,
@@ -16,8 +17,9 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::event::{self, check_filters, filters, locate_agent};
+use super::http;
+use super::outcome::{FAILED, Failure, OK, Status};
 use super::remote_session::bind_to_server;
-use super::{FAILED, OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{GoTime, Parsed, Syntax, flags};
 
@@ -65,7 +67,7 @@ const SCRIPT_MAX: u64 = 1 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Exit status if the command failed on a node.
-const REMOTE_FAILED: u8 = 2;
+const REMOTE_FAILED: Status = Status(2);
 
 /// A command to execute, and the nodes to execute it on.
 struct Job {
@@ -103,14 +105,14 @@ struct EventPayload<'a> {
     session: &'a str,
 }
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = ExecFlags::read(parsed);
     let mut command = parsed.arguments.join(" ");
     let mut script = Vec::new();
     let args = if flags.shell { Vec::new() } else { parsed.arguments.clone() };
     if !flags.shell {
         if command == "-" {
-            return usage_error(console, &SYNTAX, "A script on standard input needs -shell=true");
+            return Err(Failure::usage("A script on standard input needs -shell=true"));
         }
         // Agents before release 0.4.0 ignore `Args`, and would report the success of an empty command.
         let quoted = args.iter().map(|word| format!("'{}'", word.replace('\'', r"'\''")));
@@ -118,20 +120,13 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     } else if command == "-" {
         command.clear();
         let mut input = (&mut *console.stdin).take(SCRIPT_MAX);
-        if let Err(error) = input.read_to_end(&mut script) {
-            return http::fail(console, format_args!("Failed to read stdin: {error}"));
-        }
+        input.read_to_end(&mut script).context("Failed to read stdin")?;
     }
     if command.is_empty() && script.is_empty() {
-        return usage_error(console, &SYNTAX, "Must specify a command to execute");
+        return Err(Failure::usage("Must specify a command to execute"));
     }
-    if let Err(error) = check_filters(parsed) {
-        return usage_error(console, &SYNTAX, error);
-    }
-    let client = match http::client(parsed, console) {
-        Ok(client) => client,
-        Err(error) => return http::fail(console, http::connect_error(&error)),
-    };
+    check_filters(parsed).map_err(Failure::usage)?;
+    let client = http::client(parsed, console)?;
     let wait = flags.wait.to_std().unwrap_or_default();
     let spec = JobSpec {
         command,
@@ -139,10 +134,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         script: STANDARD.encode_to_string(script),
         wait: u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX),
     };
-    let body = match serde_json::to_vec(&spec) {
-        Ok(body) => body,
-        Err(error) => return http::fail(console, format!("Failed to create job spec: {error}")),
-    };
+    let body = serde_json::to_vec(&spec).context("Failed to create job spec")?;
     // Normalized as agents do it, so that both use the same keys.
     let prefix: Vec<&str> = flags.prefix.split('/').collect();
     let prefix = prefix.into_iter().filter(|part| !part.is_empty());
@@ -156,20 +148,17 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         replication_wait: flags.wait_repl.to_std().unwrap_or_default(),
         is_verbose: flags.verbose,
     };
-    match http::block_on(job.run(console)) {
-        Ok(status) => status,
-        Err(error) => http::fail(console, error),
-    }
+    Ok(http::block_on(job.run(console))?)
 }
 
 impl Job {
-    async fn run(&self, console: &mut Console<'_>) -> Result<u8, String> {
+    async fn run(&self, console: &mut Console<'_>) -> Result<Status> {
         let (node, datacenter) = locate_agent(&self.client).await?;
         let session = self.session(&node, &datacenter, console).await;
-        let session = session.map_err(|error| format!("Failed to create session: {error}"))?;
+        let session = session.context("Failed to create session")?;
         self.log_verbose(console, format_args!("Created remote execution session: {session}"));
         // The session and the keys are removed below, however this ends.
-        let mut stopped = pin!(http::until_signal(pending::<Result<(), String>>()));
+        let mut stopped = pin!(http::until_signal(pending::<Result<()>>()));
         let mut renewing = pin!(self.renew(&session));
         let done = tokio::select! {
             biased;
@@ -187,7 +176,7 @@ impl Job {
         node: &str,
         datacenter: &str,
         console: &mut Console<'_>,
-    ) -> Result<String, String> {
+    ) -> Result<String> {
         let mut session = NewSession {
             name: "Remote Exec".to_owned(),
             behavior: SessionBehavior::Delete,
@@ -204,8 +193,7 @@ impl Job {
             session.name = format!("Remote Exec via {node}@{datacenter}");
         }
         let options = self.write_options();
-        let created = self.client.session_create(&session, &options).await;
-        created.map_err(|error| error.to_string())
+        Ok(self.client.session_create(&session, &options).await?)
     }
 
     /// Renews the session at intervals. Returns when the session has expired.
@@ -221,7 +209,10 @@ impl Job {
     }
 
     /// Writes the job, notifies the agents and prints their results.
-    async fn execute(&self, session: &str, console: &mut Console<'_>) -> Result<u8, String> {
+    async fn execute(&self, session: &str, console: &mut Console<'_>) -> Result<Status> {
+        const NO_FILE: &str = "Failed to create job file";
+        const NOT_FIRED: &str = "Failed to fire event";
+
         let keys = self.keys(session);
         let put = KvPut {
             key: format!("{keys}job"),
@@ -229,31 +220,23 @@ impl Job {
             flags: 0,
             condition: PutCondition::Acquire(session.to_owned()),
         };
-        let written = self.client.kv_put(&put, &self.write_options()).await;
-        let reason = match written {
-            Ok(true) => None,
-            Ok(false) => Some(format!("failed to acquire key {}", put.key)),
-            Err(reason) => Some(reason.to_string()),
-        };
-        if let Some(reason) = reason {
-            return Err(format!("Failed to create job file: {reason}"));
-        }
+        let is_written = self.client.kv_put(&put, &self.write_options()).await.context(NO_FILE)?;
+        ensure!(is_written, "{NO_FILE}: failed to acquire key {}", put.key);
         self.log_verbose(console, "Uploaded remote execution spec");
         sleep(self.replication_wait).await;
 
         let call = EventPayload { prefix: &self.prefix, session };
-        let failed = |reason: String| format!("Failed to fire event: {reason}");
-        let payload = serde_json::to_vec(&call).map_err(|reason| failed(reason.to_string()))?;
+        let payload = serde_json::to_vec(&call).context(NOT_FIRED)?;
         let event =
             NewEvent { name: EVENT.to_owned(), payload: payload.into(), ..self.event.clone() };
         let fired = self.client.event_fire(&event, &self.write_options()).await;
-        let id = fired.map_err(|reason| failed(reason.to_string()))?;
+        let id = fired.context(NOT_FIRED)?;
         self.log_verbose(console, format_args!("Fired remote execution event: {id}"));
         self.collect_results(keys, console).await
     }
 
     /// Prints the results of the nodes until none has arrived for a while.
-    async fn collect_results(&self, keys: String, console: &mut Console<'_>) -> Result<u8, String> {
+    async fn collect_results(&self, keys: String, console: &mut Console<'_>) -> Result<Status> {
         let started = Instant::now();
         let mut results = Results::new(self, keys);
         let (mut acknowledged, mut completed, mut failed) = (0_u64, 0_u64, false);
@@ -263,10 +246,7 @@ impl Job {
             let Ok(result) = timeout(quiet, results.next()).await else {
                 break;
             };
-            let (node, event) = match result {
-                Ok(result) => result,
-                Err(error) => return Err(format!("Failed to read results: {error}")),
-            };
+            let (node, event) = result.context("Failed to read results")?;
             // The name comes from a key, which anyone with write access can choose.
             let node = console.escape(&node).into_owned();
             match event {

@@ -1,6 +1,9 @@
 //! `consul force-leave`.
 
-use super::{OK, http, usage_error};
+use anyhow::Context as _;
+
+use super::http;
+use super::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -29,34 +32,26 @@ pub(super) const SYNTAX: Syntax = Syntax {
 const NO_LEADER: &str = "Warning: the cluster has no leader, so the node stays in the catalog, and a server keeps its vote, \
     until one is elected. If a majority of the servers is lost for good, see `consul operator recover -help`.";
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let [node] = &parsed.arguments[..] else {
         let message = "A single node name must be specified to force leave.";
-        return usage_error(console, &SYNTAX, message);
+        return Err(Failure::usage(message));
     };
-    let client = match http::client_with_rpc_addr(parsed, console) {
-        Ok(client) => client,
-        Err(error) => return http::fail(console, http::connect_error(&error)),
-    };
-    let done = http::block_on(async {
+    let client = http::client_with_rpc_addr(parsed, console)?;
+    let lacks_leader = http::block_on(async {
         let ForceLeaveFlags { prune, wan } = ForceLeaveFlags::read(parsed);
         let done = match (wan, prune) {
             (true, _) => client.agent_force_leave_wan(node, prune).await,
             (false, true) => client.agent_prune(node).await,
             (false, false) => client.agent_force_leave(node).await,
         };
-        done.map_err(|error| format!("Error force leaving: {error}"))?;
+        done.context("Error force leaving")?;
         Ok(!wan && client.status_leader().await.is_ok_and(|leader| leader.is_empty()))
-    });
-    match done {
-        Ok(lacks_leader) => {
-            if lacks_leader {
-                console.eprintln(NO_LEADER);
-            }
-            OK
-        }
-        Err(error) => http::fail(console, error),
+    })?;
+    if lacks_leader {
+        console.eprintln(NO_LEADER);
     }
+    Ok(OK)
 }
 
 #[cfg(test)]

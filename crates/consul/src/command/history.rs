@@ -13,17 +13,18 @@ mod stored;
 mod tests;
 pub(super) mod undo;
 
+use anyhow::{Context as _, Result, anyhow};
 use client::history::{Kind, Point};
 use jiff::Timestamp;
 
 /// Parses the value of a flag that takes a point.
-pub(super) fn point(flag: &str, text: &str) -> Result<Point, String> {
-    api::parse_point(text).map_err(|error| format!("Invalid -{flag} {text:?}: {error}"))
+pub(super) fn point(flag: &str, text: &str) -> Result<Point> {
+    api::parse_point(text).map_err(|error| anyhow!("Invalid -{flag} {text:?}: {error}"))
 }
 
 /// Parses a value of `-kind`.
-fn kind(name: &str) -> Result<Kind, String> {
-    Kind::from_name(name).ok_or_else(|| {
+fn kind(name: &str) -> Result<Kind> {
+    Kind::from_name(name).with_context(|| {
         format!("Invalid -kind {name:?}: expected one of {}", Kind::ALL.map(Kind::name).join(", "))
     })
 }

@@ -2,14 +2,16 @@
 
 use std::future::Future;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::task::Poll;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Address, Client, Config, Consistency, Credentials, QueryOptions, Tls, WriteOptions};
 
 use serde::de::DeserializeOwned;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::FAILED;
+use super::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, flags};
 
@@ -60,9 +62,14 @@ pub(super) const DATACENTER: &[Flag] = DatacenterFlag::TABLE;
 pub(super) const STALE: &[Flag] = StaleFlag::TABLE;
 pub(super) const RPC: &[Flag] = RpcFlag::TABLE;
 
+/// The context of a client that can't be created.
+pub(super) const CONNECT_ERROR: &str = "Error connecting to Consul agent";
+/// The context of a failed read, unless the command has words of its own.
+pub(super) const QUERY_ERROR: &str = "Error querying Consul agent";
+
 /// Creates a client from flags and environment variables.
-pub(super) fn client(parsed: &Parsed, console: &mut Console<'_>) -> Result<Client, client::Error> {
-    client_from(AgentFlags::read(parsed), console)
+pub(super) fn client(parsed: &Parsed, console: &mut Console<'_>) -> Result<Client> {
+    client_from(AgentFlags::read(parsed), console).context(CONNECT_ERROR)
 }
 
 /// Like [`client`], with another address, and with the token of another file unless that name is empty.
@@ -71,16 +78,20 @@ pub(super) fn client_with(
     address: Option<&str>,
     token_file: &str,
     console: &mut Console<'_>,
-) -> Result<Client, client::Error> {
+) -> Result<Client> {
     let mut flags = AgentFlags::read(parsed);
     flags.http_addr = address.map(str::to_owned).or(flags.http_addr);
     if !token_file.is_empty() {
         token_file.clone_into(&mut flags.token_file);
     }
-    client_from(flags, console)
+    client_from(flags, console).context(CONNECT_ERROR)
 }
 
-fn client_from(flags: AgentFlags, console: &mut Console<'_>) -> Result<Client, client::Error> {
+/// Like [`client`], with the error of the crate `client` alone.
+pub(super) fn client_from(
+    flags: AgentFlags,
+    console: &mut Console<'_>,
+) -> Result<Client, client::Error> {
     let or_env = |flag: String, name| {
         Some(flag).filter(|it| !it.is_empty()).or_else(|| console.env_var(name).map(str::to_owned))
     };
@@ -124,10 +135,7 @@ pub(super) fn apply_env(mut config: Config, console: &mut Console<'_>) -> Config
 }
 
 /// Creates a client for a command that used the original's RPC protocol, and so takes `-rpc-addr` and `CONSUL_RPC_ADDR`.
-pub(super) fn client_with_rpc_addr(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Client, client::Error> {
+pub(super) fn client_with_rpc_addr(parsed: &Parsed, console: &mut Console<'_>) -> Result<Client> {
     let (mut flags, RpcFlag { rpc_addr }) = (AgentFlags::read(parsed), RpcFlag::read(parsed));
     let variable = |name| console.env_var(name).unwrap_or_default();
     let http = variable("CONSUL_HTTP_ADDR");
@@ -144,7 +152,7 @@ pub(super) fn client_with_rpc_addr(
     } else if !rpc_addr.is_empty() {
         console.eprintln("-rpc-addr is ignored: requests go to the HTTP API, see -http-addr");
     }
-    client_from(flags, console)
+    client_from(flags, console).context(CONNECT_ERROR)
 }
 
 /// Returns the address of the HTTP API on the host of an RPC address, with the scheme and port of `http` if that has them.
@@ -202,53 +210,61 @@ pub(super) async fn read_json<T: DeserializeOwned>(
     serde_json::from_slice(&body).map_err(|error| client::Error::Decode(error.to_string()))
 }
 
-/// Runs `work` with a client for the agent, prints its error if it fails, and returns the exit status.
-pub(super) fn with_client<'a, 'c>(
+/// Runs `work` with a client for the agent.
+pub(super) fn with_client<'c>(
     parsed: &Parsed,
-    console: &'a mut Console<'c>,
-    work: impl AsyncFnOnce(&Client, &mut Console<'c>) -> Result<(), String>,
-) -> u8 {
-    let client = match client(parsed, console) {
-        Ok(client) => client,
-        Err(error) => return fail(console, connect_error(&error)),
-    };
-    match block_on(work(&client, console)) {
-        Ok(()) => super::OK,
-        Err(error) => fail(console, error),
+    console: &mut Console<'c>,
+    work: impl AsyncFnOnce(&Client, &mut Console<'c>) -> Result<()>,
+) -> Result<Status, Failure> {
+    let client = client(parsed, console)?;
+    block_on(work(&client, console))?;
+    Ok(OK)
+}
+
+/// Like [`with_client`], for a command without arguments.
+pub(super) fn flags_only(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+    action: impl AsyncFnOnce(&Client, &Parsed, &mut Console<'_>) -> Result<()>,
+) -> Result<Status, Failure> {
+    refuse_arguments(parsed)?;
+    with_client(parsed, console, async |client, console| action(client, parsed, console).await)
+}
+
+/// Fails if the command line has an argument. `-cleanup-dead-servers false` would otherwise turn the cleanup on.
+pub(super) fn refuse_arguments(parsed: &Parsed) -> Result<()> {
+    match parsed.arguments.first() {
+        Some(argument) => bail!("Unexpected argument {argument:?}: write flags as -name=value"),
+        None => Ok(()),
     }
 }
 
 /// Runs a future to completion on a runtime of its own.
-pub(super) fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| format!("Error starting async runtime: {error}"))?;
-    runtime.block_on(work)
+pub(super) fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    // The runtime's loop is then generated for each result, and not for each future.
+    let work: Pin<Box<dyn Future<Output = Result<T>>>> = Box::pin(work);
+    runtime.context("Error starting async runtime")?.block_on(work)
 }
 
 /// Runs `work` and cancels it with an error on SIGINT, SIGTERM or SIGHUP, so that temporary files are removed.
 ///
 /// `work` must never block on a standard stream: from the first call on, these signals no longer end the process.
-pub(super) async fn interruptible<T>(
-    work: impl Future<Output = Result<T, String>>,
-) -> Result<T, String> {
+pub(super) async fn interruptible<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let stopped = stop_signal(&[SignalKind::hangup()])?;
     tokio::select! {
         biased;
         done = work => done,
-        signal = stopped => Err(match signal {
+        signal = stopped => Err(anyhow!(match signal {
             signal if signal == SignalKind::interrupt() => "Interrupted",
             signal if signal == SignalKind::hangup() => "Hung up",
             _ => "Terminated",
-        }.to_owned()),
+        })),
     }
 }
 
 /// Runs `work` until SIGINT, SIGTERM or SIGHUP; returns `None` after a signal.
-pub(super) async fn until_signal<T>(
-    work: impl Future<Output = Result<T, String>>,
-) -> Result<Option<T>, String> {
+pub(super) async fn until_signal<T>(work: impl Future<Output = Result<T>>) -> Result<Option<T>> {
     let stopped = stop_signal(&[SignalKind::hangup()])?;
     tokio::select! {
         biased;
@@ -262,7 +278,7 @@ pub(super) async fn until_signal<T>(
 /// Signals of `others` that were ignored at the start of the program stay ignored, which `nohup` relies on.
 pub(super) fn stop_signal(
     others: &[SignalKind],
-) -> Result<impl Future<Output = SignalKind> + Send + use<>, String> {
+) -> Result<impl Future<Output = SignalKind> + Send + use<>> {
     let others = others.iter().copied();
     let others = others.filter(|kind| !platform::is_signal_ignored(kind.as_raw_value()));
     let mut signals = [SignalKind::interrupt(), SignalKind::terminate()]
@@ -270,25 +286,13 @@ pub(super) fn stop_signal(
         .chain(others)
         .map(|kind| Ok((kind, signal(kind)?)))
         .collect::<std::io::Result<Vec<_>>>()
-        .map_err(|error| format!("Error installing signal handlers: {error}"))?;
+        .context("Error installing signal handlers")?;
     Ok(std::future::poll_fn(move |context| {
         let came = signals
             .iter_mut()
             .find_map(|(kind, signal)| signal.poll_recv(context).is_ready().then_some(*kind));
         came.map_or(Poll::Pending, Poll::Ready)
     }))
-}
-
-/// Prints an error to standard error, and returns the exit status.
-pub(super) fn fail(console: &mut Console<'_>, reason: impl std::fmt::Display) -> u8 {
-    console.eprintln(&reason);
-    super::hints::about_connection(&reason.to_string(), console);
-    FAILED
-}
-
-/// Formats the error of [`client`].
-pub(super) fn connect_error(reason: &client::Error) -> String {
-    format!("Error connecting to Consul agent: {reason}")
 }
 
 #[cfg(test)]
@@ -419,8 +423,7 @@ mod tests {
                 };
                 let engine = Server::new(response, http_server::Config::default());
                 let serving = engine.serve(vec![listener], async { drop(stopped.await) });
-                super::block_on(async { serving.await.map_err(|error| error.to_string()) })
-                    .unwrap();
+                super::block_on(async { Ok(serving.await?) }).unwrap();
             });
             Self { address, authority, pair, stop: Some(stop), thread: Some(thread) }
         }
@@ -609,10 +612,9 @@ mod tests {
                 ..Config::default()
             })
             .map_err(|why| why.to_string())?;
-            super::block_on(async {
-                let response = client.kv_get("k", &QueryOptions::default()).await;
-                response.map(drop).map_err(|why| why.to_string())
-            })
+            super::block_on(async { Ok(client.kv_get("k", &QueryOptions::default()).await?) })
+                .map(drop)
+                .map_err(|why| why.to_string())
         };
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path();

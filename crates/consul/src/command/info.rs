@@ -1,5 +1,8 @@
 //! `consul info`.
 
+use anyhow::Context as _;
+
+use super::outcome::{Failure, OK, Status};
 use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
@@ -13,28 +16,22 @@ pub(super) const SYNTAX: Syntax = Syntax {
     flags: &[output::FORMAT, http::AGENT, http::RPC],
 };
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let client = match http::client_with_rpc_addr(parsed, console) {
-        Ok(client) => client,
-        Err(error) => return http::fail(console, http::connect_error(&error)),
-    };
-    let stats = http::block_on(async {
-        client.agent_stats().await.map_err(|error| format!("Error querying agent: {error}"))
-    });
-    match stats {
-        Ok(sections) => output::print(parsed, console, &sections, |console| {
-            for (section, stats) in &sections {
-                let section = console.escape(section).into_owned();
-                console.println(format_args!("{section}:"));
-                for (name, value) in stats {
-                    let (name, value) = (console.escape(name), console.escape(value));
-                    let line = format!("\t{name} = {value}");
-                    console.println(line);
-                }
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    let client = http::client_with_rpc_addr(parsed, console)?;
+    let sections =
+        http::block_on(async { client.agent_stats().await.context("Error querying agent") })?;
+    output::print(parsed, console, &sections, |console| {
+        for (section, stats) in &sections {
+            let section = console.escape(section).into_owned();
+            console.println(format_args!("{section}:"));
+            for (name, value) in stats {
+                let (name, value) = (console.escape(name), console.escape(value));
+                let line = format!("\t{name} = {value}");
+                console.println(line);
             }
-        }),
-        Err(error) => http::fail(console, error),
-    }
+        }
+    })?;
+    Ok(OK)
 }
 
 #[cfg(test)]

@@ -1,6 +1,9 @@
 //! `consul join`.
 
-use super::{OK, http, usage_error};
+use anyhow::anyhow;
+
+use super::outcome::{Failure, OK, Status};
+use super::{cause, http};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -22,49 +25,38 @@ pub(super) const SYNTAX: Syntax = Syntax {
     flags: &[JoinFlags::TABLE, http::AGENT, http::RPC],
 };
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     if parsed.arguments.is_empty() {
         let message = "At least one address to join must be specified.";
-        return usage_error(console, &SYNTAX, message);
+        return Err(Failure::usage(message));
     }
-    let client = match http::client_with_rpc_addr(parsed, console) {
-        Ok(client) => client,
-        Err(cause) => return http::fail(console, http::connect_error(&cause)),
-    };
+    let client = http::client_with_rpc_addr(parsed, console)?;
     let wan = JoinFlags::read(parsed).wan;
-    let outcome = http::block_on(async {
+    let failures = http::block_on(async {
         let mut failures = Vec::new();
         for address in &parsed.arguments {
             if let Err(cause) = client.agent_join(address, wan).await {
-                failures.push(cause);
+                failures.push(reason(cause));
             }
         }
         Ok(failures)
-    });
-    let failures = match outcome {
-        Ok(failures) => failures,
-        Err(cause) => return http::fail(console, cause),
-    };
+    })?;
     let reached = parsed.arguments.len() - failures.len();
     if reached == 0 {
-        let cause: Vec<String> = failures.iter().map(reason).collect();
-        return http::fail(
-            console,
-            format_args!("Error joining the cluster: {}", cause.join("\n")),
-        );
+        return Err(cause::join(failures).context("Error joining the cluster").into());
     }
     for failure in &failures {
-        console.eprintln(reason(failure));
+        console.eprintln(failure);
     }
     console.println(format_args!("Successfully joined cluster by contacting {reached} nodes."));
-    OK
+    Ok(OK)
 }
 
 /// Returns the agent's error message, without the HTTP status.
-fn reason(failure: &client::Error) -> String {
+fn reason(failure: client::Error) -> anyhow::Error {
     match failure {
-        client::Error::Unexpected { code: 500, body } => body.clone(),
-        other => other.to_string(),
+        client::Error::Unexpected { code: 500, body } => anyhow!(body),
+        other => other.into(),
     }
 }
 

@@ -1,9 +1,11 @@
 //! `consul join-token`.
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use authority::join_token::{self, Invitation};
 use client::{Client, Method};
 use serde_json::json;
 
+use super::outcome::{Failure, Status};
 use super::table::Table;
 use super::{http, output};
 use crate::console::Console;
@@ -61,7 +63,7 @@ pub(super) async fn create(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<(), String> {
+) -> Result<()> {
     let CreateFlags { server, ttl, uses, node, address, new_datacenter } =
         CreateFlags::read(parsed);
     let body = json!({"Server": server, "TTL": ttl, "Uses": uses, "Node": node, "Addresses": address, "NewDatacenter": new_datacenter});
@@ -73,7 +75,7 @@ pub(super) async fn create(
             &http::write_options(parsed),
         )
         .await;
-    let created = created.map_err(|error| format!("Error creating the join token: {error}"))?;
+    let created = created.context("Error creating the join token")?;
     console.println(created["Token"].as_str().unwrap_or_default());
     Ok(())
 }
@@ -82,12 +84,12 @@ pub(super) async fn list(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<(), String> {
+) -> Result<()> {
     let wants_json = output::wants_json(parsed)?;
     let tokens =
         http::read_json::<Vec<serde_json::Value>>(client, parsed, "/v1/operator/join-tokens", None)
             .await;
-    let tokens = tokens.map_err(|error| format!("Error listing the join tokens: {error}"))?;
+    let tokens = tokens.context("Error listing the join tokens")?;
     if wants_json {
         output::print_json(console, &tokens);
         return Ok(());
@@ -104,21 +106,19 @@ pub(super) async fn list(
     Ok(())
 }
 
-pub(super) fn revoke(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn revoke(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     http::with_client(parsed, console, async |client, console| {
         let [word] = &parsed.arguments[..] else {
-            return Err(format!("Expected one ID or token\n{}", REVOKE.hint()));
+            bail!("Expected one ID or token\n{}", REVOKE.hint());
         };
         // The secret stays out of the URL.
         let id = match model::parse_uuid(word.as_bytes()) {
             Some(id) => id,
             None if !word.trim().starts_with(join_token::PREFIX) => {
-                return Err(
-                    "Expected a token, or a whole ID from 'consul join-token list'".to_owned()
-                );
+                bail!("Expected a token, or a whole ID from 'consul join-token list'");
             }
             None => join_token::id(
-                &word.parse::<Invitation>().map_err(|error| format!("Error: {error}"))?.secret,
+                &word.parse::<Invitation>().map_err(|error| anyhow!("Error: {error}"))?.secret,
             ),
         };
         let options = http::write_options(parsed);
@@ -130,7 +130,7 @@ pub(super) fn revoke(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
                 &options,
             )
             .await;
-        revoked.map_err(|error| format!("Error revoking the join token: {error}"))?;
+        revoked.context("Error revoking the join token")?;
         console.println(format_args!("Revoked join token {id}"));
         Ok(())
     })

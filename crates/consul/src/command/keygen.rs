@@ -3,7 +3,7 @@
 use backup::seal::{ExposeSecret, Identities};
 use jiff::Timestamp;
 
-use super::OK;
+use super::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -29,15 +29,15 @@ pub(super) const SYNTAX: Syntax = Syntax {
 /// Size of a key in bytes, for AES-128 as in the original.
 const KEY_SIZE: usize = 16;
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     if KeygenFlags::read(parsed).snapshot {
         let file = Identities::generate().to_file(Timestamp::now());
         console.println(file.expose_secret().trim_end());
-        return OK;
+        return Ok(OK);
     }
     let key: [u8; KEY_SIZE] = rand::random();
     console.println(base64_simd::STANDARD.encode_to_string(key));
-    OK
+    Ok(OK)
 }
 
 #[cfg(test)]

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::anyhow;
 use client::{Client, KeyChange, Keyring};
 use serde::{Deserialize, Serialize};
 use telemetry::escape;
 
-use super::{OK, http, output, usage_error};
+use super::outcome::{FAILED, Failure, OK, Status};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -44,7 +46,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
 /// The largest value of `-relay-factor`.
 const RELAY_FACTOR_MAX: u64 = 5;
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = KeyringFlags::read(parsed);
     let mut changes = vec![
         (KeyChange::Install, &flags.install),
@@ -54,38 +56,29 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     changes.retain(|(_, key)| !key.is_empty());
     let lists = usize::from(flags.list) + usize::from(flags.list_primary);
     if changes.len() + lists > 1 {
-        return usage_error(console, &SYNTAX, "Only a single action is allowed");
+        return Err(Failure::usage("Only a single action is allowed"));
     }
     if flags.relay_factor > RELAY_FACTOR_MAX {
         let message = "Error parsing relay factor: Relay factor must be in range: [0, 5]";
-        return usage_error(console, &SYNTAX, message);
+        return Err(Failure::usage(message));
     }
     if changes.is_empty() && lists == 0 {
         let message = "One of -list, -list-primary, -install, -use or -remove must be specified";
-        return usage_error(console, &SYNTAX, message);
+        return Err(Failure::usage(message));
     }
     if flags.local_only && lists == 0 {
         let message = "-local-only applies only to lists: a key changes in all datacenters";
-        return usage_error(console, &SYNTAX, message);
+        return Err(Failure::usage(message));
     }
-    let is_json = match output::wants_json(parsed) {
-        Ok(true) if !changes.is_empty() => {
-            return usage_error(console, &SYNTAX, "-format=json applies only to the list");
-        }
-        Ok(is_json) => is_json,
-        Err(error) => return usage_error(console, &SYNTAX, error),
-    };
-    let client = match http::client_with_rpc_addr(parsed, console) {
-        Ok(client) => client,
-        Err(error) => return http::fail(console, http::connect_error(&error)),
-    };
+    let is_json = output::wants_json(parsed).map_err(Failure::usage)?;
+    if is_json && !changes.is_empty() {
+        return Err(Failure::usage("-format=json applies only to the list"));
+    }
+    let client = http::client_with_rpc_addr(parsed, console)?;
     let Some((change, key)) = changes.first() else {
         return list(&client, parsed, is_json, console);
     };
-    let done = http::block_on(async { client.change_key(*change, key).await.map_err(error_text) });
-    if let Err(error) = done {
-        return http::fail(console, error);
-    }
+    http::block_on(async { client.change_key(*change, key).await.map_err(agent_error) })?;
     console.println(match change {
         KeyChange::Install => "==> Installing new gossip encryption key...",
         KeyChange::Use => "==> Changing primary gossip encryption key...",
@@ -94,14 +87,14 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     if !output::is_current(&client) {
         console.println("==> Done!");
     }
-    OK
+    Ok(OK)
 }
 
 /// Returns the agent's error message, without the HTTP status.
-fn error_text(reason: client::Error) -> String {
+fn agent_error(reason: client::Error) -> anyhow::Error {
     match reason {
-        client::Error::Unexpected { code: 500, body } => format!("error: {body}"),
-        other => format!("error: {other}"),
+        client::Error::Unexpected { code: 500, body } => anyhow!("error: {body}"),
+        other => anyhow!(other).context("error"),
     }
 }
 
@@ -115,18 +108,20 @@ struct Pool {
     primary_keys: Option<BTreeMap<String, u64>>,
 }
 
-fn list(client: &Client, parsed: &Parsed, is_json: bool, console: &mut Console<'_>) -> u8 {
+fn list(
+    client: &Client,
+    parsed: &Parsed,
+    is_json: bool,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
     let flags = KeyringFlags::read(parsed);
     let pools = http::block_on(async {
         let switch = flags.local_only.then_some(("local-only", "true"));
         let pools =
             http::read_json::<Option<Vec<Pool>>>(client, parsed, "/v1/operator/keyring", switch);
-        pools.await.map_err(error_text)
-    });
-    let mut pools = match pools {
-        Ok(pools) => pools.unwrap_or_default(),
-        Err(error) => return http::fail(console, error),
-    };
+        pools.await.map_err(agent_error)
+    })?;
+    let mut pools = pools.unwrap_or_default();
     pools.sort_by_key(|pool| (!pool.keyring.wan, pool.keyring.datacenter.clone()));
     let mut status = OK;
     let mut blocks = Vec::new();
@@ -142,7 +137,8 @@ fn list(client: &Client, parsed: &Parsed, is_json: bool, console: &mut Console<'
             (_, error) => {
                 let error =
                     if error.is_empty() { "the agent doesn't report primary keys" } else { error };
-                status = http::fail(console, format_args!("{name} error: {error}"));
+                status = FAILED;
+                console.eprintln(format_args!("{name} error: {error}"));
                 for (member, message) in &pool.messages {
                     console.eprintln(format_args!(
                         "  {}: {}",
@@ -165,7 +161,7 @@ fn list(client: &Client, parsed: &Parsed, is_json: bool, console: &mut Console<'
             console.println("\n==> Done!");
         }
     }
-    status
+    Ok(status)
 }
 
 #[cfg(test)]

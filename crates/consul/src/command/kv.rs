@@ -6,13 +6,15 @@ mod reader;
 use std::borrow::Cow;
 use std::io::Read;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::Bytes;
 use client::{Client, DeleteCondition, KvPair, KvPut, PutCondition};
 use serde::Serialize;
 
 use self::reader::Reader;
 use super::http::{self, with_client};
-use super::{history, output, usage_error};
+use super::outcome::{Failure, Status};
+use super::{cause, history, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 use telemetry::escape;
@@ -144,16 +146,16 @@ const VALUE_SIZE_MAX: u64 = 64 << 20;
 /// Maximum size of an import; a million keys of 256 bytes need a tenth of it.
 const IMPORT_SIZE_MAX: u64 = 4 << 30;
 
-pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = GetFlags::read(parsed);
     let listing = flags.keys || flags.recurse;
     let key = match &parsed.arguments[..] {
         [] => "",
         [key] => strip_slash(key),
-        more => return usage_error(console, &GET, too_many("1", more.len())),
+        more => return Err(Failure::usage(too_many("1", more.len()))),
     };
     if key.is_empty() && !listing {
-        return usage_error(console, &GET, "Error! Missing KEY argument");
+        return Err(Failure::usage("Error! Missing KEY argument"));
     }
     with_client(parsed, console, async |client, console| {
         let at = flags.at.as_deref().map(|text| history::point("at", text)).transpose()?;
@@ -161,7 +163,7 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         let key = &resolve_key(client, parsed, listing).await?;
         if output::wants_json(parsed)? {
             let json = get_json(&reader, &flags, key).await?;
-            console.println(json.ok_or_else(|| no_key(key))?);
+            console.println(json.with_context(|| no_key(key))?);
             return Ok(());
         }
         if flags.keys {
@@ -198,9 +200,7 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
                 write_details(text, pair, Some(&*value).filter(|_| !flags.keys), on_terminal);
             });
         }
-        let Some(pair) = reader.get(key).await? else {
-            return Err(no_key(key));
-        };
+        let pair = reader.get(key).await?.with_context(|| no_key(key))?;
         let value = shown_value(&pair, encode);
         let on_terminal = console.stdout_is_terminal;
         print_chunked(console, [&pair].into_iter(), |text, pair| {
@@ -215,11 +215,7 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
 }
 
 /// Returns the result of `kv get` as JSON; `None` if the one key doesn't exist.
-async fn get_json(
-    reader: &Reader<'_>,
-    flags: &GetFlags,
-    key: &str,
-) -> Result<Option<String>, String> {
+async fn get_json(reader: &Reader<'_>, flags: &GetFlags, key: &str) -> Result<Option<String>> {
     Ok(if flags.keys {
         Some(output::to_json(&list_keys(reader, flags, key).await?))
     } else if flags.recurse {
@@ -230,11 +226,7 @@ async fn get_json(
 }
 
 /// Returns the result of `kv get -keys`. In a current Consul, `-recurse` turns the separator off.
-async fn list_keys(
-    reader: &Reader<'_>,
-    flags: &GetFlags,
-    prefix: &str,
-) -> Result<Vec<String>, String> {
+async fn list_keys(reader: &Reader<'_>, flags: &GetFlags, prefix: &str) -> Result<Vec<String>> {
     let keys = reader.keys(prefix, &flags.separator).await?;
     if flags.recurse && !flags.separator.is_empty() && output::is_current(reader.client) {
         return reader.keys(prefix, "").await;
@@ -246,22 +238,22 @@ fn no_key(key: &str) -> String {
     format!("Error! No key exists at: {key}")
 }
 
-pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = PutFlags::read(parsed);
     let (key, data) = match &parsed.arguments[..] {
-        [] => return usage_error(console, &PUT, "Error! Missing KEY argument"),
+        [] => return Err(Failure::usage("Error! Missing KEY argument")),
         [key] => (strip_slash(key), ""),
         [key, data] => (strip_slash(key), data.as_str()),
-        more => return usage_error(console, &PUT, too_many("1 or 2", more.len())),
+        more => return Err(Failure::usage(too_many("1 or 2", more.len()))),
     };
     if key.is_empty() {
-        return usage_error(console, &PUT, "Error! Missing KEY argument");
+        return Err(Failure::usage("Error! Missing KEY argument"));
     }
     let session = flags.session;
     let locking = flags.acquire || flags.release;
     if locking && session.is_empty() {
         let message = "Error! Missing -session (required with -acquire and -release)";
-        return usage_error(console, &PUT, message);
+        return Err(Failure::usage(message));
     }
     let condition = if flags.cas {
         // An index of 0 means "only if the key doesn't exist", as in the API.
@@ -273,32 +265,25 @@ pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     } else {
         PutCondition::Always
     };
-    let value = read_data(data, VALUE_SIZE_MAX, console).and_then(|value| {
-        if !flags.base64 {
-            return Ok(value);
-        }
-        base64_simd::STANDARD
-            .decode_to_vec(value.trim_ascii())
-            .map_err(|_| "Error! Cannot base 64 decode data".to_owned())
-    });
-    let value = match value {
-        Ok(value) => Bytes::from(value),
-        Err(error) => return http::fail(console, error),
-    };
-    let put = KvPut { key: key.to_owned(), value, flags: flags.flags, condition };
+    let mut value = read_data(data, VALUE_SIZE_MAX, console)?;
+    if flags.base64 {
+        let decoded = base64_simd::STANDARD.decode_to_vec(value.trim_ascii());
+        value = decoded.ok().context("Error! Cannot base 64 decode data")?;
+    }
+    let put = KvPut { key: key.to_owned(), value: value.into(), flags: flags.flags, condition };
     with_client(parsed, console, async |client, console| {
         if flags.cas && flags.modify_index.is_none() {
             // Any response tells whether the index defaults to 0, as in a current Consul.
             let _ = client.status_leader().await;
             if !output::is_current(client) {
-                return Err("Must specify -modify-index with -cas!".to_owned());
+                bail!("Must specify -modify-index with -cas!");
             }
         }
         let put = KvPut { key: resolve_key(client, parsed, false).await?, ..put };
         let written = client
             .kv_put(&put, &http::write_options(parsed))
             .await
-            .map_err(|error| format!("Error! Failed writing data: {error}"))?;
+            .context("Error! Failed writing data")?;
         let key = &put.key;
         let line = match (&put.condition, written) {
             (PutCondition::Always | PutCondition::Unchanged(_), true) => {
@@ -307,38 +292,34 @@ pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             (PutCondition::Acquire(_), true) => format!("Success! Lock acquired on: {key}"),
             (PutCondition::Release(_), true) => format!("Success! Lock released on: {key}"),
             (PutCondition::Unchanged(_), false) => {
-                return Err(format!("Error! Did not write to {key}: CAS failed"));
+                bail!("Error! Did not write to {key}: CAS failed")
             }
-            (PutCondition::Acquire(_), false) => {
-                return Err("Error! Did not acquire lock".to_owned());
-            }
-            (PutCondition::Release(_), false) => {
-                return Err("Error! Did not release lock".to_owned());
-            }
-            (PutCondition::Always, false) => return Err(format!("Error! Did not write to {key}")),
+            (PutCondition::Acquire(_), false) => bail!("Error! Did not acquire lock"),
+            (PutCondition::Release(_), false) => bail!("Error! Did not release lock"),
+            (PutCondition::Always, false) => bail!("Error! Did not write to {key}"),
         };
         console.println(line);
         Ok(())
     })
 }
 
-pub(super) fn delete(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn delete(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = DeleteFlags::read(parsed);
     let key = match &parsed.arguments[..] {
         // An unset variable in a script must not delete everything.
         [] if flags.recurse => {
             let message =
                 "Error! Missing KEY argument\nTo delete all keys, pass \"\" or / as the prefix.";
-            return usage_error(console, &DELETE, message);
+            return Err(Failure::usage(message));
         }
-        [] => return usage_error(console, &DELETE, "Error! Missing KEY argument"),
+        [] => return Err(Failure::usage("Error! Missing KEY argument")),
         [key] => strip_slash(key),
-        more => return usage_error(console, &DELETE, too_many("1", more.len())),
+        more => return Err(Failure::usage(too_many("1", more.len()))),
     };
     let (cas, recurse) = (flags.cas, flags.recurse);
     // Deleting all keys requires an explicit empty prefix.
     if key.is_empty() && !recurse {
-        return usage_error(console, &DELETE, "Error! Missing KEY argument");
+        return Err(Failure::usage("Error! Missing KEY argument"));
     }
     let problem = match (cas, recurse, flags.modify_index.is_some()) {
         (true, true, _) => Some("Cannot specify both -cas and -recurse!"),
@@ -347,22 +328,22 @@ pub(super) fn delete(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         (true, false, true) | (false, _, false) => None,
     };
     if let Some(problem) = problem {
-        return usage_error(console, &DELETE, problem);
+        return Err(Failure::usage(problem));
     }
     with_client(parsed, console, async |client, console| {
         let options = http::write_options(parsed);
         let key = &resolve_key(client, parsed, recurse).await?;
         if recurse {
             let deleted = client.kv_delete_tree(key, &options).await;
-            deleted.map_err(|error| format!("Error! Did not delete prefix {key}: {error}"))?;
+            deleted.with_context(|| format!("Error! Did not delete prefix {key}"))?;
             console.println(format_args!("Success! Deleted keys with prefix: {key}"));
             return Ok(());
         }
         let condition =
             flags.modify_index.map_or(DeleteCondition::Always, DeleteCondition::Unchanged);
         let deleted = client.kv_delete(key, condition, &options).await;
-        if !deleted.map_err(|error| format!("Error! Did not delete key {key}: {error}"))? {
-            return Err(format!("Error! Did not delete key {key}: CAS failed"));
+        if !deleted.with_context(|| format!("Error! Did not delete key {key}"))? {
+            bail!("Error! Did not delete key {key}: CAS failed");
         }
         console.println(format_args!("Success! Deleted key: {key}"));
         Ok(())
@@ -377,16 +358,16 @@ struct ExportedPair {
     value: String,
 }
 
-pub(super) fn export(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn export(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     if let more @ [_, _, ..] = &parsed.arguments[..] {
-        return usage_error(console, &EXPORT, too_many("1", more.len()));
+        return Err(Failure::usage(too_many("1", more.len())));
     }
     with_client(parsed, console, async |client, console| {
         let prefix = &resolve_key(client, parsed, true).await?;
         let pairs = client
             .kv_list(prefix, &http::query_options(parsed))
             .await
-            .map_err(|error| format!("Error querying Consul agent: {error}"))?
+            .context(http::QUERY_ERROR)?
             .value;
         let mut first = true;
         let begun = if pairs.is_empty() { "[]\n" } else { "[" };
@@ -409,23 +390,23 @@ pub(super) fn export(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
     })
 }
 
-pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let data = match &parsed.arguments[..] {
-        [] => return usage_error(console, &IMPORT, "Error! Missing DATA argument"),
+        [] => return Err(Failure::usage("Error! Missing DATA argument")),
         [data] if data.is_empty() => {
-            return usage_error(console, &IMPORT, "Error! Empty DATA argument");
+            return Err(Failure::usage("Error! Empty DATA argument"));
         }
         [data] => data,
-        more => return usage_error(console, &IMPORT, too_many("1", more.len())),
+        more => return Err(Failure::usage(too_many("1", more.len()))),
     };
     let puts = read_data(data, IMPORT_SIZE_MAX, console).and_then(|json| import::decode(&json));
-    let mut puts = match puts {
-        Ok(puts) => puts,
-        Err(reason) if std::path::Path::new(data).is_file() => {
-            return http::fail(console, format_args!("{reason}; to read the file, pass @{data}"));
+    let mut puts = puts.map_err(|reason| {
+        if std::path::Path::new(data).is_file() {
+            anyhow!("{reason:#}; to read the file, pass @{data}")
+        } else {
+            reason
         }
-        Err(reason) => return http::fail(console, reason),
-    };
+    })?;
     let ImportFlags { prefix } = ImportFlags::read(parsed);
     let prefix = prefix.trim_matches('/');
     for put in puts.iter_mut().filter(|_| !prefix.is_empty()) {
@@ -459,17 +440,18 @@ pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
                     } else {
                         client.kv_put_all(std::slice::from_ref(put), &options).await
                     };
-                    let reason = match written {
-                        Ok(true) => None,
-                        Ok(false) => Some("rejected by the server".to_owned()),
-                        Err(reason) => Some(reason.to_string()),
-                    };
-                    if let Some(reason) = reason {
-                        return Err(format!(
+                    let failed = |reason: anyhow::Error| {
+                        let message = format!(
                             "Error! Failed writing data for key {key}: {reason}\n\
                              {count} of {} keys were written before it",
                             puts.len()
-                        ));
+                        );
+                        cause::reword(message, reason)
+                    };
+                    match written {
+                        Ok(true) => {}
+                        Ok(false) => return Err(failed(anyhow!("rejected by the server"))),
+                        Err(reason) => return Err(failed(reason.into())),
                     }
                 }
                 count += 1;
@@ -494,11 +476,16 @@ fn batch_len(puts: &[KvPut]) -> usize {
 }
 
 /// Reads a DATA argument: the text itself, or the content of a file or of standard input.
-pub(super) fn read_data(
+pub(super) fn read_data(data: &str, size_max: u64, console: &mut Console<'_>) -> Result<Vec<u8>> {
+    read_argument(data, size_max, console).map_err(|error| anyhow!("Error! {error:#}"))
+}
+
+/// Like [`read_data`], for commands that begin an error with their own words.
+pub(super) fn read_argument(
     data: &str,
     size_max: u64,
     console: &mut Console<'_>,
-) -> Result<Vec<u8>, String> {
+) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let read = if data == "-" {
         console.stdin.take(size_max + 1).read_to_end(&mut bytes)
@@ -512,10 +499,10 @@ pub(super) fn read_data(
         return Ok(data.as_bytes().to_vec());
     };
     match read {
-        Err(error) if data == "-" => Err(format!("Error! Failed to read stdin: {error}")),
-        Err(error) => Err(format!("Error! Failed to read file: {error}")),
+        Err(error) if data == "-" => Err(anyhow!("Failed to read stdin: {error}")),
+        Err(error) => Err(anyhow!("Failed to read file: {error}")),
         Ok(size) if size as u64 > size_max => {
-            Err(format!("Error! Data exceeds the limit of {} MiB", size_max >> 20))
+            Err(anyhow!("Data exceeds the limit of {} MiB", size_max >> 20))
         }
         Ok(_) => Ok(bytes),
     }
@@ -531,10 +518,10 @@ pub(super) async fn resolve_key(
     client: &Client,
     parsed: &Parsed,
     is_prefix: bool,
-) -> Result<String, String> {
+) -> Result<String> {
     let typed = parsed.arguments.first().map_or("", String::as_str);
     let stored = stored_name(client, typed, is_prefix, &http::query_options(parsed)).await;
-    stored.map(str::to_owned).map_err(|error| format!("Error querying Consul agent: {error}"))
+    stored.map(str::to_owned).context(http::QUERY_ERROR)
 }
 
 /// Returns a key or prefix without its leading slash, unless stored keys start with one.
@@ -620,7 +607,7 @@ fn print_chunked<T>(
     console: &mut Console<'_>,
     items: impl Iterator<Item = T>,
     mut render: impl FnMut(&mut Vec<u8>, T),
-) -> Result<(), String> {
+) -> Result<()> {
     const PIECE_SIZE: usize = 64 << 10;
     let mut piece = Vec::new();
     for item in items {
@@ -633,8 +620,8 @@ fn print_chunked<T>(
     console.write(&piece).map_err(|error| output_error(&error))
 }
 
-fn output_error(reason: &std::io::Error) -> String {
-    format!("Error writing the result: {}", config::reason(reason))
+fn output_error(reason: &std::io::Error) -> anyhow::Error {
+    anyhow!("Error writing the result: {}", config::reason(reason))
 }
 
 #[cfg(test)]

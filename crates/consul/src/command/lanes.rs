@@ -1,5 +1,6 @@
 //! `consul operator limits`.
 
+use anyhow::{Context as _, Result};
 use client::{Client, Lane, LaneUsage};
 
 use super::table::Table;
@@ -35,7 +36,7 @@ pub(super) async fn limits(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<(), String> {
+) -> Result<()> {
     let wants_json = output::wants_json(parsed)?;
     let Budgets { sessions, health, catalog, keys } = Budgets::read(parsed);
     let budgets = [
@@ -47,10 +48,10 @@ pub(super) async fn limits(
     let changes = Vec::from_iter(budgets.into_iter().filter_map(|(lane, it)| Some((lane, it?))));
     if !changes.is_empty() {
         let written = client.set_limits(&changes, &http::write_options(parsed)).await;
-        written.map_err(|error| format!("Error setting limits: {error}"))?;
+        written.context("Error setting limits")?;
     }
     let limits = client.limits(&http::query_options(parsed)).await;
-    let limits = limits.map_err(|error| format!("Error querying limits: {error}"))?;
+    let limits = limits.context("Error querying limits")?;
     if wants_json {
         output::print_json(console, &limits);
         return Ok(());

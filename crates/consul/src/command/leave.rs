@@ -1,6 +1,9 @@
 //! `consul leave`.
 
-use super::{OK, http, usage_error};
+use anyhow::Context as _;
+
+use super::http;
+use super::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 
@@ -14,26 +17,15 @@ pub(super) const SYNTAX: Syntax = Syntax {
     flags: &[http::AGENT, http::RPC],
 };
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     if !parsed.arguments.is_empty() {
         let message = format!("Error found unexpected args: [{}]", parsed.arguments.join(" "));
-        return usage_error(console, &SYNTAX, message);
+        return Err(Failure::usage(message));
     }
-    let client = match http::client_with_rpc_addr(parsed, console) {
-        Ok(client) => client,
-        Err(error) => return http::fail(console, http::connect_error(&error)),
-    };
-    let done = http::block_on(async {
-        let done = client.agent_leave().await;
-        done.map_err(|error| format!("Error leaving: {error}"))
-    });
-    match done {
-        Ok(()) => {
-            console.println("Graceful leave complete");
-            OK
-        }
-        Err(error) => http::fail(console, error),
-    }
+    let client = http::client_with_rpc_addr(parsed, console)?;
+    http::block_on(async { client.agent_leave().await.context("Error leaving") })?;
+    console.println("Graceful leave complete");
+    Ok(OK)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::{
     Cleanup, Client, Error, HeldLock, HeldSlot, Lock, LockError, LockOptions, NewSession,
     Semaphore, SemaphoreOptions,
@@ -12,8 +13,9 @@ use tokio::signal::unix::SignalKind;
 use tokio::time::timeout;
 
 use super::child::{self, Child, Stdin};
+use super::http;
+use super::outcome::{Failure, OK, Status};
 use super::remote_session::bind_to_server;
-use super::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{GoTime, Parsed, Syntax, flags};
 
@@ -64,7 +66,7 @@ const KEY: &str = ".lock";
 const GRACE: Duration = Duration::from_secs(5);
 
 /// Exit status for a failed child with `-child-exit-code`.
-const CHILD_FAILED: u8 = 2;
+const CHILD_FAILED: Status = Status(2);
 
 /// The parsed command line.
 struct LockCommand {
@@ -99,35 +101,27 @@ enum Held {
 
 /// Reasons to stop waiting for the child.
 enum StopCause {
-    ChildExited(Result<Option<String>, String>),
+    /// Contains the message, unless the child has succeeded.
+    ChildExited(Option<String>),
     Signal,
     LockLost,
 }
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let command = match LockCommand::read(parsed, console) {
-        Ok(command) => command,
-        Err(error) => return usage_error(console, &SYNTAX, error),
-    };
-    let client = match http::client(parsed, console) {
-        Ok(client) => client,
-        Err(error) => return http::fail(console, http::connect_error(&error)),
-    };
-    match http::block_on(command.execute(&client, console)) {
-        Ok(status) => status,
-        Err(error) => http::fail(console, error),
-    }
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    let command = LockCommand::read(parsed, console).map_err(Failure::usage)?;
+    let client = http::client(parsed, console)?;
+    Ok(http::block_on(command.execute(&client, console))?)
 }
 
 impl LockCommand {
-    fn read(parsed: &Parsed, console: &Console<'_>) -> Result<Self, String> {
+    fn read(parsed: &Parsed, console: &Console<'_>) -> Result<Self> {
         let flags = LockFlags::read(parsed);
         let limit = u64::try_from(flags.n).unwrap_or(0);
         if limit == 0 {
-            return Err("Lock holder limit must be positive".to_owned());
+            bail!("Lock holder limit must be positive");
         }
         let [prefix, program, arguments @ ..] = parsed.arguments.as_slice() else {
-            return Err("Key prefix and child command must be specified".to_owned());
+            bail!("Key prefix and child command must be specified");
         };
         let prefix = clean_path(prefix.strip_prefix('/').unwrap_or(prefix));
         let line = parsed.arguments[1..].join(" ");
@@ -142,13 +136,13 @@ impl LockCommand {
         };
         let try_timeout = match (&flags.timeout, flags.try_.as_str()) {
             (Some(time), _) => {
-                Some(time.to_std().ok_or("Timeout must be positive")?).filter(|it| !it.is_zero())
+                Some(time.to_std().context("Timeout must be positive")?).filter(|it| !it.is_zero())
             }
             (None, "") => None,
             (None, text) => Some(try_time(text)?),
         };
         let monitor_retries = u32::try_from(flags.monitor_retry)
-            .map_err(|_| "Number for 'monitor-retry' must be >= 0".to_owned())?;
+            .map_err(|_| anyhow!("Number for 'monitor-retry' must be >= 0"))?;
         let input = if flags.pass_stdin { Stdin::Inherit } else { Stdin::Null };
         Ok(Self {
             prefix,
@@ -167,47 +161,36 @@ impl LockCommand {
     }
 
     /// Acquires the lock, runs the child, releases the lock, and returns the exit status.
-    async fn execute(&self, client: &Client, console: &mut Console<'_>) -> Result<u8, String> {
+    async fn execute(&self, client: &Client, console: &mut Console<'_>) -> Result<Status> {
         // Signals that the terminal sends for Ctrl-C and Ctrl-\, and when it is closed.
         let stop = http::stop_signal(&[SignalKind::hangup(), SignalKind::quit()])?;
         let mut stop = pin!(stop);
         let contest = self.create_lock(client, console).await?;
         self.log_verbose(console, "Attempting lock acquisition");
-        let held = match contest
-            .acquire(
-                async {
-                    let _ = stop.as_mut().await;
-                },
-                self.try_timeout,
-            )
-            .await
-        {
-            Ok(Some(held)) => held,
-            Ok(None) => {
-                return Err("Shutdown triggered or timeout during lock acquisition".to_owned());
-            }
-            Err(error) => return Err(format!("Lock acquisition failed: {error}")),
+        let stopped = async {
+            let _ = stop.as_mut().await;
         };
+        let held =
+            contest.acquire(stopped, self.try_timeout).await.context("Lock acquisition failed")?;
+        let held = held.context("Shutdown triggered or timeout during lock acquisition")?;
         let is_content = self.run_child(&held, stop, console).await;
-        if let Err(error) = held.release().await {
-            return Err(format!("Lock release failed: {error}"));
-        }
+        held.release().await.context("Lock release failed")?;
         match contest.clean_up().await {
             Ok(Cleanup::Removed | Cleanup::Absent) => {
                 self.log_verbose(console, "Cleanup succeeded")
             }
             Err(LockError::InUse(_)) => self.log_verbose(console, "Cleanup aborted, lock in use"),
-            Err(error) => return Err(format!("Lock cleanup failed: {error}")),
+            Err(error) => return Err(error).context("Lock cleanup failed"),
         }
         Ok(if is_content || !self.report_child_status { OK } else { CHILD_FAILED })
     }
 
     /// Returns whether the lock may be in another datacenter than the agent.
-    async fn is_remote(&self, client: &Client) -> Result<bool, String> {
+    async fn is_remote(&self, client: &Client) -> Result<bool> {
         let local = match client.agent_node_and_datacenter().await {
             Ok((_, datacenter)) => Some(datacenter),
             Err(error @ (Error::Request { .. } | Error::Body(_))) => {
-                return Err(format!("Error querying Consul agent: {error}"));
+                return Err(error).context(http::QUERY_ERROR);
             }
             // A token without read access to the agent may still acquire locks.
             Err(_) => None,
@@ -219,7 +202,7 @@ impl LockCommand {
         &self,
         client: &Client,
         console: &mut Console<'_>,
-    ) -> Result<LockOrSemaphore, String> {
+    ) -> Result<LockOrSemaphore> {
         const RETRY_TIME: Duration = Duration::from_secs(1);
         let is_remote = self.is_remote(client).await?;
         let session = async |defaults: NewSession| {
@@ -227,7 +210,7 @@ impl LockCommand {
             if is_remote {
                 bind_to_server(&mut session, client, &self.datacenter).await?;
             }
-            Ok::<_, String>(session)
+            anyhow::Ok(session)
         };
         if self.limit == 1 {
             let key = join_path(&self.prefix, KEY);
@@ -293,14 +276,16 @@ impl LockCommand {
             biased;
             _ = stop.as_mut() => StopCause::Signal,
             () = held.lost() => StopCause::LockLost,
-            status = child.wait() => StopCause::ChildExited(status.map(child::exit_error).map_err(|error| error.to_string())),
+            status = child.wait() => {
+                StopCause::ChildExited(status.map_or_else(|it| Some(it.to_string()), child::exit_error))
+            }
         };
         match end {
-            StopCause::ChildExited(Ok(None)) => {
+            StopCause::ChildExited(None) => {
                 self.log_verbose(console, "Child terminated, releasing lock");
                 true
             }
-            StopCause::ChildExited(Ok(Some(error)) | Err(error)) => {
+            StopCause::ChildExited(Some(error)) => {
                 self.failed(console, &error);
                 self.log_verbose(console, "Child terminated, releasing lock");
                 false
@@ -402,12 +387,12 @@ impl Held {
     }
 }
 
-fn try_time(text: &str) -> Result<Duration, String> {
+fn try_time(text: &str) -> Result<Duration> {
     let time =
-        GoDuration::parse(text).map_err(|error| format!("Error parsing try timeout: {error}"))?;
+        GoDuration::parse(text).map_err(|error| anyhow!("Error parsing try timeout: {error}"))?;
     match u64::try_from(time.0) {
         Ok(nanoseconds) if nanoseconds > 0 => Ok(Duration::from_nanos(nanoseconds)),
-        _ => Err("Try timeout must be positive".to_owned()),
+        _ => Err(anyhow!("Try timeout must be positive")),
     }
 }
 

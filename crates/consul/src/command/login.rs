@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, Method, WriteOptions};
 use platform::file::{Readers, replace};
 use serde_json::{Map, json};
 
-use super::{http, token_file};
+use super::{cause, http, token_file};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -48,11 +49,7 @@ pub(super) const LOGOUT: Syntax = Syntax {
     flags: &[http::DATACENTER, http::STALE, http::AGENT],
 };
 
-pub(super) async fn login(
-    client: &Client,
-    parsed: &Parsed,
-    _: &mut Console<'_>,
-) -> Result<(), String> {
+pub(super) async fn login(client: &Client, parsed: &Parsed, _: &mut Console<'_>) -> Result<()> {
     let flags = LoginFlags::read(parsed);
     let required = [
         ("method", &flags.method),
@@ -60,51 +57,47 @@ pub(super) async fn login(
         ("token-sink-file", &flags.token_sink_file),
     ];
     if let Some((name, _)) = required.iter().find(|(_, value)| value.is_empty()) {
-        return Err(format!("Missing required '-{name}' flag"));
+        bail!("Missing required '-{name}' flag");
     }
     if !["", "jwt", "kubernetes"].contains(&TypeFlag::read(parsed).r#type.as_str()) {
-        return Err("-type must be jwt or kubernetes".to_owned());
+        bail!("-type must be jwt or kubernetes");
     }
     let mut meta = Map::new();
     for pair in &flags.meta {
         let (key, value) = pair
             .split_once('=')
-            .ok_or_else(|| format!("Invalid -meta {pair:?}: expected key=value"))?;
+            .with_context(|| format!("Invalid -meta {pair:?}: expected key=value"))?;
         meta.insert(key.to_owned(), value.into());
     }
     let bearer = token_file::first([(&*flags.bearer_token_file, "")])
-        .map_err(|error| format!("Error reading the bearer token: {error}"))?;
+        .context("Error reading the bearer token")?;
     let (body, options) = (
         json!({"AuthMethod": flags.method, "BearerToken": bearer, "Meta": meta}),
         http::write_options(parsed),
     );
     let token = client.send_json(Method::POST, ("/v1/acl/login", ""), Some(&body), &options).await;
-    let token = token.map_err(|error| match &error {
+    let token = token.map_err(|error| {
         // That is the original's answer, which other programs look for.
-        client::Error::Unexpected { code: 403, body } if body.contains("ACL not found") => {
-            format!("Error logging in: there is no auth method {:?}: {error}", flags.method)
+        if cause::is_acl_not_found(&error) {
+            anyhow!(error).context(format!("there is no auth method {:?}", flags.method))
+        } else {
+            error.into()
         }
-        _ => format!("Error logging in: {error}"),
-    })?;
+    });
+    let token = token.context("Error logging in")?;
     let secret = token["SecretID"].as_str().unwrap_or_default();
     if let Err(error) =
         replace(Path::new(&flags.token_sink_file), secret.as_bytes(), Readers::Owner)
     {
         // No one could use or delete the token.
         let _ = log_out(client, &WriteOptions { token: secret.to_owned(), ..options }).await;
-        return Err(format!("Error writing {}: {error}", flags.token_sink_file));
+        bail!("Error writing {}: {error}", flags.token_sink_file);
     }
     Ok(())
 }
 
-pub(super) async fn logout(
-    client: &Client,
-    parsed: &Parsed,
-    _: &mut Console<'_>,
-) -> Result<(), String> {
-    log_out(client, &http::write_options(parsed))
-        .await
-        .map_err(|error| format!("Error destroying token: {error}"))
+pub(super) async fn logout(client: &Client, parsed: &Parsed, _: &mut Console<'_>) -> Result<()> {
+    log_out(client, &http::write_options(parsed)).await.context("Error destroying token")
 }
 
 async fn log_out(client: &Client, options: &WriteOptions) -> Result<(), client::Error> {

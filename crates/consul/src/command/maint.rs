@@ -1,8 +1,10 @@
 //! `consul maint`.
 
+use anyhow::{Context as _, Result};
 use client::{Client, HealthCheck, Maintenance};
 
-use super::{OK, http, output, usage_error};
+use super::outcome::{Failure, Status};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -31,51 +33,37 @@ pub(super) const SYNTAX: Syntax = Syntax {
     flags: &[MaintFlags::TABLE, output::FORMAT, http::AGENT],
 };
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = MaintFlags::read(parsed);
     let (enable, disable) = (flags.enable, flags.disable);
     let (reason, service) = (&flags.reason, &flags.service);
     let change = match (enable, disable) {
         (true, true) => {
             let message = "Only one of -enable or -disable may be provided";
-            return usage_error(console, &SYNTAX, message);
+            return Err(Failure::usage(message));
         }
         (false, _) if !reason.is_empty() => {
-            return usage_error(console, &SYNTAX, "Reason may only be provided with -enable");
+            return Err(Failure::usage("Reason may only be provided with -enable"));
         }
         (false, false) if !service.is_empty() => {
-            return usage_error(console, &SYNTAX, "Service requires either -enable or -disable");
+            return Err(Failure::usage("Service requires either -enable or -disable"));
         }
         (true, false) => Some(Maintenance::Begin(reason)),
         (false, true) => Some(Maintenance::End),
         (false, false) => None,
     };
-    let is_json = match output::wants_json(parsed) {
-        Ok(true) if change.is_some() => {
-            return usage_error(console, &SYNTAX, "-format=json applies only to the list");
-        }
-        Ok(is_json) => is_json,
-        Err(error) => return usage_error(console, &SYNTAX, error),
-    };
-    let client = match http::client(parsed, console) {
-        Ok(client) => client,
-        Err(error) => return http::fail(console, http::connect_error(&error)),
-    };
-    let outcome = http::block_on(async {
-        match change {
-            Some(change) => set_maintenance(&client, service, change).await,
-            None => list_maintenance(&client, is_json, console).await,
-        }
-    });
-    match outcome {
-        Ok(lines) => {
-            for line in lines {
-                console.println(line);
-            }
-            OK
-        }
-        Err(error) => http::fail(console, error),
+    let is_json = output::wants_json(parsed).map_err(Failure::usage)?;
+    if is_json && change.is_some() {
+        return Err(Failure::usage("-format=json applies only to the list"));
     }
+    http::with_client(parsed, console, async |client, console| {
+        let lines = match change {
+            Some(change) => set_maintenance(client, service, change).await?,
+            None => list_maintenance(client, is_json, console).await?,
+        };
+        lines.iter().for_each(|line| console.println(line));
+        Ok(())
+    })
 }
 
 /// Enables or disables maintenance mode and returns the lines to print.
@@ -83,18 +71,18 @@ async fn set_maintenance(
     client: &Client,
     service: &str,
     change: Maintenance<'_>,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>> {
     let (doing, done) = match change {
         Maintenance::Begin(_) => ("enabling", "enabled"),
         Maintenance::End => ("disabling", "disabled"),
     };
     if service.is_empty() {
         let changed = client.agent_maintenance(change).await;
-        changed.map_err(|error| format!("Error {doing} node maintenance: {error}"))?;
+        changed.with_context(|| format!("Error {doing} node maintenance"))?;
         return Ok(vec![format!("Node maintenance is now {done}")]);
     }
     let changed = client.agent_service_maintenance(service, change).await;
-    changed.map_err(|error| format!("Error {doing} service maintenance: {error}"))?;
+    changed.with_context(|| format!("Error {doing} service maintenance"))?;
     Ok(vec![format!("Service maintenance is now {done} for {service:?}")])
 }
 
@@ -103,9 +91,8 @@ async fn list_maintenance(
     client: &Client,
     is_json: bool,
     console: &Console<'_>,
-) -> Result<Vec<String>, String> {
-    let checks = client.agent_checks().await;
-    let checks = checks.map_err(|error| format!("Error getting checks: {error}"))?;
+) -> Result<Vec<String>> {
+    let checks = client.agent_checks().await.context("Error getting checks")?;
     let (mut lines, mut listed) = (Vec::new(), Vec::new());
     let mut entry = |kind: &str, name: String, check: &HealthCheck| {
         let reason = format!("  Reason: {}", console.escape(&check.notes));

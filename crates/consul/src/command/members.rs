@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::Context as _;
 use client::Member;
 use model::member_tags::{MemberRole, MemberTags};
 
+use super::outcome::{Failure, OK, Status};
 use super::table::Table;
-use super::{OK, http, output, usage_error};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -35,41 +37,29 @@ pub(super) const SYNTAX: Syntax = Syntax {
 };
 
 /// Exit status if no member matches, as in the original.
-const NO_MEMBERS: u8 = 2;
+const NO_MEMBERS: Status = Status(2);
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = MembersFlags::read(parsed);
-    let wanted = match gocompat::re2::compile(flags.status.as_bytes()) {
-        Ok(wanted) => wanted,
-        Err(error) => {
-            let message = format!("Failed to compile status regexp: {error}");
-            return usage_error(console, &SYNTAX, message);
-        }
-    };
-    let client = match http::client_with_rpc_addr(parsed, console) {
-        Ok(client) => client,
-        Err(error) => return http::fail(console, http::connect_error(&error)),
-    };
-    let members = http::block_on(async {
+    let wanted = gocompat::re2::compile(flags.status.as_bytes())
+        .map_err(|error| Failure::usage(format!("Failed to compile status regexp: {error}")))?;
+    let client = http::client_with_rpc_addr(parsed, console)?;
+    let mut members = http::block_on(async {
         let members = client.agent_members_matching(flags.wan, &flags.filter).await;
-        members.map_err(|error| format!("Error retrieving members: {error}"))
-    });
-    let mut members = match members {
-        Ok(members) => members,
-        Err(error) => return http::fail(console, error),
-    };
+        members.context("Error retrieving members")
+    })?;
     members.retain(|member| wanted.is_match(status(member).as_bytes()));
     members.sort_by(|a, b| a.name.cmp(&b.name));
     let is_current = output::is_current(&client);
     if is_current {
         members.sort_by_key(|member| !MemberTags::parse(&member.tags).is_server());
     }
-    let status = output::print(parsed, console, &members, |console| match members.as_slice() {
+    output::print(parsed, console, &members, |console| match members.as_slice() {
         [] => {}
         members if flags.detailed => detailed(members).print(console),
         members => plain(members, is_current).print(console),
-    });
-    if status == OK && members.is_empty() { NO_MEMBERS } else { status }
+    })?;
+    Ok(if members.is_empty() { NO_MEMBERS } else { OK })
 }
 
 fn plain(members: &[Member], has_segments: bool) -> Table {

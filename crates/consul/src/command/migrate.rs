@@ -14,19 +14,21 @@ mod tests;
 
 use std::path::PathBuf;
 
+use anyhow::{Result, bail};
 use config::{FileReview, Finding, Host, Verdict};
 use serde::Serialize;
 
 pub(super) use self::back::{BACK, back};
 pub(super) use self::takeover::{TAKEOVER, takeover};
+use super::http;
+use super::outcome::{Failure, OK, Status};
 use super::output::{FORMAT, print_json, wants_json};
 use super::snapshot::printable;
-use super::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 
 /// The exit status if the installation uses something that is missing here.
-const INCOMPLETE: u8 = 2;
+const INCOMPLETE: Status = Status(2);
 
 pub(super) const CHECK: Syntax = Syntax {
     name: "migrate check",
@@ -51,43 +53,37 @@ struct Section {
     missing: Vec<String>,
 }
 
-pub(super) fn check(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn check(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     if parsed.arguments.is_empty() && http::AgentFlags::read(parsed).http_addr.is_none() {
         let message = "Must specify a configuration file or directory, or -http-addr";
-        return usage_error(console, &CHECK, message);
+        return Err(Failure::usage(message));
     }
-    let is_json = match wants_json(parsed) {
-        Ok(is_json) => is_json,
-        Err(why) => return usage_error(console, &CHECK, why),
-    };
-    let sections = match review(parsed, console) {
-        Ok(sections) => sections,
-        Err(why) => return http::fail(console, why),
-    };
+    let is_json = wants_json(parsed).map_err(Failure::usage)?;
+    let sections = review(parsed, console)?;
     if is_json {
         print_json(console, &sections);
     } else {
         print(&sections, console);
     }
-    if sections.iter().all(|section| section.missing.is_empty()) { OK } else { INCOMPLETE }
+    Ok(if sections.iter().all(|section| section.missing.is_empty()) { OK } else { INCOMPLETE })
 }
 
-fn review(parsed: &Parsed, console: &mut Console<'_>) -> Result<Vec<Section>, String> {
+fn review(parsed: &Parsed, console: &mut Console<'_>) -> Result<Vec<Section>> {
     let sources = Vec::from_iter(parsed.arguments.iter().map(PathBuf::from));
     let mut sections = if sources.is_empty() { Vec::new() } else { review_files(&sources)? };
     if http::AgentFlags::read(parsed).http_addr.is_some() {
-        let client = http::client(parsed, console).map_err(|why| http::connect_error(&why))?;
+        let client = http::client(parsed, console)?;
         sections.push(http::block_on(cluster::review(&client, &http::query_options(parsed)))?);
     }
     Ok(sections)
 }
 
-fn review_files(sources: &[PathBuf]) -> Result<Vec<Section>, String> {
+fn review_files(sources: &[PathBuf]) -> Result<Vec<Section>> {
     let config::Review { files, errors, warnings, defaults } =
         config::review(sources, &Host::detect());
     if files.is_empty() {
         let heading = "Found no readable .hcl or .json file".to_owned();
-        return Err([vec![heading], errors].concat().join("\n"));
+        bail!([vec![heading], errors].concat().join("\n"));
     }
     let merged = (!errors.is_empty() || !warnings.is_empty()).then(|| Section {
         source: "All files together".to_owned(),

@@ -1,6 +1,9 @@
 //! `consul monitor`.
 
-use super::{OK, http};
+use anyhow::{Context as _, anyhow};
+
+use super::http;
+use super::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -32,12 +35,9 @@ enum StreamEnd {
     OutputClosed,
 }
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = MonitorFlags::read(parsed);
-    let client = match http::client_with_rpc_addr(parsed, console) {
-        Ok(client) => client,
-        Err(error) => return http::fail(console, http::connect_error(&error)),
-    };
+    let client = http::client_with_rpc_addr(parsed, console)?;
     let level = flags.log_level.to_uppercase();
     let ended = http::block_on(async {
         let lines = if flags.log_json {
@@ -45,12 +45,11 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
         } else {
             client.agent_monitor(&level).await
         };
-        let mut lines = lines.map_err(|error| match error {
-            client::Error::Unexpected { code: 400, body } => {
-                format!("Error starting monitor: {body}")
-            }
-            other => format!("Error starting monitor: {other}"),
-        })?;
+        let lines = lines.map_err(|error| match error {
+            client::Error::Unexpected { code: 400, body } => anyhow!(body),
+            other => other.into(),
+        });
+        let mut lines = lines.context("Error starting monitor")?;
         let follow = async {
             while let Ok(Some(piece)) = lines.next().await {
                 let written = console.write(&piece).and_then(|()| console.stdout.flush());
@@ -61,14 +60,12 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             Ok(StreamEnd::Disconnected)
         };
         http::until_signal(follow).await
-    });
+    })?;
     match ended {
-        Ok(Some(StreamEnd::Disconnected)) => http::fail(
-            console,
+        Some(StreamEnd::Disconnected) => Err(Failure::new(
             "Remote side ended the monitor! This usually means that the\nremote side has exited or crashed.",
-        ),
-        Ok(Some(StreamEnd::OutputClosed) | None) => OK,
-        Err(error) => http::fail(console, error),
+        )),
+        Some(StreamEnd::OutputClosed) | None => Ok(OK),
     }
 }
 

@@ -1,10 +1,12 @@
 //! `consul operator raft`.
 
+use anyhow::{Context as _, Result, bail};
 use client::{Client, RaftServer};
 use serde::{Deserialize, Serialize};
 
+use super::outcome::{FAILED, Failure, OK, Status};
 use super::table::Table;
-use super::{FAILED, OK, http, output};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{ParseError, Parsed, Syntax, flags};
 
@@ -35,6 +37,8 @@ pub(super) const RAFT: Syntax = Syntax {
     flags: &[RaftFlags::TABLE, output::FORMAT, http::STALE, http::DATACENTER, http::AGENT],
 };
 
+const SUBCOMMAND_ERROR: &str = "Operator \"raft\" subcommand failed";
+
 /// The requested action.
 enum Action {
     List,
@@ -42,7 +46,7 @@ enum Action {
     Transfer,
 }
 
-pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     // Flag parsing stops at a subcommand, so the flags on both sides of it are parsed again.
     let (word, rest) = match &parsed.arguments[..] {
         [] => (None, &[][..]),
@@ -60,37 +64,31 @@ pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             }
             Err(ParseError::Help) => {
                 console.println(RAFT.help());
-                return FAILED;
+                return Ok(FAILED);
             }
-            Err(ParseError::Invalid(message)) => return fail(console, message),
+            Err(ParseError::Invalid(message)) => return Err(failure(&message)),
         }
     };
     let flags = RaftFlags::read(parsed);
     if flags.remove_peer && (flags.list_peers || word.is_some_and(|word| word != "remove-peer")) {
-        return fail(console, "-remove-peer cannot be combined with another action");
+        return Err(failure("-remove-peer cannot be combined with another action"));
     }
     let action = match word {
         Some("list-peers") => Action::List,
         Some("remove-peer") => Action::Remove,
         Some("transfer-leader") => Action::Transfer,
-        Some(other) => return unknown_subcommand(console, other),
+        Some(other) => return Err(unknown_subcommand(other)),
         None if flags.list_peers => Action::List,
         None if flags.remove_peer => Action::Remove,
         None if peer(parsed).is_some() => {
-            return fail(
-                console,
-                "-address and -id need the action remove-peer or transfer-leader",
-            );
+            return Err(failure("-address and -id need the action remove-peer or transfer-leader"));
         }
         None => {
             console.println(RAFT.help());
-            return OK;
+            return Ok(OK);
         }
     };
-    let client = match http::client(parsed, console) {
-        Ok(client) => client,
-        Err(error) => return http::fail(console, http::connect_error(&error)),
-    };
+    let client = http::client(parsed, console)?;
     let done = http::block_on(async {
         match action {
             Action::List => list(&client, parsed, console).await,
@@ -98,16 +96,15 @@ pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             Action::Transfer => transfer(&client, parsed, console).await,
         }
     });
-    done.map_or_else(|error| fail(console, error), |()| OK)
+    done.context(SUBCOMMAND_ERROR)?;
+    Ok(OK)
 }
 
-fn unknown_subcommand(console: &mut Console<'_>, word: &str) -> u8 {
-    let status = fail(console, format_args!("unknown subcommand {word:?}"));
+fn unknown_subcommand(word: &str) -> Failure {
     let names = ["list-peers", "remove-peer", "transfer-leader"];
-    if let Some(near) = crate::flags::suggest(word, names.into_iter()) {
-        console.eprintln(format_args!("did you mean 'consul operator raft {near}'?"));
-    }
-    status
+    let near = crate::flags::suggest(word, names.into_iter());
+    let hint = near.map(|near| format!("\ndid you mean 'consul operator raft {near}'?"));
+    failure(&format!("unknown subcommand {word:?}{}", hint.unwrap_or_default()))
 }
 
 /// A server of the Raft configuration, with the fields that [`RaftServer`] lacks.
@@ -128,7 +125,7 @@ struct Configuration {
     servers: Option<Vec<Peer>>,
 }
 
-async fn list(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Result<(), String> {
+async fn list(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Result<()> {
     const COLUMNS: [&str; 8] = [
         "Node",
         "ID",
@@ -140,8 +137,8 @@ async fn list(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Re
         "Trails Leader By",
     ];
     let is_json = output::wants_json(parsed)?;
-    let read = http::read_json(client, parsed, "/v1/operator/raft/configuration", None).await;
-    let Configuration { servers } = read.map_err(|error| error.to_string())?;
+    let Configuration { servers } =
+        http::read_json(client, parsed, "/v1/operator/raft/configuration", None).await?;
     let peers = servers.unwrap_or_default();
     if is_json {
         output::print_json(console, &peers);
@@ -174,30 +171,24 @@ async fn list(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Re
     Ok(())
 }
 
-async fn remove(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Result<(), String> {
-    let peer = peer(parsed).ok_or("an address is required for the peer to remove")?;
+async fn remove(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Result<()> {
+    let peer = peer(parsed).context("an address is required for the peer to remove")?;
     let RaftFlags { address, id, .. } = RaftFlags::read(parsed);
     if !id.is_empty() && id != peer {
         console.eprintln("Warning: -id has no effect beside -address");
     }
-    let removed = client.raft_remove_peer(&peer, &http::write_options(parsed)).await;
-    removed.map_err(|error| error.to_string())?;
+    client.raft_remove_peer(&peer, &http::write_options(parsed)).await?;
     let kind = if address.is_empty() && output::is_current(client) { "id" } else { "address" };
     console.println(format_args!("Removed peer with {kind} {peer:?}"));
     Ok(())
 }
 
-async fn transfer(
-    client: &Client,
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<(), String> {
+async fn transfer(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Result<()> {
     if let Some(argument) = parsed.arguments.iter().find(|word| *word != "transfer-leader") {
-        return Err(format!("unexpected argument {argument:?}: name the new leader with -id"));
+        bail!("unexpected argument {argument:?}: name the new leader with -id");
     }
     let id = peer(parsed).unwrap_or_default();
-    let transferred = client.raft_transfer_leader(&id, &http::write_options(parsed)).await;
-    transferred.map_err(|error| error.to_string())?;
+    client.raft_transfer_leader(&id, &http::write_options(parsed)).await?;
     console.println("Success");
     Ok(())
 }
@@ -208,8 +199,8 @@ fn peer(parsed: &Parsed) -> Option<String> {
     [address, id].into_iter().find(|text| !text.is_empty())
 }
 
-fn fail(console: &mut Console<'_>, reason: impl std::fmt::Display) -> u8 {
-    http::fail(console, format_args!("Operator \"raft\" subcommand failed: {reason}"))
+fn failure(reason: &str) -> Failure {
+    Failure::new(format!("{SUBCOMMAND_ERROR}: {reason}"))
 }
 
 #[cfg(test)]

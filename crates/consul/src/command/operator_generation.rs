@@ -1,6 +1,9 @@
 //! `consul operator keep-generation`.
 
+use anyhow::Context as _;
+
 use super::http;
+use super::outcome::{Failure, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 
@@ -15,13 +18,13 @@ pub(super) const KEEP: Syntax = Syntax {
     flags: &[http::AGENT],
 };
 
-pub(super) fn keep(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn keep(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let [id] = &parsed.arguments[..] else {
-        return http::fail(console, "Expected the id of one generation; consul doctor shows them");
+        return Err(Failure::new("Expected the id of one generation; consul doctor shows them"));
     };
     http::with_client(parsed, console, async |client, console| {
         let fenced = client.keep_generation(id, &http::write_options(parsed)).await;
-        let fenced = fenced.map_err(|error| format!("Error keeping generation {id}: {error}"))?;
+        let fenced = fenced.with_context(|| format!("Error keeping generation {id}"))?;
         console.println(format_args!(
             "Generation {id} is kept. Client agents move to it when no server of their own is alive."
         ));

@@ -9,8 +9,8 @@ use anyhow::{Context as _, bail, ensure};
 use doctor::facts::{DataDir, Peer};
 use platform::file::{Readers, replace};
 
+use super::outcome::{Failure, OK, Status};
 use super::table::Table;
-use super::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -34,16 +34,15 @@ pub(super) const SYNTAX: Syntax = Syntax {
     flags: &[RecoverFlags::TABLE],
 };
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = RecoverFlags::read(parsed);
     let dir = &flags.data_dir;
     if dir.is_empty() {
-        return usage_error(console, &SYNTAX, "The flag -data-dir is required.");
+        return Err(Failure::usage("The flag -data-dir is required."));
     }
-    match recover(Path::new(dir), &parsed.arguments, console) {
-        Ok(()) => OK,
-        Err(error) => http::fail(console, format!("Error recovering {dir}: {error:#}")),
-    }
+    recover(Path::new(dir), &parsed.arguments, console)
+        .with_context(|| format!("Error recovering {dir}"))?;
+    Ok(OK)
 }
 
 fn recover(dir: &Path, servers: &[String], console: &mut Console<'_>) -> anyhow::Result<()> {

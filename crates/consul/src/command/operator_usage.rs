@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::{Context as _, Result};
 use client::{Client, Usage};
 
 use super::table::Table;
@@ -33,11 +34,11 @@ pub(super) async fn instances(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<(), String> {
+) -> Result<()> {
     let (is_json, is_global) =
         (output::wants_json(parsed)?, UsageFlags::read(parsed).all_datacenters);
     let report = client.usage(is_global, &http::query_options(parsed)).await;
-    let report = report.map_err(|error| format!("Error fetching usage information: {error}"))?;
+    let report = report.context("Error fetching usage information")?;
     if is_json {
         output::print_json(console, &report);
         return Ok(());

@@ -1,10 +1,10 @@
 //! The flag `-format`, output as JSON, and the choice between the layouts of Consul 0.7 and of a current one.
 
+use anyhow::{Result, anyhow};
 use client::Client;
 use model::BehaviorChange;
 use serde::Serialize;
 
-use super::{OK, http};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, flags};
 
@@ -18,16 +18,16 @@ flags! {
 
 pub(super) const FORMAT: &[Flag] = FormatFlag::TABLE;
 
-pub(super) fn wants_json(parsed: &Parsed) -> Result<bool, String> {
+pub(super) fn wants_json(parsed: &Parsed) -> Result<bool> {
     is_json(&FormatFlag::read(parsed).format)
 }
 
 /// Returns whether the name of a format is that of JSON.
-pub(super) fn is_json(format: &str) -> Result<bool, String> {
+pub(super) fn is_json(format: &str) -> Result<bool> {
     match format {
         "json" => Ok(true),
         "pretty" | "text" => Ok(false),
-        other => Err(format!("Unknown format {other:?}: expected pretty or json")),
+        other => Err(anyhow!("Unknown format {other:?}: expected pretty or json")),
     }
 }
 
@@ -45,19 +45,19 @@ pub(super) fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string_pretty(value).expect("the keys of all maps are strings")
 }
 
-/// Prints a result as JSON or with `pretty`, as `-format` says, and returns the exit status.
+/// Prints a result as JSON or with `pretty`, as `-format` says.
 pub(super) fn print<T: Serialize>(
     parsed: &Parsed,
     console: &mut Console<'_>,
     value: &T,
     pretty: impl FnOnce(&mut Console<'_>),
-) -> u8 {
-    match wants_json(parsed) {
-        Ok(true) => print_json(console, value),
-        Ok(false) => pretty(console),
-        Err(error) => return http::fail(console, error),
+) -> Result<()> {
+    if wants_json(parsed)? {
+        print_json(console, value);
+    } else {
+        pretty(console);
     }
-    OK
+    Ok(())
 }
 
 #[cfg(test)]

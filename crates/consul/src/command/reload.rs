@@ -1,6 +1,9 @@
 //! `consul reload`.
 
-use super::{OK, http};
+use anyhow::Context as _;
+
+use super::http;
+use super::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 
@@ -14,22 +17,11 @@ pub(super) const SYNTAX: Syntax = Syntax {
     flags: &[http::AGENT, http::RPC],
 };
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let client = match http::client_with_rpc_addr(parsed, console) {
-        Ok(client) => client,
-        Err(error) => return http::fail(console, http::connect_error(&error)),
-    };
-    let done = http::block_on(async {
-        let done = client.agent_reload().await;
-        done.map_err(|error| format!("Error reloading: {error}"))
-    });
-    match done {
-        Ok(()) => {
-            console.println("Configuration reload triggered");
-            OK
-        }
-        Err(error) => http::fail(console, error),
-    }
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    let client = http::client_with_rpc_addr(parsed, console)?;
+    http::block_on(async { client.agent_reload().await.context("Error reloading") })?;
+    console.println("Configuration reload triggered");
+    Ok(OK)
 }
 
 #[cfg(test)]

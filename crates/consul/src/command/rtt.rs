@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use client::{Client, Coordinate};
 
-use super::{OK, http, usage_error};
+use super::http;
+use super::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -26,100 +28,79 @@ pub(super) const SYNTAX: Syntax = Syntax {
     flags: &[RttFlags::TABLE, http::AGENT, http::DATACENTER],
 };
 
-/// Errors of an estimate.
-enum RttError {
-    /// The number of node names is wrong.
-    Arguments,
-    /// Any other error; contains the message.
-    Message(String),
-}
+const READ_ERROR: &str = "Error getting coordinates";
 
-impl From<client::Error> for RttError {
-    fn from(error: client::Error) -> Self {
-        Self::Message(format!("Error getting coordinates: {error}"))
-    }
-}
-
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = RttFlags::read(parsed);
     let datacenter = &http::datacenter(parsed);
     if flags.wan && !datacenter.is_empty() {
         let message =
             "-datacenter can't be used with -wan: specify nodes as <node name>.<datacenter>";
-        return usage_error(console, &SYNTAX, message);
+        return Err(Failure::usage(message));
     }
-    let client = match http::client(parsed, console) {
-        Ok(client) => client,
-        Err(error) => return http::fail(console, http::connect_error(&error)),
+    let client = http::client(parsed, console)?;
+    let (from, to) = match &parsed.arguments[..] {
+        [from] => (from, None),
+        [from, to] => (from, Some(to.as_str())),
+        _ => return Err(Failure::usage("One or two node names must be specified")),
     };
-    let outcome = http::block_on(async {
-        Ok(if flags.wan {
-            estimate_wan(&client, &parsed.arguments).await
+    let (to, pool, rtt) = http::block_on(async {
+        if flags.wan {
+            estimate_wan(&client, from, to).await
         } else {
-            estimate_lan(&client, datacenter, &parsed.arguments).await
-        })
-    });
-    match outcome {
-        Ok(Ok((from, to, pool, rtt))) => {
-            let millis = rtt.as_secs_f64() * 1000.0;
-            console.println(format_args!(
-                "Estimated {from} <-> {to} rtt: {millis:.3} ms (using {pool} coordinates)"
-            ));
-            OK
+            estimate_lan(&client, datacenter, from, to).await
         }
-        Ok(Err(RttError::Arguments)) => {
-            usage_error(console, &SYNTAX, "One or two node names must be specified")
-        }
-        Ok(Err(RttError::Message(error))) | Err(error) => http::fail(console, error),
-    }
+    })?;
+    let millis = rtt.as_secs_f64() * 1000.0;
+    console.println(format_args!(
+        "Estimated {from} <-> {to} rtt: {millis:.3} ms (using {pool} coordinates)"
+    ));
+    Ok(OK)
 }
 
-/// Both node names, the pool whose coordinates are used, and the round-trip time.
-type Estimate = (String, String, &'static str, Duration);
+/// The name of the second node, the pool whose coordinates are used, and the round-trip time.
+type Estimate = (String, &'static str, Duration);
 
 async fn estimate_lan(
     client: &Client,
     datacenter: &str,
-    names: &[String],
-) -> Result<Estimate, RttError> {
-    let (from, to) = match names {
-        [from] => {
-            let (node, local) = client.agent_node_and_datacenter().await?;
-            if !datacenter.is_empty() && datacenter != local {
-                return Err(RttError::Message(format!(
-                    "The agent is not in datacenter {datacenter:?}: specify both nodes"
-                )));
-            }
-            (from.clone(), node)
+    from: &str,
+    to: Option<&str>,
+) -> Result<Estimate> {
+    let to = match to {
+        Some(to) => to.to_owned(),
+        None => {
+            let (node, local) = client.agent_node_and_datacenter().await.context(READ_ERROR)?;
+            ensure!(
+                datacenter.is_empty() || datacenter == local,
+                "The agent is not in datacenter {datacenter:?}: specify both nodes"
+            );
+            node
         }
-        [from, to] => (from.clone(), to.clone()),
-        _ => return Err(RttError::Arguments),
     };
-    let entries = client.coordinate_nodes_in(datacenter).await?;
+    let entries = client.coordinate_nodes_in(datacenter).await.context(READ_ERROR)?;
     let find = |name: &str| {
         let entry = entries.iter().find(|entry| entry.node == name);
         entry.map(|entry| &entry.coord).ok_or_else(|| missing(name))
     };
-    let rtt = round_trip(find(&from)?, find(&to)?)?;
-    Ok((from, to, "LAN", rtt))
+    let rtt = round_trip(find(from)?, find(&to)?)?;
+    Ok((to, "LAN", rtt))
 }
 
-async fn estimate_wan(client: &Client, names: &[String]) -> Result<Estimate, RttError> {
-    let (from, to) = match names {
-        [from] => {
-            let (node, datacenter) = client.agent_node_and_datacenter().await?;
-            (from.clone(), format!("{node}.{datacenter}"))
+async fn estimate_wan(client: &Client, from: &str, to: Option<&str>) -> Result<Estimate> {
+    let to = match to {
+        Some(to) => to.to_owned(),
+        None => {
+            let (node, datacenter) =
+                client.agent_node_and_datacenter().await.context(READ_ERROR)?;
+            format!("{node}.{datacenter}")
         }
-        [from, to] => (from.clone(), to.clone()),
-        _ => return Err(RttError::Arguments),
     };
-    let datacenters = client.coordinate_datacenters().await?;
+    let datacenters = client.coordinate_datacenters().await.context(READ_ERROR)?;
     let find = |name: &str| {
         // Node names may contain dots; datacenter names can't.
         let Some((node, datacenter)) = name.rsplit_once('.') else {
-            return Err(RttError::Message(
-                "Node names must be specified as <node name>.<datacenter> with -wan".to_owned(),
-            ));
+            bail!("Node names must be specified as <node name>.<datacenter> with -wan");
         };
         let of_datacenter = datacenters.iter().filter(|known| known.datacenter == datacenter);
         of_datacenter
@@ -128,18 +109,16 @@ async fn estimate_wan(client: &Client, names: &[String]) -> Result<Estimate, Rtt
             .map(|entry| &entry.coord)
             .ok_or_else(|| missing(name))
     };
-    let rtt = round_trip(find(&from)?, find(&to)?)?;
-    Ok((from, to, "WAN", rtt))
+    let rtt = round_trip(find(from)?, find(&to)?)?;
+    Ok((to, "WAN", rtt))
 }
 
-fn missing(name: &str) -> RttError {
-    RttError::Message(format!("Could not find a coordinate for node {name:?}"))
+fn missing(name: &str) -> anyhow::Error {
+    anyhow!("Could not find a coordinate for node {name:?}")
 }
 
-fn round_trip(from: &Coordinate, to: &Coordinate) -> Result<Duration, RttError> {
-    from.distance(to).ok_or_else(|| {
-        RttError::Message("The coordinates of the two nodes have different dimensions".to_owned())
-    })
+fn round_trip(from: &Coordinate, to: &Coordinate) -> Result<Duration> {
+    from.distance(to).context("The coordinates of the two nodes have different dimensions")
 }
 
 #[cfg(test)]

@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 
 use agent::definition::{CheckFields, ServiceDefinition, ServiceFields, Slot};
+use anyhow::{Context as _, Result, anyhow, bail};
 use serde_json::{Map, Value as Json, json};
 
-use super::{http, usage_error};
+use super::http;
+use super::outcome::{Failure, Status};
 use crate::console::Console;
 use crate::flags::{Pairs, Parsed, Syntax, flags};
 
@@ -69,55 +71,49 @@ struct Service {
     body: Json,
 }
 
-pub(super) fn register(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn register(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = RegisterFlags::read(parsed);
     let has_flags = parsed.has_any(RegisterFlags::TABLE);
     let services = match parsed.arguments.as_slice() {
         [] if !flags.name.is_empty() => from_flags(flags).map(|service| vec![service]),
         [_, ..] if !has_flags => from_files(&parsed.arguments, console),
         _ => {
-            return usage_error(
-                console,
-                &REGISTER,
+            return Err(Failure::usage(
                 "Service registration requires either files or flags with -name",
-            );
+            ));
         }
     };
     http::with_client(parsed, console, async |client, console| {
         for Service { name, token, body, .. } in services? {
             let result = client.agent_service_register_json(&body, &token).await;
-            result.map_err(|error| format!("Error registering service {name:?}: {error}"))?;
+            result.with_context(|| format!("Error registering service {name:?}"))?;
             console.println(format_args!("Registered service: {name}"));
         }
         Ok(())
     })
 }
 
-pub(super) fn deregister(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn deregister(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let services = match (parsed.arguments.as_slice(), DeregisterFlags::read(parsed).id.as_str()) {
         ([], id) if !id.is_empty() => Ok(vec![Service { id: id.to_owned(), ..Service::default() }]),
         ([_, ..], "") => from_files(&parsed.arguments, console),
         _ => {
-            return usage_error(
-                console,
-                &DEREGISTER,
-                "Service deregistration requires either files or -id",
-            );
+            return Err(Failure::usage("Service deregistration requires either files or -id"));
         }
     };
     http::with_client(parsed, console, async |client, console| {
         for Service { id, token, .. } in services? {
             let result = client.agent_service_deregister_as(&id, &token).await;
-            result.map_err(|error| format!("Error deregistering service {id:?}: {error}"))?;
+            result.with_context(|| format!("Error deregistering service {id:?}"))?;
             console.println(format_args!("Deregistered service: {id}"));
         }
         Ok(())
     })
 }
 
-fn from_flags(flags: RegisterFlags) -> Result<Service, String> {
+fn from_flags(flags: RegisterFlags) -> Result<Service> {
     let addresses = flags.tagged_address?.into_iter();
-    let addresses: Result<Map<_, _>, String> =
+    let addresses: Result<Map<_, _>> =
         addresses.map(|(key, text)| Ok((key, tagged_address(&text)?))).collect();
     let mut body = json!({
         "ID": flags.id,
@@ -136,25 +132,25 @@ fn from_flags(flags: RegisterFlags) -> Result<Service, String> {
 }
 
 /// Parses a host with an optional port.
-fn tagged_address(text: &str) -> Result<Json, String> {
+fn tagged_address(text: &str) -> Result<Json> {
     let split =
         text.rsplit_once(':').filter(|(host, _)| host.ends_with(']') || !host.contains(':'));
     let (host, port) = split.unwrap_or((text, "0"));
     let port: u16 =
-        port.parse().map_err(|_| format!("Invalid port in -tagged-address: {text:?}"))?;
+        port.parse().map_err(|_| anyhow!("Invalid port in -tagged-address: {text:?}"))?;
     Ok(json!({"Address": host.trim_matches(['[', ']']), "Port": port}))
 }
 
-fn from_files(files: &[String], console: &mut Console<'_>) -> Result<Vec<Service>, String> {
+fn from_files(files: &[String], console: &mut Console<'_>) -> Result<Vec<Service>> {
     let paths: Vec<_> = files.iter().map(PathBuf::from).collect();
     let mut warnings = Vec::new();
     let (written, decoded) =
-        config::read_services(&paths, &mut warnings).map_err(|error| error.to_string())?;
+        config::read_services(&paths, &mut warnings).map_err(|error| anyhow!("{error}"))?;
     for warning in warnings {
         console.eprintln(format_args!("Warning: {warning}"));
     }
     if decoded.is_empty() {
-        return Err(format!("No service is defined in {}", files.join(", ")));
+        bail!("No service is defined in {}", files.join(", "));
     }
     Ok(written.iter().filter_map(Json::as_object).zip(&decoded).map(from_definition).collect())
 }

@@ -29,6 +29,8 @@ pub(super) use restore::{RESTORE, copy_newest, restore};
 pub(super) use save::{SAVE, save};
 pub(super) use source::IDENTITY;
 
+use anyhow::{Result, anyhow};
+
 use super::output::{FORMAT, wants_json};
 use crate::flags::Parsed;
 
@@ -49,12 +51,12 @@ macro_rules! describe_with_file {
 }
 use describe_with_file;
 
-fn file_argument(parsed: &Parsed) -> Result<&str, String> {
+fn file_argument(parsed: &Parsed) -> Result<&str> {
     match &parsed.arguments[..] {
-        [] => Err("Missing FILE argument".to_owned()),
-        [file] if file.is_empty() => Err("Missing FILE argument".to_owned()),
+        [] => Err(anyhow!("Missing FILE argument")),
+        [file] if file.is_empty() => Err(anyhow!("Missing FILE argument")),
         [file] => Ok(file),
-        more => Err(format!("Too many arguments (expected 1, got {})", more.len())),
+        more => Err(anyhow!("Too many arguments (expected 1, got {})", more.len())),
     }
 }
 

@@ -4,9 +4,11 @@ pub(super) mod create;
 
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, Method};
 use serde_json::Value;
 
+use super::outcome::{Failure, Status};
 use super::table::Table;
 use super::{http, output};
 use crate::console::Console;
@@ -76,11 +78,10 @@ pub(super) async fn status(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<(), String> {
+) -> Result<()> {
     let wants_json = output::wants_json(parsed)?;
-    let status: Value = http::read_json(client, parsed, PATH, None)
-        .await
-        .map_err(|error| format!("Error reading the authority: {error}"))?;
+    let status: Value =
+        http::read_json(client, parsed, PATH, None).await.context("Error reading the authority")?;
     if wants_json {
         output::print_json(console, &status);
         return Ok(());
@@ -113,10 +114,10 @@ pub(super) async fn rotate(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<(), String> {
+) -> Result<()> {
     let started =
         client.send_json(Method::PUT, (PATH, "/rotate"), None, &http::write_options(parsed)).await;
-    let mut status = started.map_err(|error| format!("Error rotating the authority: {error}"))?;
+    let mut status = started.context("Error rotating the authority")?;
     console.println("Added a new root");
     if RotateFlags::read(parsed).detach {
         return Ok(());
@@ -132,13 +133,13 @@ pub(super) async fn rotate(
             return Ok(());
         }
     }
-    Err(format!("{}. It continues; see 'consul tls status'", waiting(&status)))
+    Err(anyhow!("{}. It continues; see 'consul tls status'", waiting(&status)))
 }
 
-pub(super) fn revoke(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn revoke(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     http::with_client(parsed, console, async |client, console| {
         let [node] = &parsed.arguments[..] else {
-            return Err(format!("Expected the name of one node\n{}", REVOKE.hint()));
+            bail!("Expected the name of one node\n{}", REVOKE.hint());
         };
         let revoked = client
             .send_json(
@@ -148,7 +149,7 @@ pub(super) fn revoke(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
                 &http::write_options(parsed),
             )
             .await;
-        revoked.map_err(|error| format!("Error revoking the node: {error}"))?;
+        revoked.context("Error revoking the node")?;
         console.println(format_args!("Revoked node {node:?}"));
         Ok(())
     })

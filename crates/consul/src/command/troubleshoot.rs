@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use anyhow::{Result, anyhow, bail};
 use client::Address;
 use futures::StreamExt as _;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{OK, http, usage_error};
+use super::http;
+use super::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -36,13 +38,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most connection attempts at a time.
 const ATTEMPTS_MAX: usize = 16;
 
-pub(super) fn ports(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let (host, ports) = match targets(parsed, console) {
-        Ok(targets) => targets,
-        Err(error) => return usage_error(console, &PORTS, error),
-    };
+pub(super) fn ports(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    let (host, ports) = targets(parsed, console).map_err(Failure::usage)?;
     let host = host.as_str();
-    let printed = http::block_on(async {
+    http::block_on(async {
         let attempts = futures::stream::iter(ports).map(|port| async move {
             let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect((host, port))).await;
             (port, matches!(connected, Ok(Ok(_))))
@@ -55,26 +54,26 @@ pub(super) fn ports(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
             console.println(format_args!("TCP: Port {port} on {host} is {state}."));
         }
         Ok(())
-    });
-    printed.map_or_else(|error| http::fail(console, error), |()| OK)
+    })?;
+    Ok(OK)
 }
 
-fn targets(parsed: &Parsed, console: &Console<'_>) -> Result<(String, Vec<u16>), String> {
+fn targets(parsed: &Parsed, console: &Console<'_>) -> Result<(String, Vec<u16>)> {
     let PortsFlags { mut host, ports } = PortsFlags::read(parsed);
     if let Some(argument) = parsed.arguments.first() {
-        return Err(format!("Unexpected argument {argument:?}: name the host with -host"));
+        bail!("Unexpected argument {argument:?}: name the host with -host");
     }
     if host.is_empty() {
         let Some(Ok(Address::Http(address) | Address::Https(address))) =
             console.env_var("CONSUL_HTTP_ADDR").map(str::parse)
         else {
-            return Err("-host is required, unless CONSUL_HTTP_ADDR names a host".to_owned());
+            bail!("-host is required, unless CONSUL_HTTP_ADDR names a host");
         };
         http::split_host(&address).0.clone_into(&mut host);
     }
     let ports = ports
         .split(',')
-        .map(|port| port.trim().parse().map_err(|_| format!("Invalid port {port:?} in -ports")));
+        .map(|port| port.trim().parse().map_err(|_| anyhow!("Invalid port {port:?} in -ports")));
     Ok((host.trim_matches(['[', ']']).to_owned(), ports.collect::<Result<_, _>>()?))
 }
 

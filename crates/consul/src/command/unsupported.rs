@@ -2,7 +2,8 @@
 //!
 //! [`ALL`] is the only place that names them, for the command line and for the manual. The names are those of Consul 1.21.4.
 
-use super::{http, strip_name};
+use super::outcome::Failure;
+use super::strip_name;
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Value};
 
@@ -205,11 +206,15 @@ pub(super) fn refuse_command(words: &[String]) -> Option<String> {
     })
 }
 
-/// Warns of ignored flags, and prints the error for a refused flag or variable.
+/// Warns of ignored flags, and refuses the other flags and variables.
 ///
 /// # Errors
-/// The exit status, if the command must not run.
-pub(super) fn check(command: &str, parsed: &Parsed, console: &mut Console<'_>) -> Result<(), u8> {
+/// If the command must not run.
+pub(super) fn check(
+    command: &str,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<(), Failure> {
     for entry in entries(command) {
         let Some(name) = entry.requested_by(parsed, console) else { continue };
         let reason = entry.reason;
@@ -218,7 +223,7 @@ pub(super) fn check(command: &str, parsed: &Parsed, console: &mut Console<'_>) -
             continue;
         }
         let only = entry.accepted.map(|value| format!(" except as {value:?}")).unwrap_or_default();
-        return Err(http::fail(console, format_args!("{name} is not supported{only}: {reason}")));
+        return Err(Failure::new(format!("{name} is not supported{only}: {reason}")));
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! `consul version`.
 
+use super::outcome::{Failure, OK, Status};
 use super::output;
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
@@ -21,8 +22,9 @@ const COMMIT: &str = match option_env!("BUILD_COMMIT") {
     None => "",
 };
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    output::print(parsed, console, &json(), print)
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    output::print(parsed, console, &json(), print)?;
+    Ok(OK)
 }
 
 fn json() -> serde_json::Value {

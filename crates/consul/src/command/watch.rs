@@ -4,12 +4,14 @@ use std::future::{Future, pending};
 use std::pin::pin;
 use std::time::Duration;
 
-use client::{Error, Failure, JsonChange, JsonWatch, Plan};
+use anyhow::{Context as _, Result, anyhow, bail};
+use client::{Error, JsonChange, JsonWatch, Plan};
 use serde_json::{Map, Value as Json};
 use tokio::time::timeout;
 
 use super::child::{self, Child, Stdin};
-use super::{OK, http, usage_error};
+use super::http;
+use super::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::fields::Field;
 use crate::flags::{Flag, Parsed, Syntax, Value, flags};
@@ -65,32 +67,26 @@ pub(super) const SYNTAX: Syntax = Syntax {
 /// Time for a child to exit after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     if WatchFlags::read(parsed).type_.is_empty() {
-        return usage_error(console, &SYNTAX, "Watch type must be specified");
+        return Err(Failure::usage("Watch type must be specified"));
     }
-    let plan = match plan(parsed) {
-        Ok(plan) => plan,
-        Err(error) => return usage_error(console, &SYNTAX, error),
-    };
-    let client = match http::client(parsed, console) {
-        Ok(client) => client,
-        Err(error) => return http::fail(console, http::connect_error(&error)),
-    };
+    let plan = plan(parsed).map_err(Failure::usage)?;
+    let client = http::client(parsed, console)?;
     let command = if WatchFlags::read(parsed).shell {
         let line = Some(parsed.arguments.join(" ")).filter(|line| !line.is_empty());
         line.map(|line| vec![child::shell(console), "-c".to_owned(), line]).unwrap_or_default()
     } else {
         parsed.arguments.clone()
     };
-    let followed = http::block_on(async {
-        let mut stopped = pin!(http::until_signal(pending::<Result<(), String>>()));
+    http::block_on(async {
+        let mut stopped = pin!(http::until_signal(pending::<Result<()>>()));
         // A missing agent is an error only at first; later connection errors are logged and retried.
         let is_legacy = tokio::select! {
             biased;
             _ = &mut stopped => return Ok(()),
             is_legacy = client.agent_has_legacy_responses() => {
-                is_legacy.map_err(|error| format!("Error querying Consul agent: {error}"))?
+                is_legacy.context(http::QUERY_ERROR)?
             }
         };
         let mut watch = JsonWatch::new(client, plan).with_legacy_fields(is_legacy);
@@ -111,8 +107,8 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
                     }
                 }
                 // The agent will never accept this request, as with an invalid filter.
-                Err(Failure { why: why @ Error::Unexpected { code: 400, .. }, .. }) => {
-                    return Err(format!("Error querying Consul agent: {why}"));
+                Err(client::Failure { why: why @ Error::Unexpected { code: 400, .. }, .. }) => {
+                    return Err(why).context(http::QUERY_ERROR);
                 }
                 Err(failure) => {
                     let now = jiff::Zoned::now().strftime("%Y/%m/%d %H:%M:%S").to_string();
@@ -120,19 +116,17 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
                 }
             }
         }
-    });
-    match followed {
-        Ok(()) => OK,
-        Err(error) => http::fail(console, error),
-    }
+    })?;
+    Ok(OK)
 }
 
 /// Parses the watch that the flags describe.
-fn plan(parsed: &Parsed) -> Result<Plan, String> {
+fn plan(parsed: &Parsed) -> Result<Plan> {
     let flags = WatchFlags::read(parsed);
     if flags.type_ == "agent_service" {
-        let text = "Type agent_service is not supported in the CLI tool; define the watch in the agent's configuration";
-        return Err(text.to_owned());
+        bail!(
+            "Type agent_service is not supported in the CLI tool; define the watch in the agent's configuration"
+        );
     }
     let mut parameters = Map::new();
     if flags.tag.iter().any(|tag| !tag.is_empty()) {
@@ -155,7 +149,7 @@ fn plan(parsed: &Parsed) -> Result<Plan, String> {
     let stale: String = Field::read(parsed, &STALE);
     for (name, text) in [("passingonly", &flags.passingonly), ("stale", &stale)] {
         if !text.is_empty() {
-            let on = gocompat::strconv::parse_bool(text).ok_or_else(|| {
+            let on = gocompat::strconv::parse_bool(text).with_context(|| {
                 format!(
                     "Failed to parse {name} flag: strconv.ParseBool: parsing {text:?}: invalid syntax"
                 )
@@ -166,7 +160,7 @@ fn plan(parsed: &Parsed) -> Result<Plan, String> {
             }
         }
     }
-    Plan::parse(parameters).map_err(|error| error.to_string())
+    Plan::parse(parameters).map_err(|error| anyhow!("{error}"))
 }
 
 /// Runs the child for a change; returns true if a signal arrived meanwhile.
@@ -175,13 +169,12 @@ async fn run_handler(
     arguments: &[String],
     change: JsonChange,
     mut stopped: std::pin::Pin<&mut impl Future>,
-) -> Result<bool, String> {
-    let failed = |reason: String| format!("Error executing handler: {reason}");
+) -> Result<bool> {
+    const HANDLER_ERROR: &str = "Error executing handler";
     let variables = [("CONSUL_INDEX", change.index().to_string())];
     let input = Stdin::Bytes((change.json() + "\n").into_bytes());
     drop(change);
-    let mut child = Child::start(program, arguments, &variables, input)
-        .map_err(|reason| failed(reason.to_string()))?;
+    let mut child = Child::start(program, arguments, &variables, input).context(HANDLER_ERROR)?;
     let status = tokio::select! {
         biased;
         _ = &mut stopped => None,
@@ -193,9 +186,9 @@ async fn run_handler(
         let _ = timeout(GRACE, child.wait()).await;
         return Ok(true);
     };
-    match child::exit_error(status.map_err(|reason| failed(reason.to_string()))?) {
+    match child::exit_error(status.context(HANDLER_ERROR)?) {
         None => Ok(false),
-        Some(error) => Err(failed(error)),
+        Some(error) => bail!("{HANDLER_ERROR}: {error}"),
     }
 }
 

@@ -203,7 +203,7 @@ impl Field for GoTime {
 }
 
 /// The values of a repeatable flag `-name=key=value`, or the error for one without `=`.
-pub(crate) type Pairs = Result<BTreeMap<String, String>, String>;
+pub(crate) type Pairs = anyhow::Result<BTreeMap<String, String>>;
 
 impl Field for Pairs {
     const VALUE: Value = Value::List;
@@ -211,7 +211,7 @@ impl Field for Pairs {
     fn read(parsed: &Parsed, flag: &Flag) -> Self {
         let pair = |(_, text): (_, &str)| match text.split_once('=') {
             Some((key, value)) => Ok((key.to_owned(), value.to_owned())),
-            None => Err(flag.invalid(text, "expected key=value")),
+            None => Err(anyhow::Error::msg(flag.invalid(text, "expected key=value"))),
         };
         values(parsed, flag).map(pair).collect()
     }

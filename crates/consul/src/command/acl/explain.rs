@@ -47,7 +47,7 @@ pub(super) async fn why(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<String> 
         rules.rejection = Some("the token is local to another datacenter".to_owned());
     }
     let verdict = Verdict::new(&action, rules, defaults);
-    if wants_json(parsed) == Ok(true) {
+    if wants_json(parsed)? {
         return Ok(to_json(&Explanation::new(&token, verdict)));
     }
     let word = if verdict.allowed { "Allowed" } else { "Denied" };
@@ -90,7 +90,7 @@ pub(super) async fn who_can(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<Stri
             allowed.push(Explanation::new(&token, verdict));
         }
     }
-    if wants_json(parsed) == Ok(true) {
+    if wants_json(parsed)? {
         return Ok(to_json(&allowed));
     }
     let mut table = Table::new(["AccessorID", "Description", "Reason"]);

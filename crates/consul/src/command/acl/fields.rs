@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use client::{AclKind, AclObject};
 use serde_json::{Value, json};
 
@@ -11,7 +11,7 @@ use super::syntax::{
     Append, ChangeTemplates, Description, Grants, Name, NewToken, NoMerge, Roles, Rules, Templates,
     Variables,
 };
-use crate::command::kv::read_data;
+use crate::command::kv::read_argument;
 use crate::console::Console;
 use crate::flags::{Ordered, Parsed};
 
@@ -172,8 +172,7 @@ fn read_rules(value: &str, console: &mut Console<'_>) -> Result<String> {
 
 /// Reads the value of a flag: a text, `@FILE` or `-`.
 pub(super) fn read_text(value: &str, console: &mut Console<'_>) -> Result<String> {
-    let bytes = read_data(value, FILE_BYTES_MAX, console)
-        .map_err(|error| anyhow!("{}", error.trim_start_matches("Error! ")))?;
+    let bytes = read_argument(value, FILE_BYTES_MAX, console)?;
     let text = wire::text::decode(&bytes).with_context(|| format!("reading {value}"))?;
     Ok(wire::text::with_line_feeds(&text))
 }

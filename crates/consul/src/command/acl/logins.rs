@@ -10,6 +10,7 @@ use self::syntax::{IdFlag, MethodFilter, MethodFlags, NameFlag, RuleFlags};
 use super::fields::{read_text, variables};
 use super::print::plain;
 use super::syntax::{Description, Meta, NoMerge, Variables};
+use crate::command::outcome::{Failure, Status};
 use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
@@ -80,11 +81,15 @@ impl LoginCommand {
         }
     }
 
-    pub(in crate::command) fn run(self, parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-        crate::command::autopilot::run(parsed, console, async |client, parsed, console| {
+    pub(in crate::command) fn run(
+        self,
+        parsed: &Parsed,
+        console: &mut Console<'_>,
+    ) -> Result<Status, Failure> {
+        http::flags_only(parsed, console, async |client, parsed, console| {
             let wants_json = output::wants_json(parsed)?;
             let result = self.execute(&Session { client, parsed }, console).await;
-            match result.map_err(|error| format!("Error in '{}': {error:#}", self.syntax().name))? {
+            match result.with_context(|| format!("Error in '{}'", self.syntax().name))? {
                 Value::String(message) => console.println(message),
                 value if wants_json => output::print_json(console, &value),
                 Value::Array(list) => {

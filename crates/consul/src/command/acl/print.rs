@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use anyhow::Result;
 use client::{AclKind, AclObject};
 use serde_json::Value;
 
@@ -45,7 +46,7 @@ pub(super) struct Format {
 }
 
 impl Format {
-    pub(super) fn from_flags(parsed: &Parsed) -> Result<Self, String> {
+    pub(super) fn from_flags(parsed: &Parsed) -> Result<Self> {
         Ok(Self { is_json: wants_json(parsed)?, shows_meta: Meta::read(parsed).meta })
     }
 

@@ -77,7 +77,7 @@ pub(super) async fn all(
     let steps = Box::pin(steps);
     match http::interruptible(async { Ok(steps.await) }).await {
         Ok(written) => written?,
-        Err(signal) => archive.fail("the rest", signal),
+        Err(signal) => archive.fail("the rest", format!("{signal:#}")),
     }
     if !log.is_empty() {
         archive.add_text("consul.log", &scrubber.log(&String::from_utf8_lossy(&log)))?;

@@ -2,8 +2,11 @@
 
 use std::fmt::Write as _;
 
+use anyhow::{Result, anyhow};
 use client::history::{Gap, Missing, MissingReason, Outcome, Refusal};
 use telemetry::escape;
+
+use crate::command::{cause, http};
 
 /// The permission that the past of keys needs.
 pub(in crate::command) const NEEDS_KEYS: &str =
@@ -19,29 +22,28 @@ const OBJECTS_MAX: usize = 20;
 pub(in crate::command) fn outcome<T>(
     result: Result<Outcome<T>, client::Error>,
     needs: &str,
-) -> Result<T, String> {
-    result.map_err(|error| failure(&error, needs))?.map_err(|refused| refusal(&refused))
+) -> Result<T> {
+    result.map_err(|error| failure(error, needs))?.map_err(|refused| refusal(&refused))
 }
 
 /// Explains an error. `needs` names the permission that the call requires.
-pub(super) fn failure(error: &client::Error, needs: &str) -> String {
-    let client::Error::Unexpected { code: code @ (400 | 403), body } = error else {
-        return format!("Error querying Consul agent: {error}");
+pub(super) fn failure(error: client::Error, needs: &str) -> anyhow::Error {
+    let client::Error::Unexpected { code: 400 | 403, body } = &error else {
+        return anyhow!(error).context(http::QUERY_ERROR);
     };
-    let cause = escape::field(body.trim_end().trim_start_matches("rpc error: "));
-    match code {
-        403 if cause.contains("Permission denied") => {
-            format!("Error! {cause}\nNote: {needs}; pass one with -token or CONSUL_HTTP_TOKEN.")
-        }
-        403 if cause.contains("ACL not found") => {
-            format!("Error! {cause}\nThe token is unknown; check -token or CONSUL_HTTP_TOKEN.")
-        }
-        _ => format!("Error! {cause}"),
-    }
+    let text = escape::field(body.trim_end().trim_start_matches("rpc error: "));
+    let message = if cause::is_permission_denied(&error) {
+        format!("Error! {text}\nNote: {needs}; pass one with -token or CONSUL_HTTP_TOKEN.")
+    } else if cause::is_acl_not_found(&error) {
+        format!("Error! {text}\nThe token is unknown; check -token or CONSUL_HTTP_TOKEN.")
+    } else {
+        format!("Error! {text}")
+    };
+    cause::reword(message, error)
 }
 
 /// Explains a refusal.
-pub(super) fn refusal(refusal: &Refusal) -> String {
+pub(super) fn refusal(refusal: &Refusal) -> anyhow::Error {
     let text = match refusal {
         Refusal::Disabled => {
             "History is disabled.\n'consul history enable' records all changes from then on.".into()
@@ -69,7 +71,7 @@ pub(super) fn refusal(refusal: &Refusal) -> String {
             lines(accessors.iter().map(|it| ("token", it.as_bytes())), accessors.len() as u64),
         ),
     };
-    format!("Error! {text}")
+    anyhow!("Error! {text}")
 }
 
 /// Returns a line for each of the first objects, and one that counts the others.

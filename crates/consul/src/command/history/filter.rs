@@ -1,5 +1,6 @@
 //! The flags that select changes, for `history list` and `history follow`.
 
+use anyhow::{Result, anyhow, bail};
 use client::history::{Change, ChangeFilter};
 use model::{Text, Uuid};
 
@@ -38,7 +39,7 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    pub(super) fn read(parsed: &Parsed) -> Result<Self, String> {
+    pub(super) fn read(parsed: &Parsed) -> Result<Self> {
         let FilterFlags { accessor, kind, name, prefix, service } = FilterFlags::read(parsed);
         let kinds = kind.iter().flat_map(|list| list.split(',')).map(super::kind);
         let whole = accessor.as_deref().and_then(|text| Uuid::try_parse(text).ok());
@@ -46,7 +47,7 @@ impl Filter {
         if let Some(text) = &accessor_prefix
             && (text.is_empty() || !text.chars().all(|c| c.is_ascii_hexdigit() || c == '-'))
         {
-            return Err(format!("Invalid -accessor {text:?}: expected the accessor ID of a token"));
+            bail!("Invalid -accessor {text:?}: expected the accessor ID of a token");
         }
         let conditions = ChangeFilter {
             kinds: kinds.collect::<Result<_, _>>()?,
@@ -59,19 +60,19 @@ impl Filter {
     }
 
     /// Returns whether to show a change that meets the conditions.
-    pub(super) fn keeps(&self, change: &Change) -> Result<bool, String> {
+    pub(super) fn keeps(&self, change: &Change) -> Result<bool> {
         match (&self.accessor_prefix, &change.author) {
             (None, _) => Ok(true),
             (Some(prefix), Some(author)) => Ok(author.accessor.starts_with(prefix)),
-            (Some(_), None) => Err(format!("Error! Permission denied: {NEEDS}")),
+            (Some(_), None) => Err(anyhow!("Error! Permission denied: {NEEDS}")),
         }
     }
 }
 
 /// An unset variable in a script must not select everything.
-fn non_empty(flag: &str, value: Option<&str>) -> Result<Option<Text>, String> {
+fn non_empty(flag: &str, value: Option<&str>) -> Result<Option<Text>> {
     match value {
-        Some("") => Err(format!("Invalid -{flag}: it is empty")),
+        Some("") => Err(anyhow!("Invalid -{flag}: it is empty")),
         name => Ok(name.map(Text::from)),
     }
 }

@@ -6,6 +6,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::{Result, anyhow, bail};
 use client::history::{
     Changes, Cursor, HistoryChanges, Missing, Outcome, Point, Position, Refusal,
 };
@@ -15,12 +16,13 @@ use tokio::time::{sleep, timeout};
 
 use super::filter::{self, Filter};
 use super::{explain, point};
-use crate::command::{autopilot, http};
+use crate::command::http;
+use crate::command::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
 /// The exit status if changes are missing.
-const MISSED: u8 = 3;
+const MISSED: Status = Status(3);
 
 /// How long a request blocks. A connection that is silent for twice as long is given up.
 const WAIT: Duration = Duration::from_secs(60);
@@ -56,20 +58,20 @@ pub(in crate::command) const SYNTAX: Syntax = Syntax {
     flags: &[FollowFlags::TABLE, filter::FILTER, http::AGENT, http::DATACENTER, http::STALE],
 };
 
-pub(in crate::command) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let mut has_missed = false;
-    let status = autopilot::run(parsed, console, async |client, parsed, console| {
-        let mut follower = Follower::new(client, parsed)?;
-        match follower.follow(console).await? {
-            None => Ok(()),
-            Some(Refusal::Missing(missing)) => {
-                has_missed = true;
-                Err(follower.explain(&missing))
-            }
-            Some(refusal) => Err(explain::refusal(&refusal)),
+pub(in crate::command) fn run(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
+    http::refuse_arguments(parsed)?;
+    let client = http::client(parsed, console)?;
+    let mut follower = Follower::new(&client, parsed)?;
+    match http::block_on(follower.follow(console))? {
+        None => Ok(OK),
+        Some(Refusal::Missing(missing)) => {
+            Err(Failure::new(follower.explain(&missing)).with_status(MISSED))
         }
-    });
-    if has_missed { MISSED } else { status }
+        Some(refusal) => Err(explain::refusal(&refusal).into()),
+    }
 }
 
 struct Follower<'a> {
@@ -82,7 +84,7 @@ struct Follower<'a> {
 }
 
 impl<'a> Follower<'a> {
-    fn new(client: &'a Client, parsed: &Parsed) -> Result<Self, String> {
+    fn new(client: &'a Client, parsed: &Parsed) -> Result<Self> {
         let FollowFlags { cursor_file, no_values, since } = FollowFlags::read(parsed);
         let filter = Filter::read(parsed)?;
         let since = since.map(|text| point("since", &text)).transpose()?;
@@ -99,7 +101,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Prints changes until the servers refuse, or until the reader of the output is gone.
-    async fn follow(&mut self, console: &mut Console<'_>) -> Result<Option<Refusal>, String> {
+    async fn follow(&mut self, console: &mut Console<'_>) -> Result<Option<Refusal>> {
         let mut outcome = self.first_page().await?;
         let mut saved = None;
         self.options.wait = Some(Wait { index: 0, time: WAIT });
@@ -111,7 +113,7 @@ impl<'a> Follower<'a> {
             let lines = self.lines(&page)?;
             match console.write(&lines).and_then(|()| console.stdout.flush()) {
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(None),
-                Err(error) => return Err(format!("Error writing to standard output: {error}")),
+                Err(error) => bail!("Error writing to standard output: {error}"),
                 Ok(()) => {}
             }
             if saved.replace(page.cursor) != Some(page.cursor) {
@@ -126,7 +128,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Sends a request that doesn't wait and isn't repeated, so that a wrong address or token ends the command.
-    async fn first_page(&mut self) -> Result<Outcome<Changes>, String> {
+    async fn first_page(&mut self) -> Result<Outcome<Changes>> {
         let begins_now = self.request.after.is_none();
         self.request.after.get_or_insert(Position::Point(Point::Age(0)));
         let outcome = self.read_once().await?;
@@ -141,13 +143,13 @@ impl<'a> Follower<'a> {
         self.read_once().await
     }
 
-    async fn read_once(&self) -> Result<Outcome<Changes>, String> {
+    async fn read_once(&self) -> Result<Outcome<Changes>> {
         let result = self.client.history_changes(&self.request, &self.options).await;
-        result.map_err(|error| explain::failure(&error, filter::NEEDS))
+        result.map_err(|error| explain::failure(error, filter::NEEDS))
     }
 
     /// Waits for the next changes, for as long as failures may pass.
-    async fn next_page(&self, console: &mut Console<'_>) -> Result<Outcome<Changes>, String> {
+    async fn next_page(&self, console: &mut Console<'_>) -> Result<Outcome<Changes>> {
         let (mut pause, mut reported) = (RETRY.0, None);
         loop {
             let read = self.client.history_changes(&self.request, &self.options);
@@ -159,7 +161,7 @@ impl<'a> Follower<'a> {
                     return Ok(outcome);
                 }
                 Ok(Err(error)) if may_pass(&error) => error.to_string(),
-                Ok(Err(error)) => return Err(explain::failure(&error, filter::NEEDS)),
+                Ok(Err(error)) => return Err(explain::failure(error, filter::NEEDS)),
                 Err(_) => "the agent doesn't respond".to_owned(),
             };
             if reported.as_ref() != Some(&cause) {
@@ -171,23 +173,23 @@ impl<'a> Follower<'a> {
         }
     }
 
-    fn lines(&self, page: &Changes) -> Result<Vec<u8>, String> {
+    fn lines(&self, page: &Changes) -> Result<Vec<u8>> {
         let mut lines = Vec::new();
         for change in &page.changes {
             if self.filter.keeps(change)? {
-                serde_json::to_writer(&mut lines, change).map_err(|error| error.to_string())?;
+                serde_json::to_writer(&mut lines, change)?;
                 lines.push(b'\n');
             }
         }
         Ok(lines)
     }
 
-    fn save(&self, cursor: Cursor) -> Result<(), String> {
+    fn save(&self, cursor: Cursor) -> Result<()> {
         let Some(path) = &self.cursor_file else { return Ok(()) };
         // The lines must be on the disk before the position behind them is. A pipe or a terminal can't be synced.
         let _ = io::stdout().as_fd().try_clone_to_owned().and_then(|it| File::from(it).sync_data());
         platform::file::replace(path, format!("{cursor}\n").as_bytes(), Readers::ByUmask).map_err(
-            |error| format!("Error writing {}: {}", path.display(), config::reason(&error)),
+            |error| anyhow!("Error writing {}: {}", path.display(), config::reason(&error)),
         )
     }
 
@@ -205,14 +207,14 @@ impl<'a> Follower<'a> {
 }
 
 /// Returns the position in a cursor file; `None` if the file is missing or empty.
-fn load(path: &Path) -> Result<Option<Cursor>, String> {
+fn load(path: &Path) -> Result<Option<Cursor>> {
     let mut text = String::new();
     match File::open(path).and_then(|file| file.take(CURSOR_BYTES_MAX).read_to_string(&mut text)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(format!("Error reading {}: {}", path.display(), config::reason(&error))),
+        Err(error) => Err(anyhow!("Error reading {}: {}", path.display(), config::reason(&error))),
         Ok(0) => Ok(None),
         Ok(_) => text.trim().parse().map(Some).map_err(|_| {
-            format!("Error reading {}: it has no cursor of 'consul history follow'", path.display())
+            anyhow!("Error reading {}: it has no cursor of 'consul history follow'", path.display())
         }),
     }
 }

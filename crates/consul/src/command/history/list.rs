@@ -4,13 +4,15 @@
 
 use std::ops::ControlFlow;
 
+use anyhow::Result;
 use client::history::{Change, Gap, HistoryChanges, Kind, Point, Position};
 use client::{Client, QueryOptions};
 
 use super::filter::{self, Filter};
 use super::row::{self, Row};
 use super::{explain, point, stored};
-use crate::command::{OK, autopilot, http, output, snapshot};
+use crate::command::outcome::{Failure, OK, Status};
+use crate::command::{http, output, snapshot};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -66,7 +68,7 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    fn read(parsed: &Parsed) -> Result<Self, String> {
+    fn read(parsed: &Parsed) -> Result<Self> {
         let ListFlags { diff, limit, since, .. } = ListFlags::read(parsed);
         Ok(Self {
             filter: Filter::read(parsed)?,
@@ -100,7 +102,7 @@ impl<'a> Listing<'a> {
     pub(super) fn extend(
         &mut self,
         changes: impl IntoIterator<Item = Change>,
-    ) -> Result<ControlFlow<()>, String> {
+    ) -> Result<ControlFlow<()>> {
         let Selection { filter, limit, is_json, shows_diff, .. } = self.selection;
         for change in changes {
             if !filter.keeps(&change)? {
@@ -143,18 +145,21 @@ impl<'a> Listing<'a> {
     }
 }
 
-pub(in crate::command) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(in crate::command) fn run(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
     if let Some(store) = ListFlags::read(parsed).store {
-        return list_store(&store, parsed, console)
-            .map_or_else(|why| http::fail(console, why), |()| OK);
+        list_store(&store, parsed, console)?;
+        return Ok(OK);
     }
     if parsed.has_any(snapshot::IDENTITY) || parsed.has_any(snapshot::point::TIMELINE) {
-        return http::fail(console, "-identity and -timeline require -store");
+        return Err(Failure::new("-identity and -timeline require -store"));
     }
     if parsed.has_any(snapshot::agent::FILES) || parsed.has_any(snapshot::agent::STORAGE_FLAGS) {
-        return http::fail(console, "Storage flags and configuration files require -store");
+        return Err(Failure::new("Storage flags and configuration files require -store"));
     }
-    autopilot::run(parsed, console, async |client, parsed, console| {
+    http::flags_only(parsed, console, async |client, parsed, console| {
         let selection = Selection::read(parsed)?;
         let mut listing = Listing::new(&selection);
         read_servers(client, &http::query_options(parsed), &mut listing).await?;
@@ -163,10 +168,8 @@ pub(in crate::command) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 
     })
 }
 
-fn list_store(store: &str, parsed: &Parsed, console: &mut Console<'_>) -> Result<(), String> {
-    if let Some(argument) = parsed.arguments.first() {
-        return Err(format!("Unexpected argument {argument:?}: write flags as -name=value"));
-    }
+fn list_store(store: &str, parsed: &Parsed, console: &mut Console<'_>) -> Result<()> {
+    http::refuse_arguments(parsed)?;
     let selection = Selection::read(parsed)?;
     let mut listing = Listing::new(&selection);
     stored::read(store, &selection, &mut listing, parsed, console)?;
@@ -179,7 +182,7 @@ async fn read_servers(
     client: &Client,
     options: &QueryOptions,
     listing: &mut Listing<'_>,
-) -> Result<(), String> {
+) -> Result<()> {
     let Selection { filter, since, limit, is_json, shows_diff } = listing.selection;
     let mut request = HistoryChanges {
         filter: filter.conditions.clone(),

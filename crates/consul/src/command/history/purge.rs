@@ -5,7 +5,8 @@ use client::history::{ChangeFilter, HistoryChanges, Kind};
 use telemetry::escape;
 
 use super::explain::{self, NEEDS_MANAGEMENT};
-use crate::command::{http, kv, usage_error};
+use crate::command::outcome::{Failure, Status};
+use crate::command::{http, kv};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -35,12 +36,15 @@ pub(in crate::command) const SYNTAX: Syntax = Syntax {
     flags: &[PurgeFlags::TABLE, http::AGENT, http::DATACENTER],
 };
 
-pub(in crate::command) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(in crate::command) fn run(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
     let PurgeFlags { kind, recurse } = PurgeFlags::read(parsed);
     let name = match &parsed.arguments[..] {
         [name] if recurse || !name.is_empty() => name,
-        [] | [_] => return usage_error(console, &SYNTAX, "Error! Missing NAME argument"),
-        more => return usage_error(console, &SYNTAX, kv::too_many("1", more.len())),
+        [] | [_] => return Err(Failure::usage("Error! Missing NAME argument")),
+        more => return Err(Failure::usage(kv::too_many("1", more.len()))),
     };
     http::with_client(parsed, console, async |client, console| {
         let kind = super::kind(&kind)?;

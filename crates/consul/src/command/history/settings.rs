@@ -1,5 +1,6 @@
 //! `consul history status`, `enable` and `disable`.
 
+use anyhow::{Context as _, Result};
 use client::Client;
 use client::history::{Archive, Configure, RecordId, Status, Timeline};
 use model::Text;
@@ -57,9 +58,9 @@ pub(in crate::command) async fn status(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<(), String> {
+) -> Result<()> {
     let failed =
-        |error| explain::failure(&error, "the status needs a token with operator = \"read\"");
+        |error| explain::failure(error, "the status needs a token with operator = \"read\"");
     let wants_json = output::wants_json(parsed)?;
     let status = client.history_status(&http::query_options(parsed)).await.map_err(failed)?;
     if wants_json {
@@ -116,7 +117,7 @@ pub(in crate::command) async fn enable(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<(), String> {
+) -> Result<()> {
     let given = EnableFlags::read(parsed).exclude_prefix;
     let exclude_prefixes = match &given[..] {
         [] => None,
@@ -125,7 +126,7 @@ pub(in crate::command) async fn enable(
     };
     let change = Configure { enabled: Some(true), exclude_prefixes, ..Configure::default() };
     let (before, after) = configure(client, parsed, &change).await?;
-    let timeline = after.timeline.ok_or("Error! Another client has disabled history again")?;
+    let timeline = after.timeline.context("Error! Another client has disabled history again")?;
     let (index, excluded) = (timeline.first_index, prefixes(&timeline.exclude_prefixes));
     match before.timeline {
         None => {
@@ -161,7 +162,7 @@ pub(in crate::command) async fn disable(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<(), String> {
+) -> Result<()> {
     let change = Configure { enabled: Some(false), ..Configure::default() };
     let (before, _) = configure(client, parsed, &change).await?;
     console.println(match before.timeline {
@@ -179,8 +180,8 @@ async fn configure(
     client: &Client,
     parsed: &Parsed,
     change: &Configure,
-) -> Result<(Status, Status), String> {
-    let failed = |error| explain::failure(&error, NEEDS_MANAGEMENT);
+) -> Result<(Status, Status)> {
+    let failed = |error| explain::failure(error, NEEDS_MANAGEMENT);
     let before = client.history_status(&http::query_options(parsed)).await.map_err(failed)?;
     // Even this write would be in a format that older servers can't read.
     if before.timeline.is_none() && change.enabled == Some(false) {

@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use anyhow::{Context as _, Result};
 use backup::history::{self, Query};
 
 use super::list::{Listing, Selection};
@@ -16,14 +17,14 @@ pub(super) fn read(
     listing: &mut Listing<'_>,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<(), String> {
+) -> Result<()> {
     let (filter, since) = (selection.filter.conditions.clone(), selection.since);
     let query = Query { filter, since: since.map(point::resolve) };
-    let mut flow = Ok(ControlFlow::Continue(()));
+    let mut flow: Result<_> = Ok(ControlFlow::Continue(()));
     let each = |change| {
         // As JSON, the change is what a server would have sent.
         let change = serde_json::from_slice(&api::render_change(&change));
-        let change = change.map_err(|error| format!("Error showing a change: {error}"));
+        let change = change.context("Error showing a change");
         flow = change.and_then(|change| listing.extend([change]));
         *flow.as_ref().unwrap_or(&ControlFlow::Break(()))
     };

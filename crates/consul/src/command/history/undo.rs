@@ -1,16 +1,18 @@
 //! `consul history undo` and `consul kv revert`: new writes that return objects to earlier versions.
 
+use anyhow::{Context as _, Result, bail};
 use client::Client;
 use client::history::{RevertRequest, RevertTarget, Reverted};
 use telemetry::escape;
 
 use super::{explain, point, settings};
-use crate::command::{OK, http, kv, usage_error};
+use crate::command::outcome::{Failure, OK, Status};
+use crate::command::{http, kv};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
 /// The exit status of a dry run if something would change.
-const WOULD_CHANGE: u8 = 2;
+const WOULD_CHANGE: Status = Status(2);
 
 flags! {
     /// Flag for a dry run.
@@ -60,47 +62,52 @@ pub(in crate::command) const REVERT: Syntax = Syntax {
     flags: &[RevertFlags::TABLE, DryRunFlag::TABLE, http::AGENT, http::DATACENTER],
 };
 
-pub(in crate::command) fn undo(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(in crate::command) fn undo(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
     let index = match &parsed.arguments[..] {
-        [] => Err("Error! Missing INDEX argument".to_owned()),
-        [text] => text.parse().map_err(|_| format!("Invalid INDEX {text:?}: expected a number")),
-        more => Err(kv::too_many("1", more.len())),
+        [] => return Err(Failure::usage("Error! Missing INDEX argument")),
+        [text] => text
+            .parse()
+            .map_err(|_| Failure::usage(format!("Invalid INDEX {text:?}: expected a number")))?,
+        more => return Err(Failure::usage(kv::too_many("1", more.len()))),
     };
-    let force = UndoFlags::read(parsed).force;
-    match index {
-        Ok(index) => reverse(parsed, console, RevertTarget::Record { index, force }),
-        Err(error) => usage_error(console, &UNDO, error),
-    }
+    reverse(parsed, console, RevertTarget::Record { index, force: UndoFlags::read(parsed).force })
 }
 
-pub(in crate::command) fn revert(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    match keys(parsed) {
-        Ok(target) => reverse(parsed, console, target),
-        Err(error) => usage_error(console, &REVERT, error),
-    }
+pub(in crate::command) fn revert(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
+    reverse(parsed, console, keys(parsed).map_err(Failure::usage)?)
 }
 
-fn keys(parsed: &Parsed) -> Result<RevertTarget, String> {
+fn keys(parsed: &Parsed) -> Result<RevertTarget> {
     let RevertFlags { at, merge, recurse } = RevertFlags::read(parsed);
     let key = match &parsed.arguments[..] {
         [key] if recurse || !kv::strip_slash(key).is_empty() => key.as_str().into(),
         // An unset variable in a script must not revert everything.
         [] if recurse => {
             let hint = "To revert all keys, pass \"\" or / as the prefix.";
-            return Err(format!("Error! Missing KEY argument\n{hint}"));
+            bail!("Error! Missing KEY argument\n{hint}");
         }
-        [] | [_] => return Err("Error! Missing KEY argument".to_owned()),
-        more => return Err(kv::too_many("1", more.len())),
+        [] | [_] => bail!("Error! Missing KEY argument"),
+        more => bail!(kv::too_many("1", more.len())),
     };
-    let at = at.ok_or("Error! Missing -at; 'consul history list' shows indexes and times")?;
+    let at = at.context("Error! Missing -at; 'consul history list' shows indexes and times")?;
     Ok(RevertTarget::Keys { key, recurse, at: point("at", &at)?, merge })
 }
 
 /// Sends the request, prints its result, and returns the exit status.
-fn reverse(parsed: &Parsed, console: &mut Console<'_>, mut target: RevertTarget) -> u8 {
+fn reverse(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+    mut target: RevertTarget,
+) -> Result<Status, Failure> {
     let dry_run = DryRunFlag::read(parsed).dry_run;
-    let mut is_changed = false;
-    let status = http::with_client(parsed, console, async |client, console| {
+    let client = &http::client(parsed, console)?;
+    let is_changed = http::block_on(async {
         let needs = match &mut target {
             RevertTarget::Record { .. } => {
                 "an undo needs a token with write access to all objects of the record"
@@ -113,14 +120,13 @@ fn reverse(parsed: &Parsed, console: &mut Console<'_>, mut target: RevertTarget)
         let request = RevertRequest { target, dry_run };
         let result = client.history_revert(&request, &http::write_options(parsed)).await;
         let reverted = explain::outcome(result, needs)?;
-        is_changed = count(&reverted) > 0;
         print(&request, &reverted, console);
         if matches!(request.target, RevertTarget::Record { .. }) {
             warn_of_exclusions(client, parsed, console).await;
         }
-        Ok(())
-    });
-    if status == OK && dry_run && is_changed { WOULD_CHANGE } else { status }
+        Ok(count(&reverted) > 0)
+    })?;
+    Ok(if dry_run && is_changed { WOULD_CHANGE } else { OK })
 }
 
 /// A record doesn't tell whether its write has also changed excluded keys. A token may be unable to read the exclusions.

@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::fmt;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::{KvPut, PutCondition};
 use model::VALUE_MAX;
 use serde::de::{Deserializer as _, IgnoredAny, SeqAccess, Visitor};
@@ -20,17 +21,17 @@ const KEY_MAX: usize = 60 << 10;
 ///
 /// # Errors
 /// The first invalid entry, with its number.
-pub(super) fn decode(bytes: &[u8]) -> Result<Vec<KvPut>, String> {
-    let text = wire::text::decode(bytes).map_err(|error| format!("{DECODE_ERROR}: {error}"))?;
+pub(super) fn decode(bytes: &[u8]) -> Result<Vec<KvPut>> {
+    let text = wire::text::decode(bytes).map_err(|error| anyhow!("{DECODE_ERROR}: {error}"))?;
     if text.trim().is_empty() {
-        return Err("Error! Empty DATA argument".to_owned());
+        bail!("Error! Empty DATA argument");
     }
     let mut json = serde_json::Deserializer::from_str(&text);
     let list = json.deserialize_any(EntriesVisitor);
     let list = list.and_then(|list| json.end().map(|()| list));
     list.map_err(|error| {
         let hint = if error.is_eof() { "; the data is truncated" } else { "" };
-        format!("{DECODE_ERROR}: {}{hint}", wire::json::describe_error(&text, &error))
+        anyhow!("{DECODE_ERROR}: {}{hint}", wire::json::describe_error(&text, &error))
     })?
 }
 
@@ -53,7 +54,7 @@ pub(super) fn conflicting_duplicates(puts: &[KvPut]) -> Vec<(usize, usize)> {
 struct EntriesVisitor;
 
 impl<'de> Visitor<'de> for EntriesVisitor {
-    type Value = Result<Vec<KvPut>, String>;
+    type Value = Result<Vec<KvPut>>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(
@@ -77,63 +78,64 @@ impl<'de> Visitor<'de> for EntriesVisitor {
 }
 
 /// Decodes entry `number`, counted from 1.
-fn entry(json: Value, number: usize) -> Result<KvPut, String> {
-    let wrong = |reason: String| format!("{DECODE_ERROR}: entry {number}: {reason}");
+fn entry(json: Value, number: usize) -> Result<KvPut> {
+    let wrong = |reason: anyhow::Error| anyhow!("{DECODE_ERROR}: entry {number}: {reason}");
     let Value::Object(mut fields) = json else {
-        return Err(wrong(format!(
+        return Err(wrong(anyhow!(
             r#"expected an object with "key", "flags" and "value", found {}; the data may be from another tool"#,
             json_type(&json)
         )));
     };
     let key = key(&mut fields).map_err(wrong)?;
-    let wrong = |reason: String| format!("{DECODE_ERROR}: entry {number} (key {key:?}): {reason}");
+    let wrong =
+        |reason: anyhow::Error| anyhow!("{DECODE_ERROR}: entry {number} (key {key:?}): {reason}");
     let (flags, text) = content(&mut fields).map_err(wrong)?;
     let value = base64_simd::STANDARD.decode_to_vec(text).map_err(|_| {
-        format!(
+        anyhow!(
             "Error base 64 decoding value for key {key}: illegal base64 data in entry {number}; values must be \
              base64-encoded, as in the output of kv export"
         )
     })?;
     if value.len() > VALUE_MAX {
         let size = value.len();
-        return Err(wrong(format!("value of {size} bytes exceeds the limit of {VALUE_MAX} bytes")));
+        return Err(wrong(anyhow!("value of {size} bytes exceeds the limit of {VALUE_MAX} bytes")));
     }
     Ok(KvPut { key, value: value.into(), flags, condition: PutCondition::Always })
 }
 
-fn key(fields: &mut Map<String, Value>) -> Result<String, String> {
+fn key(fields: &mut Map<String, Value>) -> Result<String> {
     let key = match take_field(fields, "key")? {
         Some(Value::String(key)) => key,
-        Some(other) => return Err(format!(r#""key" must be a string, not {}"#, json_type(&other))),
+        Some(other) => bail!(r#""key" must be a string, not {}"#, json_type(&other)),
         None => {
             let names: Vec<&str> = fields.keys().take(5).map(String::as_str).collect();
-            return Err(format!(r#"missing "key", found only {names:?}"#));
+            bail!(r#"missing "key", found only {names:?}"#);
         }
     };
     if key.is_empty() {
-        return Err(r#""key" is empty"#.to_owned());
+        bail!(r#""key" is empty"#);
     }
     let lengths = key.bytes().map(|byte| if is_unreserved(byte) { 1 } else { 3 });
     if lengths.sum::<usize>() > KEY_MAX {
-        return Err(format!("key of {} bytes is too long", key.len()));
+        bail!("key of {} bytes is too long", key.len());
     }
     Ok(key)
 }
 
 /// Returns the flags of an entry and its base64-encoded value.
-fn content(fields: &mut Map<String, Value>) -> Result<(u64, String), String> {
+fn content(fields: &mut Map<String, Value>) -> Result<(u64, String)> {
     for name in ["namespace", "partition"] {
         match take_field(fields, name)? {
             None | Some(Value::Null) => {}
             Some(Value::String(text)) if matches!(&*text, "" | "default") => {}
             Some(other) => {
-                return Err(format!("{name} {other} is not supported"));
+                bail!("{name} {other} is not supported");
             }
         }
     }
     let flags = match take_field(fields, "flags")? {
         None | Some(Value::Null) => 0,
-        Some(flags) => flags.as_u64().ok_or_else(|| {
+        Some(flags) => flags.as_u64().with_context(|| {
             format!(r#""flags" must be an integer from 0 to {}, not {flags}"#, u64::MAX)
         })?,
     };
@@ -146,20 +148,20 @@ fn content(fields: &mut Map<String, Value>) -> Result<(u64, String), String> {
             Ok((flags, text))
         }
         Some(other) => {
-            Err(format!(r#""value" must be a base64 string, not {}"#, json_type(&other)))
+            Err(anyhow!(r#""value" must be a base64 string, not {}"#, json_type(&other)))
         }
-        None => Err(r#"missing "value"; use "" for an empty one"#.to_owned()),
+        None => Err(anyhow!(r#"missing "value"; use "" for an empty one"#)),
     }
 }
 
 /// Removes and returns a field; the case of its name doesn't matter.
-fn take_field(fields: &mut Map<String, Value>, name: &str) -> Result<Option<Value>, String> {
+fn take_field(fields: &mut Map<String, Value>, name: &str) -> Result<Option<Value>> {
     let spelled: Vec<String> =
         fields.keys().filter(|key| key.eq_ignore_ascii_case(name)).cloned().collect();
     match &spelled[..] {
         [] => Ok(None),
         [one] => Ok(fields.remove(one)),
-        several => Err(format!("duplicate field {name:?}: {several:?}")),
+        several => Err(anyhow!("duplicate field {name:?}: {several:?}")),
     }
 }
 
@@ -266,10 +268,10 @@ mod tests {
             ("\u{feff}", "Error! Empty DATA argument"),
         ];
         for (text, part) in cases {
-            let reason = decode(text.as_bytes()).unwrap_err();
+            let reason = decode(text.as_bytes()).unwrap_err().to_string();
             assert!(reason.contains(part), "{reason}\n{part}");
         }
-        let reason = decode(b"[{\"key\":\"Z\xfcrich\",\"value\":\"\"}]").unwrap_err();
+        let reason = decode(b"[{\"key\":\"Z\xfcrich\",\"value\":\"\"}]").unwrap_err().to_string();
         assert!(reason.contains("byte 0xfc at offset 10"), "{reason}");
     }
 

@@ -1,9 +1,11 @@
 //! The reads of `consul kv get`: of the present, or with `-at` of a point in history.
 
+use anyhow::{Context as _, Result};
 use client::history::{HistoryKv, Point};
 use client::{Client, KvPair, QueryOptions};
 
 use crate::command::history::explain;
+use crate::command::http;
 
 /// Reads keys, and explains failures.
 pub(super) struct Reader<'a> {
@@ -13,14 +15,14 @@ pub(super) struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    pub(super) async fn get(&self, key: &str) -> Result<Option<KvPair>, String> {
+    pub(super) async fn get(&self, key: &str) -> Result<Option<KvPair>> {
         match self.at {
             Some(at) => Ok(self.past(key, false, at).await?.pop()),
             None => present(self.client.kv_get(key, &self.options).await),
         }
     }
 
-    pub(super) async fn list(&self, prefix: &str) -> Result<Vec<KvPair>, String> {
+    pub(super) async fn list(&self, prefix: &str) -> Result<Vec<KvPair>> {
         match self.at {
             Some(at) => self.past(prefix, true, at).await,
             None => present(self.client.kv_list(prefix, &self.options).await),
@@ -28,7 +30,7 @@ impl Reader<'_> {
     }
 
     /// Returns the keys with a prefix, each cut after the first separator behind it.
-    pub(super) async fn keys(&self, prefix: &str, separator: &str) -> Result<Vec<String>, String> {
+    pub(super) async fn keys(&self, prefix: &str, separator: &str) -> Result<Vec<String>> {
         if self.at.is_none() {
             return present(self.client.kv_keys(prefix, separator, &self.options).await);
         }
@@ -44,12 +46,12 @@ impl Reader<'_> {
         Ok(keys)
     }
 
-    async fn past(&self, key: &str, recurse: bool, at: Point) -> Result<Vec<KvPair>, String> {
+    async fn past(&self, key: &str, recurse: bool, at: Point) -> Result<Vec<KvPair>> {
         let request = HistoryKv { key: key.into(), recurse, at };
         explain::outcome(self.client.history_kv(&request, &self.options).await, explain::NEEDS_KEYS)
     }
 }
 
-fn present<T>(result: Result<client::Answer<T>, client::Error>) -> Result<T, String> {
-    Ok(result.map_err(|error| format!("Error querying Consul agent: {error}"))?.value)
+fn present<T>(result: Result<client::Answer<T>, client::Error>) -> Result<T> {
+    Ok(result.context(http::QUERY_ERROR)?.value)
 }

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::Seek as _;
 use std::path::Path;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use backup::Release;
 use client::Client;
 use jiff::Timestamp;
@@ -12,8 +13,9 @@ use wire::archive::{Configuration, Meta};
 use super::freeze::{Server, Servers, check_rights, names, refusal, running_beside};
 use super::journal::{DIR, Journal, Plan, Stage};
 use super::raft_directory;
+use crate::command::outcome::{Failure, Status};
 use crate::command::snapshot::{convert, printable};
-use crate::command::{http, usage_error};
+use crate::command::{cause, http};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -43,14 +45,15 @@ pub(in crate::command) const BACK: Syntax = Syntax {
 
 const WAIT_FOR_FAILURE: &str = "Wait until no client lists one of our servers as alive: 0.7.1 would make them voters, and lose its quorum. ";
 
-pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(in crate::command) fn back(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
     let BackFlags { server, for_, snapshot } = BackFlags::read(parsed);
     let named =
         server.iter().map(|it| parse_server(it, !for_.is_empty())).collect::<Result<Vec<_>, _>>();
-    let (named, release) = match (named, convert::parse_release(&for_)) {
-        (Ok(named), Ok(release)) => (named, release),
-        (Err(error), _) | (_, Err(error)) => return usage_error(console, &BACK, &error),
-    };
+    let named = named.map_err(Failure::usage)?;
+    let release = convert::parse_release(&for_).map_err(Failure::usage)?;
     let journal = Journal::of(parsed);
     http::with_client(parsed, console, async |client, console| {
         let plan = journal.load()?;
@@ -83,35 +86,38 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
             "" => {
                 if let Some(plan) = &plan {
                     let asked = client.agent_node_and_datacenter().await;
-                    let (_, own) = asked.map_err(|it| refusal(&it, "the leader", "-token-file"))?;
+                    let (_, own) = asked.map_err(|it| refusal(it, "the leader", "-token-file"))?;
                     journal.check_datacenter(plan, &own)?;
                     if is_planned {
                         check_used(client, plan).await?;
                     }
                 }
                 let ours = Servers::read(client, "-token-file").await;
-                let ours = ours.map_err(|error| with_advice(&error, &raft))?;
+                let ours = ours.map_err(|error| with_advice(error, &raft))?;
                 let peers = Vec::from_iter(ours.all().cloned());
                 if let Some(plan) = plan.as_ref().filter(|_| is_planned) {
                     if servers.contains(&ours.leader) {
-                        return Err("Error: -http-addr names one of HashiCorp's servers; name the leader of ours".to_owned());
+                        bail!(
+                            "Error: -http-addr names one of HashiCorp's servers; name the leader of ours"
+                        );
                     }
                     journal.check_successors(plan, &peers).map_err(|error| {
-                        format!("{error}. If all have been replaced since, name the old ones with -server")
+                        anyhow!("{error:#}. If all have been replaced since, name the old ones with -server")
                     })?;
                 }
                 check_stopped(&servers, &peers).await?;
                 // Our servers have a quorum again, so a directory from an earlier run is outdated.
                 journal.discard_way_back()?;
-                http::interruptible(freeze(client, ours, &journal, console)).await.map_err(|error| {
-                    format!(
-                        "{error}\nIf you have stopped servers, start them: then all is as before."
-                    )
-                })?
+                http::interruptible(freeze(client, ours, &journal, console)).await.map_err(
+                    |error| {
+                        let advice =
+                            "If you have stopped servers, start them: then all is as before.";
+                        cause::reword(format!("{error:#}\n{advice}"), error)
+                    },
+                )?
             }
             path => {
-                let file =
-                    File::open(path).map_err(|error| format!("Error opening {path}: {error}"))?;
+                let file = File::open(path).with_context(|| format!("Error opening {path}"))?;
                 check_stopped(&servers, &[]).await?;
                 (file, "all of our servers".to_owned())
             }
@@ -120,7 +126,7 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
             let meta = inspect(&mut file)?;
             let plan = plan.as_ref().filter(|_| is_planned);
             let loss =
-                describe_loss(&meta, plan).map_err(|why| format!("Error: {snapshot} {why}"))?;
+                describe_loss(&meta, plan).map_err(|why| anyhow!("Error: {snapshot} {why}"))?;
             console.eprintln(format_args!("Warning: {snapshot} {loss}"));
         } else if !is_planned {
             inspect(&mut file)?;
@@ -148,23 +154,20 @@ pub(in crate::command) fn back(parsed: &Parsed, console: &mut Console<'_>) -> u8
 }
 
 /// Parses a value of `-server`. Without a named release, a forgotten id would silently select 0.7.1.
-fn parse_server(text: &str, may_lack_id: bool) -> Result<Server, String> {
+fn parse_server(text: &str, may_lack_id: bool) -> Result<Server> {
     let (id, address) = text.split_once('@').unwrap_or((text, text));
     let is_id = (may_lack_id && id == address) || model::parse_uuid(id.as_bytes()).is_some();
     if !is_id || address.parse::<std::net::SocketAddr>().is_err() {
-        return Err(
-            "-server must be a node id, '@', an IP address and a port; for 0.7.1, add -for"
-                .to_owned(),
-        );
+        bail!("-server must be a node id, '@', an IP address and a port; for 0.7.1, add -for");
     }
     Ok(Server { name: id.to_owned(), id: id.to_owned(), address: address.to_owned() })
 }
 
 /// Checks that none of HashiCorp's servers runs. It would go on with the state that it has.
-async fn check_stopped(old: &[Server], ours: &[Server]) -> Result<(), String> {
+async fn check_stopped(old: &[Server], ours: &[Server]) -> Result<()> {
     match &running_beside(old, ours).await[..] {
         [] => Ok(()),
-        running => Err(format!(
+        running => Err(anyhow!(
             "Error: these still run: {}. If our servers have the last state, kill these first",
             names(running.iter().copied())
         )),
@@ -172,12 +175,14 @@ async fn check_stopped(old: &[Server], ours: &[Server]) -> Result<(), String> {
 }
 
 /// Returns the metadata of a snapshot, and refuses an empty state.
-fn inspect(snapshot: &mut File) -> Result<Meta, String> {
-    snapshot.rewind().map_err(|error| format!("Error reading the snapshot: {error}"))?;
+fn inspect(snapshot: &mut File) -> Result<Meta> {
+    snapshot.rewind().context("Error reading the snapshot")?;
     match backup::has_data(snapshot) {
         Ok((meta, true)) => Ok(meta),
-        Ok((_, false)) => Err("Error: that state has no keys, sessions or services, and would empty the cluster. If you have stopped servers, start them".to_owned()),
-        Err(error) => Err(format!("Error reading the snapshot: {error}")),
+        Ok((_, false)) => Err(anyhow!(
+            "Error: that state has no keys, sessions or services, and would empty the cluster. If you have stopped servers, start them"
+        )),
+        Err(error) => Err(anyhow!("Error reading the snapshot: {error}")),
     }
 }
 
@@ -185,7 +190,7 @@ fn inspect(snapshot: &mut File) -> Result<Meta, String> {
 ///
 /// # Errors
 /// If neither the servers of `plan` nor their successors have saved it.
-fn describe_loss(meta: &Meta, plan: Option<&Plan>) -> Result<String, String> {
+fn describe_loss(meta: &Meta, plan: Option<&Plan>) -> Result<String> {
     let Meta { id, index, configuration: Configuration { servers: savers }, .. } = meta;
     let time =
         id.rsplit('-').next().and_then(|ms| Timestamp::from_millisecond(ms.parse().ok()?).ok());
@@ -202,7 +207,7 @@ fn describe_loss(meta: &Meta, plan: Option<&Plan>) -> Result<String, String> {
             "is from before the takeover, and lacks all that the new servers have acknowledged";
         return Ok(if *index <= plan.servers.saved { before.to_owned() } else { later });
     }
-    Err(format!(
+    Err(anyhow!(
         "was saved by the servers at {}, and none of them took part in the takeover of {}. If they have replaced those since, name the old ones with -server",
         printable(&Vec::from_iter(savers.iter().map(|it| &*it.address)).join(", ")),
         printable(&plan.datacenter)
@@ -210,13 +215,13 @@ fn describe_loss(meta: &Meta, plan: Option<&Plan>) -> Result<String, String> {
 }
 
 /// Checks that agents have used the new servers. Otherwise their state is empty or outdated.
-async fn check_used(server: &Client, plan: &Plan) -> Result<(), String> {
+async fn check_used(server: &Client, plan: &Plan) -> Result<()> {
     let is_used = match plan.stage {
         Stage::Checked | Stage::Saved => false,
         Stage::Restored => plan.has_joined(server).await?,
         Stage::Joined | Stage::Done | Stage::HandedBack => true,
     };
-    is_used.then_some(()).ok_or_else(|| format!(
+    is_used.then_some(()).with_context(|| format!(
         "Error: the takeover has not got as far as using the new servers, so the old ones have the last state. To go back, start those of {} \
          that are stopped. If you have finished it by hand, name them with -server",
         names(plan.servers.all())
@@ -224,14 +229,15 @@ async fn check_used(server: &Client, plan: &Plan) -> Result<(), String> {
 }
 
 /// Adds to an error what to do if the servers are frozen already.
-fn with_advice(error: &str, raft: &Path) -> String {
+fn with_advice(error: anyhow::Error, raft: &Path) -> anyhow::Error {
     let earlier = raft.exists().then(|| {
         format!("\nAn earlier run has written {}. Go on with that only if none of the killed servers has run since.", raft.display())
     });
-    format!(
-        "{error}{}\nIf the quorum is lost for good, run 'consul snapshot save -stale' at the last leader or another survivor, and name the file with -snapshot.",
+    let message = format!(
+        "{error:#}{}\nIf the quorum is lost for good, run 'consul snapshot save -stale' at the last leader or another survivor, and name the file with -snapshot.",
         earlier.unwrap_or_default()
-    )
+    );
+    cause::reword(message, error)
 }
 
 /// Returns the last snapshot of our servers, and the name of their leader.
@@ -240,7 +246,7 @@ async fn freeze(
     mut servers: Servers,
     journal: &Journal,
     console: &mut Console<'_>,
-) -> Result<(File, String), String> {
+) -> Result<(File, String)> {
     let mut file = journal.open("back.snap")?;
     check_rights(leader, "the leader", "-token-file").await?;
     servers.freeze(leader, console).await?;

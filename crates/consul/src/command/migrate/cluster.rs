@@ -1,21 +1,26 @@
 //! Checks the state of a running cluster with the code that verifies a restore.
 
+use anyhow::{Context as _, Result, anyhow};
 use backup::{Options, Report, Usage};
 use client::{Client, QueryOptions};
 
 use super::Section;
+use crate::command::cause;
+
+const READ_ERROR: &str = "Error reading a snapshot of the cluster";
 
 /// Streams a snapshot of the cluster through the verification.
-pub(super) async fn review(client: &Client, options: &QueryOptions) -> Result<Section, String> {
+pub(super) async fn review(client: &Client, options: &QueryOptions) -> Result<Section> {
     let mut download = client.snapshot_save(options).await.map_err(|error| match error {
         client::Error::Unexpected { code: 403, .. } => {
-            format!("{}; specify a management token with -token", failed(error))
+            let message = format!("{READ_ERROR}: {error}; specify a management token with -token");
+            cause::reword(message, error)
         }
-        _ => failed(error),
+        _ => anyhow!(error).context(READ_ERROR),
     })?;
     let (sender, pieces) = backup::pipe_to_thread();
     let report = tokio::task::spawn_blocking(move || backup::inspect(pieces, &Options::default()));
-    while let Some(piece) = download.chunk().await.map_err(failed)? {
+    while let Some(piece) = download.chunk().await.context(READ_ERROR)? {
         // The verification stops reading at an error, which is its result.
         if sender.send(piece).await.is_err() {
             break;
@@ -25,8 +30,8 @@ pub(super) async fn review(client: &Client, options: &QueryOptions) -> Result<Se
     Ok(section(report.await.map_err(failed)?.map_err(failed)?))
 }
 
-pub(super) fn failed(cause: impl std::fmt::Display) -> String {
-    format!("Error reading a snapshot of the cluster: {cause}")
+pub(super) fn failed(cause: impl std::fmt::Display) -> anyhow::Error {
+    anyhow!("{READ_ERROR}: {cause}")
 }
 
 pub(super) fn section(report: Report) -> Section {

@@ -7,12 +7,14 @@ use std::fs::File;
 use std::io::{Seek as _, Write as _};
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, Consistency, QueryOptions};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::command::cause;
 use crate::command::snapshot::printable;
 use crate::console::Console;
 
@@ -79,17 +81,17 @@ struct Log {
 }
 
 impl Log {
-    async fn of(server: &Client) -> Result<Self, String> {
+    async fn of(server: &Client) -> Result<Self> {
         let stats = server.agent_stats().await;
-        Self::parse(&stats.map_err(|error| format!("Error asking the leader: {error}"))?)
+        Self::parse(&stats.context("Error asking the leader")?)
     }
 
-    fn parse(stats: &BTreeMap<String, BTreeMap<String, String>>) -> Result<Self, String> {
-        let raft = stats.get("raft").ok_or("Error: that agent is no server; name the leader")?;
+    fn parse(stats: &BTreeMap<String, BTreeMap<String, String>>) -> Result<Self> {
+        let raft = stats.get("raft").context("Error: that agent is no server; name the leader")?;
         let number = |name: &str| {
             raft.get(name)
                 .and_then(|it| it.parse().ok())
-                .ok_or_else(|| format!("Error: the server doesn't tell its {name}"))
+                .with_context(|| format!("Error: the server doesn't tell its {name}"))
         };
         Ok(Self {
             is_leader: raft.get("state").is_some_and(|it| it == "Leader"),
@@ -108,14 +110,13 @@ pub(super) fn names<'a>(servers: impl IntoIterator<Item = &'a Server>) -> String
     )
 }
 
-/// Returns the message for an error of `server`. `token_flag` is the one to suggest if the token is refused.
-pub(super) fn refusal(error: &client::Error, server: &str, token_flag: &str) -> String {
-    match error {
-        client::Error::Unexpected { code: 403, .. } => format!(
-            "Error asking {server}: {error}\nName a management token of its cluster with {token_flag}"
-        ),
-        _ => format!("Error asking {server}: {error}"),
+/// Explains an error of `server`. `token_flag` is the one to suggest if the token is refused.
+pub(super) fn refusal(error: client::Error, server: &str, token_flag: &str) -> anyhow::Error {
+    let mut message = format!("Error asking {server}: {error}");
+    if matches!(error, client::Error::Unexpected { code: 403, .. }) {
+        message += &format!("\nName a management token of its cluster with {token_flag}");
     }
+    cause::reword(message, error)
 }
 
 /// Returns the servers in a cluster's Raft configuration.
@@ -125,19 +126,15 @@ pub(super) async fn peers(server: &Client) -> Result<Vec<Server>, client::Error>
 }
 
 /// Checks that the token may save and restore snapshots, so that a narrow one fails before any server stops.
-pub(super) async fn check_rights(
-    client: &Client,
-    server: &str,
-    token_flag: &str,
-) -> Result<(), String> {
+pub(super) async fn check_rights(client: &Client, server: &str, token_flag: &str) -> Result<()> {
     let saved = client.snapshot_save(&QueryOptions::default()).await;
-    saved.map(drop).map_err(|error| refusal(&error, server, token_flag))
+    saved.map(drop).map_err(|error| refusal(error, server, token_flag))
 }
 
 impl Servers {
     /// Reads the servers from their leader, and checks that a freeze can be verified from this machine.
-    pub(super) async fn read(leader: &Client, token_flag: &str) -> Result<Self, String> {
-        let failed = |error| refusal(&error, "the leader", token_flag);
+    pub(super) async fn read(leader: &Client, token_flag: &str) -> Result<Self> {
+        let failed = |error| refusal(error, "the leader", token_flag);
         let log = Log::parse(&leader.agent_stats().await.map_err(failed)?)?;
         let raft = leader.raft_configuration(&QueryOptions::default()).await.map_err(failed)?;
         let voters = raft.servers.iter().filter(|it| it.voter).count();
@@ -147,22 +144,24 @@ impl Servers {
             [leaders, followers].map(|list| Vec::from_iter(list.into_iter().map(Server::from)));
         let Some(own) = leaders.first().filter(|_| log.is_leader) else {
             let name = leaders.first().map_or("the leader", |it| &it.name);
-            return Err(format!(
+            bail!(
                 "Error: that server is not the leader; name the HTTP address of {}",
                 printable(name)
-            ));
+            );
         };
         if voters < 2 {
-            return Err("Error: a single voter can't be frozen; add servers first, or stop the writers and move a snapshot".to_owned());
+            bail!(
+                "Error: a single voter can't be frozen; add servers first, or stop the writers and move a snapshot"
+            );
         }
         let servers = Self { leader: own.clone(), followers, term: log.term, saved: 0 };
         let running = servers.running().await;
         let silent = Vec::from_iter(servers.followers.iter().filter(|it| !running.contains(it)));
         if !silent.is_empty() {
-            return Err(format!(
+            bail!(
                 "Error: no connection to {}. This machine must reach all servers, to see them stop; start them, or remove them from Raft while there is a quorum",
                 names(silent)
-            ));
+            );
         }
         Ok(servers)
     }
@@ -177,11 +176,7 @@ impl Servers {
     }
 
     /// Asks the operator to stop the followers, and waits until they are gone while the leader still leads.
-    pub(super) async fn freeze(
-        &self,
-        leader: &Client,
-        console: &mut Console<'_>,
-    ) -> Result<(), String> {
+    pub(super) async fn freeze(&self, leader: &Client, console: &mut Console<'_>) -> Result<()> {
         console.println(format_args!(
             "Now kill these servers with SIGKILL, and keep them from restarting: {}\nLeave {} running. Waiting...",
             names(&self.followers),
@@ -192,13 +187,15 @@ impl Servers {
             // Asked afterwards: a server that still leads shows that the others never had a leader of their own.
             let log = Log::of(leader).await?;
             if !log.is_leader || log.term != self.term {
-                return Err(format!(
+                bail!(
                     "Error: {} has lost its leadership before all others were seen to stop",
                     printable(&self.leader.name)
-                ));
+                );
             }
             if log.peers == 0 {
-                return Err("Error: the other servers have left gracefully, so the leader goes on alone; kill them instead".to_owned());
+                bail!(
+                    "Error: the other servers have left gracefully, so the leader goes on alone; kill them instead"
+                );
             }
             if is_alone {
                 return Ok(());
@@ -208,7 +205,7 @@ impl Servers {
     }
 
     /// Saves the state of the frozen leader into `file`.
-    pub(super) async fn save(&mut self, leader: &Client, file: &mut File) -> Result<(), String> {
+    pub(super) async fn save(&mut self, leader: &Client, file: &mut File) -> Result<()> {
         let end = Instant::now() + APPLY_TIMEOUT;
         while Instant::now() < end {
             let before = Log::of(leader).await?;
@@ -216,8 +213,7 @@ impl Servers {
                 let stale =
                     QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
                 let saved = leader.snapshot_save(&stale).await;
-                receive(saved.map_err(|error| format!("Error saving a snapshot: {error}"))?, file)
-                    .await?;
+                receive(saved.context("Error saving a snapshot")?, file).await?;
                 if Log::of(leader).await?.committed == before.committed {
                     self.saved = before.committed;
                     return self.check_frozen().await;
@@ -226,7 +222,7 @@ impl Servers {
             self.check_frozen().await?;
             sleep(POLL_INTERVAL).await;
         }
-        Err("Error: the leader's log keeps changing".to_owned())
+        Err(anyhow!("Error: the leader's log keeps changing"))
     }
 
     /// Whether the servers run again, or have committed more than was saved. `None` if the leader is gone or has restarted: the
@@ -240,7 +236,7 @@ impl Servers {
     }
 
     /// Returns the error of [`Self::check_frozen`] as soon as there is one.
-    pub(super) async fn until_thawed(&self) -> String {
+    pub(super) async fn until_thawed(&self) -> anyhow::Error {
         loop {
             if let Err(running) = self.check_frozen().await {
                 return running;
@@ -249,26 +245,21 @@ impl Servers {
         }
     }
 
-    pub(super) async fn check_frozen(&self) -> Result<(), String> {
+    pub(super) async fn check_frozen(&self) -> Result<()> {
         match &self.running().await[..] {
             [] => Ok(()),
             running => {
-                Err(format!("Error: these servers run again: {}", names(running.iter().copied())))
+                Err(anyhow!("Error: these servers run again: {}", names(running.iter().copied())))
             }
         }
     }
 }
 
 /// Replaces the content of `file` with a snapshot, and rewinds it.
-pub(super) async fn receive(
-    mut download: client::SnapshotDownload,
-    file: &mut File,
-) -> Result<(), String> {
-    let writing = |error| format!("Error writing a snapshot: {error}");
+pub(super) async fn receive(mut download: client::SnapshotDownload, file: &mut File) -> Result<()> {
+    let writing = |error| anyhow!("Error writing a snapshot: {error}");
     file.set_len(0).and_then(|()| file.rewind()).map_err(writing)?;
-    while let Some(piece) =
-        download.chunk().await.map_err(|error| format!("Error saving a snapshot: {error}"))?
-    {
+    while let Some(piece) = download.chunk().await.context("Error saving a snapshot")? {
         file.write_all(&piece).map_err(writing)?;
     }
     file.rewind().map_err(writing)

@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
 
+use anyhow::{Context as _, Result, anyhow};
 use platform::file::{Readers, replace};
 use serde::{Deserialize, Serialize};
 
@@ -70,9 +71,8 @@ impl Plan {
     }
 
     /// Whether a new server lists members of the old pool.
-    pub(super) async fn has_joined(&self, server: &client::Client) -> Result<bool, String> {
-        let members = server.agent_members(false).await;
-        let members = members.map_err(|error| format!("Error asking the new server: {error}"))?;
+    pub(super) async fn has_joined(&self, server: &client::Client) -> Result<bool> {
+        let members = server.agent_members(false).await.context("Error asking the new server")?;
         Ok(members.iter().any(|it| self.is_old(it)))
     }
 
@@ -129,12 +129,12 @@ impl Journal {
         Self(DirFlag::read(parsed).dir.unwrap_or_else(|| "consul-takeover".to_owned()).into())
     }
 
-    pub(super) fn failed(&self, error: impl std::fmt::Display) -> String {
-        format!("Error in {}: {error}", self.0.display())
+    pub(super) fn failed(&self, error: impl std::fmt::Display) -> anyhow::Error {
+        anyhow!("Error in {}: {error}", self.0.display())
     }
 
     /// Returns the error for a command about another cluster than that of `plan`.
-    pub(super) fn is_for_another(&self, plan: &Plan, why: impl std::fmt::Display) -> String {
+    pub(super) fn is_for_another(&self, plan: &Plan, why: impl std::fmt::Display) -> anyhow::Error {
         let (datacenter, servers) = (printable(&plan.datacenter), names(plan.servers.all()));
         self.failed(format_args!(
             "this is the takeover of {datacenter} from {servers}, but {why}. Each datacenter needs a -dir of its own"
@@ -142,7 +142,7 @@ impl Journal {
     }
 
     /// Checks that a server of ours is in the datacenter of `plan`.
-    pub(super) fn check_datacenter(&self, plan: &Plan, datacenter: &str) -> Result<(), String> {
+    pub(super) fn check_datacenter(&self, plan: &Plan, datacenter: &str) -> Result<()> {
         if datacenter == plan.datacenter {
             return Ok(());
         }
@@ -151,7 +151,7 @@ impl Journal {
     }
 
     /// Checks that one of these servers has made the takeover. Another cluster may have the same datacenter name.
-    pub(super) fn check_successors(&self, plan: &Plan, servers: &[Server]) -> Result<(), String> {
+    pub(super) fn check_successors(&self, plan: &Plan, servers: &[Server]) -> Result<()> {
         let is_listed = |successor: &Server| servers.iter().any(|it| it.id == successor.id);
         if plan.successors.is_empty() || plan.successors.iter().any(is_listed) {
             return Ok(());
@@ -160,7 +160,7 @@ impl Journal {
     }
 
     /// Creates the directory, and keeps a second command out of it while the result lives.
-    pub(super) fn lock(&self) -> Result<File, String> {
+    pub(super) fn lock(&self) -> Result<File> {
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
@@ -173,7 +173,7 @@ impl Journal {
     }
 
     /// Opens or creates a file that only its owner can read.
-    pub(super) fn open(&self, name: &str) -> Result<File, String> {
+    pub(super) fn open(&self, name: &str) -> Result<File> {
         let mut options = OpenOptions::new();
         options
             .read(true)
@@ -184,7 +184,7 @@ impl Journal {
             .map_err(|it| self.failed(it))
     }
 
-    pub(super) fn load(&self) -> Result<Option<Plan>, String> {
+    pub(super) fn load(&self) -> Result<Option<Plan>> {
         match fs::read(self.0.join("plan.json")) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             read => serde_json::from_slice(&read.map_err(|it| self.failed(it))?)
@@ -192,7 +192,7 @@ impl Journal {
         }
     }
 
-    pub(super) fn advance(&self, plan: &mut Plan, stage: Stage) -> Result<(), String> {
+    pub(super) fn advance(&self, plan: &mut Plan, stage: Stage) -> Result<()> {
         plan.stage = stage;
         self.save(plan)
     }
@@ -203,14 +203,14 @@ impl Journal {
     }
 
     /// Removes an outdated one, which could be copied by mistake.
-    pub(super) fn discard_way_back(&self) -> Result<(), String> {
+    pub(super) fn discard_way_back(&self) -> Result<()> {
         match fs::remove_dir_all(self.way_back()) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.failed(error)),
             _ => Ok(()),
         }
     }
 
-    pub(super) fn save(&self, plan: &Plan) -> Result<(), String> {
+    pub(super) fn save(&self, plan: &Plan) -> Result<()> {
         let json = serde_json::to_vec_pretty(plan).map_err(|it| self.failed(it))?;
         replace(&self.0.join("plan.json"), &json, Readers::Owner).map_err(|it| self.failed(it))
     }

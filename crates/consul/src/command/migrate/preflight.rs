@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, Member, QueryOptions};
 use model::member_tags::MemberTags;
 
@@ -99,14 +100,16 @@ fn contacts<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<String> {
     addresses.take(CONTACTS_MAX).collect()
 }
 
-/// Returns the message for the first error of the new server.
-async fn explain(error: &client::Error, from: &Client, to: &Client) -> String {
+/// Explains the first error of the new server.
+async fn explain(error: client::Error, from: &Client, to: &Client) -> anyhow::Error {
     if matches!(error, client::Error::Unexpected { code: 403, .. }) {
         if to.status_leader().await.is_ok_and(|it| it.is_empty()) {
-            return "Error: the new servers have no leader; start as many as bootstrap_expect says, and let them join each other".to_owned();
+            return anyhow!(
+                "Error: the new servers have no leader; start as many as bootstrap_expect says, and let them join each other"
+            );
         }
         if let Some(old) = Side::read(from).await.ok().filter(|old| old.primary().is_some()) {
-            return format!(
+            return anyhow!(
                 "Error asking the new server: {error}\nThe new servers of a secondary datacenter can't ask the primary about tokens yet. Start them with \
                  primary_datacenter = \"{}\" and an acl.tokens.initial_management, use that token, and name the old one with -from-token-file",
                 printable(&old.datacenter)
@@ -121,29 +124,31 @@ pub(super) async fn check(
     address: &str,
     from: &Client,
     to: &Client,
-) -> Result<(Plan, [Section; 2]), String> {
-    let asking = |error| format!("Error asking the new server: {error}");
+) -> Result<(Plan, [Section; 2])> {
     let new = match Side::read(to).await {
         Ok(new) => new,
-        Err(error) => return Err(explain(&error, from, to).await),
+        Err(error) => return Err(explain(error, from, to).await),
     };
     if !new.members.iter().any(|it| it.name == new.node) {
-        return Err("Error: the token may not read the nodes of the new servers; name a management token of their cluster with -token-file".to_owned());
+        bail!(
+            "Error: the token may not read the nodes of the new servers; name a management token of their cluster with -token-file"
+        );
     }
     // All further findings would be about the wrong agent.
     if new.members.iter().find(|it| it.name == new.node).is_some_and(is_client) {
-        return Err("Error: -http-addr names a client agent; name a new server".to_owned());
+        bail!("Error: -http-addr names a client agent; name a new server");
     }
     if new.tag("raft_vsn").is_some() {
-        return Err("Error: -http-addr names one of HashiCorp's servers; name a new one there, and the old leader with -from".to_owned());
+        bail!(
+            "Error: -http-addr names one of HashiCorp's servers; name a new one there, and the old leader with -from"
+        );
     }
     let servers = Servers::read(from, "-from-token-file").await?;
-    let old =
-        Side::read(from).await.map_err(|error| format!("Error asking the old leader: {error}"))?;
+    let old = Side::read(from).await.context("Error asking the old leader")?;
     let voters = to
         .raft_configuration(&QueryOptions::default())
         .await
-        .map_err(asking)?
+        .context("Error asking the new server")?
         .servers
         .iter()
         .filter(|it| it.voter)
@@ -189,11 +194,10 @@ pub(super) async fn check(
             .changes
             .push(format!("{voters} new voters replace {} servers", servers.followers.len() + 1));
     }
-    let mut file = tempfile::tempfile()
-        .map_err(|error| format!("Error creating a temporary file: {error}"))?;
+    let mut file = tempfile::tempfile().context("Error creating a temporary file")?;
     let began = Instant::now();
     let saved = from.snapshot_save(&QueryOptions::default()).await;
-    let saved = saved.map_err(|it| freeze::refusal(&it, "the old leader", "-from-token-file"))?;
+    let saved = saved.map_err(|it| freeze::refusal(it, "the old leader", "-from-token-file"))?;
     freeze::receive(saved, &mut file).await?;
     let report = backup::inspect(&file, &backup::Options::default()).map_err(cluster::failed)?;
     // Unlike the losses of a restore, this can't be accepted.
@@ -214,10 +218,7 @@ pub(super) async fn check(
     // A client stays, and passes the news on. The leader is the last resort.
     let mut lan = contacts(old.members.iter().filter(is_no_server));
     lan.extend(contacts(old.members.iter().filter(|it| it.name == old.node)));
-    let wan = from
-        .agent_members(true)
-        .await
-        .map_err(|error| format!("Error listing the WAN pool: {error}"))?;
+    let wan = from.agent_members(true).await.context("Error listing the WAN pool")?;
     let wan = contacts(wan.iter().filter(|it| !MemberTags::parse(&it.tags).is_in(&old.datacenter)));
     if !wan.is_empty() && to.agent_members(true).await.unwrap_or_default().is_empty() {
         section

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::Read as _;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use backup::{Change, ItemKind};
 use bytes::Bytes;
 use client::{Client, QueryOptions, RestoreOptions};
@@ -13,8 +14,9 @@ use super::freeze::{self, names};
 use super::journal::{DIR, Journal, Plan, Stage};
 use super::preflight::{self, ALIVE, LEAVING};
 use super::{INCOMPLETE, print};
+use crate::command::outcome::{Failure, OK, Status};
 use crate::command::snapshot::printable;
-use crate::command::{OK, http, usage_error};
+use crate::command::{cause, http};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -66,43 +68,37 @@ struct Takeover {
     journal: Journal,
 }
 
-pub(in crate::command) fn takeover(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(in crate::command) fn takeover(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
     let flags = TakeoverFlags::read(parsed);
     if flags.from.is_empty() {
-        return usage_error(console, &TAKEOVER, "Must specify the old leader with -from");
+        return Err(Failure::usage("Must specify the old leader with -from"));
     }
-    let mut connect = |address, token_file| {
-        http::client_with(parsed, address, token_file, console)
-            .map_err(|why| http::connect_error(&why))
-    };
-    let clients = [
-        connect(Some(&*flags.from), &flags.from_token_file),
-        connect(None, &flags.from_token_file),
-        connect(None, ""),
-    ];
-    let takeover = match clients {
-        [Ok(old), Ok(restored), Ok(new)] => {
-            Takeover { old, new, restored, journal: Journal::of(parsed) }
-        }
-        [Err(why), ..] | [_, Err(why), _] | [.., Err(why)] => return http::fail(console, why),
-    };
+    let mut connect = |address, token_file| http::client_with(parsed, address, token_file, console);
+    let old = connect(Some(&*flags.from), &flags.from_token_file);
+    let (restored, new) = (connect(None, &flags.from_token_file), connect(None, ""));
+    let takeover =
+        Takeover { old: old?, restored: restored?, new: new?, journal: Journal::of(parsed) };
     let mut is_foreign = false;
     let outcome = http::block_on(http::interruptible(async {
         takeover.check_journal(&flags.from).await.inspect_err(|_| is_foreign = true)?;
         takeover.run(&flags, console).await
     }));
-    let status = outcome.unwrap_or_else(|why| http::fail(console, why));
+    // The error is printed here, since the advice below must follow it.
+    let status = outcome.unwrap_or_else(|why| Failure::from(why).report(&TAKEOVER, console));
     // Another command may be waiting for the old servers to stop.
     let is_valid = |plan: &Plan| plan.stage > Stage::Checked || takeover.journal.lock().is_ok();
     if !is_foreign && let Some(plan) = takeover.journal.load().ok().flatten().filter(is_valid) {
         console.println(plan.standing());
     }
-    status
+    Ok(status)
 }
 
 impl Takeover {
     /// Checks that the directory isn't that of other clusters. Before the end, a new server that doesn't answer fails the next step.
-    async fn check_journal(&self, from: &str) -> Result<(), String> {
+    async fn check_journal(&self, from: &str) -> Result<()> {
         let Some(plan) = self.journal.load()? else { return Ok(()) };
         let new = self.either().await;
         if let Ok((_, datacenter)) = new.agent_node_and_datacenter().await {
@@ -110,8 +106,7 @@ impl Takeover {
         }
         if plan.stage == Stage::Done {
             let peers = freeze::peers(new).await;
-            let peers =
-                peers.map_err(|it| freeze::refusal(&it, "the new server", "-token-file"))?;
+            let peers = peers.map_err(|it| freeze::refusal(it, "the new server", "-token-file"))?;
             self.journal.check_successors(&plan, &peers)?;
         }
         if plan.stage <= Stage::Checked || from == plan.from {
@@ -127,7 +122,7 @@ impl Takeover {
             .is_for_another(&plan, format_args!("it began with -from={}", printable(&plan.from))))
     }
 
-    async fn run(&self, flags: &TakeoverFlags, console: &mut Console<'_>) -> Result<u8, String> {
+    async fn run(&self, flags: &TakeoverFlags, console: &mut Console<'_>) -> Result<Status> {
         // Resuming records what it finds, also in a dry run. Only a first dry run leaves the directory alone.
         let uses_journal = !flags.dry_run || self.journal.load()?.is_some();
         let _lock = uses_journal.then(|| self.journal.lock()).transpose()?;
@@ -177,8 +172,7 @@ impl Takeover {
             if !plan.has_joined(&self.restored).await? {
                 // It has the state of this moment, and is read after the pause.
                 let saved = self.restored.snapshot_save(&QueryOptions::default()).await;
-                first =
-                    Some(saved.map_err(|error| format!("Error reading the new state: {error}"))?);
+                first = Some(saved.context("Error reading the new state")?);
                 plan.servers.check_frozen().await?;
                 self.join(&plan.lan, false).await?;
             }
@@ -213,7 +207,7 @@ impl Takeover {
         plan: &Plan,
         first: Option<client::SnapshotDownload>,
         console: &mut Console<'_>,
-    ) -> Result<u8, String> {
+    ) -> Result<Status> {
         let mut status = OK;
         if let Some(first) = first {
             freeze::receive(first, &mut self.journal.open(FIRST)?).await?;
@@ -232,7 +226,7 @@ impl Takeover {
     }
 
     /// Returns the takeover to go on with. One whose old servers have resumed is void, unless the new ones are in use.
-    async fn resume(&self) -> Result<Option<Plan>, String> {
+    async fn resume(&self) -> Result<Option<Plan>> {
         let Some(mut plan) = self.journal.load()?.filter(|it| it.stage > Stage::Checked) else {
             return Ok(None);
         };
@@ -244,7 +238,7 @@ impl Takeover {
         }
         if plan.stage == Stage::Done {
             let ours = freeze::peers(self.either().await).await;
-            let ours = ours.map_err(|it| freeze::refusal(&it, "the new server", "-token-file"))?;
+            let ours = ours.map_err(|it| freeze::refusal(it, "the new server", "-token-file"))?;
             plan.was_split |=
                 !freeze::running_beside(&plan.servers.followers, &ours).await.is_empty();
             self.journal.save(&plan)?;
@@ -273,24 +267,26 @@ impl Takeover {
     }
 
     /// Checks that no agent can have used the new servers. One that has just restarted lists too few members to tell.
-    async fn check_unused(&self, plan: &Plan) -> Result<(), String> {
-        let asking = |error| format!("Error asking the new server: {error}");
+    async fn check_unused(&self, plan: &Plan) -> Result<()> {
+        const ASKING: &str = "Error asking the new server";
         let raft = self.restored.raft_configuration(&QueryOptions::default()).await;
-        let members = self.restored.agent_members(false).await.map_err(asking)?;
+        let members = self.restored.agent_members(false).await.context(ASKING)?;
         // The members of the plan may have been replaced since a join that it doesn't record.
         if let Some(agent) = members.iter().find(|it| preflight::is_client(it)) {
-            return Err(format!(
+            bail!(
                 "Error: the new servers have the client {}, so another restore could undo its writes. If it has made none, stop it, and remove it with 'consul force-leave -prune'",
                 printable(&agent.name)
-            ));
+            );
         }
         let is_listed = |name: &str| members.iter().any(|it| it.name == name);
-        if raft.map_err(asking)?.servers.iter().all(|it| is_listed(&it.node))
+        if raft.context(ASKING)?.servers.iter().all(|it| is_listed(&it.node))
             && !members.iter().any(|it| plan.is_old(it))
         {
             return Ok(());
         }
-        Err("Error: the new server is still learning its members; start those that are down, and wait a moment".to_owned())
+        Err(anyhow!(
+            "Error: the new server is still learning its members; start those that are down, and wait a moment"
+        ))
     }
 
     /// Returns the client whose token the new server knows. A restore may have ended after the command.
@@ -298,14 +294,14 @@ impl Takeover {
         if self.new.agent_stats().await.is_ok() { &self.new } else { &self.restored }
     }
 
-    async fn restore(&self, plan: &Plan, console: &mut Console<'_>) -> Result<(), String> {
+    async fn restore(&self, plan: &Plan, console: &mut Console<'_>) -> Result<()> {
         let client = self.either().await;
         plan.servers.check_frozen().await?;
         if plan.has_joined(client).await? {
-            return Err(format!(
+            bail!(
                 "Error: the new servers have joined the old pool already. If they refuse its agents, restore {} by hand; otherwise that would undo their writes",
                 self.journal.0.join(LAST).display()
-            ));
+            );
         }
         let mut file = self.journal.open(LAST)?;
         let pieces = std::iter::from_fn(move || {
@@ -319,14 +315,14 @@ impl Takeover {
         let restored = client
             .snapshot_restore_with_report(futures::stream::iter(pieces), &RestoreOptions::default())
             .await;
-        restored.map_err(|error| format!("Error restoring the snapshot: {error}"))?;
+        restored.context("Error restoring the snapshot")?;
         console.println("Restored.");
         Ok(())
     }
 
     /// Joins a pool through the first of these members that answers, and then tells the others. In a small pool, much gossip goes to the
     /// killed servers.
-    async fn join(&self, addresses: &[String], is_wan: bool) -> Result<(), String> {
+    async fn join(&self, addresses: &[String], is_wan: bool) -> Result<()> {
         let mut failures = Vec::new();
         for (at, address) in addresses.iter().enumerate() {
             match self.restored.agent_join(address, is_wan).await {
@@ -340,19 +336,21 @@ impl Takeover {
                     .await;
                     return Ok(());
                 }
-                Err(error) => failures.push(format!("Error joining {address}: {error}")),
+                Err(error) => {
+                    failures.push(anyhow!(error).context(format!("Error joining {address}")))
+                }
             }
         }
-        if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
+        if failures.is_empty() { Ok(()) } else { Err(cause::join(failures)) }
     }
 
     /// Reports what the old servers had and the new ones lack. These have added their own nodes.
-    fn compare(&self, console: &mut Console<'_>) -> Result<u8, String> {
+    fn compare(&self, console: &mut Console<'_>) -> Result<Status> {
         let [last, first] = [LAST, FIRST].map(|name| self.journal.0.join(name));
         let open =
             |path| File::open(path).map_err(|error| backup::ArchiveError::Source(error).into());
         let difference = backup::diff(|| open(&last), || open(&first))
-            .map_err(|error| format!("Error comparing the states: {error}"))?;
+            .map_err(|error| anyhow!("Error comparing the states: {error}"))?;
         let lost = ItemKind::ALL.map(|kind| {
             (
                 kind,
@@ -381,7 +379,7 @@ impl Takeover {
     }
 
     /// Makes the old leader leave, and removes the old servers from both pools once they are gone.
-    async fn retire(&self, plan: &Plan, console: &mut Console<'_>) -> Result<(), String> {
+    async fn retire(&self, plan: &Plan, console: &mut Console<'_>) -> Result<()> {
         let removal = async {
             let end = Instant::now() + RETIREMENT_TIMEOUT;
             for is_wan in [false, true].into_iter().filter(|is_wan| !is_wan || !plan.wan.is_empty())
@@ -395,10 +393,10 @@ impl Takeover {
                     while !self
                         .remove(&name, is_wan)
                         .await
-                        .map_err(|error| format!("Error removing {}: {error}", printable(&name)))?
+                        .with_context(|| format!("Error removing {}", printable(&name)))?
                     {
                         if Instant::now() >= end {
-                            return Err(format!("Error: {} still runs; kill it", names([server])));
+                            bail!("Error: {} still runs; kill it", names([server]));
                         }
                         sleep(Duration::from_millis(500)).await;
                     }

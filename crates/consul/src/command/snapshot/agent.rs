@@ -7,10 +7,11 @@ mod flags;
 mod runner;
 mod settings;
 
+use anyhow::{Context as _, anyhow};
 use config::snapshot_agent::KEYS;
 
 use self::flags::{FileFlags, KEY_FLAGS};
-use crate::command::FAILED;
+use crate::command::outcome::{Failure, Status};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax};
 
@@ -45,18 +46,16 @@ pub(in crate::command) const STORAGE_FLAGS: &[Flag] =
 /// Flags for configuration files.
 pub(in crate::command) const FILES: &[Flag] = FileFlags::TABLE;
 
-pub(in crate::command) fn run(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let started = RawSettings::read(parsed).and_then(|raw| {
+pub(in crate::command) fn run(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
+    let start = |console: &mut Console<'_>| {
+        let raw = RawSettings::read(parsed)?;
         let settings = raw.resolve(console)?;
         let prepared = runner::PreparedAgent::new(&settings)?;
-        Ok((raw, settings, prepared))
-    });
-    let outcome = started.and_then(|(raw, settings, prepared)| {
         runner::run(parsed, raw, settings, prepared, console)
-            .map_err(|why| format!("Error starting snapshot agent: {why:#}"))
-    });
-    outcome.unwrap_or_else(|problem| {
-        console.eprintln(format_args!("==> {problem}"));
-        FAILED
-    })
+            .context("Error starting snapshot agent")
+    };
+    Ok(start(console).map_err(|problem| anyhow!("==> {problem:#}"))?)
 }

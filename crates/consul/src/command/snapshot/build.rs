@@ -1,5 +1,6 @@
 //! `consul snapshot build`: writes the state at a point of a continuous backup as an ordinary snapshot.
 
+use anyhow::{Context as _, Result, bail};
 use backup::history::At;
 use backup::seal::Recipient;
 use backup::{Location, Release};
@@ -7,7 +8,8 @@ use backup::{Location, Release};
 use super::agent::{FILES, STORAGE_FLAGS, StorageSettings};
 use super::download::read_chunks;
 use super::{convert, describe_with_file, point, save, source};
-use crate::command::{OK, http, usage_error};
+use crate::command::http;
+use crate::command::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -46,18 +48,19 @@ pub(in crate::command) const BUILD: Syntax = Syntax {
     ],
 };
 
-pub(in crate::command) fn build(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let request = match BuildRequest::read(parsed, console) {
-        Ok(request) => request,
-        Err(why) => return usage_error(console, &BUILD, why),
-    };
-    match request.run(parsed, console) {
-        // If the snapshot goes to standard output, the summary goes to standard error.
-        Ok(summary) if request.output == Location::Standard => console.eprintln(summary),
-        Ok(summary) => console.println(summary),
-        Err(why) => return http::fail(console, why),
+pub(in crate::command) fn build(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
+    let request = BuildRequest::read(parsed, console).map_err(Failure::usage)?;
+    let summary = request.run(parsed, console)?;
+    // If the snapshot goes to standard output, the summary goes to standard error.
+    if request.output == Location::Standard {
+        console.eprintln(summary);
+    } else {
+        console.println(summary);
     }
-    OK
+    Ok(OK)
 }
 
 /// The parsed command line.
@@ -70,23 +73,23 @@ struct BuildRequest<'a> {
 }
 
 impl<'a> BuildRequest<'a> {
-    fn read(parsed: &'a Parsed, console: &Console<'_>) -> Result<Self, String> {
+    fn read(parsed: &'a Parsed, console: &Console<'_>) -> Result<Self> {
         let (store, file) = match &parsed.arguments[..] {
             [store, file] if !store.is_empty() && !file.is_empty() => (Some(store.as_str()), file),
             [file] if !file.is_empty() && StorageSettings::is_given(parsed) => (None, file),
-            _ => return Err("Two arguments are required: STORE and FILE".to_owned()),
+            _ => bail!("Two arguments are required: STORE and FILE"),
         };
         Ok(Self {
             store,
             at: point::at(parsed)?
-                .ok_or("Missing -at: specify an index, a time, an age or latest")?,
+                .context("Missing -at: specify an index, a time, an age or latest")?,
             output: source::location(file, console)?,
             recipients: save::recipients(parsed)?,
             release: convert::release(parsed)?,
         })
     }
 
-    fn run(&self, parsed: &Parsed, console: &mut Console<'_>) -> Result<String, String> {
+    fn run(&self, parsed: &Parsed, console: &mut Console<'_>) -> Result<String> {
         let built = point::build(self.store, self.at, parsed, console)?;
         let mut lines = vec![format!("Built {}", point::describe(&built))];
         let mut snapshot = point::to_file(|file| built.write(file))?;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::File;
 
+use anyhow::{Context as _, Result, anyhow};
 use backup::seal::Identities;
 use backup::{Change, Difference, ItemKind, SnapshotError, Verification};
 use client::{Client, QueryOptions};
@@ -15,12 +16,13 @@ use super::source::{self, SnapshotCopy, Source};
 use super::stores::{self, Found, Wanted};
 use super::{FORMAT, agent, describe_with_file, point, printable, wants_json};
 use crate::command::kv::pretty_json;
-use crate::command::{OK, http, output, usage_error};
+use crate::command::outcome::{Failure, OK, Status};
+use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
 /// Exit status if the snapshots differ.
-const DIFFERENT: u8 = 2;
+const DIFFERENT: Status = Status(2);
 
 flags! {
     /// Flag for the length of the output.
@@ -99,62 +101,54 @@ flags! {
     }
 }
 
-pub(in crate::command) fn verify(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let file = match Wanted::parse(parsed) {
-        Ok(file) => file,
-        Err(why) => return usage_error(console, &VERIFY, why),
-    };
-    let outcome = (|| -> Result<_, String> {
-        let as_json = wants_json(parsed)?;
-        let identities = source::identities(parsed)?;
-        let found = file.find(false, parsed, console)?;
-        if let Some(point) = found.point() {
-            console.eprintln(format_args!("Built {point}"));
-        }
-        let Source { reader, .. } = Source::of(found, identities.as_ref(), console)?;
-        let verification =
-            backup::verify(reader).map_err(|why| format!("Error verifying snapshot: {why}"))?;
-        Ok((verification, as_json))
-    })();
-    match outcome {
-        Ok((proof, true)) => console.println(proof_json(&proof)),
-        Ok((proof, false)) => console.println(proof_text(&proof)),
-        Err(why) => return http::fail(console, why),
+pub(in crate::command) fn verify(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
+    let file = Wanted::parse(parsed).map_err(Failure::usage)?;
+    let as_json = wants_json(parsed)?;
+    let identities = source::identities(parsed)?;
+    let found = file.find(false, parsed, console)?;
+    if let Some(point) = found.point() {
+        console.eprintln(format_args!("Built {point}"));
     }
-    OK
+    let Source { reader, .. } = Source::of(found, identities.as_ref(), console)?;
+    let verification =
+        backup::verify(reader).map_err(|why| anyhow!("Error verifying snapshot: {why}"))?;
+    console.println(if as_json { proof_json(&verification) } else { proof_text(&verification) });
+    Ok(OK)
 }
 
-pub(in crate::command) fn diff(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(in crate::command) fn diff(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
     let (first, second) = match (&parsed.arguments[..], DiffFlags::read(parsed).live) {
         ([first], true) => (first, None),
         ([first, second], false) => (first, Some(second)),
         (_, true) => {
-            return usage_error(console, &DIFF, "Exactly one FILE is required with -live");
+            return Err(Failure::usage("Exactly one FILE is required with -live"));
         }
         (_, false) => {
             let message = "Two FILE arguments are required, or one with -live";
-            return usage_error(console, &DIFF, message);
+            return Err(Failure::usage(message));
         }
     };
     if first == "-" && second.is_some_and(|second| second == "-") {
-        return usage_error(console, &DIFF, "Only one FILE can be standard input");
+        return Err(Failure::usage("Only one FILE can be standard input"));
     }
-    let outcome = (|| {
-        let as_json = wants_json(parsed)?;
-        let identities = source::identities(parsed)?;
-        let one = SnapshotCopy::fetch(&source::location(first, console)?, console)?;
-        let other = match second {
-            Some(second) => SnapshotCopy::fetch(&source::location(second, console)?, console)?,
-            None => {
-                let client = http::client(parsed, console);
-                let client = client.map_err(|error| http::connect_error(&error))?;
-                live_snapshot(&client, &http::query_options(parsed), console)?
-            }
-        };
-        let difference = compare(&one, &other, identities.as_ref())?;
-        Ok((difference, as_json))
-    })();
-    print_difference(outcome, NamesFlag::read(parsed).names, console)
+    let as_json = wants_json(parsed)?;
+    let identities = source::identities(parsed)?;
+    let one = SnapshotCopy::fetch(&source::location(first, console)?, console)?;
+    let other = match second {
+        Some(second) => SnapshotCopy::fetch(&source::location(second, console)?, console)?,
+        None => {
+            let client = http::client(parsed, console)?;
+            live_snapshot(&client, &http::query_options(parsed), console)?
+        }
+    };
+    let difference = compare(&one, &other, identities.as_ref())?;
+    Ok(print_difference(&difference, as_json, NamesFlag::read(parsed).names, console))
 }
 
 /// Prints what a restore of this snapshot, or of a part of it, would change.
@@ -163,53 +157,47 @@ pub(super) fn dry_run(
     part: Option<&RestorePart>,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> u8 {
+) -> Result<Status, Failure> {
     let flags = DryRunFlags::read(parsed);
-    let outcome = output::is_json(&flags.format).and_then(|as_json| {
-        let identities = source::identities(parsed)?;
-        let identities = identities.as_ref();
-        let wanted = match file.find(false, parsed, console)? {
-            Found::Stored(location) => SnapshotCopy::fetch(&location, console)?,
-            Found::Built(file, point) => {
-                console.eprintln(format_args!("Built {point}"));
-                SnapshotCopy::from_file(file)
-            }
-        };
-        let would_fail =
-            |reason: SnapshotError| format!("This snapshot can't be restored: {reason}");
-        // A snapshot that can't be restored would change nothing.
-        let verification = wanted.open(identities).and_then(backup::verify).map_err(would_fail)?;
-        omissions(&verification).for_each(|line| console.eprintln(line));
-        // Compare with the leader's state, which the restore would replace.
-        let (client, datacenter) = stores::connect(parsed, console)?;
-        let leader = QueryOptions { datacenter, ..QueryOptions::default() };
-        let present = live_snapshot(&client, &leader, console)?;
-        let difference = match part {
-            None => compare(&present, &wanted, identities)?,
-            Some(part) => present
-                .open(identities)
-                .and_then(|present| backup::diff_part(present, || wanted.open(identities), part))
-                .map_err(would_fail)?,
-        };
-        Ok((difference, as_json))
-    });
-    print_difference(outcome, flags.names, console)
+    let as_json = output::is_json(&flags.format)?;
+    let identities = source::identities(parsed)?;
+    let identities = identities.as_ref();
+    let wanted = match file.find(false, parsed, console)? {
+        Found::Stored(location) => SnapshotCopy::fetch(&location, console)?,
+        Found::Built(file, point) => {
+            console.eprintln(format_args!("Built {point}"));
+            SnapshotCopy::from_file(file)
+        }
+    };
+    let would_fail = |reason: SnapshotError| anyhow!("This snapshot can't be restored: {reason}");
+    // A snapshot that can't be restored would change nothing.
+    let verification = wanted.open(identities).and_then(backup::verify).map_err(would_fail)?;
+    omissions(&verification).for_each(|line| console.eprintln(line));
+    // Compare with the leader's state, which the restore would replace.
+    let (client, datacenter) = stores::connect(parsed, console)?;
+    let leader = QueryOptions { datacenter, ..QueryOptions::default() };
+    let present = live_snapshot(&client, &leader, console)?;
+    let difference = match part {
+        None => compare(&present, &wanted, identities)?,
+        Some(part) => present
+            .open(identities)
+            .and_then(|present| backup::diff_part(present, || wanted.open(identities), part))
+            .map_err(would_fail)?,
+    };
+    Ok(print_difference(&difference, as_json, flags.names, console))
 }
 
 fn print_difference(
-    outcome: Result<(Difference, bool), String>,
+    difference: &Difference,
+    as_json: bool,
     names: u64,
     console: &mut Console<'_>,
-) -> u8 {
-    let (difference, as_json) = match outcome {
-        Ok(found) => found,
-        Err(error) => return http::fail(console, error),
-    };
+) -> Status {
     let names = usize::try_from(names).unwrap_or(usize::MAX);
     console.println(if as_json {
-        difference_json(&difference)
+        difference_json(difference)
     } else {
-        difference_text(&difference, names)
+        difference_text(difference, names)
     });
     if difference.is_empty() { OK } else { DIFFERENT }
 }
@@ -219,21 +207,14 @@ fn live_snapshot(
     client: &Client,
     options: &QueryOptions,
     console: &Console<'_>,
-) -> Result<SnapshotCopy, String> {
+) -> Result<SnapshotCopy> {
     let progress = Progress::new("Saving", None, console);
     let saved = http::block_on(download(client, options, progress))?;
     Ok(SnapshotCopy::from_file(saved))
 }
 
-async fn download(
-    client: &Client,
-    options: &QueryOptions,
-    progress: Progress,
-) -> Result<File, String> {
-    let download = client
-        .snapshot_save(options)
-        .await
-        .map_err(|error| format!("Error saving snapshot: {error}"))?;
+async fn download(client: &Client, options: &QueryOptions, progress: Progress) -> Result<File> {
+    let download = client.snapshot_save(options).await.context("Error saving snapshot")?;
     super::download::to_file(download, progress).await
 }
 
@@ -241,9 +222,9 @@ fn compare(
     first: &SnapshotCopy,
     second: &SnapshotCopy,
     identities: Option<&Identities>,
-) -> Result<Difference, String> {
+) -> Result<Difference> {
     backup::diff(|| first.open(identities), || second.open(identities))
-        .map_err(|error| format!("Error comparing snapshots: {error}"))
+        .map_err(|error| anyhow!("Error comparing snapshots: {error}"))
 }
 
 /// Returns the lines that say what a restore leaves out, in the words of the restore.

@@ -3,11 +3,12 @@
 use std::fs::File;
 use std::io::{self, BufWriter, Seek};
 
+use anyhow::{Result, anyhow};
 use backup::{Release, Report, TypeName};
 use client::Client;
 use config::reason;
 
-use crate::command::http;
+use crate::command::{cause, http};
 use crate::flags::{Flag, Parsed, flags};
 
 flags! {
@@ -22,28 +23,27 @@ flags! {
 pub(super) const FOR: &[Flag] = ForFlag::TABLE;
 
 /// Parses `-for`.
-pub(super) fn release(parsed: &Parsed) -> Result<Option<Release>, String> {
+pub(super) fn release(parsed: &Parsed) -> Result<Option<Release>> {
     parse_release(&ForFlag::read(parsed).for_)
 }
 
 /// Parses a value of `-for`.
-pub(in crate::command) fn parse_release(text: &str) -> Result<Option<Release>, String> {
+pub(in crate::command) fn parse_release(text: &str) -> Result<Option<Release>> {
     match text {
         "" => Ok(None),
         "0.7.1" => Ok(Some(Release::Original)),
         "current" => Ok(Some(Release::Current)),
-        other => Err(format!("Unknown release {other:?} in -for: expected 0.7.1 or current")),
+        other => Err(anyhow!("Unknown release {other:?} in -for: expected 0.7.1 or current")),
     }
 }
 
 /// Returns the name of the datacenter that is saved.
-pub(in crate::command) async fn datacenter(
-    client: &Client,
-    parsed: &Parsed,
-) -> Result<String, String> {
+pub(in crate::command) async fn datacenter(client: &Client, parsed: &Parsed) -> Result<String> {
     match http::datacenter(parsed).as_str() {
         "" => client.agent_node_and_datacenter().await.map(|(_, name)| name).map_err(|error| {
-            format!("Error reading the agent's datacenter: {error}; specify -datacenter")
+            let message =
+                format!("Error reading the agent's datacenter: {error}; specify -datacenter");
+            cause::reword(message, error)
         }),
         name => Ok(name.to_owned()),
     }
@@ -54,15 +54,15 @@ pub(in crate::command) fn convert(
     mut snapshot: File,
     release: Release,
     datacenter: &str,
-) -> Result<(File, Vec<String>), String> {
-    let writing = |error: io::Error| format!("Error writing snapshot file: {}", reason(&error));
+) -> Result<(File, Vec<String>)> {
+    let writing = |error: io::Error| anyhow!("Error writing snapshot file: {}", reason(&error));
     let mut converted = tempfile::tempfile().map_err(writing)?;
     snapshot.rewind().map_err(writing)?;
     let losses = backup::convert(snapshot, BufWriter::new(&mut converted), release, datacenter)
-        .map_err(|error| format!("Error converting snapshot: {error}"))?;
+        .map_err(|error| anyhow!("Error converting snapshot: {error}"))?;
     converted.rewind().map_err(writing)?;
     backup::digest(&converted)
-        .map_err(|error| format!("Error verifying snapshot file: {error}"))?;
+        .map_err(|error| anyhow!("Error verifying snapshot file: {error}"))?;
     converted.rewind().map_err(writing)?;
     let heading = (!losses.is_empty()).then(|| "The file can't hold:".to_owned());
     let lines = heading.into_iter().chain(losses.iter().map(|loss| format!("  {loss}")));

@@ -2,12 +2,13 @@
 
 use std::io::{BufWriter, Write};
 
+use anyhow::anyhow;
 use backup::{DecodeError, Options};
 use serde_json::json;
 
 use super::source::{self, SnapshotCopy};
 use super::{describe_with_file, file_argument};
-use crate::command::{OK, http, usage_error};
+use crate::command::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 
@@ -23,40 +24,34 @@ pub(in crate::command) const DECODE: Syntax = Syntax {
     flags: &[source::IDENTITY],
 };
 
-pub(in crate::command) fn decode(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let file = match file_argument(parsed) {
-        Ok(file) => file,
-        Err(why) => return usage_error(console, &DECODE, why),
-    };
-    let outcome = (|| {
-        let identities = source::identities(parsed)?;
-        let held = SnapshotCopy::fetch(&source::location(file, console)?, console)?;
-        let refused = |why: &dyn std::fmt::Display| format!("Error decoding snapshot: {why}");
-        let open = || held.open(identities.as_ref()).map_err(|why| refused(&why));
-        // Verify the whole snapshot before printing anything.
-        let report = backup::inspect(open()?, &Options::default()).map_err(|why| refused(&why))?;
-        let meta = &report.meta;
-        let data = json!({
-            "ID": meta.id,
-            "Index": meta.index,
-            "Term": meta.term,
-            "Version": meta.version,
-            "Size": meta.size,
-        });
-        console.println(json!({"Data": data, "Type": "SnapshotHeader"}));
-        let mut output = BufWriter::with_capacity(64 << 10, &mut *console.stdout);
-        match backup::decode(open()?, &mut output) {
-            Ok(()) => Ok(()),
-            // A closed pipe is no error.
-            Err(DecodeError::Write(why)) if why.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
-            Err(why) => {
-                let _ = output.flush();
-                Err(refused(&why))
-            }
+pub(in crate::command) fn decode(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
+    let file = file_argument(parsed).map_err(Failure::usage)?;
+    let identities = source::identities(parsed)?;
+    let held = SnapshotCopy::fetch(&source::location(file, console)?, console)?;
+    let refused = |why: &dyn std::fmt::Display| anyhow!("Error decoding snapshot: {why}");
+    let open = || held.open(identities.as_ref()).map_err(|why| refused(&why));
+    // Verify the whole snapshot before printing anything.
+    let report = backup::inspect(open()?, &Options::default()).map_err(|why| refused(&why))?;
+    let meta = &report.meta;
+    let data = json!({
+        "ID": meta.id,
+        "Index": meta.index,
+        "Term": meta.term,
+        "Version": meta.version,
+        "Size": meta.size,
+    });
+    console.println(json!({"Data": data, "Type": "SnapshotHeader"}));
+    let mut output = BufWriter::with_capacity(64 << 10, &mut *console.stdout);
+    match backup::decode(open()?, &mut output) {
+        Ok(()) => Ok(OK),
+        // A closed pipe is no error.
+        Err(DecodeError::Write(why)) if why.kind() == std::io::ErrorKind::BrokenPipe => Ok(OK),
+        Err(why) => {
+            let _ = output.flush();
+            Err(refused(&why).into())
         }
-    })();
-    match outcome {
-        Ok(()) => OK,
-        Err(why) => http::fail(console, why),
     }
 }

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read, Write};
 
+use anyhow::{Result, anyhow};
 use backup::stores::Content;
 use backup::{ArchiveError, Options, Report};
 use bytes::Bytes;
@@ -15,14 +16,11 @@ use tokio::task::JoinHandle;
 use super::progress::Progress;
 
 /// Downloads a snapshot into an unnamed temporary file.
-pub(super) async fn to_file(
-    download: SnapshotDownload,
-    progress: Progress,
-) -> Result<File, String> {
-    let writing = |error| format!("Error saving snapshot: {}", reason(&error));
+pub(super) async fn to_file(download: SnapshotDownload, progress: Progress) -> Result<File> {
+    let writing = |error| anyhow!("Error saving snapshot: {}", reason(&error));
     let mut scratch = tempfile::tempfile().map_err(writing)?;
     let mut pieces = verified_content(download, progress, drop);
-    while let Some(piece) = pieces.try_next().await.map_err(|error| error.to_string())? {
+    while let Some(piece) = pieces.try_next().await.map_err(|error| anyhow!("{error}"))? {
         scratch.write_all(&piece).map_err(writing)?;
     }
     Ok(scratch)

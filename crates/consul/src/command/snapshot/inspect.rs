@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use anyhow::anyhow;
 use backup::{ArchiveError, KeyDetails, Location, Options, Report, Usage};
 use serde_json::json;
 use wire::archive::{GzipError, TarError};
@@ -9,7 +10,7 @@ use wire::archive::{GzipError, TarError};
 use super::source::{self, Source};
 use super::{FORMAT, describe_with_file, file_argument, human_size, printable, wants_json};
 use crate::command::kv::pretty_json;
-use crate::command::{OK, http, usage_error};
+use crate::command::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -38,7 +39,10 @@ pub(in crate::command) const INSPECT: Syntax = Syntax {
     flags: &[FORMAT, InspectFlags::TABLE, source::IDENTITY],
 };
 
-pub(in crate::command) fn inspect(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(in crate::command) fn inspect(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
     let flags = InspectFlags::read(parsed);
     // A prefix implies key details.
     let wants_keys = flags.kvdetails || !flags.kvfilter.is_empty();
@@ -47,26 +51,17 @@ pub(in crate::command) fn inspect(parsed: &Parsed, console: &mut Console<'_>) ->
         filter: flags.kvfilter.as_bytes().to_vec(),
     });
     let options = Options { keys };
-    let file = match file_argument(parsed) {
-        Ok(file) => file,
-        Err(why) => return usage_error(console, &INSPECT, why),
-    };
-    let outcome = (|| {
-        let render = if wants_json(parsed)? { as_json } else { as_text };
-        let identities = source::identities(parsed)?;
-        let location = source::location(file, console)?;
-        let Source { reader, .. } = Source::open(&location, identities.as_ref(), console)?;
-        let refused = |why: &dyn Display| format!("Error verifying snapshot: {why}");
-        let report = backup::inspect(reader, &options)
-            .map_err(|error| refused(&explain(&error, &location)))?;
-        // Print the counts even if the state can't be restored.
-        console.println(render(&report, &options));
-        report.fault.map_or(Ok(()), |why| Err(refused(&why)))
-    })();
-    match outcome {
-        Ok(()) => OK,
-        Err(why) => http::fail(console, why),
-    }
+    let file = file_argument(parsed).map_err(Failure::usage)?;
+    let render = if wants_json(parsed)? { as_json } else { as_text };
+    let identities = source::identities(parsed)?;
+    let location = source::location(file, console)?;
+    let Source { reader, .. } = Source::open(&location, identities.as_ref(), console)?;
+    let refused = |why: &dyn Display| anyhow!("Error verifying snapshot: {why}");
+    let report =
+        backup::inspect(reader, &options).map_err(|error| refused(&explain(&error, &location)))?;
+    // Print the counts even if the state can't be restored.
+    console.println(render(&report, &options));
+    report.fault.map_or(Ok(OK), |why| Err(refused(&why).into()))
 }
 
 /// Returns the original's text of an error, followed by the file's name if the file has another format.

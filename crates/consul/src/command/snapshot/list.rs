@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow};
 use backup::stores::StoredSnapshot;
 use backup::{Expiry, HoldReason, Listed, NoteState, Retention, find_holds, location};
 use jiff::{SignedDuration, Timestamp};
@@ -12,8 +13,8 @@ use serde_json::{Value as Json, json};
 use super::agent::{FILES, STORAGE_FLAGS, store_arguments};
 use super::{FORMAT, human_size, printable, stores, timelines, wants_json};
 use crate::command::kv::pretty_json;
+use crate::command::outcome::{Failure, OK, Status};
 use crate::command::table::Table;
-use crate::command::{OK, http, usage_error};
 use crate::console::Console;
 use crate::flags::{GoTime, Parsed, Syntax, flags};
 
@@ -87,80 +88,70 @@ pub(in crate::command) const SHOW: Syntax = Syntax {
     flags: &[FORMAT, RulesFlags::TABLE],
 };
 
-pub(in crate::command) fn list(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let store = match stores::argument(parsed) {
-        Ok(store) => store,
-        Err(why) => return usage_error(console, &LIST, why),
-    };
+pub(in crate::command) fn list(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
+    let store = stores::argument(parsed).map_err(Failure::usage)?;
     if ListFlags::read(parsed).timelines {
-        return print_outcome(timelines::list(store, parsed, console), console);
+        let text = timelines::list(store, parsed, console)?;
+        console.println(text);
+        return Ok(OK);
     }
-    let outcome = (|| {
-        let as_json = wants_json(parsed)?;
-        let listings = stores::list(store, parsed, console)?;
-        let (now, has_several) = (Timestamp::now(), listings.len() > 1);
-        let (mut texts, mut values) = (Vec::new(), Vec::new());
-        for listing in listings {
-            let store = store_arguments(&listing.settings);
-            let rows = rows(listing.snapshots, &RetentionOverrides::read(parsed), now);
-            let title = if has_several { format!("{store}:\n") } else { String::new() };
-            let mut text = format!("{title}{}", list_text(&rows, now));
-            if rows.iter().any(|row| row.held.is_some()) {
-                let _ = write!(
-                    text,
-                    "\n\nTo let held snapshots expire, run 'consul snapshot release {store}'"
-                );
-            }
-            texts.push(text);
-            for row in &rows {
-                let mut value = row_json(row, now, false);
-                value["Store"] = json!(store);
-                values.push(value);
-            }
+    let as_json = wants_json(parsed)?;
+    let listings = stores::list(store, parsed, console)?;
+    let (now, has_several) = (Timestamp::now(), listings.len() > 1);
+    let (mut texts, mut values) = (Vec::new(), Vec::new());
+    for listing in listings {
+        let store = store_arguments(&listing.settings);
+        let rows = rows(listing.snapshots, &RetentionOverrides::read(parsed), now);
+        let title = if has_several { format!("{store}:\n") } else { String::new() };
+        let mut text = format!("{title}{}", list_text(&rows, now));
+        if rows.iter().any(|row| row.held.is_some()) {
+            let _ = write!(
+                text,
+                "\n\nTo let held snapshots expire, run 'consul snapshot release {store}'"
+            );
         }
-        Ok(if as_json { pretty_json(&values, b"   ") } else { texts.join("\n\n") })
-    })();
-    print_outcome(outcome, console)
-}
-
-pub(in crate::command) fn show(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let text = match required_argument(parsed, "STORE/NAME") {
-        Ok(text) => text,
-        Err(why) => return usage_error(console, &SHOW, why),
-    };
-    let outcome = (|| {
-        let as_json = wants_json(parsed)?;
-        let (_, name) = location::parse_stored_snapshot(text, &console.env_lookup())
-            .map_err(|why| format!("Error: {why}"))?;
-        let store = text.strip_suffix(&name.to_string()).filter(|store| !store.is_empty());
-        let listings = stores::list(store.or(Some(".")), parsed, console)?;
-        let known = listings.into_iter().flat_map(|listing| listing.snapshots).collect();
-        let now = Timestamp::now();
-        let rows = rows(known, &RetentionOverrides::read(parsed), now);
-        let row = rows.into_iter().find(|row| row.stored.name == name);
-        let row = row.ok_or_else(|| format!("Error: snapshot {name} not found"))?;
-        Ok(if as_json {
-            pretty_json(&row_json(&row, now, true), b"   ")
-        } else {
-            show_text(&row, now)
-        })
-    })();
-    print_outcome(outcome, console)
-}
-
-fn print_outcome(outcome: Result<String, String>, console: &mut Console<'_>) -> u8 {
-    match outcome {
-        Ok(text) => console.println(text),
-        Err(error) => return http::fail(console, error),
+        texts.push(text);
+        for row in &rows {
+            let mut value = row_json(row, now, false);
+            value["Store"] = json!(store);
+            values.push(value);
+        }
     }
-    OK
+    console.println(if as_json { pretty_json(&values, b"   ") } else { texts.join("\n\n") });
+    Ok(OK)
 }
 
-fn required_argument<'a>(parsed: &'a Parsed, what: &str) -> Result<&'a str, String> {
+pub(in crate::command) fn show(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
+    let text = required_argument(parsed, "STORE/NAME").map_err(Failure::usage)?;
+    let as_json = wants_json(parsed)?;
+    let (_, name) = location::parse_stored_snapshot(text, &console.env_lookup())
+        .map_err(|why| anyhow!("Error: {why}"))?;
+    let store = text.strip_suffix(&name.to_string()).filter(|store| !store.is_empty());
+    let listings = stores::list(store.or(Some(".")), parsed, console)?;
+    let known = listings.into_iter().flat_map(|listing| listing.snapshots).collect();
+    let now = Timestamp::now();
+    let rows = rows(known, &RetentionOverrides::read(parsed), now);
+    let row = rows.into_iter().find(|row| row.stored.name == name);
+    let row = row.with_context(|| format!("Error: snapshot {name} not found"))?;
+    console.println(if as_json {
+        pretty_json(&row_json(&row, now, true), b"   ")
+    } else {
+        show_text(&row, now)
+    });
+    Ok(OK)
+}
+
+fn required_argument<'a>(parsed: &'a Parsed, what: &str) -> Result<&'a str> {
     match &parsed.arguments[..] {
         [text] if !text.is_empty() => Ok(text),
-        [] | [_] => Err(format!("Missing {what} argument")),
-        more => Err(format!("Too many arguments (expected 1, got {})", more.len())),
+        [] | [_] => Err(anyhow!("Missing {what} argument")),
+        more => Err(anyhow!("Too many arguments (expected 1, got {})", more.len())),
     }
 }
 

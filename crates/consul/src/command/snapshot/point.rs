@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Seek};
 use std::time::{Duration, Instant};
 
+use anyhow::{Context as _, Result, anyhow};
 use backup::history::{
     self, At, BuildError, Built, Event, ShownPoint, ShownTimeline, Source, Timelines,
 };
@@ -37,14 +38,14 @@ pub(super) const AT: &[Flag] = AtFlag::TABLE;
 pub(in crate::command) const TIMELINE: &[Flag] = TimelineFlag::TABLE;
 
 /// Parses `-at`.
-pub(super) fn at(parsed: &Parsed) -> Result<Option<At>, String> {
+pub(super) fn at(parsed: &Parsed) -> Result<Option<At>> {
     match AtFlag::read(parsed).at.as_deref() {
-        None if parsed.has_any(TIMELINE) => Err("-timeline requires -at".to_owned()),
+        None if parsed.has_any(TIMELINE) => Err(anyhow!("-timeline requires -at")),
         None => Ok(None),
         Some("latest") => Ok(Some(At::Latest)),
         Some(text) => match api::parse_point(text) {
             Ok(point) => Ok(Some(resolve(point))),
-            Err(_) => Err(format!(
+            Err(_) => Err(anyhow!(
                 "Invalid point {text:?} in -at: expected an index, an RFC 3339 time, an age such as -10m, or latest"
             )),
         },
@@ -72,21 +73,19 @@ pub(super) fn build(
     at: At,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<Built, String> {
+) -> Result<Built> {
     read(store, parsed, console, async |source, report| history::build(source, at, report).await)
 }
 
 /// Writes a snapshot to an unnamed temporary file, which no failure or signal leaves behind. Returns it at its start.
-pub(super) fn to_file(
-    write: impl FnOnce(BufWriter<&mut File>) -> io::Result<()>,
-) -> Result<File, String> {
+pub(super) fn to_file(write: impl FnOnce(BufWriter<&mut File>) -> io::Result<()>) -> Result<File> {
     let written = tempfile::tempfile().and_then(|mut file| {
         write(BufWriter::new(&mut file))?;
         file.rewind().map(|()| file)
     });
     written.map_err(|error| {
         let folder = std::env::temp_dir();
-        format!("Error writing snapshot file: write {}: {}", folder.display(), reason(&error))
+        anyhow!("Error writing snapshot file: write {}: {}", folder.display(), reason(&error))
     })
 }
 
@@ -96,7 +95,7 @@ pub(in crate::command) fn read<T>(
     parsed: &Parsed,
     console: &mut Console<'_>,
     work: impl AsyncFnOnce(Source<'_>, &mut dyn FnMut(Event)) -> Result<T, BuildError>,
-) -> Result<T, String> {
+) -> Result<T> {
     let identities = source::identities(parsed)?;
     let (settings, timelines) = most_recent_store(store, parsed, console)?;
     let (store, timeline) =
@@ -115,12 +114,12 @@ pub(in crate::command) fn read<T>(
             BuildError::UnknownTimeline(_)
             | BuildError::SeveralTimelines
             | BuildError::RebuiltCluster => {
-                format!("{message}\n\n{}", timelines::text(&timelines))
+                anyhow!("{message}\n\n{}", timelines::text(&timelines))
             }
             BuildError::NoHistory
             | BuildError::Identity(_)
             | BuildError::AmbiguousTime(..)
-            | BuildError::Unrestorable(_) => message,
+            | BuildError::Unrestorable(_) => anyhow!(message),
         }
     })
 }
@@ -130,12 +129,12 @@ fn most_recent_store(
     store: Option<&str>,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<(StoreSettings, Timelines), String> {
+) -> Result<(StoreSettings, Timelines)> {
     let stores = stores::list_timelines(store, parsed, console)?;
     let has_several = stores.len() > 1;
     let chosen =
         stores.into_iter().rev().max_by_key(|(_, it)| (!it.all.is_empty(), it.highest_index));
-    let chosen = chosen.ok_or("Error: no store is configured")?;
+    let chosen = chosen.context("Error: no store is configured")?;
     if has_several {
         console.eprintln(format_args!("Reading the store {}", store_arguments(&chosen.0)));
     }

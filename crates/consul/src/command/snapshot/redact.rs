@@ -2,12 +2,14 @@
 
 use std::io::{self, BufWriter, Seek};
 
+use anyhow::{Result, anyhow};
 use backup::{Redacted, TypeName};
 
 use super::download::read_chunks;
 use super::source::{self, Source};
 use super::{describe_with_file, save};
-use crate::command::{OK, http, usage_error};
+use crate::command::http;
+use crate::command::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 use config::reason;
@@ -27,19 +29,23 @@ pub(in crate::command) const REDACT: Syntax = Syntax {
     flags: &[source::IDENTITY, save::ENCRYPT_TO],
 };
 
-pub(in crate::command) fn redact(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(in crate::command) fn redact(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
     // If the snapshot goes to standard output, the summary goes to standard error.
     let to_output = parsed.arguments.get(1).is_some_and(|to| to == "-");
     let [from, to] = &parsed.arguments[..] else {
         let message = "Two FILE arguments are required: the input and the output";
-        return usage_error(console, &REDACT, message);
+        return Err(Failure::usage(message));
     };
-    match write_redacted(from, to, parsed, console) {
-        Ok(redacted) if to_output => console.eprintln(summary(&redacted)),
-        Ok(redacted) => console.println(summary(&redacted)),
-        Err(why) => return http::fail(console, why),
+    let summary = summary(&write_redacted(from, to, parsed, console)?);
+    if to_output {
+        console.eprintln(summary);
+    } else {
+        console.println(summary);
     }
-    OK
+    Ok(OK)
 }
 
 fn write_redacted(
@@ -47,20 +53,20 @@ fn write_redacted(
     to: &str,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<Redacted, String> {
+) -> Result<Redacted> {
     let identities = source::identities(parsed)?;
     let recipients = save::recipients(parsed)?;
     let from = source::location(from, console)?;
     let to = source::location(to, console)?;
     let Source { reader, .. } = Source::open(&from, identities.as_ref(), console)?;
-    let writing = |error: io::Error| format!("Error writing snapshot file: {}", reason(&error));
+    let writing = |error: io::Error| anyhow!("Error writing snapshot file: {}", reason(&error));
     let mut scratch = tempfile::tempfile().map_err(writing)?;
     let redacted = backup::redact(reader, BufWriter::new(&mut scratch))
-        .map_err(|error| format!("Error redacting snapshot: {error}"))?;
+        .map_err(|error| anyhow!("Error redacting snapshot: {error}"))?;
     if matches!(to, backup::Location::Object(_)) {
         let size = scratch.metadata().map_err(writing)?.len();
         backup::stores::check_upload_size(size)
-            .map_err(|error| format!("Error writing snapshot file: {to}: {error}"))?;
+            .map_err(|error| anyhow!("Error writing snapshot file: {to}: {error}"))?;
     }
     scratch.rewind().map_err(writing)?;
     http::block_on(save::store(read_chunks(scratch), &recipients, &to, console))?;

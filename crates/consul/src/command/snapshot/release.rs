@@ -1,11 +1,13 @@
 //! `consul snapshot release`: lets rotation remove the snapshots that it holds.
 
+use anyhow::{Context as _, Result, anyhow};
 use backup::{Hold, find_holds};
 use jiff::Timestamp;
 
 use super::agent::{FILES, STORAGE_FLAGS};
 use super::stores::{self, Listing};
-use crate::command::{OK, http, usage_error};
+use crate::command::http;
+use crate::command::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 
@@ -22,23 +24,21 @@ pub(in crate::command) const RELEASE: Syntax = Syntax {
     flags: &[FILES, STORAGE_FLAGS],
 };
 
-pub(in crate::command) fn release(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let store = match stores::argument(parsed) {
-        Ok(store) => store,
-        Err(why) => return usage_error(console, &RELEASE, why),
-    };
-    let listings = stores::list(store, parsed, console);
-    let released = listings.and_then(|all| all.iter().map(|it| release_in(it, console)).sum());
-    match released {
-        Ok(0_usize) => console.println("No snapshots are held"),
-        Ok(_) => {}
-        Err(why) => return http::fail(console, why),
+pub(in crate::command) fn release(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
+    let store = stores::argument(parsed).map_err(Failure::usage)?;
+    let listings = stores::list(store, parsed, console)?;
+    let released = listings.iter().map(|it| release_in(it, console)).sum::<Result<usize>>()?;
+    if released == 0 {
+        console.println("No snapshots are held");
     }
-    OK
+    Ok(OK)
 }
 
 /// Records the release in the note of each held snapshot, and returns their number.
-fn release_in(listing: &Listing, console: &mut Console<'_>) -> Result<usize, String> {
+fn release_in(listing: &Listing, console: &mut Console<'_>) -> Result<usize> {
     let holds = find_holds(&listing.snapshots);
     let store = stores::open(&listing.settings, console)?;
     http::block_on(async {
@@ -46,9 +46,9 @@ fn release_in(listing: &Listing, console: &mut Console<'_>) -> Result<usize, Str
             let name = snapshot.stored.name;
             let Some(reason) = holds.get(&name) else { continue };
             let note = snapshot.note_with(Hold::Released, Timestamp::now());
-            let note = note.ok_or_else(|| format!("Error: the note of {name} can't be read"))?;
+            let note = note.with_context(|| format!("Error: the note of {name} can't be read"))?;
             let written = store.write_note(name, note.encode().into()).await;
-            written.map_err(|why| format!("Error releasing {name}: {why}"))?;
+            written.map_err(|why| anyhow!("Error releasing {name}: {why}"))?;
             console.println(format_args!("Released {name}, which is {reason}"));
         }
         Ok(holds.len())

@@ -3,6 +3,7 @@
 use std::io::{self, Read};
 use std::thread;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::{Bytes, BytesMut};
 use client::{Client, RestoreOptions, RestoreReport, Skipped, WriteOptions};
 use model::{PartError, PartParams, RestorePart};
@@ -12,7 +13,8 @@ use super::progress::Progress;
 use super::source::{self, Source};
 use super::stores::{self, Wanted};
 use super::{agent, compare, describe_with_file, point, printable};
-use crate::command::{OK, http, usage_error};
+use crate::command::http;
+use crate::command::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 use config::reason;
@@ -37,7 +39,7 @@ flags! {
 }
 
 /// Parses the flags of a partial restore; `None` restores everything.
-fn part(parsed: &Parsed) -> Result<Option<RestorePart>, String> {
+fn part(parsed: &Parsed) -> Result<Option<RestorePart>> {
     if !parsed.has_any(PartFlags::TABLE) {
         return Ok(None);
     }
@@ -52,17 +54,17 @@ fn part(parsed: &Parsed) -> Result<Option<RestorePart>, String> {
     };
     RestorePart::parse(params).map(Some).map_err(|error| match error {
         PartError::NotSpecified => {
-            "No part selected: specify -only, -skip or -kv-prefix".to_owned()
+            anyhow!("No part selected: specify -only, -skip or -kv-prefix")
         }
-        PartError::OnlyAndSkip => "-only and -skip can't be combined".to_owned(),
+        PartError::OnlyAndSkip => anyhow!("-only and -skip can't be combined"),
         PartError::PrefixWithoutKeys => {
-            "-kv-prefix requires the part kv, which is not selected".to_owned()
+            anyhow!("-kv-prefix requires the part kv, which is not selected")
         }
-        PartError::IntoWithoutPrefix => "-into-prefix requires exactly one -kv-prefix".to_owned(),
+        PartError::IntoWithoutPrefix => anyhow!("-into-prefix requires exactly one -kv-prefix"),
         PartError::EmptyIntoPrefix => {
-            "An empty -into-prefix would delete all other keys: add -merge".to_owned()
+            anyhow!("An empty -into-prefix would delete all other keys: add -merge")
         }
-        other => format!("Error: {other}"),
+        other => anyhow!("Error: {other}"),
     })
 }
 
@@ -124,12 +126,12 @@ pub(in crate::command) fn copy_newest(
     identity: &str,
     to: &mut std::fs::File,
     console: &mut Console<'_>,
-) -> Result<(), String> {
+) -> Result<()> {
     let parse = |more: &[&str]| {
         let words = [format!("-identity={identity}")]
             .into_iter()
             .chain(more.iter().map(|it| (*it).to_owned()));
-        RESTORE.parse(&Vec::from_iter(words)).map_err(|_| format!("invalid -restore {word:?}"))
+        RESTORE.parse(&Vec::from_iter(words)).map_err(|_| anyhow!("invalid -restore {word:?}"))
     };
     let mut parsed = parse(&["--", word])?;
     let is_file = word == "-" || std::path::Path::new(word).is_file();
@@ -146,7 +148,7 @@ pub(in crate::command) fn copy_newest(
             parse(&["--", word, "latest"])
         }?;
     } else if std::path::Path::new(word).is_dir() {
-        return Err(format!("Error: there is no snapshot in {word}; is its volume mounted?"));
+        bail!("Error: there is no snapshot in {word}; is its volume mounted?");
     }
     let identities = source::identities(&parsed)?;
     let found = Wanted::parse(&parsed)?.find(true, &parsed, console)?;
@@ -156,46 +158,39 @@ pub(in crate::command) fn copy_newest(
     let mut source = Source::of(found, identities.as_ref(), console)?;
     std::io::copy(&mut source.reader, to)
         .map(drop)
-        .map_err(|error| format!("Error reading {word}: {error}"))
+        .map_err(|error| anyhow!("Error reading {word}: {error}"))
 }
 
-pub(in crate::command) fn restore(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    let (file, part) = match Wanted::parse(parsed).and_then(|file| Ok((file, part(parsed)?))) {
-        Ok(selected) => selected,
-        Err(why) => return usage_error(console, &RESTORE, why),
-    };
+pub(in crate::command) fn restore(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
+    let file = Wanted::parse(parsed).map_err(Failure::usage)?;
+    let part = part(parsed).map_err(Failure::usage)?;
     if compare::DryRunFlags::read(parsed).dry_run {
         return compare::dry_run(file, part.as_ref(), parsed, console);
     }
-    let outcome = (|| {
-        let identities = source::identities(parsed)?;
-        let found = file.find(part.is_none(), parsed, console)?;
-        let done = summary(part.as_ref(), found.point().as_deref());
-        let (client, datacenter) = stores::connect(parsed, console)?;
-        let options = RestoreOptions {
-            write: WriteOptions { datacenter, ..WriteOptions::default() },
-            skip_unknown: RestoreFlags::read(parsed).skip_unknown,
-            part,
-        };
-        let mut progress = Progress::new("Sending", None, console);
-        let source = Source::of(found, identities.as_ref(), console)?;
-        progress.set_total(source.size);
-        restore_from(source.reader, &client, &options, progress).map(|report| (report, done))
-    })();
-    match outcome {
-        Ok((RestoreReport { skipped, warnings }, done)) => {
-            console.println(done);
-            for Skipped { r#type, count } in skipped {
-                console
-                    .println(format_args!("Skipped {count} records of type {type}", type = r#type));
-            }
-            for warning in warnings {
-                console.eprintln(format_args!("Warning: {}", printable(&warning)));
-            }
-            OK
-        }
-        Err(why) => http::fail(console, why),
+    let identities = source::identities(parsed)?;
+    let found = file.find(part.is_none(), parsed, console)?;
+    let done = summary(part.as_ref(), found.point().as_deref());
+    let (client, datacenter) = stores::connect(parsed, console)?;
+    let options = RestoreOptions {
+        write: WriteOptions { datacenter, ..WriteOptions::default() },
+        skip_unknown: RestoreFlags::read(parsed).skip_unknown,
+        part,
+    };
+    let mut progress = Progress::new("Sending", None, console);
+    let Source { reader, size } = Source::of(found, identities.as_ref(), console)?;
+    progress.set_total(size);
+    let RestoreReport { skipped, warnings } = restore_from(reader, &client, &options, progress)?;
+    console.println(done);
+    for Skipped { r#type, count } in skipped {
+        console.println(format_args!("Skipped {count} records of type {type}", type = r#type));
     }
+    for warning in warnings {
+        console.eprintln(format_args!("Warning: {}", printable(&warning)));
+    }
+    Ok(OK)
 }
 
 /// Streams a snapshot to the agent while reading it.
@@ -204,7 +199,7 @@ fn restore_from(
     client: &Client,
     options: &RestoreOptions,
     progress: Progress,
-) -> Result<RestoreReport, String> {
+) -> Result<RestoreReport> {
     // A few chunks keep the connection busy; reading pauses when the channel is full.
     let (sender, receiver) = mpsc::channel(4);
     let body = futures::stream::unfold(receiver, async |mut receiver| {
@@ -215,7 +210,7 @@ fn restore_from(
         let reading = scope.spawn(move || send(source, &sender, progress));
         let restored = http::block_on(async {
             let restored = client.snapshot_restore_with_report(body, options).await;
-            restored.map_err(|error| format!("Error restoring snapshot: {error}"))
+            restored.context("Error restoring snapshot")
         });
         let read = reading.join();
         let read = read.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
@@ -223,7 +218,7 @@ fn restore_from(
     });
     match (read, restored) {
         // The read error is the cause; the server only sees a truncated request.
-        (Err(error), Err(_)) => Err(format!("Error reading snapshot file: {}", reason(&error))),
+        (Err(error), Err(_)) => Err(anyhow!("Error reading snapshot file: {}", reason(&error))),
         (_, restored) => restored,
     }
 }

@@ -6,6 +6,7 @@ use std::io::{self, Seek, Write};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use backup::seal::{Recipient, encrypt};
 use backup::stores::{Content, Upload};
 use backup::{Location, Release};
@@ -18,7 +19,8 @@ use tokio::sync::oneshot;
 use super::download::{self, read_chunks, verified_content};
 use super::progress::Progress;
 use super::{convert, describe_with_file, file_argument, source};
-use crate::command::{OK, http, output, usage_error};
+use crate::command::outcome::{Failure, OK, Status};
+use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, flags};
 use config::reason;
@@ -66,22 +68,21 @@ pub(in crate::command) const SAVE: Syntax = Syntax {
     ],
 };
 
-pub(in crate::command) fn save(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
+pub(in crate::command) fn save(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
     // If the snapshot goes to standard output, the summary goes to standard error.
     let to_output = parsed.arguments == ["-"];
-    let request = match SaveRequest::read(parsed, console) {
-        Ok(request) => request,
-        Err(why) => return usage_error(console, &SAVE, why),
-    };
-    let client = http::client(parsed, console).map_err(|why| http::connect_error(&why));
-    let outcome =
-        client.and_then(|client| http::block_on(save_to(request, &client, parsed, console)));
-    match (outcome, to_output) {
-        (Ok(saved), false) => console.println(saved),
-        (Ok(saved), true) => console.eprintln(saved),
-        (Err(why), _) => return http::fail(console, why),
+    let request = SaveRequest::read(parsed, console).map_err(Failure::usage)?;
+    let client = http::client(parsed, console)?;
+    let saved = http::block_on(save_to(request, &client, parsed, console))?;
+    if to_output {
+        console.eprintln(saved);
+    } else {
+        console.println(saved);
     }
-    OK
+    Ok(OK)
 }
 
 /// The parsed command line.
@@ -93,7 +94,7 @@ struct SaveRequest {
 }
 
 impl SaveRequest {
-    fn read(parsed: &Parsed, console: &Console<'_>) -> Result<Self, String> {
+    fn read(parsed: &Parsed, console: &Console<'_>) -> Result<Self> {
         let location = source::location(file_argument(parsed)?, console)?;
         let recipients = recipients(parsed)?;
         let name_parts = match SaveFlags::read(parsed).append_filename.as_str() {
@@ -104,17 +105,17 @@ impl SaveRequest {
                 .collect::<Result<Vec<_>, _>>()?,
         };
         if location == Location::Standard && !name_parts.is_empty() {
-            return Err("-append-filename can't be used with standard output".to_owned());
+            bail!("-append-filename can't be used with standard output");
         }
         Ok(Self { location, recipients, name_parts, release: convert::release(parsed)? })
     }
 }
 
 /// Parses the recipients of `-encrypt-to`.
-pub(super) fn recipients(parsed: &Parsed) -> Result<Vec<Recipient>, String> {
+pub(super) fn recipients(parsed: &Parsed) -> Result<Vec<Recipient>> {
     let given = EncryptFlag::read(parsed).encrypt_to.into_iter();
     given
-        .map(|text| text.parse().map_err(|error| format!("Error in -encrypt-to: {error}")))
+        .map(|text| text.parse().map_err(|error| anyhow!("Error in -encrypt-to: {error}")))
         .collect()
 }
 
@@ -128,16 +129,16 @@ enum NamePart {
 }
 
 impl NamePart {
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self> {
         Ok(match text {
             "version" => Self::Version,
             "dc" => Self::Datacenter,
             "node" => Self::Node,
             "status" => Self::Status,
             other => {
-                return Err(format!(
+                bail!(
                     "Unknown part {other:?} in -append-filename: expected version, dc, node or status"
-                ));
+                );
             }
         })
     }
@@ -201,12 +202,13 @@ async fn save_to(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<String, String> {
+) -> Result<String> {
+    const SAVE_ERROR: &str = "Error saving snapshot";
+
     let SaveRequest { mut location, recipients, mut name_parts, release } = request;
-    let saving = |error| format!("Error saving snapshot: {error}");
     let has_parts = !name_parts.is_empty();
     if has_parts {
-        let mut agent = AgentInfo::fetch(client).await.map_err(saving)?;
+        let mut agent = AgentInfo::fetch(client).await.context(SAVE_ERROR)?;
         let datacenter = http::datacenter(parsed);
         if !datacenter.is_empty() {
             agent.datacenter = datacenter;
@@ -218,7 +220,7 @@ async fn save_to(
         location = location.map_file_name(|name| append_parts(name, &parts));
     }
     // Send the request before creating any file, so that a rejected one leaves none behind.
-    let download = client.snapshot_save(&http::query_options(parsed)).await.map_err(saving)?;
+    let download = client.snapshot_save(&http::query_options(parsed)).await.context(SAVE_ERROR)?;
     let index = download.meta.index;
     let progress = Progress::new("Saving", None, console);
     let place = if has_parts { format!(" in {location}") } else { String::new() };
@@ -240,15 +242,15 @@ async fn save_to(
     Ok(lines.join("\n"))
 }
 
-fn create_error(file: &Path, cause: &io::Error) -> String {
+fn create_error(file: &Path, cause: &io::Error) -> anyhow::Error {
     let file = file.display();
-    format!("Error creating snapshot file: open {file}: {}", reason(cause))
+    anyhow!("Error creating snapshot file: open {file}: {}", reason(cause))
 }
 
 /// Formats a write error. `file` is the target, or the directory of an unnamed temporary file.
-fn write_error(file: &Path, cause: &io::Error) -> String {
+fn write_error(file: &Path, cause: &io::Error) -> anyhow::Error {
     let file = file.display();
-    format!("Error writing snapshot file: write {file}: {}", reason(cause))
+    anyhow!("Error writing snapshot file: write {file}: {}", reason(cause))
 }
 
 /// Writes a snapshot to its location, encrypted if there are recipients.
@@ -259,7 +261,7 @@ pub(super) async fn store(
     recipients: &[Recipient],
     location: &Location,
     console: &mut Console<'_>,
-) -> Result<(), String> {
+) -> Result<()> {
     let mut sink = Sink::begin(location, console).await?;
     let content = if recipients.is_empty() { content } else { encrypt(content, recipients) };
     if let Sink::Scratch { .. } = sink {
@@ -268,7 +270,7 @@ pub(super) async fn store(
         return match sink.publish().await? {
             Some(snapshot) => snapshot
                 .copy_to(console)
-                .map_err(|error| format!("Error writing snapshot file: {}", reason(&error))),
+                .map_err(|error| anyhow!("Error writing snapshot file: {}", reason(&error))),
             None => Ok(()),
         };
     }
@@ -284,8 +286,8 @@ pub(super) async fn store(
     http::interruptible(sink.publish()).await.map(drop)
 }
 
-async fn write_content(sink: &mut Sink, mut content: Content) -> Result<(), String> {
-    while let Some(piece) = content.try_next().await.map_err(|error| error.to_string())? {
+async fn write_content(sink: &mut Sink, mut content: Content) -> Result<()> {
+    while let Some(piece) = content.try_next().await.map_err(|error| anyhow!("{error}"))? {
         sink.write(piece).await?;
     }
     Ok(())
@@ -308,7 +310,7 @@ struct VerifiedSnapshot {
 }
 
 impl Sink {
-    async fn begin(location: &Location, console: &Console<'_>) -> Result<Self, String> {
+    async fn begin(location: &Location, console: &Console<'_>) -> Result<Self> {
         match location {
             Location::Standard => Self::scratch(None),
             Location::File(path) => Self::file(path),
@@ -316,17 +318,17 @@ impl Sink {
                 .begin_upload(&console.env_lookup())
                 .await
                 .map(Self::Object)
-                .map_err(|error| format!("Error writing snapshot: {error}")),
+                .map_err(|error| anyhow!("Error writing snapshot: {error}")),
         }
     }
 
-    fn scratch(to: Option<File>) -> Result<Self, String> {
+    fn scratch(to: Option<File>) -> Result<Self> {
         let scratch =
             tempfile::tempfile().map_err(|error| create_error(&std::env::temp_dir(), &error))?;
         Ok(Self::Scratch { scratch, to })
     }
 
-    fn file(file: &Path) -> Result<Self, String> {
+    fn file(file: &Path) -> Result<Self> {
         let failed = |reason: io::Error| create_error(file, &reason);
         // Follow links, so that the target is replaced and not the link.
         let path = fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
@@ -349,7 +351,7 @@ impl Sink {
         Ok(Self::File { scratch, path })
     }
 
-    async fn write(&mut self, piece: Bytes) -> Result<(), String> {
+    async fn write(&mut self, piece: Bytes) -> Result<()> {
         match self {
             Self::File { scratch, path } => {
                 scratch.write_all(&piece).map_err(|error| write_error(path, &error))
@@ -360,12 +362,12 @@ impl Sink {
             Self::Object(upload) => upload
                 .write(piece)
                 .await
-                .map_err(|error| format!("Error writing snapshot: {error}")),
+                .map_err(|error| anyhow!("Error writing snapshot: {error}")),
         }
     }
 
     /// Renames the temporary file or completes the upload. Returns a snapshot that has yet to be written to a stream.
-    async fn publish(self) -> Result<Option<VerifiedSnapshot>, String> {
+    async fn publish(self) -> Result<Option<VerifiedSnapshot>> {
         match self {
             Self::File { scratch, path } => {
                 publish(scratch, &path).map_err(|error| write_error(&path, &error))?;
@@ -377,7 +379,7 @@ impl Sink {
             }
             Self::Object(upload) => {
                 let published = upload.publish().await;
-                published.map_err(|error| format!("Error writing snapshot: {error}"))?;
+                published.map_err(|error| anyhow!("Error writing snapshot: {error}"))?;
                 Ok(None)
             }
         }

@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use anyhow::{Result, anyhow};
 use backup::seal::{Identities, SnapshotReader};
 use backup::{ArchiveError, Location, SnapshotError};
 
@@ -26,19 +27,19 @@ flags! {
 pub(in crate::command) const IDENTITY: &[Flag] = IdentityFlag::TABLE;
 
 /// Parses a FILE argument.
-pub(super) fn location(word: &str, console: &Console<'_>) -> Result<Location, String> {
-    Location::parse(word, &console.env_lookup()).map_err(|error| format!("Error: {error}"))
+pub(super) fn location(word: &str, console: &Console<'_>) -> Result<Location> {
+    Location::parse(word, &console.env_lookup()).map_err(|error| anyhow!("Error: {error}"))
 }
 
 /// Reads the identity file of `-identity`, if it is given.
-pub(super) fn identities(parsed: &Parsed) -> Result<Option<Identities>, String> {
+pub(super) fn identities(parsed: &Parsed) -> Result<Option<Identities>> {
     let file = &IdentityFlag::read(parsed).identity;
     if file.is_empty() {
         return Ok(None);
     }
     Identities::from_file(Path::new(file))
         .map(Some)
-        .map_err(|error| format!("Error reading identity file {file}: {error}"))
+        .map_err(|error| anyhow!("Error reading identity file {file}: {error}"))
 }
 
 /// A snapshot that is read once, as a stream.
@@ -54,7 +55,7 @@ impl<'a> Source<'a> {
         location: &Location,
         identities: Option<&Identities>,
         console: &'a mut Console<'_>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self> {
         let (reader, size) = open_raw(location, console)?;
         let reader = SnapshotReader::new(reader, identities)
             .map_err(|error| open_error(location, &error))?;
@@ -66,14 +67,14 @@ impl<'a> Source<'a> {
         found: Found,
         identities: Option<&Identities>,
         console: &'a mut Console<'_>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self> {
         let file = match found {
             Found::Stored(location) => return Self::open(&location, identities, console),
             Found::Built(file, _) => file,
         };
         let size = file.metadata().ok().map(|metadata| metadata.len());
         let reader = SnapshotReader::new(Box::new(file) as Raw<'a>, None)
-            .map_err(|error| format!("Error reading snapshot file: {error}"))?;
+            .map_err(|error| anyhow!("Error reading snapshot file: {error}"))?;
         Ok(Self { reader, size })
     }
 }
@@ -83,7 +84,7 @@ type Raw<'a> = Box<dyn Read + Send + 'a>;
 fn open_raw<'a>(
     location: &Location,
     console: &'a mut Console<'_>,
-) -> Result<(Raw<'a>, Option<u64>), String> {
+) -> Result<(Raw<'a>, Option<u64>)> {
     Ok(match location {
         Location::Standard => (Box::new(&mut *console.stdin), None),
         Location::File(path) => {
@@ -99,11 +100,11 @@ fn open_raw<'a>(
     })
 }
 
-fn open_error(location: &Location, reason: &dyn std::fmt::Display) -> String {
-    format!("Error opening snapshot file: {location}: {reason}")
+fn open_error(location: &Location, reason: &dyn std::fmt::Display) -> anyhow::Error {
+    anyhow!("Error opening snapshot file: {location}: {reason}")
 }
 
-fn open_file(path: &Path) -> Result<(File, fs::Metadata), String> {
+fn open_file(path: &Path) -> Result<(File, fs::Metadata)> {
     File::open(path)
         .and_then(|opened| {
             let metadata = opened.metadata()?;
@@ -115,7 +116,7 @@ fn open_file(path: &Path) -> Result<(File, fs::Metadata), String> {
         })
         .map_err(|error| {
             let path = path.display();
-            format!("Error opening snapshot file: open {path}: {}", reason(&error))
+            anyhow!("Error opening snapshot file: open {path}: {}", reason(&error))
         })
 }
 
@@ -127,7 +128,7 @@ pub(super) struct SnapshotCopy {
 
 impl SnapshotCopy {
     /// Opens a local file, or downloads anything else into an unnamed temporary file.
-    pub(super) fn fetch(location: &Location, console: &mut Console<'_>) -> Result<Self, String> {
+    pub(super) fn fetch(location: &Location, console: &mut Console<'_>) -> Result<Self> {
         if let Location::File(path) = location {
             let (file, metadata) = open_file(path)?;
             if metadata.is_file() {
@@ -137,7 +138,7 @@ impl SnapshotCopy {
         let mut progress = Progress::new("Reading", None, console);
         let (mut reader, _) = open_raw(location, console)?;
         let failed = |cause: io::Error| {
-            format!("Error reading snapshot file: {location}: {}", reason(&cause))
+            anyhow!("Error reading snapshot file: {location}: {}", reason(&cause))
         };
         let mut scratch = tempfile::tempfile().map_err(failed)?;
         let mut counted = ProgressReader { inner: &mut reader, progress: &mut progress };

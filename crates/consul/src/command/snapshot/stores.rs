@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::path::Path;
 
+use anyhow::{Result, anyhow, bail};
 use backup::history::{At, Timelines};
 use backup::stores::{self, Store, StoreError, StoreSettings, Timeouts};
 use backup::{Listed, Location, Name, find_holds, location};
@@ -10,7 +11,7 @@ use client::Client;
 
 use super::agent::{FILES, StorageSettings};
 use super::point;
-use crate::command::http;
+use crate::command::{cause, http};
 use crate::console::Console;
 use crate::flags::Parsed;
 
@@ -29,11 +30,11 @@ pub(super) fn list(
     argument: Option<&str>,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<Vec<Listing>, String> {
+) -> Result<Vec<Listing>> {
     let storage = StorageSettings::read(parsed, console)?;
     if let Some(text) = argument {
         let url = location::parse_store(text, &storage.env_lookup());
-        let url = url.map_err(|why| format!("Error: {why}"))?;
+        let url = url.map_err(|why| anyhow!("Error: {why}"))?;
         let (settings, fallback) = storage.complete(url)?;
         let listing = read(settings, console);
         let is_empty = !listing.as_ref().is_ok_and(|listing| !listing.snapshots.is_empty());
@@ -51,9 +52,9 @@ pub(super) fn list(
         }
     }
     if listings.is_empty() {
-        return Err(errors.join("\n"));
+        return Err(cause::join(errors));
     }
-    errors.iter().for_each(|error| console.eprintln(format_args!("Skipping a store. {error}")));
+    errors.iter().for_each(|error| console.eprintln(format_args!("Skipping a store. {error:#}")));
     Ok(listings)
 }
 
@@ -62,15 +63,15 @@ pub(super) fn list_timelines(
     argument: Option<&str>,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<Vec<(StoreSettings, Timelines)>, String> {
+) -> Result<Vec<(StoreSettings, Timelines)>> {
     let listings = list(argument, parsed, console)?;
     listings.iter().map(|it| Ok((it.settings.clone(), it.timelines(console)?))).collect()
 }
 
 impl Listing {
-    pub(super) fn timelines(&self, console: &Console<'_>) -> Result<Timelines, String> {
+    pub(super) fn timelines(&self, console: &Console<'_>) -> Result<Timelines> {
         let store = open(&self.settings, console)?;
-        let listed = async { store.list_changes().await.map_err(|why| format!("Error: {why}")) };
+        let listed = async { store.list_changes().await.map_err(|why| anyhow!("Error: {why}")) };
         Ok(Timelines::new(&self.snapshots, &http::block_on(listed)?))
     }
 
@@ -83,22 +84,19 @@ impl Listing {
 }
 
 /// Opens a store, for use within one runtime.
-pub(super) fn open(
-    settings: &StoreSettings,
-    console: &Console<'_>,
-) -> Result<Box<dyn Store>, String> {
+pub(super) fn open(settings: &StoreSettings, console: &Console<'_>) -> Result<Box<dyn Store>> {
     let store = stores::open_with(settings, &console.env_lookup(), Timeouts::default());
-    store.map_err(|reason| format!("Error: {reason}"))
+    store.map_err(|reason| anyhow!("Error: {reason}"))
 }
 
-fn read(settings: StoreSettings, console: &Console<'_>) -> Result<Listing, String> {
-    let failed = |reason: StoreError| format!("Error: {reason}");
+fn read(settings: StoreSettings, console: &Console<'_>) -> Result<Listing> {
+    let failed = |reason: StoreError| anyhow!("Error: {reason}");
     let store = open(&settings, console)?;
     if let StoreSettings::Local(folder) = &settings {
         // The store treats a missing directory as empty, but here it is probably a typo.
         std::fs::read_dir(folder).map_err(|reason| {
             let reason = config::reason(&reason);
-            format!("Error: cannot list the snapshots in {}: {reason}", folder.display())
+            anyhow!("Error: cannot list the snapshots in {}: {reason}", folder.display())
         })?;
     }
     let snapshots = http::block_on(async {
@@ -108,15 +106,15 @@ fn read(settings: StoreSettings, console: &Console<'_>) -> Result<Listing, Strin
 }
 
 /// Returns the STORE argument; `None` if flags or files select the stores.
-pub(super) fn argument(parsed: &Parsed) -> Result<Option<&str>, String> {
+pub(super) fn argument(parsed: &Parsed) -> Result<Option<&str>> {
     match &parsed.arguments[..] {
         [text] if text == "-" => {
-            Err("STORE must be a directory or a URL, not standard input".to_owned())
+            Err(anyhow!("STORE must be a directory or a URL, not standard input"))
         }
         [text] if !text.is_empty() => Ok(Some(text)),
         [] if StorageSettings::is_given(parsed) => Ok(None),
-        [] | [_] => Err("Missing STORE argument".to_owned()),
-        more => Err(format!("Too many arguments (expected 1, got {})", more.len())),
+        [] | [_] => Err(anyhow!("Missing STORE argument")),
+        more => Err(anyhow!("Too many arguments (expected 1, got {})", more.len())),
     }
 }
 
@@ -147,7 +145,7 @@ pub(super) enum Found {
 }
 
 impl<'a> Wanted<'a> {
-    pub(super) fn parse(parsed: &'a Parsed) -> Result<Self, String> {
+    pub(super) fn parse(parsed: &'a Parsed) -> Result<Self> {
         match point::at(parsed)? {
             Some(at) => Ok(Self::Point(argument(parsed)?, at)),
             None => Selection::parse(parsed).map(Self::Snapshot),
@@ -160,7 +158,7 @@ impl<'a> Wanted<'a> {
         is_full_restore: bool,
         parsed: &Parsed,
         console: &mut Console<'_>,
-    ) -> Result<Found, String> {
+    ) -> Result<Found> {
         let built = match self {
             Self::Snapshot(selection) => {
                 return selection.locate(parsed, console).map(Found::Stored);
@@ -185,7 +183,7 @@ impl Found {
 }
 
 impl<'a> Selection<'a> {
-    fn parse(parsed: &'a Parsed) -> Result<Self, String> {
+    fn parse(parsed: &'a Parsed) -> Result<Self> {
         let stored =
             |text: &str| if text == LATEST { Some(None) } else { text.parse().ok().map(Some) };
         let found = match &parsed.arguments[..] {
@@ -199,7 +197,7 @@ impl<'a> Selection<'a> {
     }
 
     /// Returns where the snapshot is.
-    fn locate(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Location, String> {
+    fn locate(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Location> {
         let word = match self {
             Self::Stored(store, name) => {
                 return choose(&list(store, parsed, console)?, name, console);
@@ -236,19 +234,15 @@ impl<'a> Selection<'a> {
 }
 
 /// Finds a snapshot in the first store that has it; without a name, the newest one of all.
-fn choose(
-    listings: &[Listing],
-    name: Option<Name>,
-    console: &mut Console<'_>,
-) -> Result<Location, String> {
+fn choose(listings: &[Listing], name: Option<Name>, console: &mut Console<'_>) -> Result<Location> {
     let all = listings.iter().rev().flat_map(|it| it.snapshots.iter().map(move |one| (it, one)));
     let wanted = all.filter(|(_, one)| name.is_none_or(|name| one.stored.name == name));
     let Some((listing, chosen)) = wanted.max_by_key(|(_, one)| one.stored.name) else {
         let only = listings.iter().find(|it| name.is_none() && it.has_static_name);
         return match (only, name) {
             (Some(it), _) => Ok(Location::stored(&it.settings, Name { id: 0, encrypted: false })),
-            (None, Some(name)) => Err(format!("Error: snapshot {name} not found")),
-            (None, None) => Err("Error: the store has no snapshots".to_owned()),
+            (None, Some(name)) => Err(anyhow!("Error: snapshot {name} not found")),
+            (None, None) => Err(anyhow!("Error: the store has no snapshots")),
         };
     };
     let location = Location::stored(&listing.settings, chosen.stored.name);
@@ -259,13 +253,13 @@ fn choose(
     let holds = find_holds(&listing.snapshots);
     let mut larger = listing.snapshots.iter().rev().filter(|older| older.has_more_than(chosen));
     if let Some((name, reason)) = larger.find_map(|older| holds.get_key_value(&older.stored.name)) {
-        return Err(format!(
+        bail!(
             "Error: the latest snapshot, {location}, has less data than {}, which is {reason}. \
              After a loss of data you probably want that one: write {name} in place of latest. \
              For the latest one, write {}",
             Location::stored(&listing.settings, *name),
             chosen.stored.name
-        ));
+        );
     }
     console.eprintln(format_args!("The latest snapshot is {location}"));
     if let Some(last) = listing.changes_after(chosen, console) {
@@ -277,13 +271,10 @@ fn choose(
 }
 
 /// Returns a client and the datacenter, from flags, the snapshot agent's files and the environment.
-pub(super) fn connect(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<(Client, String), String> {
+pub(super) fn connect(parsed: &Parsed, console: &mut Console<'_>) -> Result<(Client, String)> {
     if parsed.has_any(FILES) {
         return StorageSettings::read(parsed, console)?.connect(console);
     }
-    let client = http::client(parsed, console).map_err(|why| http::connect_error(&why))?;
+    let client = http::client(parsed, console)?;
     Ok((client, http::datacenter(parsed)))
 }

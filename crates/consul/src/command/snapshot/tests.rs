@@ -11,7 +11,6 @@ use locks::Mutex;
 use serde_json::json;
 
 use super::*;
-use crate::command::OK;
 use crate::command::mock_agent::{MockAgent, MockResponse};
 use crate::console::Console;
 use crate::console::tests::{Output, consul};
@@ -118,11 +117,11 @@ fn saves_to_standard_output_and_devices() {
         env: [("CONSUL_HTTP_ADDR".to_owned(), mock.address.clone())].into(),
     };
     let line = ["snapshot", "save", "-"].map(str::to_owned);
-    assert_eq!(crate::command::dispatch(&line, &mut console), OK);
+    assert_eq!(crate::command::dispatch(&line, &mut console), 0);
     assert_eq!(output, archive);
     assert_eq!(errors, b"Saved and verified snapshot to index 68\n");
 
-    assert_eq!(run(&mock, &["save", "/dev/null"], b"").status, OK);
+    assert_eq!(run(&mock, &["save", "/dev/null"], b"").status, 0);
     assert!(fs::metadata("/dev/null").unwrap().file_type().is_char_device());
     let cases = [
         (

@@ -2,6 +2,7 @@
 
 use std::time::SystemTime;
 
+use anyhow::Result;
 use backup::history::{ShownPoint, ShownTimeline, StoredTimeline, Timelines};
 use jiff::Timestamp;
 use model::history::{Gap, Origin, RecordId};
@@ -21,7 +22,7 @@ pub(super) fn list(
     store: Option<&str>,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<String, String> {
+) -> Result<String> {
     let as_json = wants_json(parsed)?;
     let stores = stores::list_timelines(store, parsed, console)?;
     let (mut texts, mut values) = (Vec::new(), Vec::new());

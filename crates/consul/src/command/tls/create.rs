@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use authority::PrivateKey;
 use authority::certificates::{Profile, Usage, role_name};
 
-use crate::command::{OK, http};
+use crate::command::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -76,16 +76,6 @@ pub(in crate::command) const CERTIFICATE: Syntax = Syntax {
     flags: &[CertificateFlags::TABLE],
 };
 
-pub(in crate::command) fn authority(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    create_authority(parsed, console)
-        .map_or_else(|error| http::fail(console, format!("{error:#}")), |()| OK)
-}
-
-pub(in crate::command) fn certificate(parsed: &Parsed, console: &mut Console<'_>) -> u8 {
-    create_certificate(parsed, console)
-        .map_or_else(|error| http::fail(console, format!("{error:#}")), |()| OK)
-}
-
 /// Returns the current time and the lifetime, after checking what both commands have.
 fn period(parsed: &Parsed, days: u64, names: &[&str]) -> Result<(u64, Duration)> {
     ensure!(parsed.arguments.is_empty(), "Unexpected argument: this command takes only flags");
@@ -101,7 +91,10 @@ fn period(parsed: &Parsed, days: u64, names: &[&str]) -> Result<(u64, Duration)>
     ))
 }
 
-fn create_authority(parsed: &Parsed, console: &mut Console<'_>) -> Result<()> {
+pub(in crate::command) fn authority(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
     let flags = AuthorityFlags::read(parsed);
     let domain = flags.domain.trim_end_matches('.');
     let (now_ms, lifetime) = period(parsed, flags.days, &[domain])?;
@@ -120,7 +113,16 @@ fn create_authority(parsed: &Parsed, console: &mut Console<'_>) -> Result<()> {
         profile.names.push(format!("spiffe://{}.{domain}", flags.cluster_id));
     }
     let key = PrivateKey::generate();
-    save(&format!("{domain}-agent-ca"), &profile.self_sign(&key)?, &key, console)
+    save(&format!("{domain}-agent-ca"), &profile.self_sign(&key)?, &key, console)?;
+    Ok(OK)
+}
+
+pub(in crate::command) fn certificate(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
+    create_certificate(parsed, console)?;
+    Ok(OK)
 }
 
 fn create_certificate(parsed: &Parsed, console: &mut Console<'_>) -> Result<()> {

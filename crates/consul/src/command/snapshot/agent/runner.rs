@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Result, anyhow};
 use backup::agent::{self, AgentError, Destination, Environment};
 use backup::stores::{self, StoreSettings};
 use client::{Client, Tls};
@@ -12,7 +13,7 @@ use tokio::time::timeout;
 
 use super::banner::banner;
 use super::settings::{RawSettings, Settings, ensure_writable};
-use crate::command::{FAILED, OK};
+use crate::command::outcome::{FAILED, OK, Status};
 use crate::console::Console;
 use crate::flags::Parsed;
 use config::reload::Reload;
@@ -43,14 +44,14 @@ enum Exit {
 
 impl PreparedAgent {
     /// Creates the client and opens the stores, without any network connection.
-    pub(super) fn new(settings: &Settings) -> Result<Self, String> {
-        let client = Client::new(settings.client.clone()).map_err(|error| error.to_string())?;
+    pub(super) fn new(settings: &Settings) -> Result<Self> {
+        let client = Client::new(settings.client.clone())?;
         let mut destinations = Vec::new();
         for storage in &settings.destinations {
             if let StoreSettings::Local(dir) = &storage.destination {
                 ensure_writable("local_storage.path", dir)?;
             }
-            let store = stores::open(&storage.destination).map_err(|error| error.to_string())?;
+            let store = stores::open(&storage.destination).map_err(|error| anyhow!("{error}"))?;
             destinations.push(Destination {
                 store: Arc::from(store),
                 retention: storage.retention,
@@ -85,7 +86,7 @@ pub(super) fn run(
     settings: Settings,
     prepared: PreparedAgent,
     console: &mut Console<'_>,
-) -> anyhow::Result<u8> {
+) -> Result<Status> {
     let log = Log::start_standalone(settings.log_level)?;
     // The metrics aren't sent anywhere; SIGUSR1 prints them.
     let metrics = Registry::start(&Telemetry::default())?;
@@ -119,7 +120,7 @@ impl Runner<'_, '_> {
         mut raw: RawSettings,
         mut settings: Settings,
         mut prepared: PreparedAgent,
-    ) -> anyhow::Result<u8> {
+    ) -> Result<Status> {
         if let Some(facility) = settings.syslog {
             let paths = logging::SYSLOG_PATHS.map(PathBuf::from);
             tokio::select! {
@@ -152,7 +153,7 @@ impl Runner<'_, '_> {
     }
 
     /// Saves one snapshot and returns the exit status.
-    async fn run_once(&mut self, prepared: PreparedAgent) -> u8 {
+    async fn run_once(&mut self, prepared: PreparedAgent) -> Status {
         let (stop, stopped) = oneshot::channel();
         // Boxed, since the future contains large buffers.
         let saving = agent::once(prepared.client, prepared.agent, environment(), dropped(stopped));
@@ -240,7 +241,7 @@ impl Runner<'_, '_> {
             }
             Ok(next) => next,
             Err(error) => {
-                tracing::error!("failed to reload the configuration: {error}");
+                tracing::error!("failed to reload the configuration: {error:#}");
                 return None;
             }
         };

@@ -10,6 +10,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use backup::Retention;
 use backup::agent::Continuous;
 use backup::seal::{InvalidRecipient, Recipient};
@@ -78,14 +79,14 @@ pub(super) struct RawSettings {
 }
 
 impl RawSettings {
-    pub(super) fn read(parsed: &Parsed) -> Result<Self, String> {
+    pub(super) fn read(parsed: &Parsed) -> Result<Self> {
         if let Some(argument) = parsed.arguments.first() {
-            return Err(format!(
+            bail!(
                 "Too many arguments (expected 0, got {}): {argument:?} is not a flag",
                 parsed.arguments.len()
-            ));
+            );
         }
-        Self::with_flags(parsed, parsed.given_flags()).map_err(|error| error.to_string())
+        Self::with_flags(parsed, parsed.given_flags()).map_err(|error| anyhow!("{error}"))
     }
 
     /// Converts `flags`, and reads the files of the command line.
@@ -115,7 +116,7 @@ impl RawSettings {
     }
 
     /// Validates and merges all settings.
-    pub(super) fn resolve(&self, console: &mut Console<'_>) -> Result<Settings, String> {
+    pub(super) fn resolve(&self, console: &mut Console<'_>) -> Result<Settings> {
         let env = snapshot_agent::from_env(&console.env);
         let layers = self.layers(&env);
         let values = &layers.values;
@@ -135,12 +136,12 @@ impl RawSettings {
         let interval = match values.snapshot_interval.get() {
             Duration::ZERO => None,
             interval if !(INTERVAL_MIN..=INTERVAL_MAX).contains(&interval) => {
-                return Err(format!(
+                bail!(
                     "snapshot.interval: {} is out of range: must be 0 or from {} to {}",
                     GoDuration::from(interval),
                     GoDuration::from(INTERVAL_MIN),
                     GoDuration::from(INTERVAL_MAX),
-                ));
+                );
             }
             interval => Some(interval),
         };
@@ -150,11 +151,11 @@ impl RawSettings {
             .get()
             .then(|| Facility::parse(values.log_syslog_facility.get()))
             .transpose()
-            .map_err(|error| format!("log.syslog_facility: {error}"))?;
+            .map_err(|error| anyhow!("log.syslog_facility: {error}"))?;
         let max_failures = values.snapshot_max_failures.get();
         let settings = Settings {
             log_level: LogLevel::parse(values.log_level.get())
-                .map_err(|error| format!("log.level: {error}"))?,
+                .map_err(|error| anyhow!("log.level: {error}"))?,
             syslog,
             interval,
             stale: values.snapshot_stale.get(),
@@ -164,9 +165,9 @@ impl RawSettings {
                 .filter(|time| !time.is_zero()),
             lock_key: values.snapshot_lock_key.get().to_owned(),
             max_failures: u32::try_from(max_failures)
-                .map_err(|_| format!("snapshot.max_failures: {max_failures} is too large"))?,
+                .map_err(|_| anyhow!("snapshot.max_failures: {max_failures} is too large"))?,
             recipients: recipients(values.snapshot_encrypt_to)
-                .map_err(|reason| format!("snapshot.encrypt_to: {reason}"))?,
+                .map_err(|reason| anyhow!("snapshot.encrypt_to: {reason}"))?,
             retention,
             destinations,
             continuous,
@@ -182,14 +183,14 @@ impl RawSettings {
         &self,
         layers: &Layers<'_>,
         warnings: &mut Vec<String>,
-    ) -> Result<Vec<Storage>, String> {
+    ) -> Result<Vec<Storage>> {
         let mut all = Vec::new();
         for block in &self.files.destinations {
             let storage = layers.with_block(block).storage(block.kind);
             let storage = storage.and_then(|storage| {
-                storage.ok_or_else(|| format!("missing {}", layers.required(block.kind).path))
+                storage.with_context(|| format!("missing {}", layers.required(block.kind).path))
             });
-            all.push(storage.map_err(|error| format!("{}: {error}", block.path))?);
+            all.push(storage.with_context(|| block.path.clone())?);
         }
         if all.is_empty() {
             for kind in [StorageKind::Aws, StorageKind::Azure, StorageKind::Google] {
@@ -205,9 +206,7 @@ impl RawSettings {
         } else if let Some(key) =
             StorageKind::ALL.into_iter().find_map(|kind| layers.first_key(|path, _| kind.has(path)))
         {
-            return Err(format!(
-                "{key} can't be combined with {DESTINATIONS}: move it into {DESTINATIONS}"
-            ));
+            bail!("{key} can't be combined with {DESTINATIONS}: move it into {DESTINATIONS}");
         }
         check_duplicates(&all, warnings)?;
         Ok(all)
@@ -222,9 +221,9 @@ fn recipients(list: config::field::List<'_>) -> Result<Vec<Recipient>, InvalidRe
 }
 
 /// Creates the directory if needed and checks that it is writable, to report errors at startup.
-pub(super) fn ensure_writable(key: &str, dir: &Path) -> Result<(), String> {
+pub(super) fn ensure_writable(key: &str, dir: &Path) -> Result<()> {
     fs::create_dir_all(dir).and_then(|()| tempfile::tempfile_in(dir)).map(drop).map_err(|error| {
-        format!("{key}: cannot write to {}: {}", dir.display(), config::reason(&error))
+        anyhow!("{key}: cannot write to {}: {}", dir.display(), config::reason(&error))
     })
 }
 

@@ -31,7 +31,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(8);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Writes the decrypted snapshot of `-restore` into a file.
-pub type SnapshotSource<'a> = &'a mut dyn FnMut(&mut File) -> Result<(), String>;
+pub type SnapshotSource<'a> = &'a mut dyn FnMut(&mut File) -> Result<()>;
 
 /// Makes or joins a cluster, if the settings ask for that and the data directory has no identity.
 ///
@@ -74,7 +74,7 @@ pub fn prepare(settings: &Settings, snapshot: Option<SnapshotSource<'_>>) -> Res
     let snapshot = snapshot.map(|source| -> Result<File> {
         say("==> Restoring the snapshot...");
         let mut file = tempfile::tempfile_in(dir)?;
-        source(&mut file).map_err(anyhow::Error::msg)?;
+        source(&mut file)?;
         Ok(file.rewind().map(|()| file)?)
     });
     let snapshot = snapshot.transpose()?;

@@ -1,5 +1,6 @@
 //! The settings of the connection to the agent.
 
+use anyhow::{Context as _, Result, anyhow};
 use client::{Address, Config, Tls};
 use config::snapshot_agent::Values;
 
@@ -7,9 +8,9 @@ use super::layers::Layers;
 use crate::command::token_file;
 
 impl Layers<'_> {
-    pub(super) fn reject_login(&self) -> Result<(), String> {
+    pub(super) fn reject_login(&self) -> Result<()> {
         match self.first_key(|path, _| path.starts_with("login.")) {
-            Some(key) => Err(format!(
+            Some(key) => Err(anyhow!(
                 "{key}: the snapshot agent doesn't log in; run 'consul login', and use -token-file"
             )),
             None => Ok(()),
@@ -21,18 +22,16 @@ impl Layers<'_> {
         token_file::first(sources.map(|it| (it.token_file.get(), it.token.get())))
     }
 
-    pub(super) fn client(&self) -> Result<Config, String> {
+    pub(super) fn client(&self) -> Result<Config> {
         let values = &self.values;
         let address = match values.http_addr.given() {
             None => Address::default(),
-            Some(address) => {
-                address.parse().map_err(|reason: client::Error| format!("http_addr: {reason}"))?
-            }
+            Some(address) => address.parse::<Address>().context("http_addr")?,
         };
 
         Ok(Config {
             address,
-            token: self.token().map_err(|error| error.to_string())?,
+            token: self.token()?,
             tls: Tls {
                 ca_file: values.ca_file.to_path(),
                 ca_path: values.ca_path.to_path(),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, bail};
 use backup::agent::Continuous;
 use backup::stores::StoreSettings;
 use gocompat::GoDuration;
@@ -16,20 +17,20 @@ impl Layers<'_> {
         interval: Option<Duration>,
         destinations: &[Storage],
         warnings: &mut Vec<String>,
-    ) -> Result<Option<Continuous>, String> {
+    ) -> Result<Option<Continuous>> {
         let values = &self.values;
         let (flush_interval, retain) =
             (values.continuous_flush_interval.get(), values.continuous_retain.get());
         if !Continuous::FLUSH_INTERVALS.contains(&flush_interval) {
-            return Err(format!(
+            bail!(
                 "continuous.flush_interval: {} is out of range: must be from {} to {}",
                 GoDuration::from(flush_interval),
                 GoDuration::from(*Continuous::FLUSH_INTERVALS.start()),
                 GoDuration::from(*Continuous::FLUSH_INTERVALS.end()),
-            ));
+            );
         }
         if retain.is_zero() {
-            return Err("continuous.retain must be above 0s".to_owned());
+            bail!("continuous.retain must be above 0s");
         }
         if !values.continuous_enabled.get() {
             let is_rule =
@@ -39,10 +40,12 @@ impl Layers<'_> {
                 .extend(ignored.map(|key| format!("ignoring {key}: continuous.enabled is false")));
             return Ok(None);
         }
-        interval.ok_or("continuous.enabled requires a snapshot.interval above 0: with -interval=0 the agent exits after one snapshot")?;
+        interval.context("continuous.enabled requires a snapshot.interval above 0: with -interval=0 the agent exits after one snapshot")?;
         let has_static_name = |storage: &Storage| matches!(&storage.destination, StoreSettings::S3(s3) if !s3.static_snapshot_name.is_empty());
         if destinations.iter().any(has_static_name) {
-            return Err("continuous.enabled can't be combined with aws_storage.s3_static_snapshot_name: changes need the earlier snapshots".to_owned());
+            bail!(
+                "continuous.enabled can't be combined with aws_storage.s3_static_snapshot_name: changes need the earlier snapshots"
+            );
         }
         Ok(Some(Continuous { flush_interval, retain }))
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path;
 
+use anyhow::{Context as _, Result, anyhow};
 use backup::stores::{Azure, Gcs, S3, StoreSettings};
 use client::Client;
 use config::snapshot_agent::{self, StorageKind};
@@ -32,10 +33,10 @@ impl StorageSettings {
     pub(in crate::command::snapshot) fn read(
         parsed: &Parsed,
         console: &Console<'_>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self> {
         let is_given = Self::is_given(parsed);
         let raw = RawSettings::with_flags(parsed, parsed.given_flags().filter(|_| is_given));
-        let (raw, env) = (raw.map_err(|why| format!("Error: {why}"))?, console.env.clone());
+        let (raw, env) = (raw.map_err(|why| anyhow!("Error: {why}"))?, console.env.clone());
         Ok(Self { raw, from_env: snapshot_agent::from_env(&env), env })
     }
 
@@ -67,9 +68,9 @@ impl StorageSettings {
     }
 
     /// Returns the stores that the snapshot agent would use.
-    pub(in crate::command::snapshot) fn destinations(&self) -> Result<Vec<StoreSettings>, String> {
+    pub(in crate::command::snapshot) fn destinations(&self) -> Result<Vec<StoreSettings>> {
         let all = self.raw.destinations(&self.layers(), &mut Vec::new());
-        let all = all.map_err(|why| format!("Error: {why}"))?;
+        let all = all.context("Error")?;
         Ok(all.into_iter().map(|storage| storage.destination).collect())
     }
 
@@ -78,7 +79,7 @@ impl StorageSettings {
     pub(in crate::command::snapshot) fn complete(
         &self,
         url: StoreSettings,
-    ) -> Result<(StoreSettings, Option<StoreSettings>), String> {
+    ) -> Result<(StoreSettings, Option<StoreSettings>)> {
         let or =
             |first: &str, second: String| if first.is_empty() { second } else { first.to_owned() };
         Ok(match url {
@@ -98,7 +99,7 @@ impl StorageSettings {
             }
             StoreSettings::Azure(url) => {
                 let layers = self.layers_of(StorageKind::Azure, Some(&url.container_name));
-                let own = layers.azure().map_err(|why| format!("Error: {why}"))?;
+                let own = layers.azure().context("Error")?;
                 let has_cloud = layers.values.azure_blob_storage_environment.is_set();
                 let own = Azure {
                     account_name: url.account_name,
@@ -117,13 +118,10 @@ impl StorageSettings {
     pub(in crate::command::snapshot) fn connect(
         &self,
         console: &mut Console<'_>,
-    ) -> Result<(Client, String), String> {
-        let config = self.layers().client().map_err(|why| format!("Error: {why}"))?;
+    ) -> Result<(Client, String)> {
+        let config = self.layers().client().context("Error")?;
         let client = Client::new(http::apply_env(config, console));
-        Ok((
-            client.map_err(|why| http::connect_error(&why))?,
-            self.layers().values.datacenter.get().to_owned(),
-        ))
+        Ok((client.context(http::CONNECT_ERROR)?, self.layers().values.datacenter.get().to_owned()))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::{self, PathBuf};
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use backup::Retention;
 use backup::stores::{Azure, AzureCloud, Gcs, S3, StoreSettings};
 use config::field::{Text, Uint};
@@ -34,7 +35,7 @@ impl<'a> Layers<'a> {
     }
 
     /// Returns the destination of this kind, if it is configured.
-    pub(super) fn storage(&self, kind: StorageKind) -> Result<Option<Storage>, String> {
+    pub(super) fn storage(&self, kind: StorageKind) -> Result<Option<Storage>> {
         let required = self.required(kind);
         if required.get().is_empty() {
             // Sample files set the key prefix without a bucket.
@@ -42,7 +43,7 @@ impl<'a> Layers<'a> {
                 kind.has(path) && value.as_bool() != Some(false) && !path.ends_with("key_prefix")
             });
             return match orphan_key {
-                Some(key) => Err(format!("{key} requires {}", required.path)),
+                Some(key) => Err(anyhow!("{key} requires {}", required.path)),
                 None => Ok(None),
             };
         }
@@ -78,7 +79,7 @@ impl<'a> Layers<'a> {
         }
     }
 
-    pub(super) fn azure(&self) -> Result<Azure, String> {
+    pub(super) fn azure(&self) -> Result<Azure> {
         let values = &self.values;
         let cloud = values.azure_blob_storage_environment.get();
         Ok(Azure {
@@ -86,7 +87,7 @@ impl<'a> Layers<'a> {
             account_key: values.azure_blob_storage_account_key.get().to_owned(),
             container_name: values.azure_blob_storage_container_name.get().to_owned(),
             prefix: values.azure_blob_storage_key_prefix.get().to_owned(),
-            environment: AzureCloud::parse(cloud).ok_or_else(|| {
+            environment: AzureCloud::parse(cloud).with_context(|| {
                 format!(
                     "azure_blob_storage.environment: unknown cloud {cloud:?}: expected AZUREPUBLICCLOUD, AZURECHINACLOUD, \
                      AZUREGERMANCLOUD or AZUREUSGOVERNMENTCLOUD"
@@ -112,13 +113,13 @@ impl<'a> Layers<'a> {
 /// Rejects two destinations in one location, which would delete each other's snapshots.
 ///
 /// Two spellings of one directory only cause a warning, because earlier releases start with them.
-pub(super) fn check_duplicates(all: &[Storage], warnings: &mut Vec<String>) -> Result<(), String> {
+pub(super) fn check_duplicates(all: &[Storage], warnings: &mut Vec<String>) -> Result<()> {
     for (position, storage) in all.iter().enumerate() {
         let location = location_of(&storage.destination);
         for earlier in &all[..position] {
             let other = location_of(&earlier.destination);
             if other == location {
-                return Err(format!("duplicate destination: {location}"));
+                bail!("duplicate destination: {location}");
             }
             if directory_of(storage).is_some_and(|it| Some(it) == directory_of(earlier)) {
                 warnings.push(format!(

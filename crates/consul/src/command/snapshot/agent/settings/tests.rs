@@ -16,7 +16,7 @@ pub(in super::super) fn resolve(
     fs::write(&file, format!(r#"{{"snapshot_agent": {section}}}"#)).unwrap();
     let mut line: Vec<String> = args.iter().map(|&arg| arg.to_owned()).collect();
     line.insert(0, format!("-config-file={}", file.display()));
-    let raw = RawSettings::read(&SYNTAX.parse(&line).unwrap())?;
+    let raw = RawSettings::read(&SYNTAX.parse(&line).unwrap()).map_err(|it| format!("{it:#}"))?;
     let (mut output, mut errors) = (Vec::new(), Vec::new());
     raw.resolve(&mut Console {
         client: None,
@@ -27,6 +27,7 @@ pub(in super::super) fn resolve(
         stderr_is_terminal: false,
         env: environment.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect(),
     })
+    .map_err(|it| format!("{it:#}"))
 }
 
 fn address(settings: &Settings) -> String {

@@ -1,0 +1,52 @@
+//! The failed request behind an error: keeps it below other words, finds it there, and tells the agent's denials apart.
+
+use anyhow::anyhow;
+use client::LockError;
+
+/// An error whose message contains that of its cause. The cause is no source, which would be printed a second time.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+struct Reworded {
+    message: String,
+    cause: anyhow::Error,
+}
+
+/// Returns an error with exactly this message. Unlike a context, it can have words after those of the cause.
+pub(super) fn reword(message: String, cause: impl Into<anyhow::Error>) -> anyhow::Error {
+    Reworded { message, cause: cause.into() }.into()
+}
+
+/// Returns one error with a line for each of these. The first is its cause.
+pub(super) fn join(errors: Vec<anyhow::Error>) -> anyhow::Error {
+    let message = Vec::from_iter(errors.iter().map(|error| format!("{error:#}"))).join("\n");
+    match errors.into_iter().next() {
+        Some(first) => reword(message, first),
+        None => anyhow!(message),
+    }
+}
+
+/// Returns the error of the client that has caused an error, if there is one.
+pub(super) fn client_error(error: &anyhow::Error) -> Option<&client::Error> {
+    if let Some(Reworded { cause, .. }) = error.downcast_ref() {
+        return client_error(cause);
+    }
+    if let Some(LockError::Call { why, .. }) = error.downcast_ref() {
+        return Some(why);
+    }
+    error.downcast_ref()
+}
+
+/// Returns whether the agent has said that the token lacks a permission.
+pub(super) fn is_permission_denied(error: &client::Error) -> bool {
+    is_forbidden_with(error, "Permission denied")
+}
+
+/// Returns whether the agent has said that it doesn't know the token, or the auth method of a login.
+pub(super) fn is_acl_not_found(error: &client::Error) -> bool {
+    is_forbidden_with(error, "ACL not found")
+}
+
+/// All denials have the status 403, so only the original's words in the body tell them apart.
+fn is_forbidden_with(error: &client::Error, words: &str) -> bool {
+    matches!(error, client::Error::Unexpected { code: 403, body } if body.contains(words))
+}

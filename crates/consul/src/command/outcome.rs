@@ -1,0 +1,62 @@
+//! How a command ends: with an exit status, or with a failure, which is printed here.
+
+use std::fmt::Display;
+
+use anyhow::anyhow;
+
+use super::hints;
+use crate::console::Console;
+use crate::flags::Syntax;
+
+/// The exit status of a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Status(pub(super) u8);
+
+/// Exit status of a successful command.
+pub(super) const OK: Status = Status(0);
+/// Exit status of a failed command.
+pub(super) const FAILED: Status = Status(1);
+
+/// Why a command has ended early. `?` makes one of any error.
+///
+/// The message is the error with all its sources. So an error that repeats its source in its own text, as those of `backup` and
+/// `config` do, goes into the text of `anyhow!` instead of below a context.
+#[derive(Debug)]
+pub(super) struct Failure {
+    cause: anyhow::Error,
+    is_usage: bool,
+    status: Status,
+}
+
+impl Failure {
+    /// Creates a failure that has no cause but this message.
+    pub(super) fn new(message: impl Display) -> Self {
+        anyhow!("{message:#}").into()
+    }
+
+    /// Creates the failure for an invalid command line, which also says where to find help.
+    pub(super) fn usage(message: impl Display) -> Self {
+        Self { is_usage: true, ..Self::new(message) }
+    }
+
+    /// Makes the command end with this status instead of [`FAILED`].
+    pub(super) fn with_status(self, status: Status) -> Self {
+        Self { status, ..self }
+    }
+
+    /// Prints the failure of the command with this syntax to standard error, and returns the exit status.
+    pub(super) fn report(self, syntax: &Syntax, console: &mut Console<'_>) -> Status {
+        console.eprintln(format_args!("{:#}", self.cause));
+        if self.is_usage {
+            console.eprintln(syntax.hint());
+        }
+        hints::about_connection(&self.cause, console);
+        self.status
+    }
+}
+
+impl<E: Into<anyhow::Error>> From<E> for Failure {
+    fn from(cause: E) -> Self {
+        Self { cause: cause.into(), is_usage: false, status: FAILED }
+    }
+}
