@@ -67,7 +67,6 @@ mod take;
 mod takeover;
 #[cfg(test)]
 mod tests;
-mod verifier;
 mod verify;
 
 use std::time::Duration;
@@ -86,8 +85,9 @@ use save::Saver;
 use service::{CheckReports, ServiceRegistration};
 use take::TakeError;
 
-pub use settings::{Clock, Continuous, Destination, Environment, Settings, VerifyMode};
+pub use settings::{Clock, Continuous, Destination, Environment, Settings};
 
+pub use crate::verifier::VerifyMode;
 use crate::{Name, SnapshotDigest};
 
 /// The maximum interval, which prevents overflows.

@@ -39,6 +39,7 @@ mod redact;
 mod retention;
 pub mod seal;
 pub mod stores;
+mod verifier;
 
 pub use convert::{ConvertError, Release, convert};
 pub use decode::{DecodeError, decode};
@@ -53,9 +54,9 @@ pub use location::Location;
 pub use name::{Name, ParseNameError};
 pub use note::{ClusterId, HistoryPlace, Note, ParseNoteError, Rules, Summary};
 pub use part::diff_part;
-pub use pipe::pipe_to_thread;
 pub use redact::{RedactError, Redacted, redact};
 pub use retention::Retention;
 pub use store::archive::{ItemKind, TypeName};
 pub use store::diff::{Change, Difference, LISTED_MAX};
+pub use verifier::StreamVerifier;
 pub use wire::archive::{ArchiveError, Meta};

@@ -58,7 +58,7 @@ pub(crate) fn pipe() -> (SyncSender<Bytes>, PipeReader) {
 
 /// Creates a pipe from an async task to a thread, with a capacity of a few chunks. The reader reaches its end when the sender is
 /// dropped; it must not be used in an async context.
-pub fn pipe_to_thread() -> (mpsc::Sender<Bytes>, impl Read + Send + 'static) {
+pub(crate) fn pipe_to_thread() -> (mpsc::Sender<Bytes>, impl Read + Send + 'static) {
     let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
     (sender, TaskReader { receiver, piece: Bytes::new() })
 }

@@ -188,8 +188,7 @@ async fn follow_log(client: &Client, plan: &Plan, log: &mut Vec<u8>) -> Result<(
 pub(super) async fn redacted_state(client: &Client) -> Result<File> {
     let options = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
     let mut download = with_timeout(client.snapshot_save(&options)).await?;
-    let (sender, reader) = backup::pipe_to_thread();
-    let redacted = tokio::task::spawn_blocking(move || -> Result<File> {
+    let mut redaction = backup::StreamVerifier::start(|reader| -> Result<File> {
         let mut file = tempfile::tempfile().map_err(temporary_file_error)?;
         match backup::redact(reader, &mut file) {
             Err(backup::RedactError::Write(error)) => return Err(temporary_file_error(error)),
@@ -199,12 +198,11 @@ pub(super) async fn redacted_state(client: &Client) -> Result<File> {
         Ok(file)
     });
     while let Some(chunk) = with_timeout(download.chunk()).await? {
-        if sender.send(chunk).await.is_err() {
+        if !redaction.feed(&chunk).await {
             break;
         }
     }
-    drop(sender);
-    redacted.await?
+    redaction.finish().await
 }
 
 fn temporary_file_error(error: io::Error) -> anyhow::Error {

@@ -1,7 +1,7 @@
 //! Checks the state of a running cluster with the code that verifies a restore.
 
 use anyhow::{Context as _, Result, anyhow};
-use backup::{Options, Report, Usage};
+use backup::{Options, Report, StreamVerifier, Usage};
 use client::{Client, QueryOptions};
 
 use super::Section;
@@ -18,16 +18,13 @@ pub(super) async fn review(client: &Client, options: &QueryOptions) -> Result<Se
         }
         _ => anyhow!(error).context(READ_ERROR),
     })?;
-    let (sender, pieces) = backup::pipe_to_thread();
-    let report = tokio::task::spawn_blocking(move || backup::inspect(pieces, &Options::default()));
+    let mut verifier = StreamVerifier::start(|input| backup::inspect(input, &Options::default()));
     while let Some(piece) = download.chunk().await.context(READ_ERROR)? {
-        // The verification stops reading at an error, which is its result.
-        if sender.send(piece).await.is_err() {
+        if !verifier.feed(&piece).await {
             break;
         }
     }
-    drop(sender);
-    Ok(section(report.await.map_err(failed)?.map_err(failed)?))
+    Ok(section(verifier.finish().await.map_err(failed)?))
 }
 
 pub(super) fn failed(cause: impl std::fmt::Display) -> anyhow::Error {

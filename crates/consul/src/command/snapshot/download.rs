@@ -5,13 +5,11 @@ use std::io::{self, Read, Write};
 
 use anyhow::{Result, anyhow};
 use backup::stores::Content;
-use backup::{ArchiveError, Options, Report};
+use backup::{Options, Report, StreamVerifier};
 use bytes::Bytes;
 use client::SnapshotDownload;
 use config::reason;
 use futures::{StreamExt, TryStreamExt, stream};
-use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 
 use super::progress::Progress;
 
@@ -48,72 +46,32 @@ pub(super) fn verified_content(
     progress: Progress,
     on_report: impl FnOnce(Report) + Send + 'static,
 ) -> Content {
-    let state = (download, progress, Some(Verifier::begin(on_report)));
-    let pieces = futures::stream::try_unfold(state, async |(mut download, mut progress, check)| {
-        // The verifier is gone once it has accepted the snapshot.
-        let Some(mut check) = check else {
-            return Ok(None);
-        };
+    let verifier = StreamVerifier::start(|input| {
+        backup::inspect(input, &Options::default()).inspect(|it| on_report(it.clone()))
+    });
+    let state = (download, progress, verifier);
+    let pieces = stream::try_unfold(state, async |(mut download, mut progress, mut verifier)| {
         let piece = download
             .chunk()
             .await
             .map_err(|error| io::Error::other(format!("Error writing snapshot file: {error}")))?;
         if let Some(piece) = &piece
-            && check.feed(piece.clone()).await
+            && verifier.feed(piece).await
         {
             progress.advance(piece.len());
-            let state = (download, progress, Some(check));
-            return Ok(Some((piece.clone(), state)));
+            return Ok(Some((piece.clone(), (download, progress, verifier))));
         }
         progress.finish();
-        check.finish().await?;
-        match piece {
-            None => Ok(None),
+        let fault = match verifier.finish().await {
             // The verifier stopped reading early but found no error.
-            Some(_) => Err(io::Error::other("Error verifying snapshot file: trailing data")),
+            Ok(Report { fault: None, .. }) if piece.is_some() => Some("trailing data".to_owned()),
+            Ok(report) => report.fault,
+            Err(error) => Some(error.to_string()),
+        };
+        match fault {
+            None => Ok(None),
+            Some(fault) => Err(io::Error::other(format!("Error verifying snapshot file: {fault}"))),
         }
     });
     pieces.boxed()
-}
-
-/// A thread that verifies a snapshot while it is downloaded.
-struct Verifier {
-    sender: Option<mpsc::Sender<Bytes>>,
-    result: JoinHandle<Result<Report, ArchiveError>>,
-}
-
-impl Verifier {
-    fn begin(on_report: impl FnOnce(Report) + Send + 'static) -> Self {
-        let (sender, pieces) = backup::pipe_to_thread();
-        let work = move || {
-            backup::inspect(pieces, &Options::default()).inspect(|it| on_report(it.clone()))
-        };
-        Self { sender: Some(sender), result: tokio::task::spawn_blocking(work) }
-    }
-
-    /// Passes a chunk to the thread; returns false if it has stopped reading.
-    async fn feed(&mut self, piece: Bytes) -> bool {
-        match &self.sender {
-            Some(sender) => sender.send(piece).await.is_ok(),
-            None => false,
-        }
-    }
-
-    async fn finish(mut self) -> io::Result<()> {
-        self.sender = None;
-        let fault = match self.result.await {
-            Ok(Ok(report)) => report.fault,
-            Ok(Err(reason)) => Some(reason.to_string()),
-            Err(ended) => match ended.try_into_panic() {
-                Ok(panic) => std::panic::resume_unwind(panic),
-                Err(ended) => Some(ended.to_string()),
-            },
-        };
-        match fault {
-            None => Ok(()),
-            Some(reason) => {
-                Err(io::Error::other(format!("Error verifying snapshot file: {reason}")))
-            }
-        }
-    }
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::Retention;
 use crate::seal::Recipient;
 use crate::stores::Store;
+use crate::verifier::VerifyMode;
 
 /// The settings of the snapshot agent.
 #[derive(Debug, Clone)]
@@ -102,15 +103,6 @@ impl Environment {
     pub fn system(seed: u64) -> Self {
         Self { clock: Clock::system(), seed, verify_mode: VerifyMode::Thread }
     }
-}
-
-/// Where archives are verified, which takes time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum VerifyMode {
-    /// On separate threads, while the archives are streamed.
-    Thread,
-    /// In the agent's task, after an archive was received completely: for simulations with small archives.
-    Inline,
 }
 
 /// A clock.

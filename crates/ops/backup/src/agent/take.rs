@@ -14,11 +14,11 @@ use tokio::time::{sleep, timeout};
 
 use super::continuous::Source;
 use super::leader_lock::{LeaderLock, NotConfirmed};
-use super::verifier::StreamVerifier;
 use super::{Destination, Settings, StopSignal, VerifyMode, identity};
 use crate::digest::digest_with;
 use crate::seal::{Recipient, encrypt};
 use crate::stores::{Content, Store, StoreError, Upload};
+use crate::verifier::StreamVerifier;
 use crate::{ClusterId, HistoryPlace, Name, SnapshotDigest};
 
 /// The timeout of a small request, and of a write for which other destinations wait.

@@ -8,10 +8,10 @@ use futures::StreamExt;
 use tokio::time::timeout;
 
 use super::take::{STORE_TIMEOUT, within};
-use super::verifier::StreamVerifier;
 use super::{Outcome, VerifyMode};
 use crate::seal::{Identities, SnapshotReader};
 use crate::stores::{Content, Store, StoreError};
+use crate::verifier::StreamVerifier;
 use crate::{Name, SnapshotDigest, SnapshotError, verify_restore};
 
 /// The expected properties of a stored snapshot.
