@@ -54,7 +54,6 @@ mod snapshot;
 mod supervisor;
 mod table;
 mod tls;
-mod token_file;
 mod troubleshoot;
 mod typos;
 pub mod unsupported;

@@ -13,11 +13,12 @@ use agent::TokenKind;
 use anyhow::{Context as _, Result, bail, ensure};
 use client::AclKind::{self, Policy, Role, Token};
 use client::{AclObject, Client};
+use daemon::token_file;
 
 use self::lookup::Lookup;
 use self::print::{Format, Outcome};
 use super::outcome::{Failure, OK, Status};
-use super::{http, output, token_file};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 

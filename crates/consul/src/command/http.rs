@@ -6,7 +6,8 @@ use std::pin::Pin;
 use std::task::Poll;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use client::{Address, Client, Config, Consistency, Credentials, QueryOptions, Tls, WriteOptions};
+use client::{Address, Client, Config, Consistency, QueryOptions, Tls, WriteOptions};
+use daemon::{client_env, token_file};
 
 use serde::de::DeserializeOwned;
 use tokio::signal::unix::{SignalKind, signal};
@@ -97,7 +98,12 @@ pub(super) fn client_from(
     };
     let address = or_env(flags.http_addr.unwrap_or_default(), "CONSUL_HTTP_ADDR");
     let address = address.map_or_else(|| Ok(Address::default()), |text| text.parse())?;
-    let token = super::token_file::token(&flags.token_file, &flags.token, console)?;
+    let variable = |name| console.env_var(name).unwrap_or_default();
+    // As in Consul, flags override variables.
+    let token = token_file::first([
+        (&*flags.token_file, &*flags.token),
+        (variable("CONSUL_HTTP_TOKEN_FILE"), variable("CONSUL_HTTP_TOKEN")),
+    ])?;
     let file = |flag, name| or_env(flag, name).map(PathBuf::from);
     let tls = Tls {
         ca_file: file(flags.ca_file, "CONSUL_CACERT"),
@@ -108,30 +114,8 @@ pub(super) fn client_from(
         skip_verification: flags.tls_skip_verify,
     };
     let config = Config { address, token, tls, ..Config::default() };
-    Client::new(apply_env(config, console)).inspect(|client| console.client = Some(client.clone()))
-}
-
-/// Applies the settings that exist only as environment variables: basic authentication and TLS switches.
-pub(super) fn apply_env(mut config: Config, console: &mut Console<'_>) -> Config {
-    config.credentials =
-        console.env_var("CONSUL_HTTP_AUTH").map(|text| match text.split_once(':') {
-            Some((user, password)) => {
-                Credentials { user: user.to_owned(), password: Some(password.to_owned()) }
-            }
-            None => Credentials { user: text.to_owned(), password: None },
-        });
-    for name in ["CONSUL_HTTP_SSL", "CONSUL_HTTP_SSL_VERIFY"] {
-        let Some(text) = console.env_var(name).map(str::to_owned) else {
-            continue;
-        };
-        match gocompat::strconv::parse_bool(&text) {
-            Some(true) if name == "CONSUL_HTTP_SSL" => config.address = config.address.with_tls(),
-            Some(false) if name == "CONSUL_HTTP_SSL_VERIFY" => config.tls.skip_verification = true,
-            Some(_) => {}
-            None => console.eprintln(format_args!("ignoring {name}: {text:?} is not a boolean")),
-        }
-    }
-    config
+    let config = client_env::apply(config, &console.env, console.stderr);
+    Client::new(config).inspect(|client| console.client = Some(client.clone()))
 }
 
 /// Creates a client for a command that used the original's RPC protocol, and so takes `-rpc-addr` and `CONSUL_RPC_ADDR`.
@@ -347,6 +331,28 @@ mod tests {
         }
         let printed = consul(&["kv", "get", &flag, "k"], b"", &[("CONSUL_HTTP_SSL", "maybe")]);
         assert_eq!(printed.stderr, "ignoring CONSUL_HTTP_SSL: \"maybe\" is not a boolean\n");
+    }
+
+    #[test]
+    fn flags_override_variables_and_files_override_tokens() {
+        let mock = MockAgent::tcp(|_| MockResponse::ok("[]"));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_str().unwrap();
+        let run = |flags: &[&str]| {
+            let env = [("CONSUL_HTTP_TOKEN", "env"), ("CONSUL_HTTP_TOKEN_FILE", path)];
+            consul(&[&["members", "-http-addr", &mock.address], flags].concat(), b"", &env)
+        };
+        assert!(run(&[]).error().ends_with(&format!("token file {path}: it contains no token\n")));
+        assert!(run(&["-token-file=/nonexistent"]).error().contains("/nonexistent: no such file"));
+        std::fs::write(path, " file\r\n").unwrap();
+        for (flags, token) in [
+            (&[][..], "file"),
+            (&["-token=flag"], "flag"),
+            (&["-token-file", path, "-token=flag"], "file"),
+        ] {
+            run(flags);
+            assert_eq!(mock.requests()[0].headers["x-consul-token"], token, "{flags:?}");
+        }
     }
 
     #[test]

@@ -4,10 +4,11 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, Method, WriteOptions};
+use daemon::token_file;
 use platform::file::{Readers, replace};
 use serde_json::{Map, json};
 
-use super::{cause, http, token_file};
+use super::{cause, http};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 

@@ -1,22 +1,17 @@
-//! `consul snapshot agent`: reads settings from flags, files and the environment, and runs the agent.
+//! `consul snapshot agent`, and its flags in the other commands that use its stores.
 //!
-//! The agent itself is in `backup::agent`. Its keys are declared in `config::snapshot_agent`.
+//! The process is in `daemon::snapshot_agent`. The keys behind the flags are declared in `config::snapshot_agent`.
 
-mod banner;
 mod flags;
-mod runner;
-mod settings;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, Result};
 use config::snapshot_agent::KEYS;
+use daemon::snapshot_agent::{self, Arguments, StorageSettings};
 
 use self::flags::{FileFlags, KEY_FLAGS};
 use crate::command::outcome::{Failure, Status};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax};
-
-use settings::RawSettings;
-pub(super) use settings::lookup::{StorageSettings, store_arguments};
 
 pub(in crate::command) const SYNTAX: Syntax = Syntax {
     name: "snapshot agent",
@@ -50,12 +45,29 @@ pub(in crate::command) fn run(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
-    let start = |console: &mut Console<'_>| {
-        let raw = RawSettings::read(parsed)?;
-        let settings = raw.resolve(console)?;
-        let prepared = runner::PreparedAgent::new(&settings)?;
-        runner::run(parsed, raw, settings, prepared, console)
-            .context("Error starting snapshot agent")
-    };
-    Ok(start(console).map_err(|problem| anyhow!("==> {problem:#}"))?)
+    if let Some(argument) = parsed.arguments.first() {
+        let count = parsed.arguments.len();
+        return Err(Failure::new(format!(
+            "==> Too many arguments (expected 0, got {count}): {argument:?} is not a flag"
+        )));
+    }
+    let files = FileFlags::read(parsed);
+    let flags = parsed.given_flags().collect();
+    let arguments = Arguments { flags, sources: files.sources(), env: &console.env };
+    let status = snapshot_agent::run(&arguments, console.stdout, console.stderr);
+    status.map(Status).map_err(|problem| Failure::new(format!("==> {problem:#}")))
+}
+
+/// Returns whether the command line has a configuration file or a storage flag.
+pub(super) fn has_storage_settings(parsed: &Parsed) -> bool {
+    parsed.has_any(FILES) || parsed.has_any(STORAGE_FLAGS)
+}
+
+/// Reads the snapshot agent's settings for another command, whose flags count only beside a file or a storage flag.
+pub(super) fn storage_settings(parsed: &Parsed, console: &Console<'_>) -> Result<StorageSettings> {
+    let files = FileFlags::read(parsed);
+    let flags =
+        if has_storage_settings(parsed) { parsed.given_flags().collect() } else { Vec::new() };
+    let arguments = Arguments { flags, sources: files.sources(), env: &console.env };
+    StorageSettings::read(&arguments).context("Error")
 }

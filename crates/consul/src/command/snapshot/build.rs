@@ -5,7 +5,7 @@ use backup::history::At;
 use backup::seal::Recipient;
 use backup::{Location, Release};
 
-use super::agent::{FILES, STORAGE_FLAGS, StorageSettings};
+use super::agent::{FILES, STORAGE_FLAGS, has_storage_settings};
 use super::download::read_chunks;
 use super::{convert, describe_with_file, point, save, source};
 use crate::command::http;
@@ -76,7 +76,7 @@ impl<'a> BuildRequest<'a> {
     fn read(parsed: &'a Parsed, console: &Console<'_>) -> Result<Self> {
         let (store, file) = match &parsed.arguments[..] {
             [store, file] if !store.is_empty() && !file.is_empty() => (Some(store.as_str()), file),
-            [file] if !file.is_empty() && StorageSettings::is_given(parsed) => (None, file),
+            [file] if !file.is_empty() && has_storage_settings(parsed) => (None, file),
             _ => bail!("Two arguments are required: STORE and FILE"),
         };
         Ok(Self {

@@ -7,10 +7,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow};
 use backup::stores::StoredSnapshot;
 use backup::{Expiry, HoldReason, Listed, NoteState, Retention, find_holds, location};
+use daemon::snapshot_agent::store_arguments;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value as Json, json};
 
-use super::agent::{FILES, STORAGE_FLAGS, store_arguments};
+use super::agent::{FILES, STORAGE_FLAGS};
 use super::{FORMAT, human_size, printable, stores, timelines, wants_json};
 use crate::command::kv::pretty_json;
 use crate::command::outcome::{Failure, OK, Status};

@@ -10,9 +10,9 @@ use backup::history::{
 };
 use backup::stores::StoreSettings;
 use config::reason;
+use daemon::snapshot_agent::store_arguments;
 use model::history::Point;
 
-use super::agent::store_arguments;
 use super::{printable, source, stores, timelines};
 use crate::command::http;
 use crate::console::Console;

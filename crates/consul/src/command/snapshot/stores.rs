@@ -3,13 +3,13 @@
 use std::fs::File;
 use std::path::Path;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use backup::history::{At, Timelines};
 use backup::stores::{self, Store, StoreError, StoreSettings, Timeouts};
 use backup::{Listed, Location, Name, find_holds, location};
 use client::Client;
 
-use super::agent::{FILES, StorageSettings};
+use super::agent::{FILES, has_storage_settings, storage_settings};
 use super::point;
 use crate::command::{cause, http};
 use crate::console::Console;
@@ -31,11 +31,11 @@ pub(super) fn list(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Vec<Listing>> {
-    let storage = StorageSettings::read(parsed, console)?;
+    let storage = storage_settings(parsed, console)?;
     if let Some(text) = argument {
         let url = location::parse_store(text, &storage.env_lookup());
         let url = url.map_err(|why| anyhow!("Error: {why}"))?;
-        let (settings, fallback) = storage.complete(url)?;
+        let (settings, fallback) = storage.complete(url).context("Error")?;
         let listing = read(settings, console);
         let is_empty = !listing.as_ref().is_ok_and(|listing| !listing.snapshots.is_empty());
         let fallback = fallback.filter(|_| is_empty).and_then(|it| read(it, console).ok());
@@ -45,7 +45,7 @@ pub(super) fn list(
             .map(|it| vec![it]);
     }
     let (mut listings, mut errors) = (Vec::new(), Vec::new());
-    for settings in storage.destinations()? {
+    for settings in storage.destinations().context("Error")? {
         match read(settings, console) {
             Ok(listing) => listings.push(listing),
             Err(error) => errors.push(error),
@@ -112,7 +112,7 @@ pub(super) fn argument(parsed: &Parsed) -> Result<Option<&str>> {
             Err(anyhow!("STORE must be a directory or a URL, not standard input"))
         }
         [text] if !text.is_empty() => Ok(Some(text)),
-        [] if StorageSettings::is_given(parsed) => Ok(None),
+        [] if has_storage_settings(parsed) => Ok(None),
         [] | [_] => Err(anyhow!("Missing STORE argument")),
         more => Err(anyhow!("Too many arguments (expected 1, got {})", more.len())),
     }
@@ -188,7 +188,7 @@ impl<'a> Selection<'a> {
             |text: &str| if text == LATEST { Some(None) } else { text.parse().ok().map(Some) };
         let found = match &parsed.arguments[..] {
             [store, name] => stored(name).map(|name| Self::Stored(Some(store), name)),
-            [name] if StorageSettings::is_given(parsed) => {
+            [name] if has_storage_settings(parsed) => {
                 stored(name).map(|name| Self::Stored(None, name))
             }
             _ => None,
@@ -204,7 +204,7 @@ impl<'a> Selection<'a> {
             }
             Self::File(word) => word,
         };
-        let storage = StorageSettings::read(parsed, console)?;
+        let storage = storage_settings(parsed, console)?;
         let store = word.strip_suffix("/latest");
         let Ok(mut location) = Location::parse(word, &storage.env_lookup()) else {
             // The URL of a bucket or a prefix has no object name.
@@ -214,7 +214,8 @@ impl<'a> Selection<'a> {
             Location::Standard => false,
             Location::File(path) => path.is_dir() || (store.is_some() && !path.exists()),
             Location::Object(object) => {
-                object.set_store(storage.complete(object.store_settings().clone())?.0);
+                let completed = storage.complete(object.store_settings().clone());
+                object.set_store(completed.context("Error")?.0);
                 let extension = Path::new(word).extension();
                 extension.is_none_or(|it| it != "snap" && it != "age")
                     && matches!(object.reader(&console.env_lookup()), Err(StoreError::NotFound(_)))
@@ -273,7 +274,9 @@ fn choose(listings: &[Listing], name: Option<Name>, console: &mut Console<'_>) -
 /// Returns a client and the datacenter, from flags, the snapshot agent's files and the environment.
 pub(super) fn connect(parsed: &Parsed, console: &mut Console<'_>) -> Result<(Client, String)> {
     if parsed.has_any(FILES) {
-        return StorageSettings::read(parsed, console)?.connect(console);
+        let connection = storage_settings(parsed, console)?.connection(console.stderr);
+        let (config, datacenter) = connection.context("Error")?;
+        return Ok((Client::new(config).context(http::CONNECT_ERROR)?, datacenter));
     }
     let client = http::client(parsed, console)?;
     Ok((client, http::datacenter(parsed)))

@@ -4,11 +4,11 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use backup::history::{ShownPoint, ShownTimeline, StoredTimeline, Timelines};
+use daemon::snapshot_agent::store_arguments;
 use jiff::Timestamp;
 use model::history::{Gap, Origin, RecordId};
 use serde_json::{Value as Json, json};
 
-use super::agent::store_arguments;
 use super::{stores, wants_json};
 use crate::command::kv::pretty_json;
 use crate::command::table::Table;

@@ -75,15 +75,9 @@ mod tests {
     }
 
     #[test]
-    fn the_examples_of_the_manual_are_valid() {
-        use super::super::settings::tests::resolve;
-        let examples: Vec<&str> = manual::examples(MANUAL, "json").collect();
-        assert_eq!(examples.len(), 2);
-        for (example, destinations) in examples.into_iter().zip([1, 3]) {
-            let file: serde_json::Value = serde_json::from_str(example).unwrap();
-            let ours = file["snapshot_agent"].to_string();
-            let settings = resolve(&[], &ours, &[]).unwrap();
-            assert_eq!(settings.destinations.len(), destinations);
-        }
+    fn an_argument_is_refused() {
+        let printed = crate::console::tests::consul(&["snapshot", "agent", "extra"], b"", &[]);
+        let error = "==> Too many arguments (expected 0, got 1): \"extra\" is not a flag\n";
+        assert_eq!(printed.outcome(), (1, error.to_owned()));
     }
 }

@@ -1,7 +1,6 @@
 use backup::stores::{Azure, AzureCloud, Gcs, S3};
 use client::{Address, Tls};
 
-use super::super::SYNTAX;
 use super::storage::location_of;
 use super::*;
 
@@ -14,20 +13,21 @@ pub(in super::super) fn resolve(
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("agent.json");
     fs::write(&file, format!(r#"{{"snapshot_agent": {section}}}"#)).unwrap();
-    let mut line: Vec<String> = args.iter().map(|&arg| arg.to_owned()).collect();
-    line.insert(0, format!("-config-file={}", file.display()));
-    let raw = RawSettings::read(&SYNTAX.parse(&line).unwrap()).map_err(|it| format!("{it:#}"))?;
-    let (mut output, mut errors) = (Vec::new(), Vec::new());
-    raw.resolve(&mut Console {
-        client: None,
-        stdin: &mut &b""[..],
-        stdout: &mut output,
-        stderr: &mut errors,
-        stdout_is_terminal: false,
-        stderr_is_terminal: false,
-        env: environment.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect(),
-    })
-    .map_err(|it| format!("{it:#}"))
+    let env =
+        environment.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let arguments = Arguments { flags: flags(args), sources: vec![Source::File(&file)], env: &env };
+    let settings = RawSettings::read(&arguments).and_then(|raw| raw.resolve(&mut Vec::new()));
+    settings.map_err(|error| format!("{error:#}"))
+}
+
+/// Splits flags of the forms `-name=value` and `-switch`.
+fn flags<'a>(args: &[&'a str]) -> Vec<(&'a str, &'a str)> {
+    let split = |arg: &&'a str| {
+        let (name, value) = arg[1..].split_once('=').unwrap_or((&arg[1..], "true"));
+        assert!(KEYS.iter().any(|key| key.flag.is_some_and(|it| it.0 == name)), "{arg}");
+        (name, value)
+    };
+    args.iter().map(split).collect()
 }
 
 fn address(settings: &Settings) -> String {
@@ -245,7 +245,6 @@ fn reports_invalid_settings() {
             "log.syslog_facility: invalid syslog facility: x",
         ),
         (&["-http-addr=a b"], "{}", "http_addr: invalid address \"a b\""),
-        (&["extra"], "{}", "Too many arguments (expected 0, got 1): \"extra\" is not a flag"),
         (
             &["-azure-blob-container-name=c", "-azure-blob-environment=moon"],
             "{}",
@@ -316,8 +315,9 @@ fn accepts_the_sample_file_of_the_original() {
 #[test]
 fn lists_changed_keys() {
     let raw = |args: &[&str]| {
-        let args: Vec<String> = args.iter().map(|&arg| arg.to_owned()).collect();
-        RawSettings::read(&SYNTAX.parse(&args).unwrap()).unwrap()
+        let arguments =
+            Arguments { flags: flags(args), sources: Vec::new(), env: &BTreeMap::new() };
+        RawSettings::read(&arguments).unwrap()
     };
     let before = raw(&["-token=a", "-retain=3"]);
     let changed =
@@ -338,5 +338,18 @@ fn two_spellings_of_one_directory_cause_a_warning() {
             count,
             "{other}"
         );
+    }
+}
+
+#[test]
+fn the_examples_of_the_manual_are_valid() {
+    const MANUAL: &str = include_str!("../../../../../../docs/reference/snapshot-agent.md");
+    let examples: Vec<&str> = manual::examples(MANUAL, "json").collect();
+    assert_eq!(examples.len(), 2);
+    for (example, destinations) in examples.into_iter().zip([1, 3]) {
+        let file: serde_json::Value = serde_json::from_str(example).unwrap();
+        let ours = file["snapshot_agent"].to_string();
+        let settings = resolve(&[], &ours, &[]).unwrap();
+        assert_eq!(settings.destinations.len(), destinations);
     }
 }

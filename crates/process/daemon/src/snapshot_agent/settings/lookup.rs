@@ -1,59 +1,48 @@
 //! The snapshot agent's settings as other commands use them, to find its stores and its cluster.
 
-use std::collections::BTreeMap;
-use std::path;
+use std::io::Write;
+use std::{fmt, path};
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::Result;
 use backup::stores::{Azure, Gcs, S3, StoreSettings};
-use client::Client;
-use config::snapshot_agent::{self, StorageKind};
+use client::Config;
+use config::snapshot_agent::StorageKind;
 
-use super::super::{FILES, STORAGE_FLAGS};
-use super::RawSettings;
 use super::layers::Layers;
-
-use crate::command::http;
-use crate::console::Console;
-use crate::flags::Parsed;
+use super::{Arguments, RawSettings};
+use crate::client_env;
 
 /// The configuration files and storage flags on a command line.
-pub(in crate::command::snapshot) struct StorageSettings {
+pub struct StorageSettings {
     raw: RawSettings,
-    env: BTreeMap<String, String>,
-    /// The keys that `env` sets.
-    from_env: config::Document,
+}
+
+impl fmt::Debug for StorageSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The settings contain secrets.
+        f.debug_struct("StorageSettings").finish_non_exhaustive()
+    }
 }
 
 impl StorageSettings {
-    /// Returns whether the command line has a configuration file or a storage flag.
-    pub(in crate::command::snapshot) fn is_given(parsed: &Parsed) -> bool {
-        parsed.has_any(FILES) || parsed.has_any(STORAGE_FLAGS)
-    }
-
-    pub(in crate::command::snapshot) fn read(
-        parsed: &Parsed,
-        console: &Console<'_>,
-    ) -> Result<Self> {
-        let is_given = Self::is_given(parsed);
-        let raw = RawSettings::with_flags(parsed, parsed.given_flags().filter(|_| is_given));
-        let (raw, env) = (raw.map_err(|why| anyhow!("Error: {why}"))?, console.env.clone());
-        Ok(Self { raw, from_env: snapshot_agent::from_env(&env), env })
-    }
-
-    fn layers(&self) -> Layers<'_> {
-        self.raw.layers(&self.from_env)
+    /// Reads the flags and files.
+    ///
+    /// # Errors
+    /// If one of them is invalid.
+    pub fn read(arguments: &Arguments<'_>) -> Result<Self> {
+        Ok(Self { raw: RawSettings::read(arguments)? })
     }
 
     /// Returns the settings of the destination with this bucket, or else of the first one of its kind.
     fn layers_of(&self, kind: StorageKind, bucket: Option<&str>) -> Layers<'_> {
         let blocks = self.raw.files.destinations.iter().filter(|block| block.kind == kind);
-        let all = blocks.map(|block| self.layers().with_block(block));
+        let all = blocks.map(|block| self.raw.layers().with_block(block));
         let best = all.min_by_key(|layers| Some(layers.required(kind).get()) != bucket);
-        best.unwrap_or_else(|| self.layers())
+        best.unwrap_or_else(|| self.raw.layers())
     }
 
     /// Returns the environment for parsing URLs, in which a configured Azure account takes precedence.
-    pub(in crate::command::snapshot) fn env_lookup(&self) -> impl Fn(&str) -> Option<String> {
+    pub fn env_lookup(&self) -> impl Fn(&str) -> Option<String> {
         let account = self
             .layers_of(StorageKind::Azure, None)
             .values
@@ -62,24 +51,26 @@ impl StorageSettings {
             .to_owned();
         move |name| {
             let is_account = name == "AZURE_STORAGE_ACCOUNT_NAME" && !account.is_empty();
-            let value = if is_account { Some(&account) } else { self.env.get(name) };
+            let value = if is_account { Some(&account) } else { self.raw.env.get(name) };
             value.filter(|value| !value.is_empty()).cloned()
         }
     }
 
     /// Returns the stores that the snapshot agent would use.
-    pub(in crate::command::snapshot) fn destinations(&self) -> Result<Vec<StoreSettings>> {
-        let all = self.raw.destinations(&self.layers(), &mut Vec::new());
-        let all = all.context("Error")?;
+    ///
+    /// # Errors
+    /// If the settings of one are invalid.
+    pub fn destinations(&self) -> Result<Vec<StoreSettings>> {
+        let all = self.raw.destinations(&self.raw.layers(), &mut Vec::new())?;
         Ok(all.into_iter().map(|storage| storage.destination).collect())
     }
 
     /// Adds the configured endpoint and credentials to the store of a URL. If the URL has no prefix, it also returns the store
     /// with the agent's prefix.
-    pub(in crate::command::snapshot) fn complete(
-        &self,
-        url: StoreSettings,
-    ) -> Result<(StoreSettings, Option<StoreSettings>)> {
+    ///
+    /// # Errors
+    /// If the Azure cloud is unknown.
+    pub fn complete(&self, url: StoreSettings) -> Result<(StoreSettings, Option<StoreSettings>)> {
         let or =
             |first: &str, second: String| if first.is_empty() { second } else { first.to_owned() };
         Ok(match url {
@@ -99,7 +90,7 @@ impl StorageSettings {
             }
             StoreSettings::Azure(url) => {
                 let layers = self.layers_of(StorageKind::Azure, Some(&url.container_name));
-                let own = layers.azure().context("Error")?;
+                let own = layers.azure()?;
                 let has_cloud = layers.values.azure_blob_storage_environment.is_set();
                 let own = Azure {
                     account_name: url.account_name,
@@ -114,19 +105,19 @@ impl StorageSettings {
         })
     }
 
-    /// Returns a client of the snapshot agent's Consul agent, and the datacenter.
-    pub(in crate::command::snapshot) fn connect(
-        &self,
-        console: &mut Console<'_>,
-    ) -> Result<(Client, String)> {
-        let config = self.layers().client().context("Error")?;
-        let client = Client::new(http::apply_env(config, console));
-        Ok((client.context(http::CONNECT_ERROR)?, self.layers().values.datacenter.get().to_owned()))
+    /// Returns the settings of a client of the snapshot agent's Consul agent, and the datacenter. Warnings go to `stderr`.
+    ///
+    /// # Errors
+    /// If the address is invalid, or the token file can't be read.
+    pub fn connection(&self, stderr: &mut dyn Write) -> Result<(Config, String)> {
+        let layers = self.raw.layers();
+        let config = client_env::apply(layers.client()?, &self.raw.env, stderr);
+        Ok((config, layers.values.datacenter.get().to_owned()))
     }
 }
 
 /// Returns the arguments that select a store on the command line, without its credentials.
-pub(in crate::command::snapshot) fn store_arguments(store: &StoreSettings) -> String {
+pub fn store_arguments(store: &StoreSettings) -> String {
     let flag = |name: &str, value: &str| (!value.is_empty()).then(|| format!("-{name}={value}"));
     let words = match store {
         StoreSettings::Local(dir) => {

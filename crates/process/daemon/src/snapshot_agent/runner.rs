@@ -1,32 +1,35 @@
 //! Runs the snapshot agent, and handles its signals and reloads.
 
+use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context as _, Result, anyhow};
 use backup::agent::{self, AgentError, Destination, Environment};
 use backup::stores::{self, StoreSettings};
 use client::{Client, Tls};
+use config::reload::Reload;
+use telemetry::logging::{self, Log, Syslog};
+use telemetry::metrics::{Registry, Telemetry};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::banner::banner;
-use super::settings::{RawSettings, Settings, ensure_writable};
-use crate::command::outcome::{FAILED, OK, Status};
-use crate::console::Console;
-use crate::flags::Parsed;
-use config::reload::Reload;
-use daemon::run::say;
-use daemon::signals::{Signal, Signals};
-use telemetry::logging::{self, Log, Syslog};
-use telemetry::metrics::{Registry, Telemetry};
+use super::settings::lookup::store_arguments;
+use super::settings::{Arguments, RawSettings, Settings, ensure_writable};
+use crate::run::say;
+use crate::signals::{Signal, Signals};
+
+/// The exit statuses.
+const OK: u8 = 0;
+const FAILED: u8 = 1;
 
 /// Maximum time to release the lock and deregister the service. Few service managers wait longer before they kill.
 const STOP_MAX: Duration = Duration::from_secs(20);
 
 /// A snapshot agent that is ready to run: its HTTP client and its opened stores.
-pub(super) struct PreparedAgent {
+struct PreparedAgent {
     client: Client,
     agent: agent::Settings,
     /// Whether it saves one snapshot and exits.
@@ -44,7 +47,7 @@ enum Exit {
 
 impl PreparedAgent {
     /// Creates the client and opens the stores, without any network connection.
-    pub(super) fn new(settings: &Settings) -> Result<Self> {
+    fn new(settings: &Settings) -> Result<Self> {
         let client = Client::new(settings.client.clone())?;
         let mut destinations = Vec::new();
         for storage in &settings.destinations {
@@ -55,7 +58,7 @@ impl PreparedAgent {
             destinations.push(Destination {
                 store: Arc::from(store),
                 retention: storage.retention,
-                arguments: super::store_arguments(&storage.destination),
+                arguments: store_arguments(&storage.destination),
             });
         }
         let agent = agent::Settings {
@@ -79,24 +82,52 @@ impl PreparedAgent {
     }
 }
 
-/// Runs the agent until it has finished or is stopped by a signal, and returns the exit status.
-pub(super) fn run(
-    parsed: &Parsed,
+/// Reads and validates the settings, and prepares an agent with them.
+fn load(
+    arguments: &Arguments<'_>,
+    stderr: &mut dyn Write,
+) -> Result<(RawSettings, Settings, PreparedAgent)> {
+    let raw = RawSettings::read(arguments)?;
+    let settings = raw.resolve(stderr)?;
+    let prepared = PreparedAgent::new(&settings)?;
+    Ok((raw, settings, prepared))
+}
+
+/// Runs the snapshot agent until it has finished or is stopped by a signal, and returns the exit status.
+///
+/// The banner goes to `stdout`, and warnings about environment variables to `stderr`.
+///
+/// # Errors
+/// If the settings are invalid, or the agent can't start.
+pub fn run(
+    arguments: &Arguments<'_>,
+    stdout: &mut dyn Write,
+    stderr: &mut dyn Write,
+) -> Result<u8> {
+    let (raw, settings, prepared) = load(arguments, stderr)?;
+    start(arguments, raw, settings, prepared, stdout, stderr)
+        .context("Error starting snapshot agent")
+}
+
+/// Sets up the log, the metrics and the runtime, and runs the agent in them.
+fn start(
+    arguments: &Arguments<'_>,
     raw: RawSettings,
     settings: Settings,
     prepared: PreparedAgent,
-    console: &mut Console<'_>,
-) -> Result<Status> {
+    stdout: &mut dyn Write,
+    stderr: &mut dyn Write,
+) -> Result<u8> {
     let log = Log::start_standalone(settings.log_level)?;
     // The metrics aren't sent anywhere; SIGUSR1 prints them.
     let metrics = Registry::start(&Telemetry::default())?;
     metrics.install()?;
-    daemon::allocator::start_purging()?;
+    crate::allocator::start_purging()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let status = runtime.block_on(async {
         // Install the signal handlers first, so that no signal is lost.
         let signals = Signals::listen(metrics.clone())?;
-        let mut runner = Runner { parsed, log: &log, signals, console };
+        let mut runner = Runner { arguments, log: &log, signals, stdout, stderr };
         runner.run(raw, settings, prepared).await
     });
     // Threads that still verify a snapshot end by themselves, since their channel is closed.
@@ -107,20 +138,21 @@ pub(super) fn run(
     status
 }
 
-struct Runner<'a, 'c> {
-    parsed: &'a Parsed,
+struct Runner<'a> {
+    arguments: &'a Arguments<'a>,
     log: &'a Log,
     signals: Signals,
-    console: &'a mut Console<'c>,
+    stdout: &'a mut dyn Write,
+    stderr: &'a mut dyn Write,
 }
 
-impl Runner<'_, '_> {
+impl Runner<'_> {
     async fn run(
         &mut self,
         mut raw: RawSettings,
         mut settings: Settings,
         mut prepared: PreparedAgent,
-    ) -> Result<Status> {
+    ) -> Result<u8> {
         if let Some(facility) = settings.syslog {
             let paths = logging::SYSLOG_PATHS.map(PathBuf::from);
             tokio::select! {
@@ -129,8 +161,8 @@ impl Runner<'_, '_> {
                 syslog = Syslog::open(facility, &paths, say) => self.log.set_syslog(syslog?),
             }
         }
-        self.console.println(banner(&settings, &prepared.locations()));
-        self.console.stdout.flush()?;
+        let _ = writeln!(self.stdout, "{}", banner(&settings, &prepared.locations()));
+        self.stdout.flush()?;
         self.log.release();
         log_warnings(&settings);
         if prepared.is_one_shot {
@@ -153,7 +185,7 @@ impl Runner<'_, '_> {
     }
 
     /// Saves one snapshot and returns the exit status.
-    async fn run_once(&mut self, prepared: PreparedAgent) -> Status {
+    async fn run_once(&mut self, prepared: PreparedAgent) -> u8 {
         let (stop, stopped) = oneshot::channel();
         // Boxed, since the future contains large buffers.
         let saving = agent::once(prepared.client, prepared.agent, environment(), dropped(stopped));
@@ -227,12 +259,7 @@ impl Runner<'_, '_> {
         raw: &RawSettings,
         settings: &Settings,
     ) -> Option<(RawSettings, Settings, PreparedAgent)> {
-        let read = RawSettings::read(self.parsed).and_then(|raw| {
-            let settings = raw.resolve(self.console)?;
-            let prepared = PreparedAgent::new(&settings)?;
-            Ok((raw, settings, prepared))
-        });
-        let next = match read {
+        let next = match load(self.arguments, self.stderr) {
             Ok((_, _, prepared)) if prepared.is_one_shot => {
                 tracing::error!(
                     "failed to reload the configuration: snapshot.interval can't change to 0 at runtime"

@@ -6,9 +6,11 @@ mod layers;
 pub(super) mod lookup;
 mod storage;
 
-use std::fs;
+use std::collections::BTreeMap;
+use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
+use std::{fmt, fs};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use backup::Retention;
@@ -18,22 +20,36 @@ use backup::stores::StoreSettings;
 use client::Config;
 use config::Document;
 use config::reload::Reload;
-use config::snapshot_agent::{self, DESTINATIONS, Files, KEYS, StorageKind};
+use config::snapshot_agent::{self, DESTINATIONS, Files, KEYS, Source, StorageKind};
 use gocompat::GoDuration;
 use telemetry::logging::{Facility, LogLevel};
 
 use self::layers::Layers;
 use self::storage::check_duplicates;
-use super::flags::FileFlags;
-use crate::command::http;
-use crate::console::Console;
-use crate::flags::Parsed;
+use crate::client_env;
 
 /// Minimum interval between snapshots.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// Maximum interval between snapshots. Timeouts that depend on the interval would be meaningless beyond it.
 const INTERVAL_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
+
+/// The command line and the environment of a snapshot agent. They stay the same across reloads.
+pub struct Arguments<'a> {
+    /// The names and values of the flags, in order. Those without a key are skipped.
+    pub flags: Vec<(&'a str, &'a str)>,
+    /// The configuration files and directories, in order.
+    pub sources: Vec<Source<'a>>,
+    /// The environment variables.
+    pub env: &'a BTreeMap<String, String>,
+}
+
+impl fmt::Debug for Arguments<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Flags and variables contain secrets.
+        f.debug_struct("Arguments").field("sources", &self.sources).finish_non_exhaustive()
+    }
+}
 
 /// The settings of a snapshot agent.
 #[derive(Debug)]
@@ -72,30 +88,27 @@ pub(super) struct Storage {
     pub(super) retention: Retention,
 }
 
-/// Settings from flags and files, before validation.
+/// Settings from flags, files and the environment, before validation.
 pub(super) struct RawSettings {
     flags: Document,
     files: Files,
+    env: BTreeMap<String, String>,
+    /// The keys that `env` sets.
+    from_env: Document,
 }
 
 impl RawSettings {
-    pub(super) fn read(parsed: &Parsed) -> Result<Self> {
-        if let Some(argument) = parsed.arguments.first() {
-            bail!(
-                "Too many arguments (expected 0, got {}): {argument:?} is not a flag",
-                parsed.arguments.len()
-            );
-        }
-        Self::with_flags(parsed, parsed.given_flags()).map_err(|error| anyhow!("{error}"))
-    }
-
-    /// Converts `flags`, and reads the files of the command line.
-    fn with_flags<'a>(
-        parsed: &Parsed,
-        flags: impl Iterator<Item = (&'static str, &'a str)>,
-    ) -> Result<Self, snapshot_agent::Error> {
-        let flags = snapshot_agent::from_flags(flags)?;
-        Ok(Self { flags, files: snapshot_agent::read_files(&FileFlags::read(parsed).sources())? })
+    /// Converts the flags and variables, and reads the files.
+    pub(super) fn read(arguments: &Arguments<'_>) -> Result<Self> {
+        let Arguments { flags, sources, env } = arguments;
+        // The text of such an error contains its source.
+        let invalid = |error: snapshot_agent::Error| anyhow!("{error}");
+        Ok(Self {
+            flags: snapshot_agent::from_flags(flags.iter().copied()).map_err(invalid)?,
+            files: snapshot_agent::read_files(sources).map_err(invalid)?,
+            env: (*env).clone(),
+            from_env: snapshot_agent::from_env(env),
+        })
     }
 
     /// Returns the keys whose values differ from `before`, each with the time at which a change takes effect.
@@ -111,18 +124,19 @@ impl RawSettings {
         changed
     }
 
-    fn layers<'a>(&'a self, env: &'a Document) -> Layers<'a> {
-        Layers::new(vec![&self.flags, &self.files.values, env])
+    fn layers(&self) -> Layers<'_> {
+        Layers::new(vec![&self.flags, &self.files.values, &self.from_env])
     }
 
     /// Validates and merges all settings.
-    pub(super) fn resolve(&self, console: &mut Console<'_>) -> Result<Settings> {
-        let env = snapshot_agent::from_env(&console.env);
-        let layers = self.layers(&env);
+    pub(super) fn resolve(&self, stderr: &mut dyn Write) -> Result<Settings> {
+        let layers = self.layers();
         let values = &layers.values;
         let mut warnings = self.files.warnings.clone();
         layers.reject_login()?;
-        if values.license_path.is_set() || console.env_var("CONSUL_LICENSE").is_some() {
+        if values.license_path.is_set()
+            || self.env.get("CONSUL_LICENSE").is_some_and(|it| !it.is_empty())
+        {
             warnings.push("ignoring the license: none is needed".to_owned());
         }
         if let Some(dir) = values.snapshot_local_scratch_path.to_path() {
@@ -174,7 +188,7 @@ impl RawSettings {
             warnings,
             client: layers.client()?,
         };
-        let client = http::apply_env(settings.client, console);
+        let client = client_env::apply(settings.client, &self.env, stderr);
         Ok(Settings { client, ..settings })
     }
 

@@ -5,7 +5,7 @@ use client::{Address, Config, Tls};
 use config::snapshot_agent::Values;
 
 use super::layers::Layers;
-use crate::command::token_file;
+use crate::token_file;
 
 impl Layers<'_> {
     pub(super) fn reject_login(&self) -> Result<()> {

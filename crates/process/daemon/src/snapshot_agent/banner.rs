@@ -7,7 +7,7 @@ use backup::Retention;
 use gocompat::GoDuration;
 
 use super::settings::Settings;
-use daemon::release;
+use crate::release;
 
 /// Returns the banner. `locations` describes the destinations.
 pub(super) fn banner(settings: &Settings, locations: &[String]) -> String {
