@@ -358,14 +358,23 @@ impl Client {
         }
     }
 
-    /// Periodically samples one server's local state and applied index.
+    /// Periodically samples one server's local state and applied index, and checks that the index
+    /// of its list of keys never goes back.
     async fn sample_at(mut self, slot: usize) {
+        // A server that was started again may be behind where it was, so its incarnation comes first.
+        let mut last = (0, 0);
         while !self.world.is_stopping() {
             self.pause(300, 1500).await;
             let Some(handle) = self.world.handle(slot) else {
                 continue;
             };
-            sample(&self.world, &handle).await;
+            let Some(Listed { index, .. }) = sample(&self.world, &handle).await else { continue };
+            if (handle.incarnation, index) < last {
+                let what = format!("server {slot} went from {} to {index}", last.1);
+                let violation = Violation::new("the index of a list never goes back", what);
+                self.world.report_violation(violation);
+            }
+            last = (handle.incarnation, index);
         }
     }
 
@@ -587,8 +596,15 @@ fn padded_number(value: &[u8]) -> Option<Generation> {
     str::from_utf8(&value[padding * ZEROS.len()..]).ok()?.parse().ok()
 }
 
-/// Records a server's local state, and returns the canaries in it.
-pub(crate) async fn sample(world: &World, handle: &ServerHandle) -> Option<Vec<u64>> {
+/// What a list of all keys shows, beside the sample that is recorded.
+pub(crate) struct Listed {
+    /// The index of the response.
+    index: u64,
+    pub(crate) canaries: Vec<u64>,
+}
+
+/// Lists all keys of a server, and records them as its local state.
+pub(crate) async fn sample(world: &World, handle: &ServerHandle) -> Option<Listed> {
     let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
     let query = KvList { prefix: Text::default() };
     // The result of a relayed read wouldn't be this server's own.
@@ -638,7 +654,7 @@ pub(crate) async fn sample(world: &World, handle: &ServerHandle) -> Option<Vec<u
         format!("server {} at index {index}, restore {}", handle.slot, sample.generation)
     });
     world.with(|state| state.history.samples.push(sample));
-    Some(kept)
+    Some(Listed { index: found.meta.index, canaries: kept })
 }
 
 /// Records a final consistent read of a key. Returns whether the read succeeded.

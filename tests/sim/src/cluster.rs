@@ -553,7 +553,7 @@ impl Cluster {
     ///
     /// Unsynced writes survive if the process is only killed. A power loss may drop or tear them.
     pub(crate) async fn crash(&mut self, slot: usize, is_killed: bool) {
-        let may_tear = self.may_lose_data(slot);
+        let may_tear = self.may_tear(slot);
         self.stop_server(slot, is_killed, may_tear).await;
     }
 
@@ -651,6 +651,14 @@ impl Cluster {
         let degraded =
             self.slots.iter().filter(|other| other.number != slot && other.is_degraded).count();
         self.is_settled && degraded < (self.slots.len() - 1) / 2
+    }
+
+    /// Whether a power loss may tear a slot's unsynced writes.
+    ///
+    /// A server doesn't vote after a torn write, since it may have lost more. A single server has
+    /// no leader to wait for, and continues.
+    pub(crate) fn may_tear(&self, slot: usize) -> bool {
+        self.slots.len() == 1 || self.may_lose_data(slot)
     }
 
     /// Clears the degraded flag of servers that have caught up.

@@ -203,7 +203,7 @@ impl Nemesis {
                 self.schedule(cluster, 20, 5_000, Undo::Start(slot));
             }
             Fault::PowerLossInside if is_up => {
-                let may_tear = cluster.may_lose_data(slot);
+                let may_tear = cluster.may_tear(slot);
                 cluster.slots[slot].is_degraded |= may_tear;
                 cluster.slots[slot].has_crash_scheduled = may_tear;
                 let changes = cluster.rng.random_range(0..40);
@@ -300,7 +300,9 @@ impl Nemesis {
                     let _ = leader.server.consensus().transfer_leadership(id).await;
                 }
             }
-            Fault::QuorumOverlapCrash if cluster.is_complete() && self.pending.is_empty() => {
+            Fault::QuorumOverlapCrash
+                if servers > 1 && cluster.is_complete() && self.pending.is_empty() =>
+            {
                 self.crash_quorum_overlap(cluster).await;
             }
             Fault::QuorumOverlapCrash

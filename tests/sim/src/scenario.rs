@@ -80,12 +80,17 @@ impl fmt::Display for Failure {
 /// Length of the fault-free period at the end.
 const QUIET_PERIOD: Duration = Duration::from_secs(12);
 
+/// One seed in this many has a single server.
+const ONE_SERVER_EVERY: u64 = 10;
+
 /// Runs the key/value scenario and checks its history.
 ///
 /// # Errors
 /// Returns the first violated property.
 pub fn run(plan: Plan) -> Result<Report, Box<Failure>> {
-    block_on(plan, Simulation::simulate(plan, plan.seed, &[3, 3, 3, 5], run_scenario))
+    let has_one_server = plan.seed % ONE_SERVER_EVERY == ONE_SERVER_EVERY - 1;
+    let sizes: &[usize] = if has_one_server { &[1] } else { &[3, 3, 3, 5] };
+    block_on(plan, Simulation::simulate(plan, plan.seed, sizes, run_scenario))
 }
 
 /// Runs a simulation on its own paused clock. The future yields the result and the trace hash.
@@ -214,7 +219,7 @@ async fn run_scenario(mut sim: Simulation) -> Result<Report, Violation> {
     sim.cluster.compare_states().await?;
     let mut kept = None;
     for handle in world.with(|state| state.handles.clone()).values() {
-        kept = clients::sample(&world, handle).await.or(kept);
+        kept = clients::sample(&world, handle).await.map(|listed| listed.canaries).or(kept);
     }
     let summary = sim.end().await?;
     let mut history = world.take_history();
@@ -288,6 +293,19 @@ pub(crate) mod tests {
     #[test]
     fn regression_seeds_pass() {
         assert_seeds_pass(run, REGRESSION_SEEDS);
+    }
+
+    #[test]
+    fn seeds_with_one_and_three_servers_replay() {
+        for (seed, servers) in [(9, 1), (0, 3)] {
+            let plan = Plan { seed, length: Duration::from_secs(40), prints_trace: false };
+            let report = || std::thread::spawn(move || run(plan)).join().unwrap().unwrap();
+            let first = report();
+            assert_eq!(first.summary.servers, servers);
+            assert!(first.answered > 0 && first.restores > 0, "{first:?}");
+            assert!(first.summary.counts.crashes > 0, "{first:?}");
+            assert_eq!(report(), first);
+        }
     }
 
     /// Asserts that these seeds violate no property.

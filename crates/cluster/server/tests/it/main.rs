@@ -36,7 +36,6 @@ mod scheduling;
 mod servers;
 mod sessions;
 mod setup;
-mod simulation;
 mod snapshots;
 mod suite;
 mod summary;
