@@ -208,9 +208,9 @@ fn dialled(url: &Url) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read, Write};
     use std::net::TcpListener;
-    use std::thread;
+
+    use fakes::http::{MockServer, Response};
 
     use super::*;
 
@@ -249,29 +249,20 @@ mod tests {
         assert!(!format!("{config:?}").contains("secret"));
     }
 
-    /// Sends one notification to a server that responds with `response`; returns the request as received and the result.
+    /// Sends one notification to a server that responds with `response`; returns the head of the request and the result.
     fn notify(
         response: &'static str,
         headers: &[(String, String)],
     ) -> (String, Result<String, Error>) {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let url = format!("http://{}/hook?a=b", listener.local_addr().unwrap());
-        let server = thread::spawn(move || {
-            let (mut stream, _) = listener.accept().unwrap();
-            let mut request = Vec::new();
-            while !request.ends_with(b"[]\n") {
-                let mut buffer = [0; 1024];
-                let size = stream.read(&mut buffer).unwrap();
-                request.extend_from_slice(&buffer[..size]);
-            }
-            stream.write_all(response.as_bytes()).unwrap();
-            String::from_utf8(request).unwrap()
-        });
+        let server = MockServer::start(move |_| Response::raw(response));
+        let url = format!("{}/hook?a=b", server.url());
         let config =
             WebhookConfig::new(&url, "PUT", headers, Duration::from_secs(60), false).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let result = runtime.block_on(Webhook::new(config).unwrap().send(7, "[]\n".to_owned()));
-        (server.join().unwrap(), result)
+        let request = server.requests().remove(0);
+        assert_eq!(request.text(), "[]\n");
+        (request.head, result)
     }
 
     #[test]

@@ -297,7 +297,7 @@ pub(crate) mod tests {
 
     #[test]
     fn seeds_with_one_and_three_servers_replay() {
-        for (seed, servers) in [(9, 1), (0, 3)] {
+        for (seed, servers) in [(29, 1), (4, 3)] {
             let plan = Plan { seed, length: Duration::from_secs(40), prints_trace: false };
             let report = || std::thread::spawn(move || run(plan)).join().unwrap().unwrap();
             let first = report();

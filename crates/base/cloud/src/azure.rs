@@ -119,9 +119,10 @@ fn error_details(body: &[u8]) -> ErrorDetails {
 
 #[cfg(test)]
 mod tests {
+    use fakes::http::{MockServer, Response};
+
     use super::*;
     use crate::Variables;
-    use crate::mock_server::{MockServer, Response};
 
     fn at(service: &MockServer) -> ManagedIdentity {
         let url = format!("{}/metadata/identity/oauth2/token", service.url());
@@ -141,11 +142,10 @@ mod tests {
                 "/token?api-version=2019-08-01&resource=https%3A%2F%2Fstorage.azure.com&client_id=me"
             ));
             match before {
-                0 => Response::Status(404, String::new()),
-                _ => Response::Status(200, TOKEN.to_owned()),
+                0 => Response::status(404, ""),
+                _ => Response::status(200, TOKEN),
             }
-        })
-        .await;
+        });
         let token = at(&service).token("https://storage.azure.com").await.unwrap();
         assert_eq!(token.value.reveal(), "t");
         assert_eq!(token.expires_in, Some(Duration::from_secs(3600)));
@@ -156,9 +156,8 @@ mod tests {
         let service = MockServer::start(|_| {
             let refusal =
                 r#"{"error": "invalid_request", "error_description": "Identity not found"}"#;
-            Response::Status(400, refusal.to_owned())
-        })
-        .await;
+            Response::status(400, refusal)
+        });
         let reason = at(&service).token("r").await.unwrap_err().to_string();
         assert!(reason.ends_with("status 400: invalid_request: Identity not found"), "{reason}");
         assert_eq!(service.requests().len(), 1);

@@ -304,8 +304,9 @@ pub fn urlencode(pairs: &[(&str, &str)]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use fakes::http::{MockServer, Response};
+
     use super::*;
-    use crate::mock_server::{MockServer, Response};
 
     #[test]
     fn forms() {
@@ -361,8 +362,8 @@ mod tests {
             }
             return;
         }
-        let service = MockServer::start(|_| Response::Status(200, "direct".to_owned())).await;
-        let proxy = MockServer::start(|_| Response::Status(200, "by proxy".to_owned())).await;
+        let service = MockServer::start(|_| Response::status(200, "direct"));
+        let proxy = MockServer::start(|_| Response::status(200, "by proxy"));
         let mut child = tokio::process::Command::new(std::env::current_exe().unwrap());
         child
             .args(["--exact", "http::tests::plaintext_requests_bypass_the_proxy"])
@@ -382,11 +383,10 @@ mod tests {
         let refusals = [(503, ""), (429, ""), (400, "Throttling")];
         let service = MockServer::start_counting(move |_, before| match refusals.get(before) {
             Some((status, code)) => {
-                Response::Status(*status, format!("<E><Code>{code}</Code></E>"))
+                Response::status(*status, format!("<E><Code>{code}</Code></E>"))
             }
-            None => Response::Status(200, "yes".to_owned()),
-        })
-        .await;
+            None => Response::status(200, "yes"),
+        });
         let http = HttpClient::default();
         let ask = async |period: u64| {
             let request = http.request("X", Method::GET, &service.url()).unwrap();
@@ -398,7 +398,7 @@ mod tests {
         assert_eq!(ask(60).await.unwrap(), b"yes");
         assert_eq!(service.requests().len(), 4);
 
-        let service = MockServer::start(|_| Response::Status(403, String::new())).await;
+        let service = MockServer::start(|_| Response::status(403, ""));
         let request = http.request("X", Method::GET, &service.url()).unwrap();
         let period = Duration::from_secs(60);
         let refused =

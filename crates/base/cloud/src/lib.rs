@@ -15,8 +15,6 @@ mod error;
 pub mod google;
 pub mod http;
 pub mod kubernetes;
-#[cfg(any(test, feature = "test-util"))]
-pub mod mock_server;
 mod variables;
 pub mod xml;
 

@@ -1,8 +1,8 @@
+use fakes::http::{MockServer, Request, Response};
 use serde_json::json;
 
 use super::jwt::tests::{PRIVATE_KEY, is_ours};
 use super::*;
-use crate::mock_server::{MockServer, Request, Response};
 
 const TOKEN: &str =
     r#"{"access_token": "the-token", "expires_in": "3599", "token_type": "Bearer"}"#;
@@ -29,14 +29,14 @@ async fn token_of(test_environment: Environment, file: Option<PathBuf>) -> Strin
 
 /// Returns a field of a form, still percent-encoded.
 fn field<'a>(request: &'a Request, name: &str) -> &'a str {
-    let mut fields = request.body.split('&');
+    let mut fields = request.text().split('&');
     let found = fields.find_map(|field| field.strip_prefix(name)?.strip_prefix('='));
     found.unwrap_or_default()
 }
 
 #[tokio::test]
 async fn a_service_account_signs_for_itself() {
-    let cloud = MockServer::start(|_| Response::Status(200, TOKEN.to_owned())).await;
+    let cloud = MockServer::start(|_| Response::status(200, TOKEN));
     let room = tempfile::tempdir().unwrap();
     let path = room.path().join("account.json");
     let url = format!("{}/own", cloud.url());
@@ -81,18 +81,17 @@ async fn files_take_precedence_over_the_metadata_service() {
     let cloud = MockServer::start(|request| match request.target.as_str() {
         "/token" => {
             assert_eq!(
-                request.body,
+                request.text(),
                 "grant_type=refresh_token&client_id=id&client_secret=cs&refresh_token=rt"
             );
-            Response::Status(200, r#"{"access_token": "of-the-user"}"#.to_owned())
+            Response::status(200, r#"{"access_token": "of-the-user"}"#)
         }
         "/computeMetadata/v1/instance/service-accounts/default/token" => {
             assert_eq!(request.header("metadata-flavor"), "Google");
-            Response::Status(200, TOKEN.to_owned())
+            Response::status(200, TOKEN)
         }
         other => panic!("asked for {other}"),
-    })
-    .await;
+    });
     let room = tempfile::tempdir().unwrap();
     let path = room.path().join("application_default_credentials.json");
     let mut test_environment = around(&cloud);
@@ -110,7 +109,7 @@ async fn files_take_precedence_over_the_metadata_service() {
 /// The second address is used if the first one is unreachable.
 #[tokio::test]
 async fn the_metadata_service_has_two_addresses() {
-    let cloud = MockServer::start(|_| Response::Status(200, TOKEN.to_owned())).await;
+    let cloud = MockServer::start(|_| Response::status(200, TOKEN));
     let mut test_environment = around(&cloud);
     test_environment.metadata_urls = vec!["http://127.0.0.1:0".to_owned(), cloud.url()];
     assert_eq!(token_of(test_environment, None).await, "the-token");
@@ -118,7 +117,7 @@ async fn the_metadata_service_has_two_addresses() {
 
 #[tokio::test]
 async fn damaged_files_are_not_quoted() {
-    let cloud = MockServer::start(|_| Response::Never).await;
+    let cloud = MockServer::start(|_| Response::never());
     let room = tempfile::tempdir().unwrap();
     let path = room.path().join("file.json");
     for file in [
@@ -145,9 +144,8 @@ async fn refused_tokens_say_why() {
     let cloud = MockServer::start(|_| {
         let refusal =
             r#"{"error": "invalid_grant", "error_description": "Token has been revoked."}"#;
-        Response::Status(400, refusal.to_owned())
-    })
-    .await;
+        Response::status(400, refusal)
+    });
     let room = tempfile::tempdir().unwrap();
     let path = room.path().join("user.json");
     std::fs::write(&path, USER).unwrap();
@@ -159,7 +157,7 @@ async fn refused_tokens_say_why() {
 
 /// Responds as Google's token service and IAM credentials service, as an identity provider, and as the EC2 metadata service.
 fn federation(request: &Request) -> Response {
-    let say = |text: String| Response::Status(200, text);
+    let say = |text: String| Response::status(200, text);
     match request.target.as_str() {
         "/sts" => {
             let subject = field(request, "subject_token");
@@ -173,7 +171,7 @@ fn federation(request: &Request) -> Response {
         }
         "/idp" if request.header("x-own") == "yes" => say(r#"{"value": "from-url"}"#.to_owned()),
         "/sa/a@b:generateAccessToken" => {
-            let body: Value = serde_json::from_str(&request.body).unwrap();
+            let body: Value = serde_json::from_str(request.text()).unwrap();
             assert_eq!(body["scope"], json!(["the-scope"]));
             let own = request.header("authorization").replace("Bearer ", "as-");
             let lifetime = body["lifetime"].as_str().unwrap();
@@ -185,7 +183,7 @@ fn federation(request: &Request) -> Response {
         "/roles/role" => {
             say(r#"{"AccessKeyId": "AKID", "SecretAccessKey": "s", "Token": "t"}"#.to_owned())
         }
-        _ => Response::Status(404, String::new()),
+        _ => Response::status(404, ""),
     }
 }
 
@@ -202,7 +200,7 @@ fn external(cloud: &MockServer, source: Value) -> Value {
 
 #[tokio::test]
 async fn identities_of_other_providers() {
-    let cloud = MockServer::start(federation).await;
+    let cloud = MockServer::start(federation);
     let room = tempfile::tempdir().unwrap();
     let (path, subject) = (room.path().join("file.json"), room.path().join("subject"));
     std::fs::write(&subject, "from-file\n").unwrap();
@@ -252,7 +250,7 @@ async fn identities_of_other_providers() {
 
 #[tokio::test]
 async fn exchanges_an_aws_identity() {
-    let cloud = MockServer::start(federation).await;
+    let cloud = MockServer::start(federation);
     let room = tempfile::tempdir().unwrap();
     let path = room.path().join("file.json");
     let source = json!({

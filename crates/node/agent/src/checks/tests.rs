@@ -6,7 +6,6 @@ mod http2;
 mod http_request;
 mod script;
 mod tcp;
-mod test_server;
 mod udp;
 
 use std::net::{IpAddr, SocketAddr};

@@ -1,6 +1,7 @@
+use fakes::http::{MockServer, Request, Response};
+
 use super::super::{MetadataService, Role};
 use super::*;
-use crate::mock_server::{MockServer, Request, Response};
 
 const TEMPORARY_CREDENTIALS: &str = r#"{"Code": "Success", "AccessKeyId": "LENT", "SecretAccessKey": "s", "Token": "t",
                        "Expiration": "2099-01-01T00:00:00Z"}"#;
@@ -25,27 +26,22 @@ fn instance(service: &MockServer, allows_v1: bool) -> Source {
 /// Responds as the metadata service of an instance with a role.
 fn role(request: &Request) -> Response {
     match request.target.as_str() {
-        "/latest/meta-data/iam/security-credentials/" => Response::Status(200, "role".to_owned()),
+        "/latest/meta-data/iam/security-credentials/" => Response::status(200, "role"),
         "/latest/meta-data/iam/security-credentials/role" => {
-            Response::Status(200, TEMPORARY_CREDENTIALS.to_owned())
+            Response::status(200, TEMPORARY_CREDENTIALS)
         }
-        _ => Response::Status(404, String::new()),
+        _ => Response::status(404, ""),
     }
 }
 
 /// With a hop limit of 1 the token response never reaches a container; older services reject the request.
 #[tokio::test]
 async fn falls_back_to_imds_v1() {
-    for no_token in [
-        Response::Never,
-        Response::Status(403, String::new()),
-        Response::Status(404, String::new()),
-    ] {
+    for no_token in [Response::never(), Response::status(403, ""), Response::status(404, "")] {
         let service = MockServer::start(move |request| match &request.method[..] {
             "PUT" => no_token.clone(),
             _ => role(request),
-        })
-        .await;
+        });
         assert_eq!(of(instance(&service, true), &service).await, "LENT");
         // One request for a token, and two for the credentials.
         assert_eq!(service.requests().len(), 3);
@@ -62,21 +58,17 @@ async fn falls_back_to_imds_v1() {
 async fn imds_v2_requests_carry_the_token() {
     let service = MockServer::start_counting(|request, before| match &request.method[..] {
         // The first response is an error.
-        "PUT" if before == 0 => Response::Status(503, String::new()),
-        "PUT" => Response::Status(200, "token".to_owned()),
-        _ if request.header("x-aws-ec2-metadata-token") != "token" => {
-            Response::Status(401, String::new())
-        }
+        "PUT" if before == 0 => Response::status(503, ""),
+        "PUT" => Response::status(200, "token"),
+        _ if request.header("x-aws-ec2-metadata-token") != "token" => Response::status(401, ""),
         _ => role(request),
-    })
-    .await;
+    });
     assert_eq!(of(instance(&service, true), &service).await, "LENT");
 
     let service = MockServer::start(|request| match &request.method[..] {
-        "PUT" => Response::Status(403, String::new()),
-        _ => Response::Status(401, String::new()),
-    })
-    .await;
+        "PUT" => Response::status(403, ""),
+        _ => Response::status(401, ""),
+    });
     let refused = of(instance(&service, true), &service).await;
     assert!(refused.contains("set the instance's HttpPutResponseHopLimit to 2"), "{refused}");
 }
@@ -84,16 +76,13 @@ async fn imds_v2_requests_carry_the_token() {
 #[tokio::test]
 async fn an_instance_without_a_role_is_reported() {
     for (answer, expected) in [
-        (Response::Status(404, String::new()), "this instance has no IAM role"),
+        (Response::status(404, ""), "this instance has no IAM role"),
         (
-            Response::Status(
-                200,
-                r#"{"Code": "AssumeRoleUnauthorizedAccess", "Message": "x"}"#.to_owned(),
-            ),
+            Response::status(200, r#"{"Code": "AssumeRoleUnauthorizedAccess", "Message": "x"}"#),
             "this instance has no IAM role",
         ),
     ] {
-        let service = MockServer::start(move |_| answer.clone()).await;
+        let service = MockServer::start(move |_| answer.clone());
         let reason = of(instance(&service, true), &service).await;
         assert!(reason.ends_with(expected), "{reason}");
         assert!(
@@ -113,10 +102,9 @@ async fn container_requests_carry_the_token() {
     let file = room.path().join("token");
     std::fs::write(&file, "let me in\n").unwrap();
     let service = MockServer::start(|request| match request.header("authorization") {
-        "let me in" => Response::Status(200, TEMPORARY_CREDENTIALS.to_owned()),
-        _ => Response::Status(403, String::new()),
-    })
-    .await;
+        "let me in" => Response::status(200, TEMPORARY_CREDENTIALS),
+        _ => Response::status(403, ""),
+    });
     let value = |text: &str| Some(Authorization::Value(Secret::new(text)));
     assert_eq!(of(container(&service, value("let me in")), &service).await, "LENT");
     let file = Some(Authorization::File(file));
@@ -136,7 +124,7 @@ async fn damaged_credentials_are_not_quoted() {
         "secret",
         "",
     ] {
-        let service = MockServer::start(move |_| Response::Status(200, answer.to_owned())).await;
+        let service = MockServer::start(move |_| Response::status(200, answer));
         let reason = of(container(&service, None), &service).await;
         assert!(reason.contains("the container's credentials service"), "{reason}");
         assert!(!reason.contains("secret\""), "{reason}");
@@ -150,7 +138,7 @@ fn process(line: &str) -> Source {
 
 #[tokio::test]
 async fn a_program_prints_credentials() {
-    let service = MockServer::start(|_| Response::Never).await;
+    let service = MockServer::start(|_| Response::never());
     let print = async |json: &str| of(process(&format!("echo '{json}'")), &service).await;
     let keys = r#""AccessKeyId": "PRINTED", "SecretAccessKey": "s""#;
     assert_eq!(print(&format!(r#"{{"Version": 1, {keys}}}"#)).await, "PRINTED");
@@ -189,17 +177,16 @@ async fn assume_role_is_retried_while_sts_is_busy() {
     };
     for code in ["Throttling", "IDPCommunicationError", "InvalidIdentityToken"] {
         let service = MockServer::start_counting(move |_, before| match before {
-            0 => Response::Status(
+            0 => Response::status(
                 400,
                 format!("<ErrorResponse><Error><Code>{code}</Code></Error></ErrorResponse>"),
             ),
-            _ => Response::Status(200, given("AssumeRoleWithWebIdentity")),
-        })
-        .await;
+            _ => Response::status(200, given("AssumeRoleWithWebIdentity")),
+        });
         let source = Source::WebIdentity { role: role.clone(), file: file.clone() };
         assert_eq!(of(source, &service).await, "ROLE", "{code}");
         assert_eq!(
-            service.requests()[1].body,
+            service.requests()[1].text(),
             "Action=AssumeRoleWithWebIdentity&WebIdentityToken=to%2Fken&Version=2011-06-15&RoleArn=arn%3Ar&\
              RoleSessionName=nightly&DurationSeconds=900"
         );
@@ -208,15 +195,14 @@ async fn assume_role_is_retried_while_sts_is_busy() {
     let service = MockServer::start(|request| {
         let proof = request.header("authorization");
         assert!(proof.contains("Credential=OWN/") && proof.contains("/eu-west-1/sts/"), "{proof}");
-        match request.body.contains("ExternalId=x%20y&") {
-            true => Response::Status(200, given("AssumeRole")),
-            false => Response::Status(
+        match request.text().contains("ExternalId=x%20y&") {
+            true => Response::status(200, given("AssumeRole")),
+            false => Response::status(
                 403,
-                "<ErrorResponse><Error><Code>AccessDenied</Code><Message>no\n proof</Message></Error></ErrorResponse>".to_owned(),
+                "<ErrorResponse><Error><Code>AccessDenied</Code><Message>no\n proof</Message></Error></ErrorResponse>",
             ),
         }
-    })
-    .await;
+    });
     let own = Credentials {
         access_key_id: "OWN".to_owned(),
         secret_access_key: Secret::new("s"),

@@ -2,12 +2,12 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use fakes::http::{Ending, MockServer, Request, Response};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use tokio_rustls::TlsAcceptor;
 
-use super::test_server::{Action, ReceivedRequest, TestServer, send};
 use super::*;
 
 /// The timeout for engines that stop responding.
@@ -26,8 +26,8 @@ fn at(engine: DockerHost) -> Config {
     Config { docker_host: engine, ..Config::default() }
 }
 
-fn json(status: &str, body: &str) -> Vec<Action> {
-    send(format!(
+fn json(status: &str, body: &str) -> Response {
+    Response::raw(format!(
         "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()
     ))
@@ -50,55 +50,46 @@ fn output(frames: &[Vec<u8>]) -> Vec<u8> {
 
 /// A fake engine. The name of a container selects its behaviour, and its exec instances have the
 /// same name.
-fn engine(received: &ReceivedRequest) -> Vec<Action> {
-    let (method, path) = received.line().split_once(' ').unwrap();
-    let parts: Vec<_> = path.split('/').skip(1).collect();
-    match (method, parts[..].as_ref()) {
+fn engine(received: &Request) -> Response {
+    let parts: Vec<_> = received.target.split('/').skip(1).collect();
+    match (received.method.as_str(), parts[..].as_ref()) {
         ("POST", ["containers", name, "exec"]) => match *name {
             "missing" => json("404 Not Found", r#"{"message":"No such container: missing"}"#),
             "paused" => json("409 Conflict", r#"{"message":"container paused is paused"}"#),
             "terse" => json("500 Internal Server Error", "no JSON"),
             "flood.refusal" => {
-                vec![
-                    Action::Send(b"HTTP/1.1 500 No\r\n\r\n".to_vec()),
-                    Action::Flood(&[b'z'; 4096]),
-                ]
+                Response::raw("HTTP/1.1 500 No\r\n\r\n").then(Ending::Flood(&[b'z'; 4096]))
             }
-            "silent" => vec![Action::Silence],
-            "gone" => Vec::new(),
+            "silent" => Response::never(),
+            "gone" => Response::raw(""),
             "nonsense" => json("201 Created", "[]"),
             "path" => json("201 Created", r#"{"Id":"../containers"}"#),
             "flood.create" => {
-                vec![
-                    Action::Send(b"HTTP/1.1 201 Created\r\n\r\n".to_vec()),
-                    Action::Flood(&[b' '; 4096]),
-                ]
+                Response::raw("HTTP/1.1 201 Created\r\n\r\n").then(Ending::Flood(&[b' '; 4096]))
             }
             name => json("201 Created", &format!(r#"{{"Id":"{name}","Warnings":[]}}"#)),
         },
         ("POST", ["exec", name, "start"]) => match *name {
             "no.start" => json("409 Conflict", r#"{"message":"not running"}"#),
-            "silent.start" => vec![Action::Send(output(&[frame(1, b"so far")])), Action::Silence],
-            "gone.start" => Vec::new(),
+            "silent.start" => Response::raw(output(&[frame(1, b"so far")])).then(Ending::Silence),
+            "gone.start" => Response::raw(""),
             "half" => {
                 let mut stream = output(&[frame(1, b"whole"), frame(2, b"half of it")]);
                 stream.truncate(stream.len() - 6);
-                send(stream)
+                Response::raw(stream)
             }
-            "garbled" => send(output(&[b"plain text".to_vec()])),
-            "boast" => vec![
-                Action::Send(output(&[vec![1, 0, 0, 0, 255, 255, 255, 255]])),
-                Action::Flood(&[b'z'; 4096]),
-            ],
-            "quiet" => send(output(&[])),
+            "garbled" => Response::raw(output(&[b"plain text".to_vec()])),
+            "boast" => Response::raw(output(&[vec![1, 0, 0, 0, 255, 255, 255, 255]]))
+                .then(Ending::Flood(&[b'z'; 4096])),
+            "quiet" => Response::raw(output(&[])),
             "many" => {
                 let frames: Vec<_> = (0..1000).map(|_| frame(1, b"0123456789")).collect();
-                send(output(&frames))
+                Response::raw(output(&frames))
             }
             _ => {
                 // Frame headers and payloads are split.
                 let stream = output(&[frame(1, b"out "), frame(2, b""), frame(2, b"err")]);
-                stream.chunks(5).flat_map(send).collect()
+                Response::raw(stream).in_pieces(5)
             }
         },
         ("GET", ["exec", name, "json"]) => match *name {
@@ -119,7 +110,7 @@ async fn containers_of_all_kinds() {
     use Status::{Critical, Passing, Warning};
     let directory = tempfile::tempdir().unwrap();
     let socket = directory.path().join("docker.sock");
-    let _engine = TestServer::at(&socket, engine);
+    let _engine = MockServer::start_unix(&socket, engine);
     let config = at(DockerHost::Socket(socket));
     let many = format!("Captured 4096 of 10000 bytes\n...\n456789{}", "0123456789".repeat(409));
     let zs = "z".repeat(4096);
@@ -177,7 +168,7 @@ async fn containers_of_all_kinds() {
 async fn slow_engine_times_out() {
     let directory = tempfile::tempdir().unwrap();
     let socket = directory.path().join("docker.sock");
-    let _engine = TestServer::at(&socket, engine);
+    let _engine = MockServer::start_unix(&socket, engine);
     let config = at(DockerHost::Socket(socket));
     for (container, output) in [
         ("silent", "Timed out after 1s; the program in the container keeps running"),
@@ -202,7 +193,7 @@ async fn a_program_may_end_after_its_output() {
     let inspections = AtomicUsize::new(0);
     let directory = tempfile::tempdir().unwrap();
     let socket = directory.path().join("docker.sock");
-    let engine = TestServer::at(&socket, move |request| {
+    let engine = MockServer::start_unix(&socket, move |request| {
         if request.line().ends_with("/json") && inspections.fetch_add(1, Ordering::Relaxed) < 3 {
             return json("200 OK", r#"{"ExitCode":null,"Running":true}"#);
         }
@@ -211,17 +202,16 @@ async fn a_program_may_end_after_its_output() {
     let config = at(DockerHost::Socket(socket));
     let result = run_check(&docker("fails", line("x"), Duration::ZERO), &config).await;
     assert_eq!(result.status, Status::Warning);
-    let lines: Vec<_> =
-        engine.requests().iter().map(|received| received.line().to_owned()).collect();
+    let lines: Vec<_> = engine.requests().iter().map(Request::line).collect();
     assert_eq!(lines[..2], ["POST /containers/fails/exec", "POST /exec/fails/start"]);
     assert_eq!(lines[2..], ["GET /exec/fails/json"; 4]);
 }
 
 #[tokio::test]
 async fn requests_to_the_engine() {
-    let engine = TestServer::new(engine).await;
+    let engine = MockServer::start(engine);
     let config = Config::new(|name| match name {
-        "DOCKER_HOST" => Some(format!("tcp://{}", engine.address)),
+        "DOCKER_HOST" => Some(format!("tcp://{}", engine.address())),
         "SHELL" => Some("/bin/agents".to_owned()),
         _ => None,
     });
@@ -242,13 +232,13 @@ async fn requests_to_the_engine() {
         let [create, start, _] = &received[received.len() - 3..] else {
             panic!("{received:?}");
         };
-        let body: serde_json::Value = serde_json::from_str(&create.body).unwrap();
+        let body: serde_json::Value = serde_json::from_str(create.text()).unwrap();
         assert_eq!(body["Cmd"].to_string(), command);
         assert_eq!(
             [&body["AttachStdin"], &body["AttachStdout"], &body["AttachStderr"], &body["Tty"]],
             [false, true, true, false]
         );
-        let body: serde_json::Value = serde_json::from_str(&start.body).unwrap();
+        let body: serde_json::Value = serde_json::from_str(start.text()).unwrap();
         assert_eq!([&body["Detach"], &body["Tty"]], [false, false]);
     }
 }
@@ -265,7 +255,7 @@ async fn unreachable_engine_is_critical() {
         ),
         (DockerHost::Tcp(closed.to_string()), format!("dial tcp {closed}: connection refused")),
         (
-            DockerHost::Tls(TestServer::new(engine).await.address.to_string(), "/no/where".into()),
+            DockerHost::Tls(MockServer::start(engine).address().to_string(), "/no/where".into()),
             "/no/where/key.pem: No such file or directory (os error 2)".to_owned(),
         ),
         (DockerHost::Invalid("why not".to_owned()), "why not".to_owned()),
@@ -319,9 +309,9 @@ fn certified(directory: &Path) -> TlsAcceptor {
 #[tokio::test]
 async fn engines_with_certificates() {
     let ours = tempfile::tempdir().unwrap();
-    let engine = TestServer::encrypted(certified(ours.path()), engine).await;
+    let engine = MockServer::start_tls(certified(ours.path()), engine);
     let config =
-        |directory: &Path| at(DockerHost::Tls(engine.address.to_string(), directory.to_owned()));
+        |directory: &Path| at(DockerHost::Tls(engine.address().to_string(), directory.to_owned()));
     let kind = docker("fine", line("x"), Duration::ZERO);
     let result = run_check(&kind, &config(ours.path())).await;
     assert_eq!(result.status, Status::Passing, "{result:?}");

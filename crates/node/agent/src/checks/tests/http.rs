@@ -1,11 +1,11 @@
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use fakes::http::{Ending, MockServer, Request, Response};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::TlsAcceptor;
 
-use super::test_server::{Action, ReceivedRequest, TestServer, send};
 use super::*;
 
 /// The timeout for servers that never respond.
@@ -29,77 +29,71 @@ async fn result_and_output(url: &str, timeout: Duration) -> (Status, String) {
     (result.status, String::from_utf8(result.output).unwrap())
 }
 
-pub(super) fn answer(status: &str, body: &str) -> Vec<Action> {
-    send(format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len()))
+pub(super) fn answer(status: &str, body: &str) -> Response {
+    Response::raw(format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len()))
 }
 
-pub(super) fn moved(status: &str, location: &str) -> Vec<Action> {
-    send(format!("HTTP/1.1 {status} Moved\r\nLocation: {location}\r\nContent-Length: 0\r\n\r\n"))
+pub(super) fn moved(status: &str, location: &str) -> Response {
+    Response::raw(format!(
+        "HTTP/1.1 {status} Moved\r\nLocation: {location}\r\nContent-Length: 0\r\n\r\n"
+    ))
 }
 
 /// Responses of the test server, by path.
-fn page(request: &ReceivedRequest) -> Vec<Action> {
-    let path = request.line().strip_prefix("GET ").unwrap();
+fn page(request: &Request) -> Response {
+    assert_eq!(request.method, "GET");
+    let path = request.target.as_str();
     match path {
         "/ok" | "/?q=%20" => answer("200 OK", "hello"),
         "/empty" => answer("204 No Content", ""),
         "/words" => answer("299 Very Fine Indeed", "x"),
-        "/wordless" => send("HTTP/1.1 200 \r\n\r\n"),
+        "/wordless" => Response::raw("HTTP/1.1 200 \r\n\r\n"),
         "/busy" => answer("429 Too Many Requests", "later"),
         "/missing" => answer("404 Not Found", "no"),
         "/broken" => answer("500 Internal Server Error", "oops"),
         "/away" => answer("503 Service Unavailable", ""),
-        "/old" => send("HTTP/1.0 200 OK\r\n\r\nuntil the end"),
-        "/chunks" => send(
+        "/old" => Response::raw("HTTP/1.0 200 OK\r\n\r\nuntil the end"),
+        "/chunks" => Response::raw(
             "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\none\r\n3\r\ntwo\r\n0\r\n\r\n",
         ),
-        "/hints" => send(
+        "/hints" => Response::raw(
             "HTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\ny",
         ),
-        "/bytes" => send(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n\xff\0".as_slice()),
+        "/bytes" => Response::raw(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n\xff\0"),
         "/large" => answer("200 OK", &format!("{}{}", "a".repeat(4096), "b".repeat(4096))),
-        "/flood" => {
-            vec![Action::Send(b"HTTP/1.1 200 OK\r\n\r\n".to_vec()), Action::Flood(&[b'z'; 1 << 16])]
-        }
-        "/flood/chunks" => vec![
-            Action::Send(b"HTTP/1.1 500 No\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec()),
-            Action::Flood(b"1\r\nz\r\n"),
-        ],
-        "/flood/chunk" => vec![
-            Action::Send(
-                b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nffffffffffffffff\r\n"
-                    .to_vec(),
-            ),
-            Action::Flood(&[b'z'; 1 << 16]),
-        ],
+        "/flood" => Response::raw("HTTP/1.1 200 OK\r\n\r\n").then(Ending::Flood(&[b'z'; 1 << 16])),
+        "/flood/chunks" => Response::raw("HTTP/1.1 500 No\r\nTransfer-Encoding: chunked\r\n\r\n")
+            .then(Ending::Flood(b"1\r\nz\r\n")),
+        "/flood/chunk" => Response::raw(
+            "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nffffffffffffffff\r\n",
+        )
+        .then(Ending::Flood(&[b'z'; 1 << 16])),
         "/flood/head" => {
-            vec![
-                Action::Send(b"HTTP/1.1 200 OK\r\n".to_vec()),
-                Action::Flood(b"X-More: of this\r\n"),
-            ]
+            Response::raw("HTTP/1.1 200 OK\r\n").then(Ending::Flood(b"X-More: of this\r\n"))
         }
-        "/flood/line" => {
-            vec![Action::Send(b"HTTP/1.1 200 ".to_vec()), Action::Flood(&[b'O'; 4096])]
+        "/flood/line" => Response::raw("HTTP/1.1 200 ").then(Ending::Flood(&[b'O'; 4096])),
+        "/flood/hints" => {
+            Response::raw("").then(Ending::Flood(b"HTTP/1.1 103 Early Hints\r\n\r\n"))
         }
-        "/flood/hints" => vec![Action::Flood(b"HTTP/1.1 103 Early Hints\r\n\r\n")],
-        "/silent" => vec![Action::Silence],
-        "/silent/head" => vec![Action::Send(b"HTTP/1.1 200 OK\r\nX: ".to_vec()), Action::Silence],
-        "/silent/body" => vec![
-            Action::Send(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhalf".to_vec()),
-            Action::Silence,
-        ],
-        "/drip" => vec![Action::Send(b"HTTP/1.1 200 OK\r\nX: ".to_vec()), Action::Drip],
-        "/drip/body" => vec![
-            Action::Send(b"HTTP/1.1 429 Slow\r\nContent-Length: 10000000\r\n\r\n".to_vec()),
-            Action::Drip,
-        ],
-        "/gone" => Vec::new(),
-        "/gone/head" => send("HTTP/1.1 200 OK\r\nConte"),
-        "/gone/body" => send("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhalf"),
-        "/gone/broken" => send("HTTP/1.1 502 Bad Gateway\r\nContent-Length: 10\r\n\r\nhalf"),
-        "/nonsense" => send("220 smtp.example.org ready\r\n"),
-        "/number" => send("HTTP/1.1 99999 What\r\n\r\n"),
-        "/size" => send("HTTP/1.1 200 OK\r\nContent-Length: 99999999999999999999999\r\n\r\n"),
+        "/silent" => Response::never(),
+        "/silent/head" => Response::raw("HTTP/1.1 200 OK\r\nX: ").then(Ending::Silence),
+        "/silent/body" => {
+            Response::raw("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhalf").then(Ending::Silence)
+        }
+        "/drip" => Response::raw("HTTP/1.1 200 OK\r\nX: ").then(Ending::Drip),
+        "/drip/body" => Response::raw("HTTP/1.1 429 Slow\r\nContent-Length: 10000000\r\n\r\n")
+            .then(Ending::Drip),
+        "/gone" => Response::raw(""),
+        "/gone/head" => Response::raw("HTTP/1.1 200 OK\r\nConte"),
+        "/gone/body" => Response::raw("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhalf"),
+        "/gone/broken" => {
+            Response::raw("HTTP/1.1 502 Bad Gateway\r\nContent-Length: 10\r\n\r\nhalf")
+        }
+        "/nonsense" => Response::raw("220 smtp.example.org ready\r\n"),
+        "/number" => Response::raw("HTTP/1.1 99999 What\r\n\r\n"),
+        "/size" => {
+            Response::raw("HTTP/1.1 200 OK\r\nContent-Length: 99999999999999999999999\r\n\r\n")
+        }
         "/moved/301" => moved("301", "/ok"),
         "/moved/302" => moved("302", "ok/../../ok"),
         "/moved/303" => moved("303", "/busy"),
@@ -120,7 +114,7 @@ fn page(request: &ReceivedRequest) -> Vec<Action> {
 #[tokio::test]
 async fn responses_map_to_statuses() {
     use Status::{Critical, Passing, Warning};
-    let target = TestServer::new(page).await;
+    let target = MockServer::start(page);
     let a = "a".repeat(4096);
     let z = "z".repeat(4096);
     // What follows `HTTP GET <url>: `
@@ -157,21 +151,21 @@ async fn responses_map_to_statuses() {
         ("/hops/10", Passing, "200 OK Output: there"),
     ];
     for (path, status, output) in answered {
-        let url = format!("http://{}{path}", target.address);
+        let url = format!("http://{}{path}", target.address());
         let expected = (status, format!("HTTP GET {url}: {output}"));
         assert_eq!(result_and_output(&url, Duration::ZERO).await, expected);
     }
     // Buffers take some data, but nothing reads endlessly.
     assert!(target.flooded() < 64 << 20, "{}", target.flooded());
 
-    let url = format!("http://{}/bytes", target.address);
+    let url = format!("http://{}/bytes", target.address());
     let result = run_check(&http(&url, Duration::ZERO), &Config::default()).await;
     assert!(result.output.ends_with(b"Output: \xff\0"));
 }
 
 #[tokio::test]
 async fn no_answer_is_critical() {
-    let target = TestServer::new(page).await;
+    let target = MockServer::start(page);
     let ten = Duration::ZERO;
     // What follows `Get <url>: `
     let failed = [
@@ -190,7 +184,7 @@ async fn no_answer_is_critical() {
         ("/hops/11", ten, "stopped after 10 redirects"),
     ];
     for (path, time, error) in failed {
-        let url = format!("http://{}{path}", target.address);
+        let url = format!("http://{}{path}", target.address());
         let expected = (Status::Critical, format!("Get {url}: {error}"));
         assert_eq!(result_and_output(&url, time).await, expected);
     }
@@ -201,12 +195,12 @@ async fn no_answer_is_critical() {
 
 #[tokio::test]
 async fn status_code_decides_when_the_body_times_out() {
-    let target = TestServer::new(page).await;
+    let target = MockServer::start(page);
     for (path, status, output) in [
         ("/silent/body", Status::Passing, "200 OK Output: half"),
         ("/drip/body", Status::Warning, "429 Slow Output: x"),
     ] {
-        let url = format!("http://{}{path}", target.address);
+        let url = format!("http://{}{path}", target.address());
         let (result, text) = result_and_output(&url, HEAD_TIME).await;
         let head = format!("HTTP GET {url}: {output}");
         assert!(text.starts_with(&head), "{text}");
@@ -232,8 +226,8 @@ async fn invalid_and_unreachable_urls_are_critical() {
 
 #[tokio::test]
 async fn request_headers() {
-    let target = TestServer::new(page).await;
-    let url = format!("http://me:s%40me@{}/ok?a=b#c", target.address);
+    let target = MockServer::start(page);
+    let url = format!("http://me:s%40me@{}/ok?a=b#c", target.address());
     let (_, text) = result_and_output(&url, Duration::ZERO).await;
     assert!(text.contains("//me:xxxxx@") && !text.contains("s%40me"), "{text}");
     let request = target.requests().pop().unwrap();
@@ -241,7 +235,7 @@ async fn request_headers() {
     lines.sort();
     let mut expected = [
         "get /ok?a=b http/1.1".to_owned(),
-        format!("host: {}", target.address),
+        format!("host: {}", target.address()),
         "user-agent: consul health check".to_owned(),
         "accept: text/plain, text/*, */*".to_owned(),
         "connection: close".to_owned(),
@@ -250,13 +244,13 @@ async fn request_headers() {
     ];
     expected.sort();
     assert_eq!(lines, expected);
-    assert_eq!(request.body, "");
+    assert_eq!(request.text(), "");
 }
 
 #[tokio::test]
 async fn paths_arrive_as_they_were_written() {
-    let target = TestServer::new(|_| answer("200 OK", "")).await;
-    let port = target.address.port();
+    let target = MockServer::start(|_| answer("200 OK", ""));
+    let port = target.address().port();
     for (authority, path, expected) in [
         (format!("[127.0.0.1]:{port}"), "/health", "/health"),
         (format!("127.0.0.1:{port}"), "//a/../b/./c//", "//a/../b/./c//"),
@@ -287,12 +281,12 @@ async fn redirects_within_this_machine_are_followed() {
         }
     }
     let config = config_with_resolver(resolver);
-    let other = TestServer::new(page).await;
-    let port = other.address.port();
+    let other = MockServer::start(page);
+    let port = other.address().port();
     for host in ["localhost", "127.0.0.1", "me.example", ""] {
         let location = format!("http://{host}:{port}/ok");
-        let target = TestServer::new(move |_| moved("301", &location)).await;
-        let url = format!("http://{}/", target.address);
+        let target = MockServer::start(move |_| moved("301", &location));
+        let url = format!("http://{}/", target.address());
         let result = run_check(&http(&url, Duration::ZERO), &config).await;
         assert_eq!(result.status, Status::Passing, "{result:?}");
     }
@@ -300,8 +294,8 @@ async fn redirects_within_this_machine_are_followed() {
 
     let location = format!("http://other.example:{port}/ok");
     let shown = location.clone();
-    let target = TestServer::new(move |_| moved("302", &location)).await;
-    let url = format!("http://{}/", target.address);
+    let target = MockServer::start(move |_| moved("302", &location));
+    let url = format!("http://{}/", target.address());
     let result = run_check(&http(&url, Duration::ZERO), &config).await;
     let error = format!("dial tcp other.example:{port}: no such name");
     assert_eq!(
@@ -316,12 +310,12 @@ async fn redirects_to_another_host_need_follow_redirects() {
     let mut config = config_with_resolver(|_, port| Ok(vec![([127, 0, 0, 1], port).into()]));
     // Both servers are on loopback, but count as different hosts.
     Arc::get_mut(&mut config.shared).unwrap().resolver.on_same_host = |_, _| Vec::new();
-    let other = TestServer::new(page).await;
-    let location = format!("http://other.example:{}/ok", other.address.port());
+    let other = MockServer::start(page);
+    let location = format!("http://other.example:{}/ok", other.address().port());
     let reason = "it leads to another host; set follow_redirects to allow it";
     let refused = format!("302 Moved Output: redirect to {location} is not followed: {reason}");
-    let target = TestServer::new(move |_| moved("302", &location)).await;
-    let url = format!("http://{}/", target.address);
+    let target = MockServer::start(move |_| moved("302", &location));
+    let url = format!("http://{}/", target.address());
     let following = Config { follow_redirects: true, ..config.clone() };
     for (config, status, output, requests) in [
         (config, Status::Critical, refused.as_str(), 0),
@@ -346,8 +340,8 @@ async fn dns_rebinding_to_a_forbidden_address_is_blocked() {
         })
     }
     let config = config_with_resolver(rebinding);
-    let target = TestServer::new(|_| moved("302", "/again")).await;
-    let port = target.address.port();
+    let target = MockServer::start(|_| moved("302", "/again"));
+    let port = target.address().port();
     let url = format!("http://rebind.example:{port}/");
     let result = run_check(&http(&url, Duration::ZERO), &config).await;
     let error = "127.0.0.66 is out of bounds; set enable_link_local_checks to allow it";
@@ -361,8 +355,8 @@ async fn dns_rebinding_to_a_forbidden_address_is_blocked() {
     assert_eq!(result, ProbeResult::critical(format!("Get {url}: {error}")));
 
     // A name with a permitted address remains usable.
-    let target = TestServer::new(page).await;
-    let url = format!("http://mixed.example:{}/ok", target.address.port());
+    let target = MockServer::start(page);
+    let url = format!("http://mixed.example:{}/ok", target.address().port());
     let result = run_check(&http(&url, Duration::ZERO), &config).await;
     assert_eq!(result.status, Status::Passing, "{result:?}");
 }
@@ -386,10 +380,10 @@ fn acceptor(certificate: CertificateDer<'static>, key: &KeyPair) -> TlsAcceptor 
 
 #[tokio::test]
 async fn with_1_22_the_output_has_the_end_of_a_page() {
-    let target = TestServer::new(page).await;
+    let target = MockServer::start(page);
     let config = Config { behavior: BehaviorVersion::V1_22, ..Config::default() };
     for (path, letter) in [("large", "b"), ("flood", "z")] {
-        let url = format!("http://{}/{path}", target.address);
+        let url = format!("http://{}/{path}", target.address());
         let expected = format!("HTTP GET {url}: 200 OK Output: {}", letter.repeat(4096));
         assert_eq!(
             run_check(&http(&url, 2 * DEADLINE), &config).await,
@@ -419,7 +413,7 @@ async fn checks_can_use_the_authorities_and_the_certificate_of_the_agent() {
         .with_client_cert_verifier(Arc::new(verifier))
         .with_single_cert(chain, key)
         .unwrap();
-    let target = TestServer::encrypted(TlsAcceptor::from(Arc::new(server)), page).await;
+    let target = MockServer::start_tls(TlsAcceptor::from(Arc::new(server)), page);
     for (agent_tls, skip_verify, server_name, expected) in [
         (Some(&agent), false, "localhost", Status::Passing),
         (Some(&agent), false, "other", Status::Critical),
@@ -427,7 +421,7 @@ async fn checks_can_use_the_authorities_and_the_certificate_of_the_agent() {
         (None, true, "localhost", Status::Critical),
     ] {
         let check = CheckKind::Http {
-            url: format!("https://{}/ok", target.address),
+            url: format!("https://{}/ok", target.address()),
             request: Box::default(),
             tls: TlsOptions { skip_verify, server_name: server_name.into() },
             timing: timing(Duration::ZERO),
@@ -440,10 +434,10 @@ async fn checks_can_use_the_authorities_and_the_certificate_of_the_agent() {
 
 #[tokio::test]
 async fn certificates_are_verified_unless_skipped() {
-    let target = TestServer::encrypted(self_signed(), page).await;
+    let target = MockServer::start_tls(self_signed(), page);
     let config = Config::default();
     let check = |skip, path: &str| CheckKind::Http {
-        url: format!("https://localhost:{}{path}", target.address.port()),
+        url: format!("https://localhost:{}{path}", target.address().port()),
         request: Box::default(),
         tls: TlsOptions { skip_verify: skip, ..TlsOptions::default() },
         timing: timing(Duration::ZERO),
@@ -491,14 +485,14 @@ async fn system_roots_are_used_and_proxies_ignored() {
     let itself = params.self_signed(&plain_key).unwrap();
     // The byte-order mark must not hide the first certificate.
     std::fs::write(&authorities, format!("\u{feff}{}{}", authority.pem(), itself.pem())).unwrap();
-    let trusted_itself = TestServer::encrypted(acceptor(itself.into(), &plain_key), page).await;
-    let encrypted = TestServer::encrypted(acceptor(signed.into(), &key), page).await;
-    let plain = TestServer::new(page).await;
-    let port = encrypted.address.port();
+    let trusted_itself = MockServer::start_tls(acceptor(itself.into(), &plain_key), page);
+    let encrypted = MockServer::start_tls(acceptor(signed.into(), &key), page);
+    let plain = MockServer::start(page);
+    let port = encrypted.address().port();
     let urls = format!(
         "https://localhost:{port}/ok https://localhost:{}/ok http://{}/ok",
-        trusted_itself.address.port(),
-        plain.address
+        trusted_itself.address().port(),
+        plain.address()
     );
     let (closed, _held) = closed_port();
     let mut again = tokio::process::Command::new(std::env::current_exe().unwrap());
@@ -523,9 +517,9 @@ async fn system_roots_are_used_and_proxies_ignored() {
 
 #[tokio::test]
 async fn failed_tls_handshakes_are_critical() {
-    let silent = TestServer::new(|_| vec![Action::Silence]).await;
+    let silent = MockServer::start(|_| Response::never());
     // The server waits for a plaintext request, which never arrives.
-    let url = format!("https://{}/", silent.address);
+    let url = format!("https://{}/", silent.address());
     let result = run_check(&http(&url, SHORT), &Config::default()).await;
     let text = String::from_utf8(result.output).unwrap();
     assert_eq!(text, format!("Get {url}: no response within 300ms"));
@@ -534,10 +528,10 @@ async fn failed_tls_handshakes_are_critical() {
 
 #[tokio::test]
 async fn running_checks_share_a_tls_configuration() {
-    let target = TestServer::encrypted(self_signed(), page).await;
+    let target = MockServer::start_tls(self_signed(), page);
     let config = Config::default();
     let check = CheckKind::Http {
-        url: format!("https://{}/ok", target.address),
+        url: format!("https://{}/ok", target.address()),
         request: Box::default(),
         tls: TlsOptions { skip_verify: true, ..TlsOptions::default() },
         timing: timing(Duration::ZERO),

@@ -2,13 +2,13 @@
 
 use ::http::{HeaderMap, Request, Response};
 use bytes::Bytes;
+use fakes::http::MockServer;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
 use super::http::self_signed;
-use super::test_server::{TestServer, send};
 use super::*;
 use crate::checks::exchange::Connection;
 
@@ -128,9 +128,8 @@ async fn protocol_and_tls_must_match_the_server() {
 
 #[tokio::test]
 async fn silent_servers_time_out() {
-    // It waits for the end of an HTTP/1 request.
-    let server = TestServer::new(|_| send("")).await;
-    for kind in &kinds(&server.address, None, Duration::from_millis(100))[..2] {
+    let server = MockServer::start(|_| fakes::http::Response::never());
+    for kind in &kinds(&server.address(), None, Duration::from_millis(100))[..2] {
         let result = run_check(kind, &Config::default()).await;
         assert_eq!(result.status, Status::Critical);
         assert!(result.output.ends_with(b": no response within 100ms"), "{result:?}");

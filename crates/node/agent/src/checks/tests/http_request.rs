@@ -1,7 +1,8 @@
 //! Method, headers, body and server name of HTTP checks.
 
+use fakes::http::MockServer;
+
 use super::http::{answer, moved, self_signed};
-use super::test_server::TestServer;
 use super::*;
 use crate::definition::HttpRequest;
 
@@ -15,19 +16,19 @@ fn post(url: String, disable_redirects: bool) -> CheckKind {
 
 #[tokio::test]
 async fn redirects_decide_what_is_sent_again() {
-    let last = TestServer::new(|_| answer("200 OK", "up")).await;
+    let last = MockServer::start(|_| answer("200 OK", "up"));
     for (status, host, line, body, has_headers) in [
         ("307", "127.0.0.1", "POST /", "ping", true),
         ("302", "127.0.0.1", "GET /", "", true),
         ("308", "localhost", "POST /", "ping", false),
     ] {
-        let location = format!("http://{host}:{}/", last.address.port());
-        let first = TestServer::new(move |_| moved(status, &location)).await;
-        let url = format!("http://{}/", first.address);
+        let location = format!("http://{host}:{}/", last.address().port());
+        let first = MockServer::start(move |_| moved(status, &location));
+        let url = format!("http://{}/", first.address());
         let result = run_check(&post(url.clone(), false), &Config::default()).await;
         assert_eq!(result, ProbeResult::passing(format!("HTTP POST {url}: 200 OK Output: up")));
         let received = last.requests().pop().unwrap();
-        assert_eq!((received.line(), received.body.as_str()), (line, body));
+        assert_eq!((received.line().as_str(), received.text()), (line, body));
         assert_eq!(received.head.matches("\nhost:").count(), 1);
         for header in ["host: web.test", "x-key: a\r\nx-key: b"] {
             assert_eq!(received.head.contains(header), has_headers, "{}", received.head);
@@ -59,8 +60,8 @@ async fn the_configured_server_name_is_requested() {
 
 #[tokio::test]
 async fn reports_may_exceed_the_default_size() {
-    let server = TestServer::new(|_| answer("200 OK", &"~".repeat(30_000))).await;
-    let kind = post(format!("http://{}/", server.address), false);
+    let server = MockServer::start(|_| answer("200 OK", &"~".repeat(30_000)));
+    let kind = post(format!("http://{}/", server.address()), false);
     let (sender, mut reports) = mpsc::channel(1);
     let config = Config { output_max: 20_000, ..Config::default() };
     let _runner = start("c".into(), 0, &kind, &config, sender, 0);

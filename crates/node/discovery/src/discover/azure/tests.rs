@@ -1,4 +1,4 @@
-use cloud::mock_server::{MockServer, Request, Response};
+use fakes::http::{MockServer, Request, Response};
 use serde_json::{Value, json};
 
 use super::*;
@@ -15,12 +15,12 @@ fn interface(role: &str, addresses: &[&str]) -> Value {
 fn respond(request: &Request) -> Response {
     let link = |page: u8| format!("http://{}/page{page}", request.header("host"));
     let body = match &request.target[..] {
-        _ if request.body.contains("wrong") => {
-            return Response::Status(401, r#"{"error": "invalid_client"}"#.to_owned());
+        _ if request.text().contains("wrong") => {
+            return Response::status(401, r#"{"error": "invalid_client"}"#);
         }
         target if target.contains("/token") => json!({"access_token": "hidden", "expires_in": 60}),
         target if target.contains("/denied/") => {
-            return Response::Status(403, r#"{"error": {"code": "AuthorizationFailed"}}"#.into());
+            return Response::status(403, r#"{"error": {"code": "AuthorizationFailed"}}"#);
         }
         target if target.contains("/moved/") => {
             json!({"value": [], "nextLink": "http://127.0.0.1:1/"})
@@ -31,12 +31,12 @@ fn respond(request: &Request) -> Response {
         "/page3" => json!({"value": [interface("consul", &["10.0.0.1", "fd00::1"])]}),
         _ => json!({"value": [], "nextLink": link(2)}),
     };
-    Response::Status(200, body.to_string())
+    Response::status(200, body.to_string())
 }
 
 /// Searches with every endpoint at a mock, and returns the result and the requests.
 async fn search_with(options: &str, variables: &[(&str, &str)]) -> (String, Vec<Request>) {
-    let cloud = MockServer::start(respond).await;
+    let cloud = MockServer::start(respond);
     let mut all: BTreeMap<_, _> =
         variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
     all.insert("AZURE_AUTHORITY_HOST".to_owned(), cloud.url());
@@ -86,7 +86,7 @@ async fn credentials_come_from_the_first_complete_source() {
         ("", &[client], "/managed/", "&client_id=c"),
     ] {
         let (_, requests) = search_with(&format!("{TAG} {options}"), variables).await;
-        let sent = format!("{}{}", requests[0].target, requests[0].body);
+        let sent = format!("{}{}", requests[0].target, requests[0].text());
         assert!(sent.starts_with(path) && sent.ends_with(end), "{sent}");
     }
 }

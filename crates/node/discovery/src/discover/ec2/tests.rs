@@ -1,5 +1,5 @@
 use cloud::aws::{Request as Signed, sign};
-use cloud::mock_server::{MockServer, Request, Response};
+use fakes::http::{MockServer, Request, Response};
 
 use super::*;
 
@@ -48,14 +48,13 @@ fn ips<T: From<IpAddr>>(texts: &[&str]) -> Vec<T> {
 #[tokio::test]
 async fn finds_running_instances_on_every_page() {
     let cloud = MockServer::start(|request| {
-        if request.body.contains("NextToken=a%26b") {
+        if request.text().contains("NextToken=a%26b") {
             let third = instance("10.0.0.3", "running");
-            return Response::Status(200, page(&[third], "<nextToken></nextToken>"));
+            return Response::status(200, page(&[third], "<nextToken></nextToken>"));
         }
         let instances = [instance("10.0.0.1", "running"), instance("10.0.0.2", "stopped")];
-        Response::Status(200, page(&instances, "<nextToken>a&amp;b</nextToken>"))
-    })
-    .await;
+        Response::status(200, page(&instances, "<nextToken>a&amp;b</nextToken>"))
+    });
     let found = Ec2::new(config(), around(&cloud)).addresses().await;
     assert_eq!(found, Ok(ips(&["10.0.0.1", "10.0.0.3"])));
 
@@ -64,7 +63,7 @@ async fn finds_running_instances_on_every_page() {
     let first = &requests[0];
     assert_eq!((first.method.as_str(), first.target.as_str()), ("POST", "/"));
     assert_eq!(
-        first.body,
+        first.text(),
         "Action=DescribeInstances&Version=2016-11-15&Filter.1.Name=tag%3Arole\
          &Filter.1.Value.1=consul%20server&Filter.2.Name=instance-state-name&Filter.2.Value.1=running&MaxResults=1000"
     );
@@ -76,13 +75,8 @@ async fn finds_running_instances_on_every_page() {
     );
     // What was signed is what was sent.
     let headers = [("content-type", first.header("content-type")), ("host", first.header("host"))];
-    let signed = Signed {
-        method: "POST",
-        path: "/",
-        query: "",
-        headers: &headers,
-        body: first.body.as_bytes(),
-    };
+    let signed =
+        Signed { method: "POST", path: "/", query: "", headers: &headers, body: &first.body };
     let credentials = Credentials {
         access_key_id: "AKID".to_owned(),
         secret_access_key: Secret::new(SECRET),
@@ -95,7 +89,7 @@ async fn finds_running_instances_on_every_page() {
 
 #[tokio::test]
 async fn empty_result_is_not_an_error() {
-    let cloud = MockServer::start(|_| Response::Status(200, page(&[], ""))).await;
+    let cloud = MockServer::start(|_| Response::status(200, page(&[], "")));
     let found = Ec2::new(config(), around(&cloud)).addresses().await;
     assert_eq!(found, Ok(Vec::new()));
 }
@@ -107,39 +101,35 @@ async fn rejected_malformed_and_oversized_responses_are_errors() {
     let endless = page(&[], "<nextToken>again</nextToken>");
     let deep = "<a>".repeat(100_000);
     let cases = [
-        (Response::Status(403, refusal.to_owned()), "EC2 returned status 403: AuthFailure"),
-        (Response::Status(503, "busy".to_owned()), "EC2 returned status 503"),
-        (Response::Status(302, String::new()), "EC2 returned status 302"),
+        (Response::status(403, refusal), "EC2 returned status 403: AuthFailure"),
+        (Response::status(503, "busy"), "EC2 returned status 503"),
+        (Response::status(302, ""), "EC2 returned status 302"),
+        (Response::status(200, ""), "invalid response from EC2: unexpected end of the document"),
+        (Response::status(200, &page(&[], "")[..200]), "invalid response from EC2: "),
+        (Response::status(200, "<a><b></a></b>"), "invalid response from EC2: "),
         (
-            Response::Status(200, String::new()),
-            "invalid response from EC2: unexpected end of the document",
-        ),
-        (Response::Status(200, page(&[], "")[..200].to_owned()), "invalid response from EC2: "),
-        (Response::Status(200, "<a><b></a></b>".to_owned()), "invalid response from EC2: "),
-        (
-            Response::Status(200, "<a>&bomb;</a>".to_owned()),
+            Response::status(200, "<a>&bomb;</a>"),
             "invalid response from EC2: custom entities are not supported",
         ),
         (
-            Response::Status(200, deep),
+            Response::status(200, deep),
             "invalid response from EC2: elements are nested more than 32 levels deep",
         ),
-        (Response::Status(200, endless), "invalid response from EC2: more than 100 pages"),
-        (Response::Endless, "response from EC2 exceeds 8388608 bytes"),
-        (Response::Truncated, "request to EC2 failed: "),
+        (Response::status(200, endless), "invalid response from EC2: more than 100 pages"),
+        (Response::endless(), "response from EC2 exceeds 8388608 bytes"),
+        (Response::status(200, "half of it").cut_off(6), "request to EC2 failed: "),
     ];
-    for (reply, expected) in cases {
-        let shown = format!("{reply:.60?}");
-        let cloud = MockServer::start(move |_| reply.clone()).await;
+    for (number, (reply, expected)) in cases.into_iter().enumerate() {
+        let cloud = MockServer::start(move |_| reply.clone());
         let error = Ec2::new(config(), around(&cloud)).addresses().await.unwrap_err().to_string();
-        assert!(error.starts_with(expected), "{shown}: {error}");
+        assert!(error.starts_with(expected), "case {number}: {error}");
         assert!(!error.contains("secret"), "{error}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn silent_service_times_out() {
-    let cloud = MockServer::start(|_| Response::Never).await;
+    let cloud = MockServer::start(|_| Response::never());
     let error = Ec2::new(config(), around(&cloud)).addresses().await;
     assert_eq!(
         error.unwrap_err().to_string(),
@@ -150,28 +140,26 @@ async fn silent_service_times_out() {
 #[tokio::test]
 async fn unreachable_service_is_an_error() {
     let environment = {
-        let stopped = MockServer::start(|_| Response::Never).await;
+        let stopped = MockServer::start(|_| Response::never());
         around(&stopped)
     };
-    // The server's socket closes when its task has ended.
-    tokio::task::yield_now().await;
     let error = Ec2::new(config(), environment).addresses().await;
     assert!(error.unwrap_err().to_string().starts_with("request to EC2 failed: "));
 }
 
 /// Responds as the metadata service (version 2) of an instance, and as EC2.
 fn instance_cloud(request: &Request, attempt: usize) -> Response {
-    let ok = |text: &str| Response::Status(200, text.to_owned());
+    let ok = |text: &str| Response::status(200, text);
     if request.target == "/latest/api/token" {
         assert_eq!(request.method, "PUT");
         assert_eq!(request.header("x-aws-ec2-metadata-token-ttl-seconds"), "60");
         return ok("metadata-token");
     }
     if request.method == "GET" && request.header("x-aws-ec2-metadata-token") != "metadata-token" {
-        return Response::Status(401, String::new());
+        return Response::status(401, "");
     }
     match request.target.as_str() {
-        "/latest/meta-data/placement/region" => Response::Status(404, String::new()),
+        "/latest/meta-data/placement/region" => Response::status(404, ""),
         "/latest/meta-data/placement/availability-zone" => ok("ap-south-1b"),
         "/latest/meta-data/iam/security-credentials/" => ok("the-role\n"),
         "/latest/meta-data/iam/security-credentials/the-role" => ok(&format!(
@@ -180,10 +168,9 @@ fn instance_cloud(request: &Request, attempt: usize) -> Response {
         "/" if request.header("x-amz-security-token") == format!("t{attempt}") => {
             ok(&page(&[instance("10.0.0.1", "running")], ""))
         }
-        _ => Response::Status(
+        _ => Response::status(
             403,
-            "<Response><Errors><Error><Code>RequestExpired</Code></Error></Errors></Response>"
-                .to_owned(),
+            "<Response><Errors><Error><Code>RequestExpired</Code></Error></Errors></Response>",
         ),
     }
 }
@@ -196,7 +183,7 @@ async fn instance_metadata_is_read_for_each_search() {
     let attempt = Arc::new(AtomicUsize::new(1));
     let now = Arc::clone(&attempt);
     let cloud =
-        MockServer::start(move |request| instance_cloud(request, now.load(Ordering::SeqCst))).await;
+        MockServer::start(move |request| instance_cloud(request, now.load(Ordering::SeqCst)));
     let without = Config { region: String::new(), credentials: None, ..config() };
     let ec2 = Ec2::new(without, around(&cloud));
     for number in 1..=2 {
@@ -212,18 +199,17 @@ async fn instance_metadata_is_read_for_each_search() {
 #[tokio::test]
 async fn imds_v1_needs_no_token() {
     let cloud = MockServer::start(|request| match request.target.as_str() {
-        "/latest/meta-data/placement/region" => Response::Status(200, "us-east-1".to_owned()),
-        "/" => Response::Status(200, page(&[], "")),
-        _ => Response::Status(404, String::new()),
-    })
-    .await;
+        "/latest/meta-data/placement/region" => Response::status(200, "us-east-1"),
+        "/" => Response::status(200, page(&[], "")),
+        _ => Response::status(404, ""),
+    });
     let without = Config { region: String::new(), ..config() };
     assert_eq!(Ec2::new(without, around(&cloud)).addresses().await, Ok(Vec::new()));
 }
 
 #[tokio::test]
 async fn missing_credentials_error_lists_the_sources() {
-    let cloud = MockServer::start(|_| Response::Status(404, String::new())).await;
+    let cloud = MockServer::start(|_| Response::status(404, ""));
     let without = Config { credentials: None, ..config() };
     let ec2 = Ec2::new(without.clone(), around(&cloud));
     let error = ec2.addresses().await.unwrap_err().to_string();
@@ -247,10 +233,9 @@ async fn missing_credentials_error_lists_the_sources() {
 #[tokio::test]
 async fn region_and_credentials_of_a_profile() {
     let cloud = MockServer::start(|request| match request.target.as_str() {
-        "/" => Response::Status(200, page(&[], "")),
-        _ => Response::Status(404, String::new()),
-    })
-    .await;
+        "/" => Response::status(200, page(&[], "")),
+        _ => Response::status(404, ""),
+    });
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("credentials");
     let profile =
@@ -272,17 +257,13 @@ async fn region_and_credentials_of_a_profile() {
 
 #[tokio::test]
 async fn throttled_requests_are_retried() {
-    let cloud = MockServer::start_counting(|_, before| {
-        match before {
-        0 => Response::Status(
+    let cloud = MockServer::start_counting(|_, before| match before {
+        0 => Response::status(
             503,
-            "<Response><Errors><Error><Code>RequestLimitExceeded</Code></Error></Errors></Response>"
-                .to_owned(),
+            "<Response><Errors><Error><Code>RequestLimitExceeded</Code></Error></Errors></Response>",
         ),
-        _ => Response::Status(200, page(&[instance("10.0.0.1", "running")], "")),
-    }
-    })
-    .await;
+        _ => Response::status(200, page(&[instance("10.0.0.1", "running")], "")),
+    });
     let found = Ec2::new(config(), around(&cloud)).addresses().await;
     assert_eq!(found, Ok(ips(&["10.0.0.1"])));
 }

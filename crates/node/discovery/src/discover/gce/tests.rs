@@ -1,4 +1,4 @@
-use cloud::mock_server::{MockServer, Request, Response};
+use fakes::http::{MockServer, Request, Response};
 
 use super::*;
 
@@ -35,19 +35,19 @@ const TOKEN: &str = r#"{"access_token": "the-token", "expires_in": 3599, "token_
 
 /// Responds as the metadata service of an instance, and as Compute Engine with two zones.
 fn cloud_of_two_zones(request: &Request) -> Response {
-    let ok = |text: &str| Response::Status(200, text.to_owned());
+    let ok = |text: &str| Response::status(200, text);
     if let Some(key) = request.target.strip_prefix("/computeMetadata/v1/") {
         assert_eq!(request.header("metadata-flavor"), "Google");
         return match key {
             "project/project-id" => ok("found-project"),
             "instance/service-accounts/default/token" => ok(TOKEN),
-            _ => Response::Status(404, String::new()),
+            _ => Response::status(404, ""),
         };
     }
     if request.header("authorization") != "Bearer the-token" {
-        return Response::Status(
+        return Response::status(
             401,
-            r#"{"error": {"code": 401, "message": "the-token", "errors": [{"reason": "authError"}]}}"#.to_owned(),
+            r#"{"error": {"code": 401, "message": "the-token", "errors": [{"reason": "authError"}]}}"#,
         );
     }
     let path = request.target.strip_prefix("/compute/v1/projects/").unwrap();
@@ -81,7 +81,7 @@ fn cloud_of_two_zones(request: &Request) -> Response {
 
 #[tokio::test]
 async fn finds_running_instances_in_every_zone() {
-    let cloud = MockServer::start(cloud_of_two_zones).await;
+    let cloud = MockServer::start(cloud_of_two_zones);
     let found = Gce::new(config(), &around(&cloud)).addresses().await;
     assert_eq!(found, Ok(ips(&["10.0.0.1", "10.0.0.4", "10.0.1.1"])));
     assert!(
@@ -94,7 +94,7 @@ async fn finds_running_instances_in_every_zone() {
 
 #[tokio::test]
 async fn a_pattern_chooses_zones_by_their_whole_names() {
-    let cloud = MockServer::start(cloud_of_two_zones).await;
+    let cloud = MockServer::start(cloud_of_two_zones);
     for (pattern, expected) in
         [("us-.*", &["10.0.1.1"][..]), ("us", &[]), ("us|eu.*", &["10.0.0.1", "10.0.0.4"])]
     {
@@ -114,9 +114,8 @@ async fn a_pattern_chooses_zones_by_their_whole_names() {
 async fn empty_result_is_not_an_error() {
     let cloud = MockServer::start(|request| {
         let token = request.target.ends_with("/token");
-        Response::Status(200, if token { TOKEN } else { "{}" }.to_owned())
-    })
-    .await;
+        Response::status(200, if token { TOKEN } else { "{}" })
+    });
     let found = Gce::new(config(), &around(&cloud)).addresses().await;
     assert_eq!(found, Ok(Vec::new()));
 }
@@ -130,7 +129,7 @@ async fn instances_without_an_address_are_skipped() {
                 r#"{{"name": "i", "status": "RUNNING", "tags": {{"items": ["consul"]}}, "networkInterfaces": [{interface}]}}"#
             )
         };
-        let ok = |text: String| Response::Status(200, text);
+        let ok = |text: String| Response::status(200, text);
         let path = request.target.split('?').next().unwrap();
         match path.rsplit("/zones").next().unwrap() {
             "" => ok(r#"{"items": [{"name": "a"}, {"name": "b"}, {"name": "c"}]}"#.to_owned()),
@@ -145,15 +144,13 @@ async fn instances_without_an_address_are_skipped() {
                 ]
                 .join(",")
             )),
-            "/b/instances" => Response::Status(404, String::new()),
-            "/c/instances" => ok(format!(
-                r#"{{"items": [{}]}}"#,
-                of(r#"{"networkIP": "10.0.0.2"}"#)
-            )),
+            "/b/instances" => Response::status(404, ""),
+            "/c/instances" => {
+                ok(format!(r#"{{"items": [{}]}}"#, of(r#"{"networkIP": "10.0.0.2"}"#)))
+            }
             _ => ok(TOKEN.to_owned()),
         }
-    })
-    .await;
+    });
     let found = Gce::new(config(), &around(&cloud)).addresses().await;
     assert_eq!(found, Ok(ips(&["10.0.0.1", "fd20::1", "10.0.0.2"])));
 }
@@ -163,27 +160,26 @@ async fn rejected_malformed_and_oversized_responses_are_errors() {
     let refusal =
         r#"{"error": {"code": 403, "message": "the-token", "errors": [{"reason": "forbidden"}]}}"#;
     let cases = [
-        (Response::Status(403, refusal.to_owned()), "GCE returned status 403: forbidden"),
-        (Response::Status(500, "oh".to_owned()), "GCE returned status 500"),
-        (Response::Status(200, "{\"items\": [".to_owned()), "invalid response from GCE: EOF"),
-        (Response::Status(200, "[".repeat(100_000)), "invalid response from GCE: "),
+        (Response::status(403, refusal), "GCE returned status 403: forbidden"),
+        (Response::status(500, "oh"), "GCE returned status 500"),
+        (Response::status(200, "{\"items\": ["), "invalid response from GCE: EOF"),
+        (Response::status(200, "[".repeat(100_000)), "invalid response from GCE: "),
         (
-            Response::Status(200, r#"{"nextPageToken": "again"}"#.to_owned()),
+            Response::status(200, r#"{"nextPageToken": "again"}"#),
             "invalid response from GCE: more than 100 pages",
         ),
-        (Response::Endless, "response from GCE exceeds 8388608 bytes"),
-        (Response::Truncated, "request to GCE failed: "),
+        (Response::endless(), "response from GCE exceeds 8388608 bytes"),
+        (Response::status(200, "half of it").cut_off(6), "request to GCE failed: "),
     ];
     for (reply, expected) in cases {
         let shown = format!("{reply:.60?}");
         let cloud = MockServer::start(move |request| {
             if request.target.ends_with("/token") {
-                Response::Status(200, TOKEN.to_owned())
+                Response::status(200, TOKEN)
             } else {
                 reply.clone()
             }
-        })
-        .await;
+        });
         let error = Gce::new(config(), &around(&cloud)).addresses().await;
         let error = error.unwrap_err().to_string();
         assert!(error.starts_with(expected), "{shown}: {error}");
@@ -193,7 +189,7 @@ async fn rejected_malformed_and_oversized_responses_are_errors() {
 
 #[tokio::test(start_paused = true)]
 async fn silent_service_times_out() {
-    let cloud = MockServer::start(|_| Response::Never).await;
+    let cloud = MockServer::start(|_| Response::never());
     let error = Gce::new(config(), &around(&cloud)).addresses().await;
     assert_eq!(
         error.unwrap_err().to_string(),

@@ -1,10 +1,8 @@
 use std::fs;
 use std::sync::Arc;
 
-use cloud::mock_server::{MockServer, Response};
+use fakes::http::{MockServer, Response};
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpListener;
 
 use super::*;
 
@@ -62,9 +60,8 @@ async fn ready_pods_of_all_pages_are_found_at_their_ports() {
                 pod("10.0.0.4", "Running", "True", "serf"),
             ]})
         };
-        Response::Status(200, page.to_string())
-    })
-    .await;
+        Response::status(200, page.to_string())
+    });
     let options = r#"namespace=infra label_selector="app=consul,a in (b)" field_selector=x=y"#;
     let expected = ["10.0.0.1:8301", "10.0.0.4:7301", "[fd00::1]:9301", "10.0.0.5:6301"];
     assert_eq!(search_at(&server, options).await.unwrap(), expected);
@@ -83,11 +80,11 @@ async fn ready_pods_of_all_pages_are_found_at_their_ports() {
 async fn failures_name_their_cause() {
     let refusal = r#"{"kind": "Status", "reason": "Forbidden", "message": "pods is forbidden"}"#;
     for (response, expected) in [
-        (Response::Status(403, refusal.to_owned()), "status 403: Forbidden: pods is forbidden"),
-        (Response::Status(200, "<html>".to_owned()), "invalid response from the Kubernetes API"),
-        (Response::Endless, "exceeds 8388608 bytes"),
+        (Response::status(403, refusal), "status 403: Forbidden: pods is forbidden"),
+        (Response::status(200, "<html>"), "invalid response from the Kubernetes API"),
+        (Response::endless(), "exceeds 8388608 bytes"),
     ] {
-        let server = MockServer::start(move |_| response.clone()).await;
+        let server = MockServer::start(move |_| response.clone());
         let error = search_at(&server, "").await.unwrap_err();
         assert!(error.contains(expected) && !error.contains("hidden"), "{error}");
     }
@@ -104,21 +101,12 @@ async fn a_pod_trusts_only_the_authority_of_its_service_account() {
         .with_no_client_auth()
         .with_single_cert(vec![own.cert.der().clone()], key);
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port().to_string();
-    tokio::spawn(async move {
-        while let Ok((stream, _)) = listener.accept().await {
-            let Ok(stream) = acceptor.accept(stream).await else { continue };
-            let (mut stream, mut head) = (BufReader::new(stream), String::new());
-            while stream.read_line(&mut head).await.unwrap() > 2 {}
-            assert!(head.contains("authorization: Bearer of-pod\r\n"), "{head}");
-            let body = json!({"items": [pod("10.0.0.1", "Running", "True", "")]}).to_string();
-            let response =
-                format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-            stream.write_all(response.as_bytes()).await.unwrap();
-            stream.shutdown().await.unwrap();
-        }
+    let server = MockServer::start_tls(acceptor, |request| {
+        assert_eq!(request.header("authorization"), "Bearer of-pod");
+        let page = json!({"items": [pod("10.0.0.1", "Running", "True", "")]});
+        Response::status(200, page.to_string())
     });
+    let port = server.address().port().to_string();
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("token"), "of-pod\n").unwrap();
     let variables = [("KUBERNETES_SERVICE_HOST", "127.0.0.1"), ("KUBERNETES_SERVICE_PORT", &port)];

@@ -7,38 +7,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::{Body, Client, Config, Pieces, Request, Response, Transport};
+use fakes::kv::{Call, KvStore};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
-use http::Method;
 use locks::{Mutex, MutexGuard};
 use model::KvParts;
 use model::history::{Cursor, Origin};
 use serde_json::{Value, json};
 use store::archive::Record;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{sleep, timeout_at};
 
 use super::journal::{Exported, Journal};
 use crate::fixtures::archive_at;
-
-const LOCK_DELAY: Duration = Duration::from_secs(15);
-
-#[derive(Debug, Clone, Default)]
-struct Pair {
-    value: Vec<u8>,
-    flags: u64,
-    session: String,
-    lock_index: u64,
-    modified: u64,
-    /// The end of the lock-delay.
-    free_at: Option<Instant>,
-}
-
-#[derive(Debug)]
-struct Session {
-    ttl: Duration,
-    ends_at: Instant,
-}
 
 /// A check at a local agent.
 #[derive(Debug, Clone, PartialEq)]
@@ -75,11 +56,8 @@ pub(crate) enum Sent {
 
 #[derive(Debug)]
 struct State {
-    keys: BTreeMap<String, Pair>,
-    sessions: BTreeMap<String, Session>,
+    store: KvStore,
     nodes: BTreeMap<String, Node>,
-    index: u64,
-    made: u64,
     are_servers_away: bool,
     sent: Sent,
     /// The time between the chunks of a snapshot.
@@ -108,11 +86,8 @@ struct Line {
 impl Cluster {
     pub(crate) fn new(snapshot: Vec<u8>) -> Self {
         let state = State {
-            keys: BTreeMap::new(),
-            sessions: BTreeMap::new(),
+            store: KvStore::with_timers(),
             nodes: BTreeMap::new(),
-            index: 1,
-            made: 0,
             are_servers_away: false,
             sent: Sent::Whole(snapshot),
             pace: Duration::from_secs(1),
@@ -178,16 +153,16 @@ impl Cluster {
     /// Replaces the whole state, like a restore.
     pub(crate) fn restore(&self) {
         let mut state = self.state();
-        state.keys.clear();
-        state.sessions.clear();
-        state.index += 10;
+        state.store.keys.clear();
+        state.store.sessions.clear();
+        state.store.index += 10;
         self.news.notify_waiters();
     }
 
     /// Replaces the servers by empty ones, whose index starts again.
     pub(crate) fn rebuild(&self) {
         self.restore();
-        self.state().index = 1;
+        self.state().store.index = 1;
     }
 
     pub(crate) fn deny_writes(&self, keys: &'static [&'static str]) {
@@ -195,46 +170,40 @@ impl Cluster {
     }
 
     pub(crate) fn delete(&self, key: &str) {
-        let mut state = self.state();
-        state.keys.remove(key);
-        state.index += 1;
+        self.state().store.delete(key, None);
         self.news.notify_waiters();
     }
 
     /// Writes a key.
     pub(crate) fn set(&self, key: &str, value: &str) {
-        let mut state = self.state();
-        state.index += 1;
-        let modified = state.index;
-        let pair = Pair { value: value.as_bytes().to_vec(), modified, ..Pair::default() };
-        state.keys.insert(key.to_owned(), pair);
+        self.state().store.set(key, value, 0, "");
     }
 
     /// Invalidates the session that holds a key, like a node failure.
     pub(crate) fn invalidate_holder(&self, key: &str) {
         let mut state = self.state();
-        let session = state.keys[key].session.clone();
+        let session = state.store.keys[key].session.clone();
         assert!(!session.is_empty());
-        state.end(&session);
+        state.store.invalidate(&session);
         self.news.notify_waiters();
     }
 
     pub(crate) fn holder(&self, key: &str) -> String {
         let mut state = self.state();
-        state.expire();
-        (state.keys.get(key)).map_or_else(String::new, |pair| pair.session.clone())
+        state.store.expire();
+        (state.store.keys.get(key)).map_or_else(String::new, |pair| pair.session.clone())
     }
 
     pub(crate) fn value(&self, key: &str) -> Option<String> {
         let state = self.state();
-        let pair = state.keys.get(key)?;
+        let pair = state.store.keys.get(key)?;
         Some(String::from_utf8(pair.value.clone()).unwrap())
     }
 
     pub(crate) fn sessions(&self) -> usize {
         let mut state = self.state();
-        state.expire();
-        state.sessions.len()
+        state.store.expire();
+        state.store.sessions.len()
     }
 
     pub(crate) fn services(&self, node: &str) -> Vec<String> {
@@ -255,20 +224,8 @@ impl Cluster {
         (state.asked.iter()).filter(|asked| asked.starts_with(line)).count()
     }
 
-    async fn answer(
-        &self,
-        node: &str,
-        method: &Method,
-        uri: &http::Uri,
-        body: &Bytes,
-    ) -> io::Result<(u16, u64, Answered)> {
-        let path = percent(uri.path());
-        let query: BTreeMap<String, String> = (uri.query().unwrap_or_default())
-            .split('&')
-            .filter(|part| !part.is_empty())
-            .map(|part| part.split_once('=').unwrap_or((part, "")))
-            .map(|(name, value)| (name.to_owned(), percent(value)))
-            .collect();
+    async fn answer(&self, node: &str, call: &Call<'_>) -> io::Result<(u16, u64, Answered)> {
+        let Call { method, path, query, body, .. } = call;
         {
             let mut state = self.state();
             let line = format!("{method} {path}");
@@ -288,7 +245,7 @@ impl Cluster {
             return no_leader();
         }
         if route == Some("export") {
-            let exported = self.export(&query).await;
+            let exported = self.export(call).await;
             return Ok((exported.0, 0, Answered::Export(exported)));
         }
         if let Some(route) = route {
@@ -307,56 +264,46 @@ impl Cluster {
             let place = state.history.as_ref().map(|journal| (journal.origin, journal.end()));
             return Ok((200, 0, Answered::Snapshot(sent, state.pace, place)));
         }
-        if let Some(key) = path.strip_prefix("/v1/kv/") {
-            if *method == Method::GET {
-                return match self.get(key, &query).await {
-                    Some((status, index, text)) => Ok((status, index, Answered::Text(text))),
-                    None => no_leader(),
-                };
-            }
-            let answer = self.put(key, &query, body);
-            self.news.notify_waiters();
-            return Ok((answer.0, 0, Answered::Text(answer.1)));
+        match self.keys_and_sessions(call).await {
+            Some((status, index, text)) => Ok((status, index, Answered::Text(text))),
+            None => no_leader(),
         }
-        let (verb, id) =
-            (path.strip_prefix("/v1/session/").unwrap()).split_once('/').unwrap_or(("create", ""));
-        let answer = self.state().session(verb, id, body);
-        self.news.notify_waiters();
-        Ok((answer.0, 0, Answered::Text(answer.1)))
     }
 
-    async fn export(&self, query: &BTreeMap<String, String>) -> Exported {
-        let upto = query.get("upto").map_or(u64::MAX, |index| index.parse().unwrap());
-        let deadline = deadline(query);
+    async fn export(&self, call: &Call<'_>) -> Exported {
+        let Call { query, deadline, .. } = call;
+        let upto = call.number("upto").unwrap_or(u64::MAX);
         if let Some(stored) = query.get("stored") {
             self.state().history.as_mut().unwrap().report(stored);
         }
         loop {
             let news = self.news.notified();
             let exported = self.state().history.as_ref().unwrap().export(&query["after"], upto);
-            if !exported.3.is_empty() || timeout_at(deadline, news).await.is_err() {
+            if !exported.3.is_empty() || timeout_at(*deadline, news).await.is_err() {
                 return exported;
             }
         }
     }
 
-    async fn get(&self, key: &str, query: &BTreeMap<String, String>) -> Option<(u16, u64, String)> {
-        let after: u64 = query.get("index").map_or(0, |index| index.parse().unwrap());
-        let deadline = deadline(query);
+    /// Returns the status, index and body of the response; `None` if the servers go away first.
+    async fn keys_and_sessions(&self, call: &Call<'_>) -> Option<(u16, u64, String)> {
+        let is_write = call.method != "GET";
+        let key = call.path.strip_prefix("/v1/kv/");
+        if is_write && key.is_some_and(|key| self.state().denied_keys.contains(&key)) {
+            return Some((403, 0, "Permission denied".to_owned()));
+        }
         loop {
             let news = self.news.notified();
             {
                 let mut state = self.state();
-                state.expire();
                 if state.are_servers_away {
                     return None;
                 }
-                if state.index > after || Instant::now() >= deadline {
-                    let index = state.index;
-                    return Some(match state.keys.get(key) {
-                        None => (404, index, String::new()),
-                        Some(pair) => (200, index, pair.shown(key)),
-                    });
+                if let Some((status, text)) = state.store.handle(call) {
+                    if is_write {
+                        self.news.notify_waiters();
+                    }
+                    return Some((status, state.store.index, text));
                 }
             }
             tokio::select! {
@@ -367,139 +314,21 @@ impl Cluster {
             }
         }
     }
-
-    fn put(&self, key: &str, query: &BTreeMap<String, String>, body: &Bytes) -> (u16, String) {
-        let mut state = self.state();
-        state.expire();
-        if state.denied_keys.contains(&key) {
-            return (403, "Permission denied".to_owned());
-        }
-        let mut pair = state.keys.get(key).cloned().unwrap_or_default();
-        let done = if let Some(session) = query.get("acquire") {
-            if !state.sessions.contains_key(session) {
-                return (500, format!("invalid session {session:?}"));
-            }
-            let is_delayed = pair.free_at.is_some_and(|at| at > Instant::now());
-            let is_free = pair.session.is_empty() && !is_delayed;
-            let done = is_free || pair.session == *session;
-            pair.lock_index += u64::from(is_free);
-            pair.session.clone_from(session);
-            done
-        } else if let Some(session) = query.get("release") {
-            let done = pair.session == *session;
-            pair.session.clear();
-            done
-        } else {
-            true
-        };
-        if done {
-            state.index += 1;
-            pair.modified = state.index;
-            pair.value = body.to_vec();
-            pair.flags = query.get("flags").map_or(0, |flags| flags.parse().unwrap());
-            state.keys.insert(key.to_owned(), pair);
-        }
-        (200, done.to_string())
-    }
-}
-
-/// Returns when a blocking query ends.
-fn deadline(query: &BTreeMap<String, String>) -> Instant {
-    let wait =
-        query.get("wait").map_or(0, |wait| wait.strip_suffix("ms").unwrap().parse().unwrap());
-    Instant::now() + Duration::from_millis(wait)
-}
-
-impl Pair {
-    fn shown(&self, key: &str) -> String {
-        json!([{
-            "Key": key,
-            "Value": encoded(&self.value),
-            "Flags": self.flags,
-            "Session": self.session,
-            "LockIndex": self.lock_index,
-            "ModifyIndex": self.modified,
-        }])
-        .to_string()
-    }
-}
-
-/// Encodes a value with base64.
-fn encoded(value: &[u8]) -> String {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::new();
-    for group in value.chunks(3) {
-        let bits = (0..3).fold(0_usize, |bits, at| {
-            bits << 8 | usize::from(group.get(at).copied().unwrap_or_default())
-        });
-        for at in 0..4 {
-            let letter = char::from(LETTERS[bits >> (18 - 6 * at) & 63]);
-            text.push(if at <= group.len() { letter } else { '=' });
-        }
-    }
-    text
 }
 
 impl State {
     fn archive(&self) -> Vec<u8> {
         let mut records = Vec::new();
-        for (key, pair) in &self.keys {
+        for (key, pair) in &self.store.keys {
             let entry = KvParts { key: key.as_bytes(), value: &pair.value, ..KvParts::default() };
             Record::Kv(entry).encode(&mut records);
         }
-        archive_at(self.index, &records)
-    }
-
-    /// Removes expired sessions.
-    fn expire(&mut self) {
-        let now = Instant::now();
-        let over: Vec<String> = (self.sessions.iter())
-            .filter(|(_, session)| session.ends_at <= now)
-            .map(|(id, _)| id.clone())
-            .collect();
-        over.iter().for_each(|id| self.end(id));
-    }
-
-    fn end(&mut self, id: &str) {
-        self.sessions.remove(id);
-        self.index += 1;
-        for pair in self.keys.values_mut().filter(|pair| pair.session == id) {
-            pair.session.clear();
-            pair.modified = self.index;
-            pair.free_at = Some(Instant::now() + LOCK_DELAY);
-        }
-    }
-
-    fn session(&mut self, verb: &str, id: &str, body: &Bytes) -> (u16, String) {
-        self.expire();
-        match verb {
-            "create" => {
-                let session_request: Value = serde_json::from_slice(body).unwrap();
-                assert_eq!(session_request["TTL"], "15s");
-                self.made += 1;
-                let id = format!("session-{}", self.made);
-                let ttl = Duration::from_secs(15);
-                let ends_at = Instant::now() + 2 * ttl;
-                self.sessions.insert(id.clone(), Session { ttl, ends_at });
-                (200, json!({"ID": id}).to_string())
-            }
-            "renew" => match self.sessions.get_mut(id) {
-                Some(session) => {
-                    session.ends_at = Instant::now() + 2 * session.ttl;
-                    (200, json!([{"ID": id, "TTL": "15s"}]).to_string())
-                }
-                None => (404, format!("Session id '{id}' not found")),
-            },
-            _ => {
-                self.end(id);
-                (200, "true".to_owned())
-            }
-        }
+        archive_at(self.store.index, &records)
     }
 }
 
 impl Node {
-    fn answer(&mut self, name: &str, path: &str, body: &Bytes) -> (u16, String) {
+    fn answer(&mut self, name: &str, path: &str, body: &[u8]) -> (u16, String) {
         let (what, id) = match path.rsplit_once('/') {
             Some((what, id)) if what.contains('/') => (what, id),
             _ => (path, ""),
@@ -572,10 +401,9 @@ impl Transport for Line {
             let Body::Whole(body) = body else {
                 panic!("the agent never sends a streamed body");
             };
-            let (method, uri) = (parts.method, parts.uri);
-            let answer = self.cluster.answer(&self.node, &method, &uri, &body);
-            let answer = answer.await?;
-            let (status, index, answered) = answer;
+            let target = parts.uri.path_and_query().unwrap().as_str();
+            let call = Call::new(parts.method.as_str(), target, &body);
+            let (status, index, answered) = self.cluster.answer(&self.node, &call).await?;
             let mut response = http::Response::builder()
                 .status(status)
                 .header("X-Consul-Index", index.to_string());
@@ -622,15 +450,4 @@ fn in_pieces(sent: Sent, pace: Duration) -> Pieces {
         Err(io::Error::other("connection reset by peer"))
     });
     Pieces::new(pieces.chain(end))
-}
-
-fn percent(text: &str) -> String {
-    let mut out = String::new();
-    let mut rest = text;
-    while let Some((before, after)) = rest.split_once('%') {
-        out.push_str(before);
-        out.push(char::from(u8::from_str_radix(&after[..2], 16).unwrap()));
-        rest = &after[2..];
-    }
-    out + rest
 }
