@@ -1,5 +1,7 @@
 //! Binding rules: selects those that match an identity, and collects what they grant.
 
+use std::fmt::Display;
+
 use acl::templates::Template;
 use filter::values::{list_map, text, text_map};
 use filter::{Budget, Compiled, Condition, fields};
@@ -16,6 +18,36 @@ pub const RULES_MAX: usize = 1000;
 
 /// The longest name that a rule binds, in bytes.
 const NAME_MAX: usize = 256;
+
+/// Why a rule grants nothing.
+#[derive(Debug, thiserror::Error)]
+enum RuleError {
+    #[error("invalid BindName: {0}")]
+    BindName(PatternError),
+    #[error("invalid BindName: {name:?} is no valid name of a {bind_type}")]
+    InvalidName { name: Text, bind_type: Text },
+    #[error("invalid BindVars: {0}")]
+    BindVars(PatternError),
+    #[error("BindVars need the BindType templated-policy")]
+    UnusedBindVars,
+    #[error("{0}")]
+    Template(String),
+    #[error("unknown BindType {0:?}")]
+    UnknownType(Text),
+}
+
+/// Why the variables in a pattern can't be replaced.
+#[derive(Debug, thiserror::Error)]
+enum PatternError {
+    #[error("${{ is not closed")]
+    Unclosed,
+    #[error("unknown variable {0:?}")]
+    UnknownVariable(String),
+    #[error("{0} has upper-case letters")]
+    UpperCase(String),
+    #[error("it is longer than {NAME_MAX} bytes")]
+    TooLong,
+}
 
 fn jwt_selectors(condition: Condition<'_>) -> Compiled<Identity> {
     fields!(condition, |identity: &Identity| {
@@ -51,26 +83,26 @@ impl Identity {
     }
 
     /// Replaces each `${…}`. An absent claim is empty, unless `is_strict`.
-    fn interpolate(&self, pattern: &Text, is_strict: bool) -> Result<Text, String> {
+    fn interpolate(&self, pattern: &Text, is_strict: bool) -> Result<Text, PatternError> {
         let (pattern, mut out) = (pattern.to_str_lossy(), Vec::new());
         let mut rest = &*pattern;
         while let Some((before, after)) = rest.split_once("${") {
-            let (variable, after) = after.split_once('}').ok_or("${ is not closed")?;
+            let (variable, after) = after.split_once('}').ok_or(PatternError::Unclosed)?;
             let value = match variable.trim().split_once('.') {
                 Some(("value", name)) => self.values.get(name.as_bytes()),
                 Some(("serviceaccount", name)) => self.account.get(name.as_bytes()),
                 _ => None,
             };
             if value.is_none() && is_strict {
-                return Err(format!("unknown variable {variable:?}"));
+                return Err(PatternError::UnknownVariable(variable.to_owned()));
             }
             // Lowering the case would give "Web" the rights of "web".
             if value.is_some_and(|it| it.to_lowercase() != *it) {
-                return Err(format!("{variable} has upper-case letters"));
+                return Err(PatternError::UpperCase(variable.to_owned()));
             }
             out.extend([before.as_bytes(), value.map_or(&[], Text::as_bytes)].concat());
             if out.len() > NAME_MAX {
-                return Err(format!("it is longer than {NAME_MAX} bytes"));
+                return Err(PatternError::TooLong);
             }
             rest = after;
         }
@@ -104,9 +136,9 @@ pub fn bind<'a>(
 /// # Errors
 /// [`Error::Invalid`] with the cause.
 pub fn validate_rule(rule: &BindingRule, method: &AuthMethod) -> Result<(), Error> {
-    let invalid = |cause: String| Error::Invalid(format!("Invalid Binding Rule: {cause}"));
+    let invalid = |cause: &dyn Display| Error::Invalid(format!("Invalid Binding Rule: {cause}"));
     let mut sample = Identity::default();
-    match Config::parse(method).map_err(invalid)? {
+    match Config::parse(method).map_err(|it| invalid(&it))? {
         Config::Jwt(config) => {
             sample.values.extend(config.values.into_values().map(|name| (name, "a".into())))
         }
@@ -118,28 +150,28 @@ pub fn validate_rule(rule: &BindingRule, method: &AuthMethod) -> Result<(), Erro
         .matches(&rule.selector)
         .map_err(|it| Error::Invalid(format!("invalid Binding Rule: Selector is invalid: {it}")))?;
     add(&mut Privileges::default(), rule, |it| sample.interpolate(it, true), &Text::default())
-        .map_err(invalid)
+        .map_err(|it| invalid(&it))
 }
 
 fn add(
     to: &mut Privileges,
     rule: &BindingRule,
-    interpolate: impl Fn(&Text) -> Result<Text, String>,
+    interpolate: impl Fn(&Text) -> Result<Text, PatternError>,
     datacenter: &Text,
-) -> Result<(), String> {
+) -> Result<(), RuleError> {
     let name = |is_allowed: fn(&u8) -> bool| {
-        let name = interpolate(&rule.bind_name).map_err(|it| format!("invalid BindName: {it}"))?;
+        let name = interpolate(&rule.bind_name).map_err(RuleError::BindName)?;
         let is_valid = (1..=NAME_MAX).contains(&name.len())
             && name.iter().all(|it| b"-_".contains(it) || is_allowed(it));
         if is_valid {
             Ok(name)
         } else {
-            Err(format!("invalid BindName: {name:?} is no valid name of a {}", rule.bind_type))
+            Err(RuleError::InvalidName { name, bind_type: rule.bind_type.clone() })
         }
     };
     let is_template = rule.bind_type == "templated-policy";
     if !is_template && !rule.bind_variable.is_empty() {
-        return Err("BindVars need the BindType templated-policy".to_owned());
+        return Err(RuleError::UnusedBindVars);
     }
     match rule.bind_type.as_bytes() {
         b"service" => to.service_identities.push(ServiceIdentity {
@@ -155,9 +187,8 @@ fn add(
             .policies
             .push(AclLink::by_name(name(|it| it.is_ascii_alphanumeric() || *it == b'/')?)),
         _ if is_template => {
-            let name =
-                interpolate(&rule.bind_variable).map_err(|it| format!("invalid BindVars: {it}"))?;
-            let found = Template::check(&rule.bind_name, &name)?;
+            let name = interpolate(&rule.bind_variable).map_err(RuleError::BindVars)?;
+            let found = Template::check(&rule.bind_name, &name).map_err(RuleError::Template)?;
             let policy = TemplatedPolicy {
                 id: found.id.into(),
                 template: found.name.into(),
@@ -168,7 +199,7 @@ fn add(
                 to.templates.push(policy);
             }
         }
-        _ => return Err(format!("unknown BindType {:?}", rule.bind_type)),
+        _ => return Err(RuleError::UnknownType(rule.bind_type.clone())),
     }
     Ok(())
 }

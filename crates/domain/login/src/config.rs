@@ -49,35 +49,58 @@ pub(crate) struct Kubernetes {
     pub(crate) reviewer: model::Secret,
 }
 
+/// Why the `Config` of an auth method is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConfigError {
+    #[error("Type should be one of: [jwt kubernetes]")]
+    UnknownType,
+    #[error("Config has the unknown key {0:?}")]
+    UnknownKey(Text),
+    #[error("Config.{key} must be {kind}")]
+    WrongKind { key: &'static str, kind: &'static str },
+    #[error("Config.{0} is required")]
+    Missing(&'static str),
+    #[error("Config.{0} maps two claims to the same name")]
+    RepeatedName(&'static str),
+    #[error("Config.{0}: {1}")]
+    Authorities(&'static str, wire::pem::PemError),
+    #[error("Config.JWKSCACert needs JWKSURL, and OIDCDiscoveryCACert needs OIDCDiscoveryURL")]
+    AuthoritiesWithoutUrl,
+    #[error("exactly one of Config.JWKSURL, OIDCDiscoveryURL and JWTValidationPubKeys is required")]
+    NotOneKeySource,
+    #[error("Config.JWTSupportedAlgs has {0:?}; use {known}", known = ALGORITHMS.join(", "))]
+    UnknownAlgorithm(Text),
+    #[error("Config.ServiceAccountJWT is not a valid JWT")]
+    InvalidReviewer,
+}
+
 /// The keys that are not read yet.
 struct Fields<'a>(BTreeMap<Text, (&'a Text, &'a ConfigValue)>);
 
 impl Fields<'_> {
     fn take<T: Default>(
         &mut self,
-        key: &str,
-        kind: &str,
+        key: &'static str,
+        kind: &'static str,
         read: fn(&ConfigValue) -> Option<T>,
-    ) -> Result<T, String> {
+    ) -> Result<T, ConfigError> {
         let Some((_, value)) = self.0.remove(key.to_lowercase().as_bytes()) else {
             return Ok(T::default());
         };
-        read(value).ok_or_else(|| format!("Config.{key} must be {kind}"))
+        read(value).ok_or(ConfigError::WrongKind { key, kind })
     }
 
-    fn text(&mut self, key: &str) -> Result<Text, String> {
+    fn text(&mut self, key: &'static str) -> Result<Text, ConfigError> {
         self.take(key, "a string", |it| {
             if let ConfigValue::Text(it) = it { Some(it.clone()) } else { None }
         })
     }
 
-    fn required(&mut self, key: &str) -> Result<Text, String> {
-        Some(self.text(key)?)
-            .filter(|it| !it.is_empty())
-            .ok_or_else(|| format!("Config.{key} is required"))
+    fn required(&mut self, key: &'static str) -> Result<Text, ConfigError> {
+        Some(self.text(key)?).filter(|it| !it.is_empty()).ok_or(ConfigError::Missing(key))
     }
 
-    fn list(&mut self, key: &str) -> Result<Vec<Text>, String> {
+    fn list(&mut self, key: &'static str) -> Result<Vec<Text>, ConfigError> {
         self.take(key, "a list of strings", |it| match it {
             ConfigValue::List(it) => Some(it.clone()),
             ConfigValue::Text(it) => Some(Vec::from_iter((!it.is_empty()).then(|| it.clone()))),
@@ -85,18 +108,18 @@ impl Fields<'_> {
         })
     }
 
-    fn mappings(&mut self, key: &str) -> Result<BTreeMap<Text, Text>, String> {
+    fn mappings(&mut self, key: &'static str) -> Result<BTreeMap<Text, Text>, ConfigError> {
         let map = self.take(key, "an object of strings", |it| {
             if let ConfigValue::Map(it) = it { Some(it.clone()) } else { None }
         })?;
         if BTreeSet::from_iter(map.values()).len() < map.len() {
-            return Err(format!("Config.{key} maps two claims to the same name"));
+            return Err(ConfigError::RepeatedName(key));
         }
         Ok(map)
     }
 
     /// Reads a leeway in seconds. Zero stands for the default, and a negative one for none.
-    fn leeway(&mut self, key: &str, default: i64) -> Result<i64, String> {
+    fn leeway(&mut self, key: &'static str, default: i64) -> Result<i64, ConfigError> {
         let nanos = self.take(key, "a duration such as \"30s\"", |it| match it {
             ConfigValue::Number(nanos) => Some(*nanos),
             ConfigValue::Text(text) => {
@@ -107,40 +130,37 @@ impl Fields<'_> {
         Ok(if nanos == 0 { default } else { nanos.max(0) / 1_000_000_000 })
     }
 
-    fn authorities(&mut self, key: &str) -> Result<Text, String> {
+    fn authorities(&mut self, key: &'static str) -> Result<Text, ConfigError> {
         let pem = self.text(key)?;
         if !pem.is_empty() {
-            wire::pem::certificates(&pem).map_err(|error| format!("Config.{key}: {error}"))?;
+            wire::pem::certificates(&pem).map_err(|error| ConfigError::Authorities(key, error))?;
         }
         Ok(pem)
     }
 }
 
 impl Config {
-    pub(crate) fn parse(method: &AuthMethod) -> Result<Self, String> {
+    pub(crate) fn parse(method: &AuthMethod) -> Result<Self, ConfigError> {
         let mut fields =
             Fields(method.config.iter().map(|entry| (entry.0.to_lowercase(), entry)).collect());
         let config = match method.kind.as_bytes() {
             b"jwt" => Self::Jwt(Box::new(jwt(&mut fields)?)),
             b"kubernetes" => Self::Kubernetes(kubernetes(&mut fields)?),
-            _ => return Err("Type should be one of: [jwt kubernetes]".to_owned()),
+            _ => return Err(ConfigError::UnknownType),
         };
         match fields.0.into_values().next() {
-            Some((key, _)) => Err(format!("Config has the unknown key {key:?}")),
+            Some((key, _)) => Err(ConfigError::UnknownKey(key.clone())),
             None => Ok(config),
         }
     }
 }
 
-fn jwt(fields: &mut Fields<'_>) -> Result<Jwt, String> {
+fn jwt(fields: &mut Fields<'_>) -> Result<Jwt, ConfigError> {
     let (url, issuer) = (fields.text("JWKSURL")?, fields.text("OIDCDiscoveryURL")?);
     let (for_url, for_issuer) =
         (fields.authorities("JWKSCACert")?, fields.authorities("OIDCDiscoveryCACert")?);
     if (url.is_empty() && !for_url.is_empty()) || (issuer.is_empty() && !for_issuer.is_empty()) {
-        return Err(
-            "Config.JWKSCACert needs JWKSURL, and OIDCDiscoveryCACert needs OIDCDiscoveryURL"
-                .to_owned(),
-        );
+        return Err(ConfigError::AuthoritiesWithoutUrl);
     }
     let fixed = fields.list("JWTValidationPubKeys")?;
     let source = match (url.is_empty(), issuer.is_empty(), fixed.is_empty()) {
@@ -149,14 +169,11 @@ fn jwt(fields: &mut Fields<'_>) -> Result<Jwt, String> {
             KeySource::Discovery { issuer: issuer.to_string(), authorities: for_issuer }
         }
         (true, true, false) => KeySource::Fixed(fixed),
-        _ => return Err(
-            "exactly one of Config.JWKSURL, OIDCDiscoveryURL and JWTValidationPubKeys is required"
-                .to_owned(),
-        ),
+        _ => return Err(ConfigError::NotOneKeySource),
     };
     let mut algorithms = fields.list("JWTSupportedAlgs")?;
     if let Some(name) = algorithms.iter().find(|name| !ALGORITHMS.iter().any(|it| **name == *it)) {
-        return Err(format!("Config.JWTSupportedAlgs has {name:?}; use {}", ALGORITHMS.join(", ")));
+        return Err(ConfigError::UnknownAlgorithm(name.clone()));
     }
     if algorithms.is_empty() {
         algorithms.push("RS256".into());
@@ -174,14 +191,14 @@ fn jwt(fields: &mut Fields<'_>) -> Result<Jwt, String> {
     })
 }
 
-fn kubernetes(fields: &mut Fields<'_>) -> Result<Kubernetes, String> {
+fn kubernetes(fields: &mut Fields<'_>) -> Result<Kubernetes, ConfigError> {
     let host = fields.required("Host")?.to_string();
     let authorities = Some(fields.authorities("CACert")?)
         .filter(|it| !it.is_empty())
-        .ok_or("Config.CACert is required")?;
+        .ok_or(ConfigError::Missing("CACert"))?;
     let reviewer = fields.required(AuthMethod::SECRET_KEY)?;
     if reviewer.split(|byte| *byte == b'.').count() != 3 {
-        return Err("Config.ServiceAccountJWT is not a valid JWT".to_owned());
+        return Err(ConfigError::InvalidReviewer);
     }
     let host = if host.contains("://") { host } else { format!("https://{host}") };
     Ok(Kubernetes {

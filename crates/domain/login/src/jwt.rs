@@ -18,24 +18,26 @@ static PROVIDER: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// Why a JWT is not accepted.
-#[derive(Debug, PartialEq, Eq)]
+/// Why a JWT's signature is not accepted.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Rejection {
     /// None of the keys has signed it. A newer key set may have the key.
+    #[error("no key of the auth method has signed it")]
     NoKey,
-    Invalid(String),
+    #[error("it is malformed, or has the algorithm none or ES512")]
+    Malformed,
+    #[error("its algorithm {0} is not in JWTSupportedAlgs")]
+    Algorithm(String),
 }
 
 /// Returns the claims of a JWT that one of the keys has signed with one of the algorithms.
 pub(crate) fn verify(token: &[u8], algorithms: &[Text], keys: &[Key]) -> Result<Value, Rejection> {
     // It fails only if it is installed already.
     let _ = PROVIDER.install_default();
-    let header = jsonwebtoken::decode_header(token).map_err(|_| {
-        Rejection::Invalid("it is malformed, or has the algorithm none or ES512".to_owned())
-    })?;
+    let header = jsonwebtoken::decode_header(token).map_err(|_| Rejection::Malformed)?;
     let name = format!("{:?}", header.alg);
     if !algorithms.iter().any(|it| *it == *name) {
-        return Err(Rejection::Invalid(format!("its algorithm {name} is not in JWTSupportedAlgs")));
+        return Err(Rejection::Algorithm(name));
     }
     // The claims have other rules here, and another clock.
     let mut validation = Validation::new(header.alg);

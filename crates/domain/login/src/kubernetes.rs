@@ -5,14 +5,15 @@
 use model::{Error, Secret, Text};
 use serde_json::{Value, json};
 
+use crate::Identity;
 use crate::config::Kubernetes;
-use crate::{Identity, Request, Verifier};
+use crate::issuer::{IssuerClient, Request};
 
 /// The annotation that replaces the name of a service account.
 const NAME_ANNOTATION: &str = "consul.hashicorp.com/service-name";
 
 pub(crate) async fn verify(
-    verifier: &Verifier,
+    client: &IssuerClient,
     config: &Kubernetes,
     bearer: &[u8],
 ) -> Result<Identity, Error> {
@@ -23,10 +24,7 @@ pub(crate) async fn verify(
             bearer: config.reviewer.clone(),
             body: body.map(|it| Secret(it.to_string().into())),
         };
-        let response = verifier.fetch(request).await.and_then(|it| {
-            serde_json::from_slice::<Value>(&it).map_err(|_| "the response is not JSON".to_owned())
-        });
-        response.map_err(|cause| {
+        client.fetch_json(request).await.map_err(|cause| {
             Error::Unavailable(format!("cannot ask Kubernetes for {path}: {cause}"))
         })
     };

@@ -6,6 +6,7 @@
 mod binding;
 mod claims;
 mod config;
+mod issuer;
 mod jwt;
 mod keys;
 mod kubernetes;
@@ -15,10 +16,10 @@ mod verifier;
 
 use std::collections::BTreeMap;
 
-use futures::future::BoxFuture;
 use model::Text;
 
 pub use binding::{RULES_MAX, bind, validate_rule};
+pub use issuer::{Fetch, FetchError, Request};
 pub use verifier::{BEARER_MAX, Verifier};
 
 /// What a verified bearer token says, as binding rules see it.
@@ -30,25 +31,6 @@ pub struct Identity {
     lists: BTreeMap<Text, Vec<Text>>,
     /// `serviceaccount.NAME`
     account: BTreeMap<Text, Text>,
-}
-
-/// An HTTP request to an issuer of tokens.
-#[derive(Debug, Clone, Default)]
-pub struct Request {
-    /// The URL.
-    pub url: String,
-    /// The authorities to trust, in PEM; empty for those of the system.
-    pub authorities: Text,
-    /// The bearer token to send, if any.
-    pub bearer: model::Secret,
-    /// The JSON to post; `None` for GET.
-    pub body: Option<model::Secret>,
-}
-
-/// Sends HTTP requests.
-pub trait Fetch: Send + Sync + std::fmt::Debug {
-    /// Returns the body of a successful response, or why there is none. It limits time and size.
-    fn fetch(&self, request: Request) -> BoxFuture<'static, Result<Vec<u8>, String>>;
 }
 
 /// Runs the decoders of untrusted input, for fuzzing.

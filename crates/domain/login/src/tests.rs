@@ -4,13 +4,13 @@ use std::time::Duration;
 use base64_simd::URL_SAFE_NO_PAD as B64;
 use futures::future::BoxFuture;
 use locks::Mutex;
-use model::{AuthMethod, BindingRule, ConfigValue, Text};
+use model::{AuthMethod, BindingRule, ConfigValue, Error, Text};
 use rcgen::PublicKeyData as _;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use serde_json::{Value, json};
 
-use crate::{Fetch, Identity, Request, Verifier, bind, validate_rule};
+use crate::{Fetch, FetchError, Identity, Request, Verifier, bind, validate_rule};
 
 const NOW: i64 = 1_800_000_000;
 
@@ -81,11 +81,8 @@ fn claims(more: &Value) -> Value {
     claims
 }
 
-async fn verify(verifier: &Verifier, method: &AuthMethod, token: &str) -> Result<Identity, String> {
-    verifier
-        .verify(method, token.as_bytes(), NOW.unsigned_abs() * 1000)
-        .await
-        .map_err(|it| it.to_string())
+async fn verify(verifier: &Verifier, method: &AuthMethod, token: &str) -> Result<Identity, Error> {
+    verifier.verify(method, token.as_bytes(), NOW.unsigned_abs() * 1000).await
 }
 
 #[tokio::test]
@@ -112,7 +109,7 @@ async fn forged_and_misdirected_tokens_are_rejected() {
         (with(json!({"exp": null, "iat": null})), "none of the claims"),
         (with(json!({"service": {}})), "no string"),
     ] {
-        let error = verify(&verifier, &method, &token).await.unwrap_err();
+        let error = verify(&verifier, &method, &token).await.unwrap_err().to_string();
         assert!(error.contains(cause), "{cause}: {error}");
     }
     verify(&verifier, &method, &with(json!({"exp": NOW - 60, "aud": ["x", "consul.io"]})))
@@ -138,18 +135,24 @@ async fn matching_rules_add_up() {
     rules.iter().for_each(|rule| validate_rule(rule, &method).unwrap());
     let bound = async |more| {
         let identity = verify(&verifier, &method, &signer.sign("", &claims(&more))).await.unwrap();
-        let it = bind(rules.iter(), &identity, &"dc1".into()).map_err(|it| it.to_string())?;
+        let it = bind(rules.iter(), &identity, &"dc1".into())?;
         let names = (it.service_identities.iter().map(|it| &it.name))
             .chain(it.roles.iter().map(|it| &it.name))
             .chain(it.node_identities.iter().map(|it| &it.name));
-        Ok::<_, String>(names.map(ToString::to_string).collect::<Vec<_>>().join(" "))
+        Ok::<_, Error>(names.map(ToString::to_string).collect::<Vec<_>>().join(" "))
     };
     assert_eq!(bound(json!({"service": "web", "groups": "ops"})).await.unwrap(), "web n");
     assert_eq!(bound(json!({"a": {"n": 7.5}, "groups": ["dev"]})).await.unwrap(), "tasks-7");
-    assert!(bound(json!({"service": "Web"})).await.unwrap_err().contains("upper-case"));
-    assert!(bound(json!({"service": "a\" b"})).await.unwrap_err().contains("no valid name"));
+    assert!(bound(json!({"service": "Web"})).await.unwrap_err().to_string().contains("upper-case"));
+    assert!(
+        bound(json!({"service": "a\" b"})).await.unwrap_err().to_string().contains("no valid name")
+    );
     for (rule, cause) in [
         (rule("", "x", "a"), "unknown BindType"),
+        (
+            rule("", "service", "${value"),
+            "Invalid Binding Rule: invalid BindName: ${ is not closed",
+        ),
         (rule("", "service", "${value.other}"), "invalid BindName"),
         (rule("serviceaccount.name == a", "role", "a"), "Selector is invalid"),
         (rule("", "templated-policy", "builtin/service"), "needs the variable"),
@@ -163,11 +166,11 @@ async fn matching_rules_add_up() {
 struct Issuer(Mutex<(Option<Value>, Vec<String>)>);
 
 impl Fetch for Issuer {
-    fn fetch(&self, request: Request) -> BoxFuture<'static, Result<Vec<u8>, String>> {
+    fn fetch(&self, request: Request) -> BoxFuture<'static, Result<Vec<u8>, FetchError>> {
         let mut state = self.0.lock();
         state.1.push(request.url);
         Box::pin(std::future::ready(
-            state.0.as_ref().map(|it| it.to_string().into_bytes()).ok_or_else(|| "down".to_owned()),
+            state.0.as_ref().map(|it| it.to_string().into_bytes()).ok_or_else(|| "down".into()),
         ))
     }
 }
@@ -232,7 +235,7 @@ async fn kubernetes_names_the_service_account() {
             Some(json!({"status": {"authenticated": is_valid, "user": {"username": user}}}));
         match (verify(&verifier, &method, "token").await, expected) {
             (Ok(identity), Ok(name)) => assert_eq!(identity.account[&Text::from("name")], name),
-            (Err(error), Err(cause)) => assert!(error.contains(cause), "{error}"),
+            (Err(error), Err(cause)) => assert!(error.to_string().contains(cause), "{error}"),
             other => panic!("{other:?}"),
         }
     }

@@ -1,6 +1,5 @@
 //! The requests of auth methods. They follow the address rules of HTTP checks, and no redirect.
 
-use std::error::Error;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +8,7 @@ use futures::future::BoxFuture;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderValue, Method, Response};
 use hyper::body::Incoming;
+use login::FetchError;
 use tokio::runtime::Handle;
 
 use super::exchange::Connection;
@@ -22,8 +22,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The longest response.
 const BODY_MAX: usize = 1 << 20;
-
-type Failure = Box<dyn Error + Send + Sync>;
 
 /// Sends the requests of auth methods.
 #[derive(Debug, Clone)]
@@ -43,7 +41,7 @@ impl Fetcher {
         &self,
         url: &Url,
         authorities: model::Text,
-    ) -> Result<Box<dyn Connection>, Failure> {
+    ) -> Result<Box<dyn Connection>, FetchError> {
         let resolver = &self.shared.resolver;
         let found = resolver.addresses(&url.host, url.port).await?;
         let addresses = if self.allow_link_local { found } else { resolver.permitted(found)? };
@@ -60,7 +58,7 @@ impl Fetcher {
         Ok(Box::new(tls::encrypt(connection, url.server_name(), config).await?))
     }
 
-    async fn send(self, wanted: login::Request) -> Result<Vec<u8>, Failure> {
+    async fn send(self, wanted: login::Request) -> Result<Vec<u8>, FetchError> {
         let url = Url::parse(&wanted.url)?;
         let definition = HttpRequest::default();
         let mut request = RequestParts::new(&definition, None)?
@@ -78,7 +76,7 @@ impl Fetcher {
             request.headers_mut().insert(CONTENT_TYPE, json);
         }
         let connection = self.connect(&url, wanted.authorities).await?;
-        let read = async |mut response: Response<Incoming>| -> Result<Vec<u8>, Failure> {
+        let read = async |mut response: Response<Incoming>| -> Result<Vec<u8>, FetchError> {
             if !response.status().is_success() {
                 return Err(format!("the response has status {}", response.status()).into());
             }
@@ -103,14 +101,14 @@ impl Fetcher {
 }
 
 impl login::Fetch for Fetcher {
-    fn fetch(&self, request: login::Request) -> BoxFuture<'static, Result<Vec<u8>, String>> {
+    fn fetch(&self, request: login::Request) -> BoxFuture<'static, Result<Vec<u8>, FetchError>> {
         // The set aborts the task with the request that waits for it.
         let mut task = tokio::task::JoinSet::new();
         task.spawn_on(tokio::time::timeout(TIMEOUT, self.clone().send(request)), &self.runtime);
         Box::pin(async move {
             match task.join_next().await {
-                Some(Ok(Ok(sent))) => sent.map_err(|error| error.to_string()),
-                _ => Err(format!("no response within {TIMEOUT:?}")),
+                Some(Ok(Ok(sent))) => sent,
+                _ => Err(format!("no response within {TIMEOUT:?}").into()),
             }
         })
     }
