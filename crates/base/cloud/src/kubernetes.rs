@@ -3,8 +3,10 @@
 //! "Organizing Cluster Access Using kubeconfig Files" and "Accessing the Kubernetes API from a Pod". The crate `kube` would
 //! add the generated types of the whole API to a program that lists pods.
 
+mod error;
 mod exec;
 mod kubeconfig;
+mod section;
 #[cfg(test)]
 mod tests;
 mod yaml;
@@ -19,8 +21,10 @@ use rustls::pki_types::ServerName;
 use serde_json::Value;
 use tls::{Authorities, ExpectedName, InsecureServerVerifier, ServerVerifier};
 
+use self::error::{AUTHORITY, SetupError};
+use self::section::read_text;
 use crate::http::{ErrorDetails, client_builder};
-use crate::{Error, Secret, Variables, is_visible_ascii, read_file};
+use crate::{Error, Secret, Variables, is_visible_ascii};
 
 /// The name of the service in errors.
 pub const SERVICE: &str = "the Kubernetes API server";
@@ -71,7 +75,7 @@ impl ApiServer {
     ) -> Result<Self, Error> {
         let (cluster, user) = match kubeconfig::read(&files(kubeconfig, variables)) {
             Ok((cluster, _, Some(plugin))) => {
-                let user = plugin.run(&cluster).await.map_err(Error::Credentials)?;
+                let user = plugin.run(&cluster).await?;
                 (cluster, user)
             }
             Ok((cluster, user, None)) => (cluster, user),
@@ -85,14 +89,13 @@ impl ApiServer {
                 found
             }
         };
-        Self::new(&cluster, user).map_err(Error::Credentials)
+        Ok(Self::new(&cluster, user)?)
     }
 
-    fn new(cluster: &Cluster, user: User) -> Result<Self, String> {
+    fn new(cluster: &Cluster, user: User) -> Result<Self, SetupError> {
         let scheme = if cluster.server.contains("://") { "" } else { "https://" };
-        // The URL isn't shown, because it may contain a password.
         let url = Url::parse(&format!("{scheme}{}", cluster.server))
-            .map_err(|error| format!("invalid URL of the Kubernetes API server: {error}"))?;
+            .map_err(|error| SetupError::Url(error.to_string()))?;
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let is_loopback =
             host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
@@ -100,17 +103,16 @@ impl ApiServer {
         // As with kubectl, credentials never cross a network in plain text.
         let user = if is_encrypted || is_loopback { user } else { User::default() };
         if user.token.as_ref().is_some_and(|token| !is_visible_ascii(token.reveal())) {
-            return Err("the Kubernetes token is empty or has invalid characters".to_owned());
+            return Err(SetupError::Token);
         }
         let builder = client_builder(tls_config(cluster, &user, is_encrypted)?);
         let builder = match &cluster.proxy_url {
-            Some(proxy) => {
-                builder.proxy(reqwest::Proxy::all(proxy.reveal()).map_err(|_| "invalid proxy-url")?)
-            }
+            Some(proxy) => builder
+                .proxy(reqwest::Proxy::all(proxy.reveal()).map_err(|_| SetupError::ProxyUrl)?),
             None if is_loopback || !is_encrypted => builder.no_proxy(),
             None => builder,
         };
-        let http = builder.build().map_err(|error| error.without_url().to_string())?;
+        let http = builder.build().map_err(|error| SetupError::Client(error.without_url()))?;
         Ok(Self { url: url.as_str().trim_end_matches('/').to_owned(), http, user })
     }
 
@@ -144,17 +146,15 @@ fn files(named: Option<&Path>, variables: &Variables) -> Vec<PathBuf> {
     }
 }
 
-fn in_cluster(account_dir: &Path, variables: &Variables) -> Result<(Cluster, User), String> {
+fn in_cluster(account_dir: &Path, variables: &Variables) -> Result<(Cluster, User), SetupError> {
     let (Some(host), Some(port)) =
         (variables.get("KUBERNETES_SERVICE_HOST"), variables.get("KUBERNETES_SERVICE_PORT"))
     else {
-        return Err(
-            "this is no pod (KUBERNETES_SERVICE_HOST or KUBERNETES_SERVICE_PORT is not set)".into(),
-        );
+        return Err(SetupError::NoPod);
     };
     let read = |name: &str| {
         read_text(&account_dir.join(name))
-            .map_err(|error| format!("the pod has no service account ({error})"))
+            .map_err(|error| SetupError::NoServiceAccount(Box::new(error)))
     };
     let host = if host.contains(':') { format!("[{host}]") } else { host };
     let user = User { token: Some(Secret::new(read("token")?.trim())), ..User::default() };
@@ -162,47 +162,44 @@ fn in_cluster(account_dir: &Path, variables: &Variables) -> Result<(Cluster, Use
     Ok((Cluster { server, authorities: Some(read("ca.crt")?), ..Cluster::default() }, user))
 }
 
-fn read_text(path: &Path) -> Result<String, String> {
-    read_file(path).map_err(|error| format!("{}: {error}", path.display()))
-}
-
 fn tls_config(
     cluster: &Cluster,
     user: &User,
     is_encrypted: bool,
-) -> Result<rustls::ClientConfig, String> {
+) -> Result<rustls::ClientConfig, SetupError> {
     if !is_encrypted {
-        return crate::http::tls_config(false).map_err(|error| error.to_string());
+        return Ok(crate::http::tls_config(false)?);
     }
     let builder = rustls::ClientConfig::builder_with_provider(tls::provider())
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?
+        .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(verifier(cluster)?);
     let Some((certificate, key)) = &user.identity else {
         return Ok(builder.with_no_client_auth());
     };
     let chain = wire::pem::certificates(certificate.as_bytes())
-        .map_err(|error| format!("the Kubernetes client certificate: {error}"))?;
-    let key = wire::pem::private_key(key.reveal().as_bytes())
-        .map_err(|error| format!("the Kubernetes client key: {error}"))?;
+        .map_err(|error| SetupError::ClientCertificate(error.to_string()))?;
+    let key = wire::pem::private_key(key.reveal().as_bytes()).map_err(SetupError::ClientKey)?;
     builder
         .with_client_auth_cert(chain, key)
-        .map_err(|error| format!("the Kubernetes client certificate: {}", tls::reason(&error)))
+        .map_err(|error| SetupError::ClientCertificate(tls::reason(&error)))
 }
 
-fn verifier(cluster: &Cluster) -> Result<Arc<dyn ServerCertVerifier>, String> {
-    const SOURCE: &str = "the certificate authority of the Kubernetes cluster";
+fn verifier(cluster: &Cluster) -> Result<Arc<dyn ServerCertVerifier>, SetupError> {
     if cluster.skips_verification {
         return Ok(Arc::new(InsecureServerVerifier::new()));
     }
     let authorities = match &cluster.authorities {
-        None => Authorities::from_system().map_err(|error| error.to_string())?,
+        None => Authorities::from_system()?,
         Some(pem) => {
-            let mut authorities = Authorities::new(SOURCE);
+            let mut authorities = Authorities::new(AUTHORITY);
             let certificates = wire::pem::certificates(pem.as_bytes());
-            for certificate in certificates.map_err(|error| format!("{SOURCE}: {error}"))? {
-                authorities.add(certificate).map_err(|error| format!("{SOURCE}: {error}"))?;
+            for certificate in
+                certificates.map_err(|error| SetupError::Authority(error.to_string()))?
+            {
+                authorities
+                    .add(certificate)
+                    .map_err(|error| SetupError::Authority(error.to_string()))?;
             }
             authorities
         }
@@ -211,7 +208,7 @@ fn verifier(cluster: &Cluster) -> Result<Arc<dyn ServerCertVerifier>, String> {
         None => ExpectedName::Dialled,
         Some(name) => ServerName::try_from(name.clone())
             .map(ExpectedName::Fixed)
-            .map_err(|_| format!("tls-server-name {name:?} can't be the name in a certificate"))?,
+            .map_err(|_| SetupError::ServerName(name.clone()))?,
     };
     Ok(Arc::new(ServerVerifier::new(authorities, expected)))
 }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::kubeconfig::Section;
+use super::error::SetupError;
+use super::section::Section;
 use super::{Cluster, User};
 use crate::{Secret, command};
 
@@ -21,9 +22,9 @@ pub(super) struct Plugin {
 }
 
 impl Plugin {
-    pub(super) fn read(section: Section<'_>) -> Result<Self, String> {
+    pub(super) fn read(section: Section<'_>) -> Result<Self, SetupError> {
         let required = |field: &str| {
-            section.text(field).ok_or_else(|| section.problem(&format!("exec.{field} is not set")))
+            section.text(field).ok_or_else(|| section.unset(&format!("exec.{field}")))
         };
         let program = match required("command")? {
             path if path.contains('/') => section.path(path).to_string_lossy().into_owned(),
@@ -40,17 +41,17 @@ impl Plugin {
     }
 
     /// Runs the program, which can't ask questions, and returns the credentials that it prints.
-    pub(super) async fn run(&self, cluster: &Cluster) -> Result<User, String> {
+    pub(super) async fn run(&self, cluster: &Cluster) -> Result<User, SetupError> {
         let request = self.request(cluster).to_string();
         let variables = self.variables.iter().map(|(name, value)| (&name[..], &value[..]));
         let variables: Vec<_> = variables.chain([("KUBERNETES_EXEC_INFO", &request[..])]).collect();
         let output = command::run_words(&self.words, &variables, TIMEOUT).await;
-        let output = output.map_err(|error| format!("the kubeconfig's exec plugin: {error}"))?;
+        let output = output.map_err(SetupError::Plugin)?;
         let output: Value = serde_json::from_slice(&output).unwrap_or_default();
         let field = |name: &str| output["status"][name].as_str().filter(|text| !text.is_empty());
         let identity = field("clientCertificateData").zip(field("clientKeyData"));
         if identity.is_none() && field("token").is_none() {
-            return Err(format!("{} printed neither a token nor a certificate", self.words[0]));
+            return Err(SetupError::PluginOutput { program: self.words[0].clone() });
         }
         Ok(User {
             token: field("token").map(Secret::new),

@@ -26,15 +26,14 @@ users:
 }
 
 /// Opens the files `a` and `b` through `KUBECONFIG`, and returns the URL and the authorization of a request.
-async fn request(a: &str, b: &str) -> Result<String, String> {
+async fn request(a: &str, b: &str) -> Result<String, Error> {
     let dir = tempfile::tempdir().unwrap();
     for (name, text) in [("a", a), ("b", b), ("token", "from-file\n")] {
         fs::write(dir.path().join(name), text).unwrap();
     }
     let list = format!("{0}/missing:{0}/a:{0}/b", dir.path().display());
     let variables = Variables::from([("KUBECONFIG", &list[..])]);
-    let server = ApiServer::open(None, dir.path(), &variables).await;
-    let server = server.map_err(|error| error.to_string())?;
+    let server = ApiServer::open(None, dir.path(), &variables).await?;
     assert!(!format!("{server:?}").replace("<hidden>", "").contains("hidden"));
     let request = server.get("/api").build().unwrap();
     let authorization = request.headers().get("authorization").map(|it| it.to_str().unwrap());
@@ -90,7 +89,7 @@ async fn errors_name_the_cause_and_no_secret() {
         (user("auth-provider: {name: oidc}"), "auth-provider is not supported"),
         (user("exec: {apiVersion: v, command: echo, args: [hidden]}"), "echo printed neither"),
     ] {
-        let error = request(&text, "").await.unwrap_err();
+        let error = request(&text, "").await.unwrap_err().to_string();
         assert!(error.contains(expected) && !error.contains("hidden"), "{error}");
     }
 }
@@ -100,7 +99,7 @@ fn a_pod_uses_its_service_account() {
     let dir = tempfile::tempdir().unwrap();
     let variables =
         Variables::from([("KUBERNETES_SERVICE_HOST", "::1"), ("KUBERNETES_SERVICE_PORT", "443")]);
-    let error = in_cluster(dir.path(), &variables).unwrap_err();
+    let error = in_cluster(dir.path(), &variables).unwrap_err().to_string();
     assert!(error.starts_with("the pod has no service account"), "{error}");
     fs::write(dir.path().join("token"), "t\n").unwrap();
     fs::write(dir.path().join("ca.crt"), "pem").unwrap();
@@ -114,6 +113,11 @@ fn aliases_are_expanded_within_bounds() {
     assert_eq!(parsed, Ok(json!({"a": {"b": "1", "c": null}, "d": {"b": "1", "c": "null"}})));
     let level = |n: usize| format!("- &a{} [{}]\n", n + 1, format!("*a{n},").repeat(9));
     let growing = format!("- &a0 x\n{}", (0..12).map(level).collect::<String>());
-    assert_eq!(yaml::parse(&growing).unwrap_err(), "its aliases expand to too much data");
-    assert!(yaml::parse(&"- ".repeat(100)).unwrap_err().starts_with("nested more than"));
+    assert_eq!(
+        yaml::parse(&growing).unwrap_err().to_string(),
+        "its aliases expand to too much data"
+    );
+    assert!(
+        yaml::parse(&"- ".repeat(100)).unwrap_err().to_string().starts_with("nested more than")
+    );
 }

@@ -13,8 +13,19 @@ const COPIED_MAX: usize = 4 << 20;
 
 const VALUE_SIZE: usize = size_of::<Value>();
 
-/// Parses `text`. Scalars other than null become strings. The error quotes nothing, since the text has secrets.
-pub(super) fn parse(text: &str) -> Result<Value, String> {
+/// Why a text can't be parsed. It quotes nothing, since the text has secrets.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum YamlError {
+    #[error("invalid YAML in line {line}")]
+    Invalid { line: usize },
+    #[error("nested more than {DEPTH_MAX} levels deep")]
+    TooDeep,
+    #[error("its aliases expand to too much data")]
+    TooLarge,
+}
+
+/// Parses `text`. Scalars other than null become strings.
+pub(super) fn parse(text: &str) -> Result<Value, YamlError> {
     let events = Parser::new_from_str(text);
     Reader { events, anchors: BTreeMap::new(), copied: 0 }.next(0).map(Option::unwrap_or_default)
 }
@@ -27,14 +38,13 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     /// Returns the next value; `None` at the end of a collection or of the text.
-    fn next(&mut self, depth: usize) -> Result<Option<Value>, String> {
+    fn next(&mut self, depth: usize) -> Result<Option<Value>, YamlError> {
         if depth > DEPTH_MAX {
-            return Err(too_deep());
+            return Err(YamlError::TooDeep);
         }
         let (value, anchor) = loop {
             let Some(event) = self.events.next() else { return Ok(None) };
-            let invalid = |line| format!("invalid YAML in line {line}");
-            match event.map_err(|error| invalid(error.marker().line()))?.0 {
+            match event.map_err(|error| YamlError::Invalid { line: error.marker().line() })?.0 {
                 Event::Nothing | Event::StreamStart | Event::DocumentStart(_) => {}
                 Event::StreamEnd | Event::DocumentEnd | Event::SequenceEnd | Event::MappingEnd => {
                     return Ok(None);
@@ -61,16 +71,16 @@ impl Reader<'_> {
         Ok(Some(value))
     }
 
-    fn items(&mut self, depth: usize) -> Result<Vec<Value>, String> {
+    fn items(&mut self, depth: usize) -> Result<Vec<Value>, YamlError> {
         std::iter::from_fn(|| self.next(depth + 1).transpose()).collect()
     }
 
     /// Counts a copy of `value` at this depth against the limits.
-    fn charge(&mut self, value: &Value, depth: usize) -> Result<(), String> {
+    fn charge(&mut self, value: &Value, depth: usize) -> Result<(), YamlError> {
         self.copied += VALUE_SIZE + value.as_str().map_or(0, str::len);
         match value {
-            _ if depth > DEPTH_MAX => Err(too_deep()),
-            _ if self.copied > COPIED_MAX => Err("its aliases expand to too much data".to_owned()),
+            _ if depth > DEPTH_MAX => Err(YamlError::TooDeep),
+            _ if self.copied > COPIED_MAX => Err(YamlError::TooLarge),
             Value::Array(items) => items.iter().try_for_each(|it| self.charge(it, depth + 1)),
             Value::Object(members) => members.iter().try_for_each(|(key, it)| {
                 self.copied += key.len();
@@ -79,10 +89,6 @@ impl Reader<'_> {
             _ => Ok(()),
         }
     }
-}
-
-fn too_deep() -> String {
-    format!("nested more than {DEPTH_MAX} levels deep")
 }
 
 /// Builds an object from alternating keys and values. The key `<<` merges another mapping.
