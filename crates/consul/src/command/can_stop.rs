@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail};
 use client::{AutopilotState, Client, QueryOptions};
 use gocompat::GoDuration;
+use model::member_tags::MemberTags;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -79,23 +80,29 @@ async fn decide(
         let attempt = async {
             let age = began.elapsed();
             let state = client.autopilot_state(options).await?;
+            let is_peer = state.servers.values().any(|server| is_named(server, node));
             // A node outside of the Raft configuration has no vote, but a typing error must not pass as one.
             is_known = is_known
-                || state.servers.values().any(|server| is_named(server, node))
+                || is_peer
                 || (client.catalog_nodes(options).await?.value.iter())
                     .any(|it| it.node.eq_ignore_ascii_case(node));
-            Ok::<_, client::Error>(Tally::of(&state, node, age))
+            let is_stranger = !is_peer && is_running_server(client, options, node).await?;
+            Ok::<_, client::Error>((!is_stranger).then(|| Tally::of(&state, node, age)))
         };
         let (reason, limit) = match timeout(ATTEMPT_TIMEOUT, attempt).await {
+            Ok(Ok(None)) => (
+                anyhow!("it is a server that this leader doesn't count; see `consul doctor`"),
+                wait,
+            ),
             Ok(Ok(_)) if !is_known => {
                 bail!("no node has this name, or the token may not read it");
             }
-            Ok(Ok(tally)) if tally.confirmed >= tally.quorum() => return Ok(tally),
-            Ok(Ok(tally)) if tally.healthy >= tally.quorum() => (
+            Ok(Ok(Some(tally))) if tally.confirmed >= tally.quorum() => return Ok(tally),
+            Ok(Ok(Some(tally))) if tally.healthy >= tally.quorum() => (
                 anyhow!("too few of the other voters have responded to the leader lately"),
                 wait.max(CONFIRMATION_MAX),
             ),
-            Ok(Ok(tally)) => (anyhow!("{tally}"), wait),
+            Ok(Ok(Some(tally))) => (anyhow!("{tally}"), wait),
             Ok(Err(error)) => {
                 (anyhow!(error).context("the health of the servers is unknown"), wait)
             }
@@ -106,6 +113,20 @@ async fn decide(
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Whether the agent's pool has an alive server of this name. It may be a voter of another generation.
+async fn is_running_server(
+    client: &Client,
+    options: &QueryOptions,
+    node: &str,
+) -> Result<bool, client::Error> {
+    const ALIVE: u8 = 1;
+    Ok(client.agent_members(false).await?.iter().any(|it| {
+        let tags = MemberTags::parse(&it.tags);
+        let is_there = options.datacenter.is_empty() || tags.is_in(&options.datacenter);
+        it.name.eq_ignore_ascii_case(node) && it.status == ALIVE && tags.is_server() && is_there
+    }))
 }
 
 fn is_named(server: &Value, node: &str) -> bool {
@@ -213,6 +234,9 @@ mod tests {
     fn doubts_and_unknown_names_fail() {
         let mock = MockAgent::tcp(|request| match &*request.line {
             "GET /v1/catalog/nodes" => MockResponse::ok("[]"),
+            "GET /v1/agent/members" => {
+                MockResponse::ok(r#"[{"Name":"copy","Status":1,"Tags":{"role":"consul"}}]"#)
+            }
             "GET /v1/operator/autopilot/state" => {
                 MockResponse::ok(serde_json::to_vec(&state("up up dead")).unwrap())
             }
@@ -222,6 +246,7 @@ mod tests {
             ("s0 -wait=1ms", "the quorum is 2; not healthy: s2"),
             ("s9 -wait=1h", "no node has this name"),
             ("s2 -datacenter=east", "No cluster leader"),
+            ("copy", "a server that this leader doesn't count"),
             ("s2 s1", "one node"),
         ] {
             let (status, output) = mock.run("operator can-stop", arguments);
