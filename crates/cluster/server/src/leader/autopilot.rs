@@ -13,6 +13,7 @@ use model::{AutopilotConfig, ClusterHealth, RaftServer, ServerHealth, StateLooku
 use tokio::time::Instant;
 
 use crate::directory::{self, ServerInfo};
+use crate::generation;
 use crate::leader::comparison::Comparisons;
 use crate::leadership::LeaderTracker;
 use crate::local::LocalServer;
@@ -117,9 +118,13 @@ impl Autopilot {
             }
         }
         let status = self.local.consensus.status();
+        let alive = generation::generations_in(gossip, &self.local.config.datacenter);
         for server in directory::servers(gossip, &self.local.config.datacenter) {
             let mut peers = status.voters.iter().chain(&status.learners);
+            // The leader of another generation would take the departure for an operator's, and give up a voter.
+            let other = self.local.generations.other_of(gossip, &server.name);
             if server.status == Status::Failed
+                && other.is_none_or(|it| !alive.contains_key(&it))
                 && !peers.any(|peer| Some(peer.id) == server.id || peer.name == server.name)
             {
                 tracing::info!("autopilot: forcing failed server '{}' to leave", server.name);

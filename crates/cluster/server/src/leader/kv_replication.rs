@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use model::{
-    Command, CommandResponse, Error, Index, KvCursor, KvPage, KvPass, KvReplicationOp,
-    ReadRequest, ReadResponse, Text,
+    Command, CommandResponse, Error, Index, KvCursor, KvPage, KvPass, KvReplicationOp, ReadRequest,
+    ReadResponse, Text,
 };
 use protocol::FeatureLevel;
 use rpc::{Consistency, Hop, ReadOptions, ServerError};

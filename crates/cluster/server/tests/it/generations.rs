@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use consensus::NodeId;
 use futures::FutureExt as _;
-use model::KvGet;
+use model::{AutopilotConfig, AutopilotSet, Command, KvGet};
 use protocol::GenerationId;
 use rpc::Consistency;
 use server::{BootstrapMode, GossipContext, KeepError, RecoveryError, WallClock};
@@ -193,6 +193,21 @@ async fn a_copy_fences_nothing_until_an_operator_chooses() {
     assert_eq!(env.servers[&1].keep_generation(kept).await.unwrap(), ["server-4"]);
     sleep(SETTLE).await;
     env.assert_one_history(&[4], "first").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_autopilot_of_a_copy_leaves_the_failed_servers_of_the_original_alone() {
+    let mut env = three_servers().await;
+    env.rebuild(4).await;
+    env.join(4).await;
+    sleep(2 * SETTLE).await;
+    let config = AutopilotConfig { cleanup_dead_servers: true, ..AutopilotConfig::default() };
+    let rules = Command::AutopilotSet(Box::new(AutopilotSet { config, cas: None }));
+    env.write(4, rules).await.unwrap();
+    env.kill_all(&[3]).await;
+    sleep(10 * SETTLE).await;
+    assert_eq!(env.pool[&1].member("server-3").unwrap().status, gossip::Status::Failed);
+    assert_eq!(env.servers[&1].status().log.voters.len(), 3);
 }
 
 #[tokio::test(start_paused = true)]
