@@ -33,6 +33,8 @@ pub struct Agent {
     pub hashicorp: Hashicorp,
     /// The id of each generation that alive servers have, and their names.
     pub generations: Vec<(String, Vec<String>)>,
+    /// Whether it is a client agent that has no server to send requests to.
+    pub uses_no_server: bool,
 }
 
 /// The state of a takeover from HashiCorp's servers. The default is that there is none.

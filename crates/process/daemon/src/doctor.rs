@@ -26,7 +26,7 @@ use config::Settings;
 use doctor::{Finding, facts};
 use futures::FutureExt as _;
 use model::Text;
-use rpc::Cluster;
+use rpc::{Cluster, RemoteBackend};
 use tokio::sync::Semaphore;
 
 pub use consensus::disk::RESERVE_FILE;
@@ -59,6 +59,8 @@ pub async fn examine_files(data_dir: Option<&Path>, settings: Option<&Settings>)
 pub(crate) struct Examiner {
     pub(crate) reporter: Arc<Reporter>,
     pub(crate) cluster: Cluster,
+    /// The servers of a client agent.
+    pub(crate) remote: Option<RemoteBackend>,
     pub(crate) agent: Agent,
     pub(crate) limits: Limits,
     pub(crate) protection: Protection,
@@ -103,6 +105,7 @@ impl Examiner {
             security,
             hashicorp,
             generations,
+            uses_no_server: self.remote.as_ref().is_some_and(|it| it.servers().all().is_empty()),
         }
     }
 }

@@ -37,6 +37,13 @@ pub(super) fn clusters(facts: &Agent) -> Option<Finding> {
 
 /// Finds servers whose histories differ since a recovery, a rebuild or their founding.
 pub(super) fn generations(facts: &Agent) -> Option<Finding> {
+    if let ([(id, _)], true) = (&facts.generations[..], facts.uses_no_server) {
+        let message =
+            format!("this agent uses none of the alive servers, which have generation {id}");
+        return Some(Critical.finding("generations", message).remedy(format!(
+            "If its log says that it has used a newer one, run `consul operator keep-generation {id}` on one of them"
+        )));
+    }
     (facts.generations.len() > 1).then(|| {
         let sides = facts.generations.iter().map(|(id, names)| format!("{id} [{}]", list(names)));
         let message = format!("the servers have different histories, those of generations {}", list(sides));

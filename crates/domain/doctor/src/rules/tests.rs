@@ -36,6 +36,7 @@ fn healthy() -> Agent {
         security: Default::default(),
         hashicorp: Default::default(),
         generations: Vec::new(),
+        uses_no_server: false,
         client: None,
         servers: peers.iter().map(server).collect(),
         catalog: Ok(Catalog::default()),
@@ -239,6 +240,10 @@ fn faults_beside_a_leader() {
             (
                 |it| it.generations = ["a", "b"].map(|id| (id.into(), vec!["s1".into()])).into(),
                 "CRITICAL  generations: the servers have different histories, those of generations a [s1], b [s1]",
+            ),
+            (
+                |it| (it.generations, it.uses_no_server) = (vec![("a".into(), Vec::new())], true),
+                "CRITICAL  generations: this agent uses none of the alive servers",
             ),
             (|it| drop(it.servers.pop()), "0 more of 3 voters may fail: s2 does not respond"),
             (

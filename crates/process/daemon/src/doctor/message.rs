@@ -55,6 +55,7 @@ pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
     doctor::diagnose_agent(&Agent {
         hashicorp: Default::default(),
         generations: Vec::new(),
+        uses_no_server: false,
         client: None,
         security: Default::default(),
         servers: bytes.split(|it| *it == b'\n').take(5).map(server).collect(),

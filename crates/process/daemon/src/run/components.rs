@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::local::{self, LocalTasks};
-use super::node::Node;
+use super::node::{Node, Role};
 use super::open_files::{http_config, rpc_config};
 use super::tasks::spawn_until;
 use super::tokens::TokenStore;
@@ -88,6 +88,10 @@ impl Components {
         let examiner = Examiner {
             reporter: Arc::clone(&node.reporter),
             cluster: node.cluster.clone(),
+            remote: match &node.role {
+                Role::Client(remote) => Some(remote.clone()),
+                Role::Server(_) => None,
+            },
             agent: agent.clone(),
             limits: Limits::new(settings, &limits),
             protection: Protection::new(
