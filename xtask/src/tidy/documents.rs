@@ -67,9 +67,13 @@ fn looks_like_a_path(tree: &Tree, name: &str) -> bool {
         .iter()
         .any(|ending| name.len() > ending.len() && name.ends_with(ending));
     match name.trim_end_matches('/').split_once('/') {
-        Some((first, _)) => {
+        Some((first, rest)) => {
+            // Crates have common words as names, so `hashicorp/consul` is no path, but `hashicorp/src` is one.
+            let second = rest.split('/').next().unwrap_or(rest);
+            let is_folder = |name: &str| below_crates(name).any(|it| tree.folders.contains(&it));
             ours || tree.folders.contains(first)
-                || below_crates(first).any(|it| tree.folders.contains(&it))
+                || is_folder(&format!("{first}/{second}"))
+                || (is_folder(first) && matches!(second, "src" | "tests"))
         }
         None => ours,
     }
@@ -123,7 +127,7 @@ mod tests {
 
     #[test]
     fn texts_that_are_no_project_paths_are_ignored() {
-        let document = "# A\n`/v1/kv/foo` `application/json` `data/raft` `meta.json` `a.b::c` `x/<name>.rs` `--out x.rs`\n";
+        let document = "# A\n`/v1/kv/foo` `application/json` `data/raft` `store/NAME` `cluster/NAME` `meta.json` `a.b::c` `x/<name>.rs` `--out x.rs`\n";
         assert_eq!(findings(document), Vec::<String>::new());
     }
 
