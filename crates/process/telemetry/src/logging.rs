@@ -301,6 +301,7 @@ fn component<'a>(metadata: &'a Metadata<'_>) -> &'a str {
     let target = metadata.target();
     match target.split_once("::").map_or(target, |(name, _)| name) {
         "config" | "daemon" | "telemetry" => "consul",
+        "discovery" => "agent",
         "tls" if target.starts_with("tls::connections") => "rpc",
         "tls" => "x509",
         name => name,
