@@ -227,7 +227,7 @@ mod tests {
     #[test]
     fn only_dependencies_on_members_are_edges() {
         let metadata = r#"{"workspace_root": "/x", "packages": [
-            {"name": "store", "manifest_path": "/x/crates/cluster/store/Cargo.toml", "dependencies": [
+            {"name": "store", "manifest_path": "/x/crates/domain/store/Cargo.toml", "dependencies": [
                 {"name": "model", "kind": null, "path": "/x/model"},
                 {"name": "testkit", "kind": "dev", "path": "/x/testkit"},
                 {"name": "store", "kind": "dev", "path": "/x/store"},
