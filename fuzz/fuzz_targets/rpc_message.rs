@@ -6,8 +6,11 @@ use protocol::handshake::{self, Hello};
 use protocol::{Call, FeatureLevel, Reply, Response, SnapshotRequest};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    let _ =
-        (handshake::welcome(bytes, protocol::FeatureLevel::NEWEST), Hello::FIRST.outcome(bytes), SnapshotRequest::decode(bytes));
+    let _ = (
+        handshake::welcome(bytes, protocol::FeatureLevel::NEWEST),
+        Hello::FIRST.outcome(bytes),
+        SnapshotRequest::decode(bytes),
+    );
     let splice = [Splice { at: 0, removed: 0, inserted: bytes.into() }];
     let lists =
         [Rows::Instances(Vec::new()), Rows::Entries(Vec::new()), Rows::Services(Vec::new())];
