@@ -19,6 +19,13 @@ fn lock(servers: &Servers, change: impl FnOnce(&mut LockOptions)) -> Lock {
     Lock::new(&servers.client(), options)
 }
 
+/// Returns a lock whose session has a short TTL, for tests on paused time.
+fn short_lived_lock(servers: &Servers) -> Lock {
+    let mut options = LockOptions::new(KEY);
+    options.new_session.ttl = Some(Duration::from_millis(300));
+    Lock::new(&servers.direct_client(), options)
+}
+
 async fn acquire(lock: &Lock) -> Result<HeldLock, LockError> {
     timeout(DEADLINE, lock.acquire()).await.unwrap()
 }
@@ -206,12 +213,10 @@ async fn a_lock_that_cannot_be_monitored_is_lost() {
     assert!(held.is_held());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lock_whose_session_cannot_be_renewed_is_lost() {
     let servers = Servers::start();
-    let contender = lock(&servers, |options| {
-        options.new_session.ttl = Some(Duration::from_millis(300));
-    });
+    let contender = short_lived_lock(&servers);
     servers.fail("PUT /v1/session/renew", usize::MAX, Fault::Silence);
     let held = acquire(&contender).await.unwrap();
     assert_eq!(lost(&held).await, Loss::Session(SessionEnd::Expired));
@@ -252,13 +257,11 @@ async fn a_session_may_hold_several_locks() {
     assert_eq!(lost(&a).await, Loss::Taken);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_contender_notices_that_its_session_has_ended() {
     let servers = Servers::start();
-    let holder = acquire(&lock(&servers, |_| ())).await.unwrap();
-    let contender = lock(&servers, |options| {
-        options.new_session.ttl = Some(Duration::from_millis(300));
-    });
+    let holder = acquire(&short_lived_lock(&servers)).await.unwrap();
+    let contender = short_lived_lock(&servers);
     servers.fail("PUT /v1/session/renew/session-2", usize::MAX, Fault::Status(500));
     let why = acquire(&contender).await.unwrap_err();
     assert!(matches!(why, LockError::Session(SessionEnd::Expired)), "{why}");

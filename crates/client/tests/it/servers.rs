@@ -1,11 +1,13 @@
 //! Fake servers with keys and sessions, in one process, which fail on request.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Client, Config};
-use fakes::http::{MockServer, Request, Response};
+use client::{Body, Client, Config, Pieces, Transport};
+use fakes::http::{MockServer, Response};
 use fakes::kv::{Call, KvStore};
+use futures::future::BoxFuture;
 use locks::{Mutex, MutexGuard};
 use serde_json::Value;
 use tokio::sync::Notify;
@@ -53,7 +55,16 @@ impl Servers {
         let shared = Arc::<Shared>::default();
         let serving = Arc::clone(&shared);
         let server = MockServer::start_async(move |request| {
-            Box::pin(Arc::clone(&serving).respond(request.clone()))
+            let (serving, request) = (Arc::clone(&serving), request.clone());
+            Box::pin(async move {
+                match serving.respond(&request.method, &request.target, &request.body).await {
+                    Some(Reply { status, index, body }) => {
+                        let headers = [("X-Consul-Index", &*index.to_string())];
+                        Response::with_headers(status, &headers, body.as_bytes())
+                    }
+                    None => Response::raw(""),
+                }
+            })
         });
         Self { server, shared }
     }
@@ -61,6 +72,11 @@ impl Servers {
     pub(crate) fn client(&self) -> Client {
         let address = self.server.address().to_string().parse().unwrap();
         Client::new(Config { address, ..Config::default() }).unwrap()
+    }
+
+    /// Returns a client that needs no socket, for tests on paused time. That time would pass while a socket is waited for.
+    pub(crate) fn direct_client(&self) -> Client {
+        Client::with_transport(Direct(Arc::clone(&self.shared)), Config::default()).unwrap()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -139,20 +155,49 @@ impl Servers {
     }
 }
 
+/// A response of the servers.
+struct Reply {
+    status: u16,
+    index: u64,
+    body: String,
+}
+
+/// A transport that calls the servers in the caller's task.
+#[derive(Debug)]
+struct Direct(Arc<Shared>);
+
+impl Transport for Direct {
+    fn send(&self, request: client::Request) -> BoxFuture<'_, io::Result<client::Response>> {
+        let (head, body) = request.into_parts();
+        let Body::Whole(body) = body else { panic!("no request here streams its body") };
+        Box::pin(async move {
+            let target = head.uri.path_and_query().unwrap().as_str();
+            let reply = self.0.respond(head.method.as_str(), target, &body).await;
+            let Reply { status, index, body } = reply.ok_or(io::ErrorKind::ConnectionReset)?;
+            let body = Pieces::new(futures::stream::iter([Ok(body.into())]));
+            let response = http::Response::builder().status(status).header("X-Consul-Index", index);
+            Ok(response.body(body).unwrap())
+        })
+    }
+}
+
 impl Shared {
-    async fn respond(self: Arc<Self>, request: Request) -> Response {
-        let call = Call::new(&request.method, &request.target, &request.body);
-        match self.fault(&request.line()) {
-            Some(Fault::Silence) => Response::never(),
-            Some(Fault::Status(status)) => Response::status(status, "injected fault"),
+    /// Returns the response to a request; `None` if the connection breaks.
+    async fn respond(&self, method: &str, target: &str, body: &[u8]) -> Option<Reply> {
+        let call = Call::new(method, target, body);
+        match self.fault(&format!("{method} {target}")) {
+            Some(Fault::Silence) => std::future::pending().await,
+            Some(Fault::Status(status)) => {
+                Some(Reply { status, index: 0, body: "injected fault".to_owned() })
+            }
             Some(Fault::LostAnswer) => {
                 self.try_handle(&call);
-                Response::raw("")
+                None
             }
             None => loop {
                 let news = self.news.notified();
-                if let Some(response) = self.try_handle(&call) {
-                    return response;
+                if let Some(reply) = self.try_handle(&call) {
+                    return Some(reply);
                 }
                 let _ = timeout_at(call.deadline, news).await;
             },
@@ -173,11 +218,10 @@ impl Shared {
     }
 
     /// Carries out a request, unless it is a blocking query that has to wait.
-    fn try_handle(&self, call: &Call<'_>) -> Option<Response> {
+    fn try_handle(&self, call: &Call<'_>) -> Option<Reply> {
         let store = &mut self.state.lock().store;
         let (status, body) = store.handle(call)?;
         self.news.notify_waiters();
-        let index = store.index.to_string();
-        Some(Response::with_headers(status, &[("X-Consul-Index", &index)], body.as_bytes()))
+        Some(Reply { status, index: store.index, body })
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use client::{NewSession, Session, SessionBehavior, SessionEnd, WriteOptions};
 use serde_json::json;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::servers::{DEADLINE, Fault, Servers};
 
@@ -13,7 +13,8 @@ const SHORT: Duration = Duration::from_millis(300);
 
 async fn open(servers: &Servers, ttl: Option<Duration>) -> Session {
     let new_session = NewSession { name: "test".to_owned(), ttl, ..NewSession::default() };
-    let opened = Session::open(&servers.client(), &new_session, &WriteOptions::default()).await;
+    let opened =
+        Session::open(&servers.direct_client(), &new_session, &WriteOptions::default()).await;
     opened.unwrap()
 }
 
@@ -65,7 +66,7 @@ async fn requests_for_sessions() {
     assert_eq!(servers.requests().last().unwrap(), "PUT /v1/session/renew/a%2Fb");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_is_renewed_until_it_is_closed() {
     let servers = Servers::start();
     let session = open(&servers, Some(Duration::from_millis(200))).await;
@@ -81,7 +82,7 @@ async fn a_session_is_renewed_until_it_is_closed() {
     timeout(Duration::from_millis(20), session.ended()).await.unwrap_err();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_survives_temporary_failures() {
     let servers = Servers::start();
     servers.fail("PUT /v1/session/renew", 3, Fault::Status(500));
@@ -91,24 +92,23 @@ async fn a_session_survives_temporary_failures() {
     assert!(session.is_alive());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_that_is_gone_has_ended() {
     let servers = Servers::start();
     let session = open(&servers, Some(SHORT)).await;
     servers.invalidate(session.id());
-    // On a machine that stalls, it may expire first.
-    assert!(matches!(end(&session).await, SessionEnd::Gone | SessionEnd::Expired));
+    assert_eq!(end(&session).await, SessionEnd::Gone);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_that_cannot_be_renewed_has_ended_before_its_time() {
     for fault in [Fault::Status(500), Fault::Silence, Fault::LostAnswer] {
         let servers = Servers::start();
         servers.fail("PUT /v1/session/renew", usize::MAX, fault);
-        let opened = std::time::Instant::now();
+        let opened = Instant::now();
         let session = open(&servers, Some(SHORT)).await;
         assert_eq!(end(&session).await, SessionEnd::Expired, "{fault:?}");
-        assert!(opened.elapsed() >= SHORT * 9 / 10, "{fault:?}");
+        assert!((SHORT * 9 / 10..SHORT).contains(&opened.elapsed()), "{fault:?}");
         // There was more than one attempt, even if one got no response.
         let tries = servers.requests().len() - 1;
         assert!(tries >= 2, "{fault:?}: {tries}");
