@@ -36,6 +36,15 @@ pub struct Member {
     pub status: u8,
 }
 
+impl Member {
+    /// The status of a member that runs.
+    pub const ALIVE: u8 = 1;
+    /// The status of a member that runs and has announced that it leaves.
+    pub const LEAVING: u8 = 2;
+    /// The status of a member that has stopped without leaving.
+    pub const FAILED: u8 = 4;
+}
+
 /// A service of the agent's node, as the agent sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]

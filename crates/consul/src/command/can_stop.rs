@@ -121,11 +121,13 @@ async fn is_running_server(
     options: &QueryOptions,
     node: &str,
 ) -> Result<bool, client::Error> {
-    const ALIVE: u8 = 1;
     Ok(client.agent_members(false).await?.iter().any(|it| {
         let tags = MemberTags::parse(&it.tags);
         let is_there = options.datacenter.is_empty() || tags.is_in(&options.datacenter);
-        it.name.eq_ignore_ascii_case(node) && it.status == ALIVE && tags.is_server() && is_there
+        it.name.eq_ignore_ascii_case(node)
+            && it.status == client::Member::ALIVE
+            && tags.is_server()
+            && is_there
     }))
 }
 

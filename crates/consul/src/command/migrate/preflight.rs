@@ -13,13 +13,6 @@ use super::journal::{Plan, Stage};
 use super::{Section, cluster};
 use crate::command::snapshot::printable;
 
-/// The statuses of a member that runs.
-pub(super) const ALIVE: u8 = 1;
-pub(super) const LEAVING: u8 = 2;
-
-/// The status of a member that has stopped without leaving.
-const FAILED: u8 = 4;
-
 /// The most addresses that are tried in each pool.
 const CONTACTS_MAX: usize = 8;
 
@@ -93,7 +86,7 @@ pub(super) fn is_client(member: &Member) -> bool {
 }
 
 fn contacts<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<String> {
-    let alive = members.filter(|it| it.status == ALIVE);
+    let alive = members.filter(|it| it.status == Member::ALIVE);
     let addresses = alive.filter_map(|it| {
         Some(SocketAddr::new(it.addr.parse::<IpAddr>().ok()?, it.port).to_string())
     });
@@ -170,8 +163,8 @@ pub(super) async fn check(
     }
     for Member { name, status, .. } in &new.members {
         match *status {
-            ALIVE => {}
-            FAILED => section.missing.push(format!(
+            Member::ALIVE => {}
+            Member::FAILED => section.missing.push(format!(
                 "{name} on the new side doesn't run; start it, or remove it there with 'consul force-leave'"
             )),
             _ => section.changes.push(format!("{name} has left the new side, or was removed")),
@@ -335,7 +328,7 @@ fn compare(old: &Side, new: &Side) -> Section {
                 .to_owned(),
         );
     }
-    let alive = old.members.iter().filter(|it| it.status == ALIVE);
+    let alive = old.members.iter().filter(|it| it.status == Member::ALIVE);
     let releases = BTreeSet::from_iter(
         alive.filter_map(|it| it.tags.get("build")?.split(':').next()).filter(|it| !it.is_empty()),
     );

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::freeze::{self, names};
 use super::journal::{DIR, Journal, Plan, Stage};
-use super::preflight::{self, ALIVE, LEAVING};
+use super::preflight;
 use super::{INCOMPLETE, print};
 use crate::command::outcome::{Failure, OK, Status};
 use crate::command::snapshot::printable;
@@ -424,7 +424,11 @@ impl Takeover {
     async fn remove(&self, name: &str, is_wan: bool) -> Result<bool, client::Error> {
         match self.restored.agent_members(is_wan).await?.iter().find(|it| it.name == name) {
             None => Ok(true),
-            Some(member) if [ALIVE, LEAVING].contains(&member.status) => Ok(false),
+            Some(member)
+                if [client::Member::ALIVE, client::Member::LEAVING].contains(&member.status) =>
+            {
+                Ok(false)
+            }
             Some(_) if is_wan => {
                 self.restored.agent_force_leave_wan(name, true).await.map(|()| true)
             }
