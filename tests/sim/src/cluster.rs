@@ -627,8 +627,19 @@ impl Cluster {
         self.flip_in(slot, name);
     }
 
+    /// Flips a bit in the first entries of the oldest segment of a stopped server.
+    pub(crate) fn flip_early(&mut self, slot: usize) {
+        if let Some(oldest) = self.slots[slot].storage.segments().first() {
+            self.flip_before(slot, oldest, 1 << 10);
+        }
+    }
+
     /// Flips a random bit in the written part of a file.
     pub(crate) fn flip_in(&mut self, slot: usize, name: &str) {
+        self.flip_before(slot, name, usize::MAX);
+    }
+
+    fn flip_before(&mut self, slot: usize, name: &str, end: usize) {
         let host = &mut self.slots[slot];
         let length = host.storage.read(name).map_or(0, |bytes| {
             bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
@@ -636,7 +647,7 @@ impl Cluster {
         if length == 0 {
             return;
         }
-        let offset = self.rng.random_range(0..length);
+        let offset = self.rng.random_range(0..length.min(end));
         let bit = self.rng.random_range(0..8);
         if host.storage.damage(name, offset, 1 << bit) {
             self.world.record("flip", || format!("server {slot}, {name} at {offset} of {length}"));

@@ -126,9 +126,18 @@ impl Operator<'_> {
         if self.happens(0.5) {
             let slot = self.pick(&self.machines.clone());
             self.cluster.crash(slot, true).await;
-            self.cluster.flip(slot);
             self.may_stop.push(slot);
-            return self.start(slot).await;
+            if self.happens(0.5) {
+                self.cluster.flip(slot);
+                return self.start(slot).await;
+            }
+            // Little is left after early damage. No leader repairs it for a while, and readers meet what is left.
+            self.cluster.flip_early(slot);
+            self.cut_off(&[slot]);
+            self.start(slot).await?;
+            self.pause(3_000..8_000).await;
+            self.cluster.network.heal();
+            return Ok(());
         }
         self.cluster.crash(followers[0], true).await;
         for _ in 0..2 {
