@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use model::{Locality, Service, ServiceAddress, ServicePort};
+use model::{Locality, Service, ServiceAddress, ServiceDetails, ServicePort};
 
 use crate::Form::Rpc;
 use crate::table::{Layout, Row as _, Table, table};
@@ -22,6 +22,8 @@ const _: fn(&Service) = |service| {
         modify_index: _,
         details: _,
     } = service;
+    let ServiceDetails { weights: _, tagged_addresses: _, socket_path: _, ports: _, locality: _ } =
+        service.details();
 };
 
 // Anti-entropy tells nil from empty. Agents have nil for no `Meta`, and an empty map for no `TaggedAddresses`.

@@ -1,7 +1,7 @@
 //! The fields of a service that few instances set: weights, tagged addresses, socket, named ports and locality.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use serde::{Deserialize, Serialize};
 
@@ -52,20 +52,33 @@ pub type ServiceAddresses = BTreeMap<Text, ServiceAddress>;
 /// The fields behind [`Service::details`], of which at least one differs from its default.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ServiceDetails {
-    weights: Weights,
-    tagged_addresses: ServiceAddresses,
+    /// The weights in SRV records.
+    pub weights: Weights,
+    /// Further addresses, such as `wan`.
+    pub tagged_addresses: ServiceAddresses,
+    /// The path of the Unix socket on which it listens; empty for none.
     #[serde(default, skip_serializing_if = "crate::is_default")]
-    socket_path: Text,
+    pub socket_path: Text,
+    /// The named ports.
     #[serde(default, skip_serializing_if = "crate::is_default")]
-    ports: Vec<ServicePort>,
+    pub ports: Vec<ServicePort>,
+    /// The region and the zone; empty for none.
     #[serde(default, skip_serializing_if = "crate::is_default")]
-    locality: Locality,
+    pub locality: Locality,
 }
 
 impl Service {
+    /// Returns the rare fields, with their defaults if none is set.
+    ///
+    /// Code that must not lose a field takes the result apart without `..`, so that a new field stops the compiler there.
+    pub fn details(&self) -> &ServiceDetails {
+        static DEFAULTS: LazyLock<ServiceDetails> = LazyLock::new(ServiceDetails::default);
+        self.details.as_deref().unwrap_or_else(|| &DEFAULTS)
+    }
+
     /// Returns the weights.
     pub fn weights(&self) -> Weights {
-        self.details.as_ref().map(|details| details.weights).unwrap_or_default()
+        self.details().weights
     }
 
     /// Sets the weights.
@@ -75,8 +88,7 @@ impl Service {
 
     /// Returns the tagged addresses.
     pub fn tagged_addresses(&self) -> &ServiceAddresses {
-        static NONE: ServiceAddresses = ServiceAddresses::new();
-        self.details.as_ref().map_or(&NONE, |details| &details.tagged_addresses)
+        &self.details().tagged_addresses
     }
 
     /// Sets the tagged addresses.
@@ -96,7 +108,7 @@ impl Service {
 
     /// Returns the path of the Unix socket on which it listens; empty for none.
     pub fn socket_path(&self) -> &[u8] {
-        self.details.as_ref().map(|details| details.socket_path.as_bytes()).unwrap_or_default()
+        self.details().socket_path.as_bytes()
     }
 
     /// Sets the path of the socket.
@@ -106,7 +118,7 @@ impl Service {
 
     /// Returns the named ports.
     pub fn ports(&self) -> &[ServicePort] {
-        self.details.as_ref().map(|details| details.ports.as_slice()).unwrap_or_default()
+        &self.details().ports
     }
 
     /// Sets the named ports. Without another [`port`](Self::port) the default becomes that, for all who know only one.
@@ -119,7 +131,7 @@ impl Service {
 
     /// Returns the locality, if it is set.
     pub fn locality(&self) -> Option<&Locality> {
-        Some(&self.details.as_ref()?.locality).filter(|it| !it.is_empty())
+        Some(&self.details().locality).filter(|it| !it.is_empty())
     }
 
     /// Sets the locality.
@@ -129,7 +141,10 @@ impl Service {
 
     /// Returns whether it has a socket path, named ports or a locality.
     pub fn has_placement(&self) -> bool {
-        !self.socket_path().is_empty() || !self.ports().is_empty() || self.locality().is_some()
+        // A new field needs a feature level, and a form without it for older members.
+        let ServiceDetails { weights: _, tagged_addresses: _, socket_path, ports, locality } =
+            self.details();
+        !socket_path.is_empty() || !ports.is_empty() || !locality.is_empty()
     }
 
     /// Removes socket path, named ports and locality, and returns whether one was set.

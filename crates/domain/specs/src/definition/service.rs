@@ -1,6 +1,8 @@
 //! The description of a service: its fields as they are written, and the definition that they result in.
 
-use model::{Locality, Service, ServiceAddresses, ServicePort, Text, TextMap, Weights};
+use model::{
+    Locality, Service, ServiceAddresses, ServiceDetails, ServicePort, Text, TextMap, Weights,
+};
 
 use super::CheckDefinition;
 use super::field::{Field, Slot, fields};
@@ -83,6 +85,8 @@ impl From<ServiceFields> for Service {
 
 impl From<&Service> for ServiceFields {
     fn from(service: &Service) -> Self {
+        let ServiceDetails { weights, tagged_addresses, socket_path, ports, locality } =
+            service.details();
         Self {
             id: service.id.to_string(),
             name: service.name.to_string(),
@@ -91,11 +95,11 @@ impl From<&Service> for ServiceFields {
             port: service.port,
             enable_tag_override: service.enable_tag_override,
             meta: service.meta.clone(),
-            weights: service.weights(),
-            tagged_addresses: service.tagged_addresses().clone(),
-            socket_path: String::from_utf8_lossy(service.socket_path()).into_owned(),
-            ports: service.ports().to_vec(),
-            locality: service.locality().cloned().unwrap_or_default(),
+            weights: *weights,
+            tagged_addresses: tagged_addresses.clone(),
+            socket_path: String::from_utf8_lossy(socket_path.as_bytes()).into_owned(),
+            ports: ports.clone(),
+            locality: locality.clone(),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{SERF_HEALTH, Service, Text};
+use model::{SERF_HEALTH, Service, ServiceDetails, Text};
 
 use super::{DEFINITION_BYTES_MAX, DEREGISTER_AFTER_MIN, FOREVER, ITEMS_MAX, NAME_BYTES_MAX};
 use crate::definition::{CheckDefinition, CheckKind};
@@ -34,16 +34,21 @@ pub(super) fn validate_service(service: &Service) -> Result<(), LocalError> {
         modify_index: _,
         details: _,
     } = service;
+    let ServiceDetails { weights: _, tagged_addresses, socket_path, ports, locality } =
+        service.details();
     let names = [id, name, address];
     let tags = tags.iter().flatten();
     let meta = meta.iter().flat_map(|(name, value)| [name, value]);
-    let tagged = service.tagged_addresses().iter().flat_map(|(tag, it)| [tag, &it.address]);
-    let ports = service.ports().iter().map(|it| &it.name);
-    let locality = service.locality().into_iter().flat_map(|it| [&it.region, &it.zone]);
+    let tagged = tagged_addresses.iter().flat_map(|(tag, it)| [tag, &it.address]);
+    let ports = ports.iter().map(|it| &it.name);
+    let locality = Some(locality)
+        .filter(|it| !it.is_empty())
+        .into_iter()
+        .flat_map(|it| [&it.region, &it.zone]);
     let texts = tags.chain(meta).chain(tagged).chain(ports).chain(locality);
     // Each item has some overhead.
     let size: usize = texts.map(|text| text.len() + 8).sum();
-    validate_sizes("service", &service.id, &names, size + service.socket_path().len())
+    validate_sizes("service", &service.id, &names, size + socket_path.len())
 }
 
 /// Validates the id and the size of a check.

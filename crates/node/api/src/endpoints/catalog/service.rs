@@ -1,9 +1,9 @@
 //! A service's fields in the HTTP API: the decoder, the encoders and the `ContentHash`.
 //!
-//! The functions take [`Service`] apart without `..`, so the compiler stops at each one that would lose a new field.
+//! The functions take [`Service`] and its details apart without `..`, so the compiler stops at each one that would lose a new field.
 //! The agent's registrations take their fields from [`agent::definition::ServiceFields`].
 
-use model::{Instance, Service, ServicePort, Text, Weights};
+use model::{Instance, Service, ServiceDetails, ServicePort, Text, Weights};
 
 use super::fields::{
     read_addresses, read_meta, read_ports, read_service_locality, read_weights,
@@ -90,17 +90,19 @@ impl EncodeRow for Service {
             o.field("Meta", meta);
         }
         if !format.is_legacy {
-            o.field("Weights", &self.weights());
-            if !self.tagged_addresses().is_empty() {
-                o.field("TaggedAddresses", self.tagged_addresses());
+            let ServiceDetails { weights, tagged_addresses, socket_path, ports, locality } =
+                self.details();
+            o.field("Weights", weights);
+            if !tagged_addresses.is_empty() {
+                o.field("TaggedAddresses", tagged_addresses);
             }
-            if !self.socket_path().is_empty() {
-                o.field("SocketPath", &Lossy(self.socket_path()));
+            if !socket_path.is_empty() {
+                o.field("SocketPath", &Lossy(socket_path.as_bytes()));
             }
-            if !self.ports().is_empty() {
-                o.field("Ports", self.ports());
+            if !ports.is_empty() {
+                o.field("Ports", ports.as_slice());
             }
-            if let Some(locality) = self.locality() {
+            if !locality.is_empty() {
                 o.field("Locality", locality);
             }
         }
@@ -139,17 +141,19 @@ impl EncodeRow for ServiceNode<'_> {
             o.field("ServiceMeta", meta);
         }
         if !format.is_legacy {
-            o.field("ServiceWeights", &service.weights());
-            if !service.tagged_addresses().is_empty() {
-                o.field("ServiceTaggedAddresses", service.tagged_addresses());
+            let ServiceDetails { weights, tagged_addresses, socket_path, ports, locality } =
+                service.details();
+            o.field("ServiceWeights", weights);
+            if !tagged_addresses.is_empty() {
+                o.field("ServiceTaggedAddresses", tagged_addresses);
             }
-            if !service.socket_path().is_empty() {
-                o.field("ServiceSocketPath", &Lossy(service.socket_path()));
+            if !socket_path.is_empty() {
+                o.field("ServiceSocketPath", &Lossy(socket_path.as_bytes()));
             }
-            if !service.ports().is_empty() {
-                o.field("ServicePorts", service.ports());
+            if !ports.is_empty() {
+                o.field("ServicePorts", ports.as_slice());
             }
-            if let Some(locality) = service.locality() {
+            if !locality.is_empty() {
                 o.field("ServiceLocality", locality);
             }
         }
@@ -193,12 +197,13 @@ pub(crate) fn content_hash(service: &Service) -> String {
         modify_index: _,
         details: _,
     } = service;
-    let weights = service.weights();
+    let ServiceDetails { weights, tagged_addresses, socket_path, ports, locality } =
+        service.details();
     let weights = [
         ("Passing", integer(weights.passing.into())),
         ("Warning", integer(weights.warning.into())),
     ];
-    let addresses = service.tagged_addresses().iter().map(|(tag, it)| {
+    let addresses = tagged_addresses.iter().map(|(tag, it)| {
         let fields = [("Address", fnv(&it.address)), ("Port", integer(it.port))];
         (tag, structure("ServiceAddress", &fields))
     });
@@ -209,7 +214,7 @@ pub(crate) fn content_hash(service: &Service) -> String {
         ("Meta", map(meta.iter().map(|(key, value)| (key, fnv(value))))),
         ("Port", integer(*port)),
         ("Address", fnv(address)),
-        ("SocketPath", fnv(service.socket_path())),
+        ("SocketPath", fnv(socket_path)),
         ("TaggedAddresses", map(addresses)),
         ("Weights", structure("AgentWeights", &weights)),
         ("EnableTagOverride", flag(*enable_tag_override)),
@@ -218,12 +223,12 @@ pub(crate) fn content_hash(service: &Service) -> String {
     fields
         .extend(["CreateIndex", "ModifyIndex", "Proxy", "Connect"].map(|name| (name, integer(0))));
     // The hash of Consul 1.21 lacks these two, but their changes must end a blocking query.
-    if !service.ports().is_empty() {
-        let ports = service.ports().iter();
-        let values = ports.flat_map(|it| [fnv(&it.name), integer(it.port), flag(it.is_default)]);
+    if !ports.is_empty() {
+        let values =
+            ports.iter().flat_map(|it| [fnv(&it.name), integer(it.port), flag(it.is_default)]);
         fields.push(("Ports", list(values)));
     }
-    if let Some(locality) = service.locality() {
+    if !locality.is_empty() {
         fields.push(("Locality", pair(fnv(&locality.region), fnv(&locality.zone))));
     }
     format!("{:x}", structure("AgentService", &fields))
