@@ -85,7 +85,7 @@ mod tests {
     /// Answers like a server of an earlier level.
     fn answer(server: FeatureLevel, message: &[u8]) -> Vec<u8> {
         let decodes = match server {
-            FeatureLevel::Five => return welcome(message, server).unwrap().1,
+            FeatureLevel::Five | FeatureLevel::Six => return welcome(message, server).unwrap().1,
             FeatureLevel::Four => format1::call::decode(message).is_ok(),
             FeatureLevel::Three => compact::from_slice::<(IgnoredAny, Request)>(message).is_ok(),
             _ => compact::from_slice::<(Hop, Request)>(message).is_ok(),
@@ -96,10 +96,15 @@ mod tests {
 
     #[test]
     fn a_caller_finds_the_level_of_each_release() {
-        use FeatureLevel::{Five, Four, One, Three, Two};
-        for (server, agreed, messages) in
-            [(Five, Five, 1), (Four, Four, 1), (Three, Three, 2), (Two, Two, 2), (One, Two, 2)]
-        {
+        use FeatureLevel::{Five, Four, One, Six, Three, Two};
+        for (server, agreed, messages) in [
+            (Six, Six, 1),
+            (Five, Five, 1),
+            (Four, Four, 1),
+            (Three, Three, 2),
+            (Two, Two, 2),
+            (One, Two, 2),
+        ] {
             let mut outcome = Outcome::Again(Hello::FIRST);
             let mut count = 0;
             while let Outcome::Again(hello) = outcome {

@@ -23,14 +23,16 @@ pub enum FeatureLevel {
     Four,
     /// Tagged fields, and the comparison of the servers' states; `docs/guides/upgrades.md` lists the features.
     Five,
+    /// Backups by the servers; `docs/guides/upgrades.md` lists the features.
+    Six,
 }
 
 impl FeatureLevel {
     /// All levels, in order.
-    const ALL: [Self; 5] = [Self::One, Self::Two, Self::Three, Self::Four, Self::Five];
+    const ALL: [Self; 6] = [Self::One, Self::Two, Self::Three, Self::Four, Self::Five, Self::Six];
 
     /// The level of this program.
-    pub const NEWEST: Self = Self::Five;
+    pub const NEWEST: Self = Self::Six;
 
     /// The gossip tag in which a server announces its level.
     pub const TAG: &str = "_level";
@@ -43,6 +45,7 @@ impl FeatureLevel {
             Self::Three => "0.2.0",
             Self::Four => "0.3.0",
             Self::Five => "0.4.0",
+            Self::Six => "0.5.0",
         }
     }
 
@@ -54,6 +57,7 @@ impl FeatureLevel {
             Self::Three => 3,
             Self::Four => 4,
             Self::Five => 5,
+            Self::Six => 6,
         }
     }
 

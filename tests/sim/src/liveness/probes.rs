@@ -44,7 +44,7 @@ impl Probe {
     pub(super) fn start(slot: usize, agent: Agent, world: &World, tasks: &mut JoinSet<()>) -> Self {
         let mut watchers = Vec::new();
         for consistency in [Consistency::Default, Consistency::Stale] {
-            for is_subscription in [false, agent.level == FeatureLevel::NEWEST] {
+            for is_subscription in [false, agent.level >= FeatureLevel::Five] {
                 let (watcher, (seen, names)) =
                     (Watcher { consistency, is_subscription }, watch::channel(BTreeSet::new()));
                 tasks.spawn(watcher.run(agent.cluster.clone(), seen));

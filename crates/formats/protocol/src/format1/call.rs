@@ -101,15 +101,16 @@ mod tests {
 
     #[test]
     fn a_server_gets_what_its_level_decodes() {
-        use FeatureLevel::{Five, Four, One, Three, Two};
+        use FeatureLevel::{Four, One, Three, Two};
+        let own = FeatureLevel::NEWEST;
         for (hop, server, announced, has_source) in [
             (crate::Hop::First, Two, One, false),
             (crate::Hop::Forwarded, Two, One, false),
-            (crate::Hop::First, Three, Five, false),
-            (crate::Hop::Forwarded, Three, Five, false),
+            (crate::Hop::First, Three, own, false),
+            (crate::Hop::Forwarded, Three, own, false),
             (crate::Hop::Wan, Three, Three, false),
-            (crate::Hop::First, Four, Five, true),
-            (crate::Hop::Wan, Four, Five, true),
+            (crate::Hop::First, Four, own, true),
+            (crate::Hop::Wan, Four, own, true),
         ] {
             let source = Some(Source::UnixSocket("a.dc1".into()));
             let sent = Call { source, ..Call::new(hop, Request::Ping) };
