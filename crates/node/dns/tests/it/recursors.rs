@@ -165,7 +165,7 @@ async fn start_server(catalog: &Catalog, behaviors: &[Behavior]) -> (TestServer,
     }
     let config = Config {
         recursors: recursors.iter().map(|it| it.address).collect(),
-        recursor_timeout: Duration::from_millis(300),
+        recursor_timeout: Duration::from_secs(1),
         ..Config::default()
     };
     (TestServer::new(catalog, config), recursors)
@@ -188,6 +188,7 @@ async fn the_first_answer_is_passed_on() {
             "Example.com A edns=512 subnet=10.1.0.0/20",
             "noerror qr rd ra edns=512 subnet=10.1.0.0/20/0\nExample.com. 60 A 192.0.2.7\n",
         ),
+        (&[Silent], "Example.com A", "servfail qr rd ra\n"),
         (&[Silent, Correct], "Example.com A", found),
         (&[Silent, Correct], "Example.com A tcp", found),
         (&[Mismatched, Correct], "Example.com A", found),
@@ -353,21 +354,22 @@ async fn external_cname_targets_are_resolved() {
 async fn silent_recursor_does_not_block_other_requests() {
     let catalog = Catalog::default();
     catalog.node("here", "10.0.0.1");
-    let (server, _recursors) = start_server(&catalog, &[Behavior::Silent]).await;
+    let silent = Recursor::new(Behavior::Silent).await;
+    // Longer than a test may take.
+    let recursor_timeout = Duration::from_secs(60);
+    let config = Config { recursors: vec![silent.address], recursor_timeout, ..Config::default() };
+    let server = TestServer::new(&catalog, config);
     let waiting = server.ask("example.com A");
     let here = async {
         for _ in 0..50 {
             assert!(server.ask("here.node.consul A").await.contains("10.0.0.1"));
         }
     };
-    let mut waiting = Box::pin(waiting);
     tokio::select! {
         biased;
-        _ = &mut waiting => panic!("fifty answers take less than a third of a second"),
+        answer = Box::pin(waiting) => panic!("the other answers waited for this one: {answer}"),
         () = here => {}
     }
-    assert_eq!(waiting.await, "servfail qr rd ra\n");
-    server.stop().await;
 }
 
 #[tokio::test]

@@ -363,9 +363,17 @@ fn dropped_values_are_counted() {
     let long = labelled("q", "service", &"x".repeat(2000));
     record(&registry, Kind::Counter, &long, 1.0, 0);
     registry.finish();
-    let totals = registry.snapshot().totals;
-    let lost = totals.counters.iter().find(|total| total.name == "consul.telemetry.lost");
-    assert!(lost.unwrap().sum >= 7232.0, "{lost:?}");
+    // On a busy machine, the last flush outlasts the wait of `finish`.
+    let started = std::time::Instant::now();
+    let totals = loop {
+        let totals = registry.snapshot().totals;
+        let lost = totals.counters.iter().find(|total| total.name == "consul.telemetry.lost");
+        if lost.is_some_and(|lost| lost.sum >= 7232.0) {
+            break totals;
+        }
+        assert!(started.elapsed() < DEADLINE, "{lost:?}");
+        std::thread::park_timeout(Duration::from_millis(10));
+    };
     assert_eq!(totals.samples[0].count, 40_000, "dropped samples still count in memory");
 }
 
