@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use gocompat::GoDuration;
 use model::{
     Check, DEFINITION_FIELDS, DefinitionType, DefinitionValue, Instance, Locality, Node, Service,
-    ServiceAddress, ServiceAddresses, ServicePort, StoredDefinition, Text, TextMap, Weights,
-    node_meta,
+    ServiceAddress, ServiceAddresses, ServiceDetails, ServicePort, StoredDefinition, Text, TextMap,
+    Weights, node_meta,
 };
 
 use crate::budget::steps_for;
@@ -33,6 +33,12 @@ pub fn node(condition: Condition<'_>) -> Compiled<Node> {
         "PeerName" => field(text, b""),
     })
 }
+
+// A new detail of a service doesn't compile until it is named here. It needs a selector in both schemas of services.
+const _: fn(&ServiceDetails) = |details| {
+    let ServiceDetails { weights: _, tagged_addresses: _, socket_path: _, ports: _, locality: _ } =
+        details;
+};
 
 /// A service without its node.
 pub fn service(condition: Condition<'_>) -> Compiled<Service> {

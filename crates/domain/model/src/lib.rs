@@ -76,7 +76,9 @@ pub use catalog::lookup::{
     ServiceLookup, WAN, parse_address,
 };
 pub use catalog::node_meta;
-pub use catalog::service_details::{ServiceAddress, ServiceAddresses, ServiceDetails, Weights};
+pub use catalog::service_details::{
+    DetailGroup, ServiceAddress, ServiceAddresses, ServiceDetails, Weights,
+};
 pub use catalog::service_ports::ServicePort;
 pub use catalog::service_tags::ServiceTags;
 pub use catalog::stored_definition::{

@@ -143,6 +143,11 @@ impl<T: Clone> Table<T> {
         }
     }
 
+    /// Returns the keys of the fields that [need the mark](Field::needs_mark).
+    pub fn marked_keys(&self) -> impl Iterator<Item = &'static str> {
+        self.snapshot.read.iter().filter(|field| field.needs_mark).map(|field| field.key)
+    }
+
     /// Returns the number of fields that this form has for the row.
     pub fn field_count(&self, row: &T, form: Form) -> usize {
         self.columns(form).written.iter().filter(|field| field.is_written(row, form)).count()

@@ -173,7 +173,7 @@ fn a_snapshot_may_have_a_struct_as_an_array() {
 fn an_unmarked_record_loses_the_fields_that_need_the_mark() {
     let (mut saved, mut expected) = (Vec::new(), service());
     encode_record(&mut saved, &expected);
-    expected.remove_placement();
+    expected.remove_newest_details();
     assert_eq!(Reader::record(&saved).marked(false).whole(), Ok(expected));
 }
 

@@ -4,8 +4,9 @@
 //! Rows are taken apart without `..`, so that a new field doesn't compile before it has its level here.
 
 use model::{
-    AclChange, AclObject, AclOp, AclPolicy, CatalogRow, Check, Command, KvOp, KvVerb, Node,
-    Operation, QueryService, ReadRequest, Registration, RegistrationMode, Service, TxnOp, Weights,
+    AclChange, AclObject, AclOp, AclPolicy, CatalogRow, Check, Command, DetailGroup, KvOp, KvVerb,
+    Node, Operation, QueryService, ReadRequest, Registration, RegistrationMode, Service, TxnOp,
+    Weights,
 };
 
 use crate::{FeatureLevel, Request, RestoreOptions, format1};
@@ -73,18 +74,17 @@ impl Leveled for Service {
             meta: _,
             create_index: _,
             modify_index: _,
-            details,
+            details: _,
         } = self;
-        details.as_ref()?;
-        if self.has_placement() {
-            return FeatureLevel::Five.has("services with SocketPath, Ports or Locality");
+        match self.newest_details()? {
+            DetailGroup::Routing if self.weights() == Weights::default() => {
+                FeatureLevel::Three.has("tagged addresses of services")
+            }
+            DetailGroup::Routing => FeatureLevel::Three.has("service weights"),
+            DetailGroup::Placement => {
+                FeatureLevel::Five.has("services with SocketPath, Ports or Locality")
+            }
         }
-        let has_weights = self.weights() != Weights::default();
-        FeatureLevel::Three.has(if has_weights {
-            "service weights"
-        } else {
-            "tagged addresses of services"
-        })
     }
 }
 

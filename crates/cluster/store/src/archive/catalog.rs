@@ -39,7 +39,7 @@ pub(super) fn to_chunk<'r>(
     object: &'r [u8],
     room: &'r mut Vec<u8>,
 ) -> Result<&'r [u8], InvalidRecord> {
-    if !names_level_5_field(object) {
+    if !names_marked_field(object) {
         return Ok(object);
     }
     let full = decode(object)?;
@@ -54,7 +54,7 @@ pub(super) fn to_chunk<'r>(
 
 /// Returns a chunk's record without those fields; `None` if it has none, has the [`mark`], or is invalid.
 pub(super) fn strip_unmarked(object: &[u8]) -> Option<Vec<u8>> {
-    if mark::is_set(object) || !names_level_5_field(object) {
+    if mark::is_set(object) || !names_marked_field(object) {
         return None;
     }
     let Registration { node, service, checks, .. } = decode_with(object, false).ok()?;
@@ -64,9 +64,10 @@ pub(super) fn strip_unmarked(object: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Spares most records a second decoding.
-fn names_level_5_field(object: &[u8]) -> bool {
-    let names = ["Locality", "SocketPath", "Ports", SESSION_NAME];
-    names.iter().any(|name| memchr::memmem::find(object, name.as_bytes()).is_some())
+fn names_marked_field(object: &[u8]) -> bool {
+    // A node's `Locality` has the same key as a service's.
+    let mut names = <Service as hashicorp::table::Row>::table().marked_keys().chain([SESSION_NAME]);
+    names.any(|name| memchr::memmem::find(object, name.as_bytes()).is_some())
 }
 
 /// Like [`encode`], with the name of the node's datacenter.

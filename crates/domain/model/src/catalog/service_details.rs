@@ -67,6 +67,25 @@ pub struct ServiceDetails {
     pub locality: Locality,
 }
 
+/// The details that came with one release, in the order of the releases. An older member lacks a whole group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DetailGroup {
+    /// Weights and tagged addresses.
+    Routing,
+    /// Socket path, named ports and locality.
+    Placement,
+}
+
+impl DetailGroup {
+    /// Returns the names of its fields in the API, for messages.
+    pub fn keys(self) -> &'static str {
+        match self {
+            Self::Routing => "Weights and TaggedAddresses",
+            Self::Placement => "SocketPath, Ports and Locality",
+        }
+    }
+}
+
 impl Service {
     /// Returns the rare fields, with their defaults if none is set.
     ///
@@ -139,19 +158,27 @@ impl Service {
         self.edit_details(|details| details.locality = locality);
     }
 
-    /// Returns whether it has a socket path, named ports or a locality.
-    pub fn has_placement(&self) -> bool {
-        // A new field needs a feature level, and a form without it for older members.
+    /// Returns the newest group of which a field is set; `None` without details.
+    pub fn newest_details(&self) -> Option<DetailGroup> {
+        // A new field needs a new group, unless the newest group is not released yet.
         let ServiceDetails { weights: _, tagged_addresses: _, socket_path, ports, locality } =
-            self.details();
-        !socket_path.is_empty() || !ports.is_empty() || !locality.is_empty()
+            self.details.as_deref()?;
+        let is_placed = !socket_path.is_empty() || !ports.is_empty() || !locality.is_empty();
+        Some(if is_placed { DetailGroup::Placement } else { DetailGroup::Routing })
     }
 
-    /// Removes socket path, named ports and locality, and returns whether one was set.
-    pub fn remove_placement(&mut self) -> bool {
-        let was_set = self.has_placement();
-        self.edit_details(|it| (it.socket_path, it.ports, it.locality) = Default::default());
-        was_set
+    /// Removes the newest group of which a field is set, and returns it.
+    pub fn remove_newest_details(&mut self) -> Option<DetailGroup> {
+        let group = self.newest_details()?;
+        self.edit_details(|details| {
+            let ServiceDetails { weights, tagged_addresses, socket_path, ports, locality } =
+                details;
+            match group {
+                DetailGroup::Routing => (*weights, *tagged_addresses) = Default::default(),
+                DetailGroup::Placement => (*socket_path, *ports, *locality) = Default::default(),
+            }
+        });
+        Some(group)
     }
 
     fn edit_details(&mut self, edit: impl FnOnce(&mut ServiceDetails)) {
@@ -172,6 +199,17 @@ mod tests {
         for (passing, warning) in [(0, 1), (-1, 1), (65536, 1), (1, -1), (1, 65536)] {
             assert!(Weights::new(passing, warning).is_err(), "{passing} {warning}");
         }
+    }
+
+    #[test]
+    fn details_are_removed_from_the_newest_group_to_the_oldest() {
+        let mut service = Service::default();
+        service.set_weights(Weights { passing: 2, warning: 1 });
+        service.set_socket_path("/run/web".into());
+        assert_eq!(service.remove_newest_details(), Some(DetailGroup::Placement));
+        assert_eq!((service.socket_path(), service.weights().passing), (&b""[..], 2));
+        assert_eq!(service.remove_newest_details(), Some(DetailGroup::Routing));
+        assert_eq!((service.remove_newest_details(), service), (None, Service::default()));
     }
 
     #[test]

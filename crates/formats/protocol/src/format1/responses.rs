@@ -124,10 +124,9 @@ fn service(row: &mut Arc<Service>, level: FeatureLevel) {
             meta: _,
             create_index: _,
             modify_index: _,
-            details,
-        } = Arc::make_mut(row);
-        details.take_if(|_| level < Three);
-        Arc::make_mut(row).remove_placement();
+            details: _,
+        } = &**row;
+        while row.level() > level && Arc::make_mut(row).remove_newest_details().is_some() {}
     }
 }
 

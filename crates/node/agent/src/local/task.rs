@@ -619,14 +619,8 @@ async fn write(
         };
         let Command::Register(registration) = &mut command else { return Err(error) };
         let Some(service) = &mut registration.service else { return Err(error) };
-        let fields = if service.remove_placement() {
-            "socket path, named ports and locality"
-        } else if service.details.take().is_some() {
-            "weights and tagged addresses"
-        } else {
-            return Err(error);
-        };
-        tracing::warn!("syncing {} without {fields}: {error}", describe(&command));
+        let Some(group) = service.remove_newest_details() else { return Err(error) };
+        tracing::warn!("syncing {} without {}: {error}", describe(&command), group.keys());
     }
 }
 

@@ -165,22 +165,24 @@ pub(crate) fn deregister(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Writes a registration. While a server is older, the fields that release 0.0.0 ignored are still ignored.
 async fn write_registration(
     api: &Api,
-    registration: Registration,
+    mut registration: Registration,
     options: WriteOptions,
 ) -> Result<CommandResponse, Error> {
     let write = |it| api.cluster.write(Command::Register(Box::new(it)), options.clone());
-    let Some(mut reduced) = registration.service.clone().filter(model::Service::has_placement)
-    else {
-        return write(registration).await;
-    };
-    match write(registration.clone()).await {
-        Err(error) if error.is_server_too_old() => {
-            tracing::warn!("registering service {:?} without some fields: {error}", reduced.id);
-            reduced.remove_placement();
-            write(Registration { service: Some(reduced), ..registration }).await
+    let was_ignored = |it: &model::Service| it.newest_details() > Some(model::DetailGroup::Routing);
+    while let Some(mut reduced) =
+        registration.service.as_ref().filter(|it| was_ignored(it)).cloned()
+    {
+        match write(registration.clone()).await {
+            Err(error) if error.is_server_too_old() => {
+                tracing::warn!("registering service {:?} without some fields: {error}", reduced.id);
+                reduced.remove_newest_details();
+                registration.service = Some(reduced);
+            }
+            result => return result,
         }
-        result => result,
     }
+    write(registration).await
 }
 
 /// Lets the `datacenter` of a request body take precedence over `?dc`.

@@ -15,7 +15,7 @@ use super::Losses;
 
 /// Removes the fields that 0.7.1 doesn't have. What agents set themselves, such as node ids, isn't counted.
 pub(super) fn registration(mut row: Registration, losses: &mut Losses) -> Registration {
-    let mut count = |what, is_lost: bool| {
+    let mut count = |what: &str, is_lost: bool| {
         if is_lost {
             losses.count(what);
         }
@@ -30,7 +30,9 @@ pub(super) fn registration(mut row: Registration, losses: &mut Losses) -> Regist
     if let Some(service) = &mut row.service {
         count("Weights of services", service.weights() != Weights::default());
         count("TaggedAddresses of services", !service.tagged_addresses().is_empty());
-        count("SocketPath, Ports and Locality of services", service.has_placement());
+        while let Some(group) = service.remove_newest_details() {
+            count(&format!("{} of services", group.keys()), group != model::DetailGroup::Routing);
+        }
         let model::Service {
             id: _,
             name: _,
@@ -41,10 +43,9 @@ pub(super) fn registration(mut row: Registration, losses: &mut Losses) -> Regist
             meta,
             create_index: _,
             modify_index: _,
-            details,
+            details: _,
         } = service;
         count("Meta of services", !take(meta).is_empty());
-        *details = None;
     }
     for check in &mut row.checks {
         count("Definition of checks", !check.definition().is_empty());

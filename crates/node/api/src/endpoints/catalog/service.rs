@@ -34,6 +34,9 @@ fn read_service_field(
     key: &[u8],
     service: &mut Service,
 ) -> Result<(), DecodeError> {
+    // Each detail needs an arm below.
+    let ServiceDetails { weights: _, tagged_addresses: _, socket_path: _, ports: _, locality: _ } =
+        service.details();
     let Service {
         id,
         name,
