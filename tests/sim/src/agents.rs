@@ -181,9 +181,7 @@ impl Machine {
         let datacenter = || "dc1".to_owned();
         let following = agent::servers::track(gossip.clone(), datacenter(), servers.clone(), None);
         tasks.spawn(following);
-        let notified = local.clone();
-        let changed = move || notified.servers_changed();
-        tasks.spawn(agent::servers::watch(gossip.clone(), datacenter(), changed));
+        tasks.spawn(agent::servers::watch(gossip.clone(), datacenter(), local.clone()));
         let (members, servers) = (gossip.clone(), servers.clone());
         let cluster = Cluster::new(servers.clone());
         tasks.spawn(async move { servers.rebalance(|| members.members_count()).await });

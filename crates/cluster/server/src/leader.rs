@@ -202,7 +202,15 @@ async fn run_restartable_duties(
     let Core { local, proposer, resolver, snapshots, duties, .. } = core;
     let catalog = Catalog { local, proposer, autopilot: &duties.autopilot };
     let acl_replicator = acl_replicator(core);
-    announce(local).await;
+    announce(local, NEW_LEADER).await;
+    let (restore_index, index) = {
+        let view = local.state.view();
+        (view.restore_index(), view.index())
+    };
+    // The leader that committed a restore may have failed before it could announce it.
+    if restore_index > 0 && index.saturating_sub(restore_index) < RECENT_ENTRIES {
+        announce(local, RESTORED).await;
+    }
     let mut replaced = signals.replaced.clone();
     loop {
         replaced.borrow_and_update();
@@ -218,21 +226,28 @@ async fn run_restartable_duties(
             () = label("kv replication", kv_replication::run(core)) => {}
         }
         tracing::info!("a snapshot was restored; restarting the leader duties");
+        announce(local, RESTORED).await;
     }
 }
 
-/// Announces the new leader, so that members retry their pending writes at once.
-async fn announce(local: &LocalServer) {
+/// Sends an event with this server's name to all members.
+async fn announce(local: &LocalServer, event: &str) {
     if let Some(gossip) = &local.gossip {
         let name = Bytes::from(local.config.node_name.clone());
-        if let Err(error) = gossip.user_event(NEW_LEADER, name, false).await {
-            tracing::warn!("cannot broadcast the new-leader event: {error}");
+        if let Err(error) = gossip.user_event(event, name, false).await {
+            tracing::warn!("cannot broadcast the event {event}: {error}");
         }
     }
 }
 
-/// The event that the original sends on gaining leadership.
+/// The event that the original sends on gaining leadership. Members then retry their pending writes at once.
 const NEW_LEADER: &str = "consul:new-leader";
+
+/// The event after a restore. Agents then compare their services with the catalog.
+const RESTORED: &str = "consul:restored";
+
+/// For how many entries after a restore a new leader announces it again.
+const RECENT_ENTRIES: u64 = 1000;
 
 /// Reconciles the Raft configuration with gossip.
 async fn reconcile_peers(catalog: &Catalog<'_>, foreign_servers: &mut BTreeSet<NodeId>) {

@@ -181,6 +181,8 @@ struct Shared {
     state: RwLock<State>,
     /// Notified when a server has joined or a leader was elected.
     servers_changed: Notify,
+    /// Notified when the servers have gone back to an earlier state.
+    catalog_replaced: Notify,
     /// Wakes all waiters when a service or the status of a check may have changed.
     changed: Notify,
     /// Notified when one of the agent's tokens was replaced.
@@ -233,6 +235,7 @@ impl LocalState {
         let shared = Arc::new(Shared {
             state: RwLock::new(State::new(&config)),
             servers_changed: Notify::new(),
+            catalog_replaced: Notify::new(),
             changed: Notify::new(),
             tokens_changed: Notify::new(),
         });
@@ -404,6 +407,11 @@ impl LocalState {
     /// soon.
     pub fn servers_changed(&self) {
         self.shared.servers_changed.notify_one();
+    }
+
+    /// Signals a restore, a rebuild or a recovery, so that the catalog is compared within seconds.
+    pub fn catalog_replaced(&self) {
+        self.shared.catalog_replaced.notify_one();
     }
 
     /// Starts a full comparison with the catalog, which retries what the former tokens were denied.

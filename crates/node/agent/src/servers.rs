@@ -7,13 +7,17 @@ use std::sync::Arc;
 
 use gossip::{Claim, Event, Gossip, Member, Status};
 use model::member_tags::{self, DATACENTER, MemberTags, PORT, ROLE};
-use protocol::{FeatureLevel, GenerationTag};
+use protocol::{FeatureLevel, GenerationId, GenerationTag};
 use rpc::{CallError, Hop, RemoteBackend, Request, RpcClient, ServerAddress};
 
 use tokio::time::{Instant, sleep_until};
 
 use self::generation::Follower;
+use crate::LocalState;
 use crate::member_events::NEW_LEADER;
+
+/// The event that the leader sends after a restore.
+const RESTORED: &str = "consul:restored";
 
 /// The tag with a server's Raft id, which it publishes together with its level at the end of its start.
 const RAFT_ID: &str = "_raft";
@@ -128,14 +132,39 @@ fn generation_of(member: &Member) -> Option<GenerationTag> {
     GenerationTag::parse(member.tags.get(GenerationTag::NAME)?)
 }
 
-/// Calls `changed` whenever a server joins or a leader is elected, until gossip stops. Writes that
-/// failed before may succeed now.
-pub async fn watch(gossip: Gossip, datacenter: String, changed: impl Fn()) {
+/// Tells the local state about the servers, until gossip stops: when one joins or is elected, writes that failed before may
+/// succeed, and after a restore the catalog has to be compared.
+pub async fn watch(gossip: Gossip, datacenter: String, local: LocalState) {
     let mut events = gossip.subscribe();
+    let servers = gossip.members_tagged(SERVER.name, SERVER.value);
+    let mut generation = servers.iter().find_map(|it| generation_in(it, &datacenter));
     while let Some(event) = events.next().await {
         if may_end_outage(&event, &datacenter) {
-            changed();
+            local.servers_changed();
         }
+        if replaces_catalog(&event, &datacenter, &mut generation) {
+            local.catalog_replaced();
+        }
+    }
+}
+
+/// Returns the generation of an alive server of this datacenter.
+fn generation_in(member: &Member, datacenter: &str) -> Option<GenerationId> {
+    server(member, datacenter).and_then(|_| generation_of(member)).map(|tag| tag.id)
+}
+
+/// Whether an event announces a restore, or a server of another generation than the `last` one seen. The agent was not in
+/// the pool when that server was rebuilt.
+fn replaces_catalog(event: &Event, datacenter: &str, last: &mut Option<GenerationId>) -> bool {
+    match event {
+        Event::User(event) => event.name == RESTORED,
+        Event::Joined(member) | Event::Updated(member) => generation_in(member, datacenter)
+            .is_some_and(|seen| last.replace(seen).is_some_and(|before| before != seen)),
+        Event::Leaving(_)
+        | Event::Left(_)
+        | Event::Failed(_)
+        | Event::Reaped(_)
+        | Event::Missed(_) => false,
     }
 }
 
@@ -264,6 +293,23 @@ mod tests {
         });
         let ids: Vec<_> = failed_servers(&members, "dc1").into_iter().map(|(_, id)| id).collect();
         assert_eq!(ids, [255]);
+    }
+
+    #[test]
+    fn restores_and_new_generations_replace_the_catalog() {
+        let joined = |dc, id| {
+            let mut member = test_member("consul", dc, "8300", Status::Alive);
+            let tag = GenerationTag { id: GenerationId(id), rank: 1, origin: None };
+            member.tags.insert(GenerationTag::NAME.to_owned(), tag.to_string());
+            Event::Joined(member)
+        };
+        let (name, payload) = (RESTORED.to_owned(), "n3".into());
+        let restored = Event::User(gossip::UserEvent { ltime: 1, name, payload, coalesce: false });
+        let events =
+            [joined("dc1", 1), joined("dc1", 1), joined("dc2", 2), joined("dc1", 3), restored];
+        let mut last = None;
+        let replaces = events.map(|event| replaces_catalog(&event, "dc1", &mut last));
+        assert_eq!(replaces, [false, false, false, true, true]);
     }
 
     #[test]

@@ -28,6 +28,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(15);
 /// The longest delay of a retry after a server has joined.
 const STAGGER: Duration = Duration::from_secs(3);
 
+/// How often the comparison after a restore is repeated soon, and the shortest delay of that. An agent reaches the servers
+/// of a rebuilt cluster some seconds after it has heard of them.
+const RESTORE_RETRIES: u8 = 10;
+const RESTORE_RETRY_DELAY: Duration = Duration::from_secs(1);
+
 /// The number of members above which the intervals grow.
 const SCALE_THRESHOLD: usize = 128;
 
@@ -572,6 +577,10 @@ pub(super) struct Schedule {
     pub(super) is_comparison_refused: bool,
     /// Whether a server has joined since the last task began.
     servers_changed: bool,
+    /// The time of the comparison after a restore. One that is running may have read the former catalog, and doesn't move it.
+    restored_at: Option<Instant>,
+    /// How often that comparison is still repeated soon if it fails.
+    restore_retries: u8,
     rng: StdRng,
 }
 
@@ -595,6 +604,8 @@ impl Schedule {
             compare_failed: false,
             is_comparison_refused: false,
             servers_changed: false,
+            restored_at: None,
+            restore_retries: 0,
             rng: StdRng::seed_from_u64(seed),
         }
     }
@@ -606,6 +617,7 @@ impl Schedule {
 
     /// Returns the next task, if no other is running. `pending` is whether items are queued.
     pub(super) fn next(&mut self, now: Instant, pending: bool) -> Option<Task> {
+        self.is_compare_requested |= self.restored_at.take_if(|at| now >= *at).is_some();
         if std::mem::take(&mut self.is_compare_requested) || now >= self.compare_at {
             self.servers_changed = false;
             return Some(Task::Compare);
@@ -626,7 +638,7 @@ impl Schedule {
 
     /// The next time at which a task may be due without further events.
     pub(super) fn next_at(&self) -> Instant {
-        self.retry_at.map_or(self.compare_at, |at| at.min(self.compare_at))
+        self.retry_at.into_iter().chain(self.restored_at).fold(self.compare_at, Instant::min)
     }
 
     /// Requests a push at once.
@@ -646,6 +658,9 @@ impl Schedule {
         let interval = scaled(COMPARE_INTERVAL, members);
         self.compare_at = now + interval + self.random_part(interval);
         self.compare_failed = false;
+        if self.restored_at.is_none() {
+            self.restore_retries = 0;
+        }
         self.request_push();
     }
 
@@ -653,6 +668,17 @@ impl Schedule {
     pub(super) fn comparison_failed(&mut self, now: Instant, members: usize) {
         self.compare_failed = true;
         self.compare_at = now + self.retry(members);
+        if self.restore_retries > 0 && self.restored_at.is_none() {
+            self.restore_retries -= 1;
+            self.restored_at = Some(now + RESTORE_RETRY_DELAY + self.stagger(members));
+        }
+    }
+
+    /// Schedules a comparison because the catalog was replaced, with a random delay to spread the agents' load.
+    pub(super) fn catalog_replaced(&mut self, now: Instant, members: usize) {
+        let soon = now + self.stagger(members);
+        self.restored_at.get_or_insert(soon);
+        self.restore_retries = RESTORE_RETRIES;
     }
 
     /// Schedules a retry of a failed push, for all queued items.

@@ -199,6 +199,7 @@ enum Event {
     CheckReport(Report),
     Request(Request),
     ServersChanged,
+    CatalogReplaced,
     TokensChanged,
     /// A deadline has passed.
     Timer,
@@ -305,6 +306,7 @@ impl RunningTask {
                 Event::Written(written)
             }
             () = self.shared.servers_changed.notified() => Event::ServersChanged,
+            () = self.shared.catalog_replaced.notified() => Event::CatalogReplaced,
             () = self.shared.tokens_changed.notified() => Event::TokensChanged,
             Some(report) = self.incoming_reports.recv() => Event::CheckReport(report),
             request = self.requests.recv(), if has_capacity => request.map_or(Event::Closed, Event::Request),
@@ -332,6 +334,7 @@ impl RunningTask {
             Event::Request(request) => self.handle_request(request, now),
             Event::TokensChanged => self.schedule.request_compare(),
             Event::ServersChanged => self.schedule.servers_changed(now, members),
+            Event::CatalogReplaced => self.schedule.catalog_replaced(now, members),
             Event::Timer | Event::Closed => {}
         }
     }

@@ -48,12 +48,11 @@ impl LocalTasks {
             members,
             started,
         );
-        let changed = {
-            let local = local.clone();
-            move || local.servers_changed()
-        };
-        let watch_servers =
-            agent::servers::watch(node.gossip.clone(), settings.node.datacenter.clone(), changed);
+        let watch_servers = agent::servers::watch(
+            node.gossip.clone(),
+            settings.node.datacenter.clone(),
+            local.clone(),
+        );
         let mut local_tasks = Self {
             stop,
             joined: Some(joined),

@@ -670,6 +670,32 @@ fn new_server_shortens_the_retry_delay() {
 }
 
 #[test]
+fn a_restore_causes_a_comparison_that_is_spread_by_the_size_of_the_cluster() {
+    let mut longest = [Duration::ZERO; 2];
+    for seed in 0..50 {
+        for (members, longest) in [3, 10_000].into_iter().zip(&mut longest) {
+            let now = Instant::now();
+            let mut schedule = Schedule::new(now, seed);
+            assert_eq!(schedule.next(now, false), Some(Task::Compare));
+            schedule.catalog_replaced(now, members);
+            // The running comparison has read the former catalog.
+            schedule.compared(now, members);
+            let due = schedule.next_at();
+            *longest = (due - now).max(*longest);
+            assert_eq!(schedule.next(due, false), Some(Task::Compare));
+            schedule.comparison_failed(due, 3);
+            let again = schedule.next_at();
+            assert!(again - due < 4 * SECOND);
+            assert_eq!(schedule.next(again, false), Some(Task::Compare));
+            schedule.compared(again, members);
+            assert!(schedule.next_at() - again >= 60 * SECOND);
+        }
+    }
+    let [small, large] = longest;
+    assert!(small < 3 * SECOND && large > 12 * SECOND && large < 24 * SECOND, "{longest:?}");
+}
+
+#[test]
 fn unknown_entries_are_removed_with_the_first_token_that_is_set() {
     for (file, default, expected) in
         [("file", "default", "file"), ("", "default", "default"), ("", "", "agent")]

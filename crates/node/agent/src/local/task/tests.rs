@@ -192,6 +192,21 @@ async fn sync_is_retried_without_a_leader() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restored_catalog_is_corrected_within_seconds() {
+    let servers = MockServers::default();
+    let agent = Agent::start(&servers, config()).await;
+    agent.register("running", 80).await.unwrap();
+    servers.with(|inner| {
+        inner.model.services.clear();
+        inner.model.services.insert("stopped".into(), service("stopped", 1).service);
+    });
+    agent.local.catalog_replaced();
+    sleep(4 * SECOND).await;
+    let ids: Vec<Text> = servers.with(|inner| inner.model.services.keys().cloned().collect());
+    assert_eq!(ids, [Text::from("running")]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn foreign_entries_of_the_node_are_removed() {
     let servers = MockServers::default();
     let own =
