@@ -16,6 +16,9 @@ use crate::{hash, join_token};
 /// How long after its admission a node counts as alive, although gossip doesn't know it yet.
 const ARRIVAL_MS: u64 = 30_000;
 
+/// How long a server's successor waits for it to appear. A cluster needs a lost server back sooner than a client agent.
+const SERVER_ARRIVAL_MS: u64 = 3000;
+
 /// Why a node gets no certificate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the texts say it")]
@@ -36,6 +39,9 @@ pub enum Refusal {
         "the name {0:?} belongs to a live node; choose another with -node, or stop that node and try again in 30 s"
     )]
     NameTaken(String),
+    /// The only refusal after which the applicant tries again.
+    #[error("a server with the name {0:?} has just joined, and may still be starting")]
+    NameArriving(String),
     #[error("the name {0:?} belongs to a server; choose another with -node")]
     ServerName(String),
     #[error("this node was revoked, or another has taken its name")]
@@ -123,10 +129,20 @@ pub fn join(
     {
         return Err(Refusal::ServerName(name));
     }
-    let is_arriving =
-        before.as_ref().is_some_and(|it| context.now_ms < it.enrolled_ms + ARRIVAL_MS);
-    if (context.is_name_alive && new_datacenter.is_none()) || is_arriving {
+    if context.is_name_alive && new_datacenter.is_none() {
         return Err(Refusal::NameTaken(name));
+    }
+    match &before {
+        // The clock of the leader that admitted it may have been ahead.
+        Some(holder) if holder.is_server && new_datacenter.is_none() => {
+            if context.now_ms.abs_diff(holder.enrolled_ms) < SERVER_ARRIVAL_MS {
+                return Err(Refusal::NameArriving(name));
+            }
+        }
+        Some(holder) if context.now_ms < holder.enrolled_ms + ARRIVAL_MS => {
+            return Err(Refusal::NameTaken(name));
+        }
+        Some(_) | None => {}
     }
     let node = Enrollment {
         node: name,
@@ -222,6 +238,15 @@ pub fn found(authority: &Authority, cluster: &ClusterSettings, server: &Enrollme
         ));
     }
     change
+}
+
+/// Gives a cluster a new first management token, and adds that to a change.
+pub fn replace_first_token(cluster: &mut ClusterSettings, change: &mut TrustChange, now_ms: u64) {
+    let before = TrustRow::Cluster(cluster.clone());
+    cluster.management_token = new_secret();
+    change.put(Some(before), TrustRow::Cluster(cluster.clone()));
+    let description = model::BOOTSTRAP_TOKEN_NAME.to_owned();
+    change.new_tokens.push(management_token(&cluster.management_token, description, now_ms));
 }
 
 /// Returns the secret of a new ACL token.

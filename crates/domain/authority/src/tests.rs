@@ -208,6 +208,20 @@ fn a_join_token_admits_only_what_it_is_for() {
 }
 
 #[test]
+fn the_name_of_a_lost_server_is_free_within_seconds() {
+    let mut table = Table::default();
+    let new = || applicant("s", true, &PrivateKey::generate());
+    let token = table.token(JoinToken { role: JoinRole::Server, ..JoinToken::default() });
+    let lost = table.join(&new(), &token, false, 0).unwrap().node;
+    let refusal = table.join(&new(), &token, false, 1).unwrap_err();
+    assert_eq!(refusal, Refusal::NameArriving("s".to_owned()));
+    let refusal = table.join(&new(), &token, true, 4).unwrap_err();
+    assert_eq!(refusal, Refusal::NameTaken("s".to_owned()));
+    let successor = table.join(&new(), &token, false, 4).unwrap();
+    assert_eq!(successor.change.unwrap().deleted_tokens, [lost.token]);
+}
+
+#[test]
 fn a_directory_keeps_key_and_identity() {
     let data_dir = tempfile::tempdir().unwrap();
     let directory = Directory::of(data_dir.path());

@@ -1,5 +1,7 @@
 //! Answers the requests of agents for certificates.
 
+use std::time::Duration;
+
 use authority::admission::{self, Admission, Context, Refusal};
 use authority::roots::Subject;
 use authority::{application, certificates, spiffe};
@@ -15,6 +17,11 @@ use scheduler::Priority;
 use super::{authority, cluster, commit, duty, establish, internal};
 use crate::core::Core;
 use crate::history::Author;
+use crate::local::LocalServer;
+
+/// How often a server that gossip lists as alive is pinged before another gets its name, and how long each ping may take.
+const PINGS: usize = 4;
+const PING_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) async fn answer(core: &Core, signed: &SignedApplication) -> Result<Issued, Error> {
     let local = &*core.local;
@@ -115,7 +122,32 @@ pub(super) async fn sign_request(
 }
 
 fn refused(refusal: Refusal) -> Error {
-    Error::Invalid(refusal.to_string())
+    match refusal {
+        Refusal::NameArriving(_) => Error::Unavailable(refusal.to_string()),
+        _ => Error::Invalid(refusal.to_string()),
+    }
+}
+
+/// Returns the members with this name, in any case, that gossip lists as alive.
+fn alive_namesakes(local: &LocalServer, name: &str) -> Vec<gossip::Member> {
+    let namesakes = local.gossip.iter().flat_map(|it| it.members_named(name));
+    namesakes.filter(|it| it.status == Status::Alive).collect()
+}
+
+/// Returns whether a member with this name responds now. Gossip takes many seconds to notice the loss of one.
+async fn responds(local: &LocalServer, name: &str) -> bool {
+    let Some(gossip) = &local.gossip else { return false };
+    if local.config.node_name.eq_ignore_ascii_case(name) {
+        return true;
+    }
+    for _ in 0..PINGS {
+        for member in alive_namesakes(local, name) {
+            if gossip.ping(&member.name, PING_TIMEOUT).await {
+                return true;
+            }
+        }
+    }
+    false
 }
 
 async fn verify(signed: &SignedApplication, applicant: &Application) -> Result<(), Error> {
@@ -132,10 +164,13 @@ async fn join(
     secret: &Secret,
 ) -> Result<Admission, Error> {
     let local = &*core.local;
-    let decide = || {
+    let holder = local.state.view().trust().node(&applicant.node).cloned();
+    let predecessor = holder.filter(|it| it.is_server && applicant.is_server);
+    // `lost` is a server that counts as gone, whatever gossip says.
+    let decide = |lost: Option<&Enrollment>| {
         let table = local.state.view().trust().clone();
-        let namesakes = local.gossip.iter().flat_map(|it| it.members_named(&applicant.node));
-        let is_name_alive = namesakes.into_iter().any(|it| it.status == Status::Alive);
+        let is_lost = lost.is_some() && lost == table.node(&applicant.node);
+        let is_name_alive = !is_lost && !alive_namesakes(local, &applicant.node).is_empty();
         let context = Context {
             cluster: cluster(local, &table)?,
             is_name_alive,
@@ -144,8 +179,10 @@ async fn join(
         admission::join(&|name| table.get(name).cloned(), applicant, secret, context)
             .map_err(refused)
     };
-    let first = decide()?;
+    let first = decide(predecessor.as_ref())?;
     verify(signed, applicant).await?;
+    let is_lost =
+        predecessor.is_some() && first.change.is_some() && !responds(local, &applicant.node).await;
     if let Some(name) = first.new_datacenter.as_ref().filter(|_| first.change.is_some()) {
         let mut servers = local.wan.iter().flat_map(gossip::Gossip::members);
         if servers.any(|it| it.status == Status::Alive && MemberTags::parse(&it.tags).is_in(name)) {
@@ -160,7 +197,7 @@ async fn join(
         matches!(it.after.as_deref(), Some(TrustRow::JoinToken(_))) && it.before != it.after
     });
     let _turn = if counts { Some(core.counted_joins.lock().await) } else { None };
-    let mut admission = decide()?;
+    let mut admission = decide(predecessor.as_ref().filter(|_| is_lost))?;
     if let Some(change) = admission.change.take() {
         commit(core, &Author::Leader, change).await?;
         tracing::info!(
