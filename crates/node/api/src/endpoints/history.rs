@@ -2,6 +2,7 @@
 
 mod body;
 mod parameters;
+mod point;
 mod refusal;
 mod rows;
 
@@ -17,7 +18,7 @@ use crate::call::{Call, ResponseFuture, collect_json, decode_body, json, json_li
 use crate::endpoints::kv;
 use crate::error::{bad_request, history_error};
 use parameters::Parameters;
-pub use parameters::{PointError, parse_point};
+pub use point::{PointError, parse_point};
 use rows::ImageFormat;
 pub use rows::render_change;
 

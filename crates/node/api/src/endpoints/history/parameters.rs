@@ -3,18 +3,17 @@
 //! Unlike other endpoints, these refuse what they don't know: a misspelled `dry-run` would write, and a misspelled `after`
 //! would hide a gap.
 
-use std::fmt::{self, Display};
+use std::fmt::Display;
 
-use gocompat::GoDuration;
 use http_server::Response;
 use model::history::{
     ArchivePosition, ChangeFilter, HistoryChanges, HistoryExport, Kind, Point, Position, RecordId,
 };
 use model::{Text, Uuid};
 
+use super::point::{PointError, parse_point};
 use crate::call::options::parse_u64;
 use crate::call::query_string::QueryString;
-use crate::endpoints::acl::time;
 use crate::error::bad_request;
 
 /// The parameters that clients add to any request.
@@ -37,35 +36,6 @@ const REPEATABLE: [&str; 2] = ["kind", "stored"];
 
 /// The maximum size of the name of a backup's destination, which the leader keeps in memory.
 const DESTINATION_BYTES_MAX: usize = 2048;
-
-/// The error for a text that is no [`Point`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PointError;
-
-impl Display for PointError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(
-            "expected an index, a time such as 2027-01-12T09:14:00Z, or an age such as -10m",
-        )
-    }
-}
-
-impl std::error::Error for PointError {}
-
-/// Parses an index, a time in RFC 3339, or a negative duration.
-///
-/// # Errors
-/// If the text is none of these.
-pub fn parse_point(text: &str) -> Result<Point, PointError> {
-    let point = if text.starts_with('-') {
-        let nanos = GoDuration::parse(text).ok().map(|age| age.0.unsigned_abs());
-        nanos.map(|nanos| Point::Age(nanos / 1_000_000))
-    } else {
-        let time = || time::parse(text).map(|(ms, _)| Point::Time(ms));
-        parse_u64(text.as_bytes()).map(Point::Index).or_else(time)
-    };
-    point.ok_or(PointError)
-}
 
 /// A query string that has only the parameters of its endpoint.
 pub(super) struct Parameters<'a>(&'a QueryString<'a>);
@@ -98,8 +68,16 @@ impl<'a> Parameters<'a> {
 
     /// Returns the required point `?at`.
     pub(super) fn at(&self) -> Result<Point, Response> {
-        self.parse("at", PointError, |text| parse_point(text).ok())?
-            .ok_or_else(|| bad_request(format!("Missing ?at: {PointError}")))
+        let missing = || bad_request(format!("Missing ?at: {}", PointError::Invalid));
+        self.point("at")?.ok_or_else(missing)
+    }
+
+    /// Returns a point.
+    pub(super) fn point(&self, name: &str) -> Result<Option<Point>, Response> {
+        let parse = |value| {
+            parse_point(&String::from_utf8_lossy(value)).map_err(|why| invalid(name, value, why))
+        };
+        self.0.get(name).map(parse).transpose()
     }
 
     fn switch(&self, name: &str) -> Result<Option<bool>, Response> {
@@ -109,10 +87,16 @@ impl<'a> Parameters<'a> {
     }
 
     fn position(&self, name: &str) -> Result<Option<Position>, Response> {
-        self.parse(name, format_args!("{PointError}, or a cursor"), |text| {
-            let cursor = || text.parse().ok().map(Position::Cursor);
-            parse_point(text).ok().map(Position::Point).or_else(cursor)
-        })
+        let Some(value) = self.0.get(name) else { return Ok(None) };
+        let text = String::from_utf8_lossy(value);
+        match parse_point(&text) {
+            Ok(point) => Ok(Some(Position::Point(point))),
+            Err(why @ PointError::Invalid) => text
+                .parse()
+                .map(|cursor| Some(Position::Cursor(cursor)))
+                .map_err(|_| invalid(name, value, format_args!("{why}, or a cursor"))),
+            Err(why) => Err(invalid(name, value, why)),
+        }
     }
 
     /// Returns a name, which may have any bytes.
@@ -192,7 +176,7 @@ pub(super) fn export(query: &QueryString<'_>) -> Result<HistoryExport, Response>
     const STORED: &str =
         "expected TIMELINE,FIRST_INDEX,FIRST_TIME_MS,LAST_INDEX,LAST_TIME_MS,DESTINATION";
     let given = Parameters::check(query, &["after", "upto", "stored", "wait"])?;
-    let missing = || bad_request(format!("Missing ?after: {PointError}, or a cursor"));
+    let missing = || bad_request(format!("Missing ?after: {}, or a cursor", PointError::Invalid));
     let stored = |value| stored(value).ok_or_else(|| invalid("stored", value, STORED));
     Ok(HistoryExport {
         after: given.position("after")?.ok_or_else(missing)?,
@@ -209,27 +193,4 @@ fn stored(value: &[u8]) -> Option<ArchivePosition> {
     let last = RecordId { index: number()?, time_ms: number()? };
     let destination = fields.next().filter(|it| (1..=DESTINATION_BYTES_MAX).contains(&it.len()))?;
     Some(ArchivePosition { destination: destination.into(), timeline, first, last })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_point_is_an_index_a_time_or_an_age() {
-        for (text, expected) in [
-            ("0", Point::Index(0)),
-            ("4711", Point::Index(4711)),
-            ("2030-01-01T00:00:00Z", Point::Time(1_893_456_000_000)),
-            ("2030-01-01T02:00:00.1209+02:00", Point::Time(1_893_456_000_120)),
-            ("-10m", Point::Age(600_000)),
-            ("-1h0.5s", Point::Age(3_600_500)),
-        ] {
-            assert_eq!(parse_point(text), Ok(expected), "{text}");
-        }
-        let no_zone = "2030-01-01T00:00:00";
-        for text in ["", "-", "-5", "10m", "+5", "-1d", "2030-01-01", no_zone, &"9".repeat(20)] {
-            assert_eq!(parse_point(text), Err(PointError), "{text}");
-        }
-    }
 }
