@@ -37,7 +37,7 @@ pub struct Skipped {
 pub struct RestoreReport {
     /// The records that were left out.
     pub skipped: Vec<Skipped>,
-    /// The objects of a later Consul release that were left out or behave differently.
+    /// The objects that were left out or behave differently, such as deleted tokens that are valid again.
     #[serde(default)]
     pub warnings: Vec<String>,
 }
@@ -123,10 +123,34 @@ impl Client {
         options: &RestoreOptions,
     ) -> Result<RestoreReport, Error> {
         // A server without support for parts would restore everything if the request went to the usual path.
-        let (path, of_part) = match &options.part {
-            None => ("/v1/snapshot", Vec::new()),
-            Some(part) => ("/v1/snapshot/part", parameters(part)?),
-        };
+        let path = if options.part.is_some() { "/v1/snapshot/part" } else { "/v1/snapshot" };
+        match self.restore_at(path, archive, options).await {
+            Err(Error::Unexpected { code: 404, .. }) if options.part.is_some() => {
+                Err(Error::NoParts)
+            }
+            restored => restored,
+        }
+    }
+
+    /// Like [`Client::snapshot_restore_with_report`], but leaves out the tokens that the cluster doesn't have.
+    ///
+    /// # Errors
+    /// If the request fails, or the archive is refused. An agent before release 0.5.0 responds with 404, and restores nothing.
+    pub async fn snapshot_restore_keeping_deleted_tokens(
+        &self,
+        archive: impl TryStream<Ok = Bytes, Error = io::Error> + Send + 'static,
+        options: &RestoreOptions,
+    ) -> Result<RestoreReport, Error> {
+        self.restore_at("/v1/snapshot/keep-deleted-tokens", archive, options).await
+    }
+
+    async fn restore_at(
+        &self,
+        path: &'static str,
+        archive: impl TryStream<Ok = Bytes, Error = io::Error> + Send + 'static,
+        options: &RestoreOptions,
+    ) -> Result<RestoreReport, Error> {
+        let of_part = options.part.as_ref().map(parameters).transpose()?.unwrap_or_default();
         let mut request = ApiRequest::new(Method::PUT, path)
             .parameters(options.write.parameters())
             .parameters(of_part)
@@ -135,14 +159,10 @@ impl Client {
         if options.skip_unknown {
             request = request.parameter("skip-unknown", "");
         }
-        let is_part = options.part.is_some();
-        let response = match self.send_ok(request).await {
-            Err(Error::Unexpected { code: 404, .. }) if is_part => return Err(Error::NoParts),
-            response => response?,
-        };
+        let response = self.send_ok(request).await?;
         // A whole restore has succeeded by its status; there may be no report if nothing was skipped.
         let body = self.bytes(response).await?;
-        if !body.starts_with(b"{") && !is_part {
+        if !body.starts_with(b"{") && options.part.is_none() {
             return Ok(RestoreReport::default());
         }
         serde_json::from_slice(&body).map_err(|error| Error::Decode(error.to_string()))

@@ -46,11 +46,13 @@ mod proposer;
 mod read;
 mod read_executor;
 mod readiness;
+mod rebuild;
 mod recovery;
 mod registration;
 mod registry;
 mod restore;
 mod restore_preview;
+mod restore_review;
 mod route;
 mod save;
 mod server;
@@ -73,6 +75,7 @@ pub use leader::acl_replication::ReplicationToken;
 pub use machine::Observer;
 pub use no_peers::NoPeers;
 pub use readiness::NotReady;
+pub use rebuild::{RebuildOptions, Rebuilt};
 pub use recovery::{
     GossipContext, PeersError, RecoveryError, read_peers_file, recover, recover_with_gossip,
 };

@@ -4,6 +4,7 @@
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,8 +14,8 @@ use model::{
 use protocol::Leveled as _;
 use rpc::{ByteStream, CallError, Hop, RestoreOptions, RestoreSummary, ServerError};
 use store::archive::{
-    Chunks, MeshAuthority, SelectionError, TypeName, UnknownRecords, Verified, resolve_source,
-    resolve_target, verify_part,
+    Chunks, Credentials, MeshAuthority, Revision, SelectionError, TypeName, UnknownRecords,
+    Verified, resolve_source, resolve_target, verify_each, verify_part,
 };
 use uuid::Uuid;
 use wire::archive;
@@ -28,6 +29,7 @@ use crate::leader;
 use crate::local::LocalServer;
 use crate::proposer::Proposer;
 use crate::restore_preview;
+use crate::restore_review::Review;
 use crate::route::{self, Target};
 use crate::snapshots::Snapshots;
 
@@ -87,7 +89,17 @@ async fn restore_local(
     }
     let _slot = core.snapshots.admit_upload()?;
 
-    let checked = verify_upload(&core.local, options, archive).await?;
+    let (checked, review) = verify_upload(&core.local, options, archive).await?;
+    replicate(core, &author, checked, Some(review)).await
+}
+
+/// Passes a verified archive through the log. Without a review, there is no former state to compare it with.
+pub(crate) async fn replicate(
+    core: &Core,
+    author: &Author,
+    checked: VerifiedArchive,
+    review: Option<Review>,
+) -> Result<RestoreSummary, Error> {
     if let Some(feature) = checked.verified.feature {
         crate::directory::require_level(&core.local, feature.level)
             .map_err(|error| error.for_feature(Some(feature.name)))?;
@@ -99,7 +111,7 @@ async fn restore_local(
     let mut open = core.snapshots.open_restore();
     let started = tokio::time::Instant::now();
     crate::metrics::RESTORES.increment(1);
-    let sent = send(&core.proposer, &author, id, checked).await;
+    let sent = send(&core.proposer, author, id, checked, review).await;
     crate::metrics::record(&crate::metrics::RESTORE, started);
     open.is_closed = sent.is_ok() || abort_open_restore(&core.proposer).await;
     // The snapshot may lack the master token, which the next request may use.
@@ -108,7 +120,7 @@ async fn restore_local(
     {
         tracing::warn!("cannot create the built-in ACL tokens after a restore: {error}");
     }
-    sent?;
+    let of_access = sent?;
     if is_whole {
         match crate::trust::adopt(core, &verified.mesh_authority).await {
             Ok(true) => verified.skipped.retain(|kind, _| !MeshAuthority::has_type(*kind)),
@@ -116,7 +128,12 @@ async fn restore_local(
             Err(error) => verified.warnings.push(format!("the authority is left out: {error}")),
         }
     }
-    Ok(summarize(&verified))
+    if let Some(first) = of_access.first() {
+        tracing::warn!("restore: {first}");
+    }
+    let mut summary = summarize(&verified);
+    summary.warnings.splice(0..0, of_access);
+    Ok(summary)
 }
 
 /// Logs and returns what a restore leaves out.
@@ -132,24 +149,42 @@ fn summarize(verified: &Verified) -> RestoreSummary {
     RestoreSummary { skipped, preview: None, warnings: verified.warnings.clone() }
 }
 
-/// Receives and verifies an archive, off the event loop.
+/// Decides from the credentials of a snapshot how its restore departs from it.
+pub(crate) trait Reviser: Send + 'static {
+    /// Runs off the event loop.
+    fn revise(&mut self, snapshot: &Credentials) -> Revision;
+}
+
+/// Receives and verifies an archive, and compares its tokens with those of the cluster.
 pub(crate) async fn verify_upload(
     local: &LocalServer,
     options: RestoreOptions,
     archive: ByteStream,
-) -> Result<VerifiedArchive, Error> {
-    let scratch = local.config.scratch_dir.clone();
-    let upload = UploadReader { archive, rest: Bytes::new() };
+) -> Result<(VerifiedArchive, Review), Error> {
+    let review = Review::new(local, &options);
     let part = options.part.map(|part| resolve_target(&local.state.view(), &part));
-    let part = part.transpose().map_err(refusal)?;
+    verify_revised(local, part.transpose().map_err(refusal)?, archive, review).await
+}
+
+/// Receives, verifies and revises an archive, off the event loop. Returns the reviser too.
+pub(crate) async fn verify_revised<R: Reviser>(
+    local: &LocalServer,
+    part: Option<RestorePart>,
+    archive: ByteStream,
+    mut reviser: R,
+) -> Result<(VerifiedArchive, R), Error> {
+    let scratch = local.config.scratch_dir.clone();
+    let mut upload = UploadReader { archive, rest: Bytes::new() };
+    let check = move |archive: &mut dyn Read| {
+        verify(&scratch, archive, part, &mut reviser).map(|checked| (checked, reviser))
+    };
     match local.config.snapshot_execution {
         SnapshotExecution::OnAThread => {
-            let checked = tokio::task::spawn_blocking(move || verify(&scratch, upload, part)).await;
-            checked.map_err(|_| {
+            tokio::task::spawn_blocking(move || check(&mut upload)).await.map_err(|_| {
                 Error::Internal("snapshot verification panicked; nothing was changed".to_owned())
             })?
         }
-        SnapshotExecution::InPlace => verify(&scratch, upload.whole().await?, part),
+        SnapshotExecution::InPlace => check(&mut upload.whole().await?),
     }
 }
 
@@ -199,7 +234,7 @@ async fn abort_open_restore(proposer: &Proposer) -> bool {
     )
 }
 
-/// Proposes a restore: begin, chunks, commit.
+/// Proposes a restore: begin, chunks, commit. Returns the warnings of the review.
 ///
 /// If it breaks off before the commit, nothing has changed.
 async fn send(
@@ -207,8 +242,9 @@ async fn send(
     author: &Author,
     id: Uuid,
     checked: VerifiedArchive,
-) -> Result<(), Error> {
-    let VerifiedArchive { state, snapshot_index, verified, part } = checked;
+    review: Option<Review>,
+) -> Result<Vec<String>, Error> {
+    let VerifiedArchive { state, snapshot_index, verified, part, credentials } = checked;
     let begin =
         RestoreBegin { id, last_index: verified.last_index, snapshot_index, part: part.clone() };
     proposer.propose_for(author, Command::RestoreBegin(begin)).await.map_err(
@@ -233,10 +269,14 @@ async fn send(
         proposer.propose_for(author, Command::RestoreChunk(chunk)).await.map_err(interrupted)?;
         sequence += 1;
     }
+    let warnings = match review {
+        Some(review) => review.conclude(credentials).await?,
+        None => Vec::new(),
+    };
     // The state machines compare both with what they were sent, so a file that changed in between changes nothing.
     let commit = RestoreCommit { id, chunks: verified.chunks, hash: verified.hash };
     match proposer.propose_for(author, Command::RestoreCommit(commit)).await {
-        Ok(_) => Ok(()),
+        Ok(_) => Ok(warnings),
         Err(Error::OutcomeUnknown) => Err(unknown_outcome()),
         Err(error) => Err(interrupted(error)),
     }
@@ -262,18 +302,21 @@ fn interrupted(error: Error) -> Error {
 /// A fully read and verified archive.
 pub(crate) struct VerifiedArchive {
     pub(crate) state: File,
-    snapshot_index: Index,
+    pub(crate) snapshot_index: Index,
     pub(crate) verified: Verified,
     /// The part to restore; `None` for everything.
     pub(crate) part: Option<RestorePart>,
+    /// The tokens and the authority in the part, before any revision.
+    pub(crate) credentials: Arc<Credentials>,
 }
 
 /// Unpacks the archive into an unlinked file and decodes every record. Blocks for a time
 /// proportional to its size.
 fn verify(
     scratch: &Path,
-    archive: impl Read,
+    archive: &mut dyn Read,
     part: Option<RestorePart>,
+    reviser: &mut dyn Reviser,
 ) -> Result<VerifiedArchive, Error> {
     let _scope = scheduler::profile::enter("server;verify snapshot");
     let failed = |error: io::Error| {
@@ -297,9 +340,35 @@ fn verify(
     let part = part.map(|part| resolve_source(reader, &part)).transpose().map_err(refusal)?;
     state.rewind().map_err(failed)?;
     let reader = BufReader::with_capacity(READ_SIZE, &mut state);
-    let verified = verify_part(reader, UnknownRecords::Skip, part.as_ref()).map_err(refusal)?;
+    let mut credentials = Credentials::default();
+    let note = |kind, object: &[u8]| {
+        credentials.note(kind, object);
+        Ok(())
+    };
+    let mut verified =
+        verify_each(reader, UnknownRecords::Skip, part.as_ref(), note).map_err(refusal)?;
     state.rewind().map_err(failed)?;
-    Ok(VerifiedArchive { state, snapshot_index: meta.index, verified, part })
+    let revision = reviser.revise(&credentials);
+    if revision != Revision::default() {
+        state = revised(scratch, state, &revision).map_err(failed)?;
+        let reader = BufReader::with_capacity(READ_SIZE, &mut state);
+        verified = verify_part(reader, UnknownRecords::Skip, part.as_ref()).map_err(refusal)?;
+        state.rewind().map_err(failed)?;
+    }
+    let credentials = Arc::new(credentials);
+    Ok(VerifiedArchive { state, snapshot_index: meta.index, verified, part, credentials })
+}
+
+/// Returns an unlinked copy of a verified state with the revision, at its start.
+fn revised(scratch: &Path, state: File, revision: &Revision) -> io::Result<File> {
+    let mut copy = tempfile::tempfile_in(scratch)?;
+    let mut out =
+        BufWriter::with_capacity(READ_SIZE, SpaceCheckedFile { file: &mut copy, unchecked: 0 });
+    revision
+        .copy(&mut BufReader::with_capacity(READ_SIZE, state), &mut out)
+        .map_err(io::Error::other)?;
+    drop(out);
+    copy.rewind().map(|()| copy)
 }
 
 /// Converts the reason why a state, or a part of it, can't be restored.

@@ -18,7 +18,7 @@ pub(crate) async fn preview(
     archive: ByteStream,
 ) -> Result<RestoreSummary, Error> {
     let permit = core.snapshots.admit_preview()?;
-    let VerifiedArchive { state, verified, part, .. } =
+    let (VerifiedArchive { state, verified, part, .. }, _) =
         verify_upload(&core.local, options, archive).await?;
     // The upload may have outlasted this server's leadership.
     ensure_consistency(core, Consistency::Consistent).await?;

@@ -292,6 +292,19 @@ impl Server {
         self.core.local.state.view().restore_index() > 0
     }
 
+    /// Fills this server, which leads a cluster of its own and has no listener, from a snapshot. Unless it is a clone, the
+    /// generation of a rebuild begins at its next start.
+    ///
+    /// # Errors
+    /// If the archive is invalid, or the disk fails.
+    pub fn rebuild(
+        &self,
+        options: crate::RebuildOptions,
+        archive: rpc::ByteStream,
+    ) -> BoxFuture<'_, Result<crate::Rebuilt, Error>> {
+        Box::pin(crate::rebuild::rebuild(&self.core, options, archive))
+    }
+
     /// Records that this server's state is the beginning of a rebuilt cluster. Its generation begins at the next start.
     ///
     /// # Errors

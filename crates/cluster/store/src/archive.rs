@@ -22,6 +22,7 @@ use crate::view::View;
 mod acl;
 mod catalog;
 mod coordinate;
+mod credentials;
 mod enterprise;
 mod error;
 mod import;
@@ -42,6 +43,7 @@ mod validator;
 mod verify;
 
 pub use crate::tables::kv_replication::ReplicatedKey;
+pub use credentials::{AbsentTokens, Credentials, Revision};
 pub use error::{RecordPosition, StateError};
 pub use import::{RecordFilter, Warnings};
 pub use invalid_record::{InvalidRecord, RowError, UuidError};

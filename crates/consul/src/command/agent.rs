@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 
 use super::outcome::{Failure, Status};
 use crate::console::Console;
@@ -49,8 +49,17 @@ flags! {
     struct RestoreFlags {
         /// With -init, bring back a lost cluster from this snapshot, or from the newest state in this store.
         restore: String as "snapshot",
+        /// Make a copy with -restore, which has its own authority, gossip key and management token, and never meets the
+        /// original.
+        clone: bool,
         /// Identity file to decrypt the snapshot of -restore with.
-        identity: String as "file",
+        identity: Vec<String> as "file",
+        /// Restore the store of -restore to this point: an index, a time with its zone, an age such as -1d, or latest.
+        at: Option<String> as "point",
+        /// Restore this timeline of the store; the first characters of its id suffice.
+        timeline: Option<String> as "id",
+        /// With -at, leave out the tokens that were deleted after the point.
+        keep_deleted_tokens: bool,
     }
 
     /// Flag for the data directory, which is also checked before the configuration is read.
@@ -243,6 +252,24 @@ fn load_failure(problem: &anyhow::Error, parsed: &Parsed) -> Failure {
     }
 }
 
+impl RestoreFlags {
+    /// Returns the flags that choose and decrypt the state, as `consul snapshot restore` takes them.
+    fn selector(&self) -> Result<Vec<String>> {
+        let Self { restore, clone, identity, at, timeline, keep_deleted_tokens } = self;
+        let at = at.as_deref().or(timeline.as_ref().map(|_| "latest"));
+        ensure!(
+            !restore.is_empty() || (!clone && at.is_none() && !keep_deleted_tokens),
+            "-clone, -at, -timeline and -keep-deleted-tokens need -restore"
+        );
+        let words = identity.iter().map(|file| format!("-identity={file}"));
+        Ok(words
+            .chain(at.map(|point| format!("-at={point}")))
+            .chain(timeline.as_ref().map(|id| format!("-timeline={id}")))
+            .chain(keep_deleted_tokens.then(|| "-keep-deleted-tokens".to_owned()))
+            .collect())
+    }
+}
+
 /// Gives the agent its identity if it needs one, and runs it.
 fn start(
     mut settings: Settings,
@@ -250,11 +277,13 @@ fn start(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<u8> {
-    let RestoreFlags { restore, identity } = RestoreFlags::read(parsed);
-    let mut fetch =
-        |file: &mut std::fs::File| super::snapshot::copy_newest(&restore, &identity, file, console);
-    let source: Option<daemon::run::SnapshotSource<'_>> =
-        if restore.is_empty() { None } else { Some(&mut fetch) };
+    let flags = RestoreFlags::read(parsed);
+    let (restore, selector) = (&flags.restore, flags.selector()?);
+    let mut fetch = |file: &mut std::fs::File| {
+        super::snapshot::fetch_for_agent(restore, selector.clone(), file, console)
+    };
+    let source = daemon::run::Restore { source: &mut fetch, clone: flags.clone };
+    let source = (!restore.is_empty()).then_some(source);
     if daemon::run::prepare(&settings, source)? {
         settings = config::load(arguments.clone(), &Host::detect())?;
     }
@@ -367,6 +396,19 @@ mod tests {
             settings.diagnostics.ignored,
             ["disable_host_node_id", "ports.grpc", "raft_protocol"]
         );
+    }
+
+    #[test]
+    fn a_rebuild_takes_the_selector_of_a_restore() {
+        let selector = |line: &str| {
+            let words = Vec::from_iter(line.split(' ').map(str::to_owned));
+            RestoreFlags::read(&SYNTAX.parse(&words).unwrap()).selector().map(|it| it.join(" "))
+        };
+        let chosen = selector("-restore=s -identity=a -identity=b -timeline=0b").unwrap();
+        assert_eq!(chosen, "-identity=a -identity=b -at=latest -timeline=0b");
+        for alone in ["-clone", "-at=1", "-timeline=0b", "-keep-deleted-tokens"] {
+            assert!(selector(alone).unwrap_err().to_string().ends_with("need -restore"));
+        }
     }
 
     #[test]

@@ -15,7 +15,6 @@ pub(super) mod undo;
 
 use anyhow::{Context as _, Result, anyhow};
 use client::history::{Kind, Point};
-use jiff::Timestamp;
 
 /// Parses the value of a flag that takes a point.
 pub(super) fn point(flag: &str, text: &str) -> Result<Point> {
@@ -27,10 +26,4 @@ fn kind(name: &str) -> Result<Kind> {
     Kind::from_name(name).with_context(|| {
         format!("Invalid -kind {name:?}: expected one of {}", Kind::ALL.map(Kind::name).join(", "))
     })
-}
-
-/// Formats milliseconds since 1970 to the second.
-fn time(ms: u64) -> String {
-    let time = i64::try_from(ms / 1000).ok().and_then(|it| Timestamp::from_second(it).ok());
-    time.unwrap_or(Timestamp::MAX).to_string()
 }

@@ -56,7 +56,7 @@ pub(super) const EXPORT: Syntax = Syntax {
 flags! {
     /// Flags of `kv get`.
     struct GetFlags {
-        /// Read the keys as they were at a point in history: an index, an RFC 3339 time, or an age such as -10m. Needs write
+        /// Read the keys as they were at a point in history: an index, a time with its zone, or an age such as -10m. Needs write
         /// access to them.
         at: Option<String> as "point",
         /// Encode values in base64.

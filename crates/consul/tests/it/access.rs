@@ -287,7 +287,9 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
         ("PUT", "/v1/history/purge") => vec![put(path, r#"{"Kind":"kv","Name":"app/z"}"#)],
         ("PUT", "/v1/history/config") => vec![put(path, r#"{"Enabled":true}"#)],
         ("GET", "/v1/history/export") => vec![send("GET", "/v1/history/export?after={index}", "")],
-        ("PUT", "/v1/snapshot") => vec![put(path, "no snapshot")],
+        ("PUT", "/v1/snapshot" | "/v1/snapshot/keep-deleted-tokens") => {
+            vec![put(path, "no snapshot")]
+        }
         ("PUT", "/v1/snapshot/part" | "/v1/snapshot/compare") => {
             vec![put(&format!("{path}?only=kv"), "no snapshot")]
         }

@@ -36,6 +36,9 @@ pub struct Identity {
     /// The hashes of the keys of revoked servers, as of its last certificate from another agent.
     #[serde(default)]
     pub revoked_servers: Vec<Text>,
+    /// Whether `-clone` has made the restored data another cluster's.
+    #[serde(default, skip_serializing_if = "model::is_default")]
+    pub is_clone: bool,
 }
 
 /// The directory. Each file is replaced atomically, and that of the [`Identity`] last.

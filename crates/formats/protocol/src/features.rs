@@ -359,7 +359,13 @@ impl Leveled for Operation {
 
 impl Leveled for RestoreOptions {
     fn level(&self) -> FeatureLevel {
-        if self.dry_run { FeatureLevel::Three } else { FeatureLevel::One }
+        if self.keeps_deleted_tokens {
+            FeatureLevel::Six
+        } else if self.dry_run {
+            FeatureLevel::Three
+        } else {
+            FeatureLevel::One
+        }
     }
 }
 

@@ -82,6 +82,9 @@ pub struct RestoreOptions {
     /// The client that history names as the author. Servers below level 5 don't get it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<Source>,
+    /// Leave out the tokens that the cluster doesn't have.
+    #[serde(default, skip_serializing_if = "model::is_default")]
+    pub keeps_deleted_tokens: bool,
 }
 
 /// Metadata of a response, as in the `X-Consul-*` headers.
@@ -126,7 +129,7 @@ pub struct RestoreSummary {
     /// What a dry run would change, by kind of object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preview: Option<Vec<RestoreChanges>>,
-    /// The objects that were left out or will behave differently.
+    /// The objects that were left out or will behave differently, such as tokens that are valid again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -149,6 +152,6 @@ shown_without_token! {
     ReadOptions { datacenter, consistency, index, wait, behavior, accepts_pages }
     WriteOptions { datacenter, behavior }
     SaveOptions { datacenter, stale }
-    RestoreOptions { datacenter, skip_unknown, part, dry_run; without source }
+    RestoreOptions { datacenter, skip_unknown, part, dry_run, keeps_deleted_tokens; without source }
     OperateOptions { datacenter, stale }
 }

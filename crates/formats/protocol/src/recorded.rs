@@ -757,6 +757,7 @@ fn snapshots() -> Messages {
         part: None,
         dry_run: false,
         source: None,
+        keeps_deleted_tokens: false,
     };
     let restore_part = RestoreOptions { part: Some(part()), ..restore.clone() };
     let dry_run = RestoreOptions { dry_run: true, ..restore.clone() };

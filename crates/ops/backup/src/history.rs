@@ -15,12 +15,12 @@ mod timelines;
 mod upload;
 mod walk;
 
-pub use build::{Built, Event, Source, build};
+pub use build::{Built, Event, INDEX_MARGIN, Source, build};
 pub use error::{BuildError, Obstacle, ShownPoint, ShownTimeline, Unrestorable};
 pub use format::{ChangeReader, ChangeWriter, ObjectError};
 pub use list::{Query, list};
 pub use name::{ChangeName, FOLDER, ParseChangeNameError};
-pub use point::At;
+pub use point::{At, ShownTime};
 pub use timelines::{Base, Restorable, StoredTimeline, Timelines};
 pub use upload::{ChangeUpload, Written};
 pub use walk::{Break, Fault};

@@ -51,7 +51,7 @@ mod watches;
 mod workers;
 
 use components::Components;
-pub use identity::{SnapshotSource, prepare};
+pub use identity::{Fetched, Rehearsed, Restore, SnapshotSource, prepare, rehearse};
 use listeners::Listeners;
 use main_loop::Running;
 use notify::Notifier;

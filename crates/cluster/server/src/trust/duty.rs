@@ -57,7 +57,9 @@ async fn step(core: &Core, knows_members: bool) -> Result<(), Error> {
     let local = &*core.local;
     let (table, now_ms) = (local.state.view().trust().clone(), local.clock.now_ms());
     let mut change = TrustChange::default();
-    let Some(stored) = table.authority() else {
+    // The founding of a rebuilt cluster may expect a row that this step would change.
+    let is_founding = local.config.trust.founding.as_ref().is_some_and(|it| table.permits(it));
+    let Some(stored) = table.authority().filter(|_| !is_founding) else {
         return found(local, &core.proposer).await;
     };
     let mut wanted = stored.clone();

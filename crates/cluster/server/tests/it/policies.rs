@@ -3,6 +3,7 @@
 mod datacenters;
 mod management;
 mod random;
+mod restores;
 mod unenforced;
 
 use std::sync::Arc;

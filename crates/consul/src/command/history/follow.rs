@@ -40,7 +40,7 @@ flags! {
         cursor_file: Option<String> as "file",
         /// Leave out the objects' contents: Before and After are null.
         no_values: bool,
-        /// Begin after this point, unless the cursor file has a position: an index, an RFC 3339 time, or an age such as
+        /// Begin after this point, unless the cursor file has a position: an index, a time with its zone, or an age such as
         /// -10m.
         since: Option<String> as "point",
     }

@@ -23,7 +23,7 @@ flags! {
         diff: bool,
         /// Maximum number of rows, or of changes with -format=json; 0 for all.
         limit: u64 as "number" = 100,
-        /// Show only changes after this point: an index, an RFC 3339 time, or an age such as -10m.
+        /// Show only changes after this point: an index, a time with its zone, or an age such as -10m.
         since: Option<String> as "point",
         /// Read the continuous backup in this store instead of the servers: a directory or a URL. Storage flags and the
         /// snapshot agent's files complete it, as for 'consul snapshot list'.

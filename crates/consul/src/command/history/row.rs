@@ -67,7 +67,6 @@ impl Row {
 
     fn cells(&self) -> [String; 6] {
         let Change { index, time, author, .. } = &self.head;
-        let time = time.split_once('.').map_or_else(|| time.clone(), |(it, _)| format!("{it}Z"));
         let author = author.clone().unwrap_or_default();
         let accessor = author.accessor.split('-').next().unwrap_or_default();
         let name = match author.description.as_str() {
@@ -78,7 +77,7 @@ impl Row {
         let objects = self.objects.iter().map(|((_, kind), objects)| objects.describe(kind));
         let objects = Vec::from_iter(objects).join(", ");
         // Also in a file or a pipe, a name must not forge a row.
-        [index.to_string(), time, name, author.address, actions, objects]
+        [index.to_string(), time.clone(), name, author.address, actions, objects]
             .map(|cell| if cell.is_empty() { "-".into() } else { escape::field(&cell).into() })
     }
 

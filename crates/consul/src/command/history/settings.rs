@@ -7,7 +7,6 @@ use model::Text;
 use telemetry::escape;
 
 use super::explain::{self, NEEDS_MANAGEMENT};
-use super::time;
 use crate::command::snapshot::human_size;
 use crate::command::table::Table;
 use crate::command::{http, kv, output};
@@ -101,8 +100,8 @@ fn print_status(status: &Status, timeline: &Timeline, console: &mut Console<'_>)
     table.print(console);
 }
 
-fn record(RecordId { index, time_ms }: RecordId) -> String {
-    if index == 0 { "none".to_owned() } else { format!("{index} ({})", time(time_ms)) }
+fn record(id: RecordId) -> String {
+    if id.index == 0 { "none".to_owned() } else { backup::history::ShownPoint(id).to_string() }
 }
 
 pub(super) fn prefixes(all: &[Text]) -> String {

@@ -66,8 +66,8 @@ fn a_record_is_one_row_also_across_pages() {
     let printed = run(&mock, "history list -prefix=app/ -limit=1");
     assert_eq!(
         printed.stdout,
-        "Index  Time                  Author                 Address    Action  Object\n\
-         4711   2027-01-12T09:14:03Z  deploy job (6f1c20aa)  10.0.4.17  delete  kv app/ (214 keys)\n"
+        "Index  Time                      Author                 Address    Action  Object\n\
+         4711   2027-01-12T09:14:03.120Z  deploy job (6f1c20aa)  10.0.4.17  delete  kv app/ (214 keys)\n"
     );
     assert!(printed.stderr.starts_with("There are older changes"), "{printed:?}");
     let continued = format!("prefix=app%2F&before={}&order=desc&limit=20", cursor(4711));
@@ -88,13 +88,13 @@ fn rows_name_cascades_gaps_and_differences() {
     assert_eq!(
         Vec::from_iter(printed.stdout.lines().skip(1).map(words)),
         [
-            r"9 2027-01-12T09:14:03Z deploy job (6f1c20aa) 10.0.4.17 delete,update kv a\nb, node db",
+            r"9 2027-01-12T09:14:03.120Z deploy job (6f1c20aa) 10.0.4.17 delete,update kv a\nb, node db",
             r"update kv a\nb",
             "(no difference in content)",
             "delete node db",
             "(no difference in content)",
             "5-7 - - - gap the server lacks these records",
-            "4 2027-01-12T09:14:03Z - - update policy id (web)",
+            "4 2027-01-12T09:14:03.120Z - - update policy id (web)",
             "Name: \"web\"",
             "- old",
             "+ new",
@@ -304,7 +304,12 @@ fn settings_and_purges_warn_of_their_consequences() {
         (enable, vec![status(Some(1)), status(Some(2))], "Started a timeline", "can't be undone"),
         ("history disable", vec![status(Some(1)), status(None)], "Disabled history", ""),
         ("history disable", vec![status(None)], "already disabled", ""),
-        ("history status", vec![status(Some(1))], "9 (2027-01-12T11:02:57Z)\nSize      1.5KB", ""),
+        (
+            "history status",
+            vec![status(Some(1))],
+            "9 (2027-01-12T11:02:57.900Z)\nSize      1.5KB",
+            "",
+        ),
         ("history purge a", vec![(200, json!(true))], "versions of kv a", "current version stays"),
         (
             "history purge b",

@@ -29,7 +29,7 @@ flags! {
 
     /// Flags of `kv revert`.
     struct RevertFlags {
-        /// Point to return to: an index, an RFC 3339 time, or an age such as -10m. Required.
+        /// Point to return to: an index, a time with its zone, or an age such as -10m. Required.
         at: Option<String> as "point",
         /// Keep the keys that were created after the point.
         merge: bool,

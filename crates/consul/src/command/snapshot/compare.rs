@@ -177,13 +177,20 @@ pub(super) fn dry_run(
     let (client, datacenter) = stores::connect(parsed, console)?;
     let leader = QueryOptions { datacenter, ..QueryOptions::default() };
     let present = live_snapshot(&client, &leader, console)?;
-    let difference = match part {
+    let mut difference = match part {
         None => compare(&present, &wanted, identities)?,
         Some(part) => present
             .open(identities)
             .and_then(|present| backup::diff_part(present, || wanted.open(identities), part))
             .map_err(would_fail)?,
     };
+    if super::restore::keeps_deleted_tokens(parsed) {
+        difference.unlisted.remove(&(ItemKind::Token, Change::Added));
+        if let Some(tokens) = difference.changes.get_mut(&ItemKind::Token) {
+            tokens.retain(|_, change| *change != Change::Added);
+        }
+        difference.changes.retain(|_, changes| !changes.is_empty());
+    }
     Ok(print_difference(&difference, as_json, flags.names, console))
 }
 

@@ -73,7 +73,7 @@ pub(in crate::command) const LIST: Syntax = Syntax {
               consul snapshot list -retain=30 -retain-monthly=12 -interval=1h s3://backups/consul-snapshot\n\
               consul snapshot list -timelines s3://backups/consul-snapshot\n\
               consul snapshot list -format=json gs://backups/consul-snapshot",
-    flags: &[FORMAT, ListFlags::TABLE, RulesFlags::TABLE, FILES, STORAGE_FLAGS],
+    flags: &[FORMAT, ListFlags::TABLE, RulesFlags::TABLE, super::IDENTITY, FILES, STORAGE_FLAGS],
 };
 
 pub(in crate::command) const SHOW: Syntax = Syntax {

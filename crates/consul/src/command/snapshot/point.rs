@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
 use backup::history::{
-    self, At, BuildError, Built, Event, ShownPoint, ShownTimeline, Source, Timelines,
+    self, At, BuildError, Built, Event, Obstacle, ShownPoint, ShownTimeline, Source, Timelines,
 };
 use backup::stores::StoreSettings;
 use config::reason;
@@ -21,8 +21,8 @@ use crate::flags::{Flag, Parsed, flags};
 flags! {
     /// Flag for a point of a continuous backup.
     struct AtFlag {
-        /// Use the state at this point of a continuous backup: an index, an RFC 3339 time, an age such as -10m, or latest. The
-        /// argument is then a store.
+        /// Use the state at this point of a continuous backup: an index, a time with its zone, an age such as -1d, or latest.
+        /// The argument is then a store.
         at: Option<String> as "point",
     }
 
@@ -37,24 +37,42 @@ flags! {
 pub(super) const AT: &[Flag] = AtFlag::TABLE;
 pub(in crate::command) const TIMELINE: &[Flag] = TimelineFlag::TABLE;
 
+/// Splits what [`describe`] prints into the timeline and the point. Any other text is a point.
+fn split_timeline(text: &str) -> (Option<&str>, &str) {
+    let parts = text.trim_start().strip_prefix("timeline ").and_then(|it| it.split_once(" to "));
+    parts.map_or((None, text), |(timeline, point)| (Some(timeline), point))
+}
+
+/// Returns the timeline that `-timeline` names, or else `-at`.
+fn chosen_timeline(parsed: &Parsed) -> Option<String> {
+    let of_point = || split_timeline(&AtFlag::read(parsed).at?).0.map(str::to_owned);
+    TimelineFlag::read(parsed).timeline.or_else(of_point)
+}
+
 /// Parses `-at`.
 pub(super) fn at(parsed: &Parsed) -> Result<Option<At>> {
-    match AtFlag::read(parsed).at.as_deref() {
-        None if parsed.has_any(TIMELINE) => Err(anyhow!("-timeline requires -at")),
-        None => Ok(None),
-        Some("latest") => Ok(Some(At::Latest)),
-        Some(text) => match api::parse_point(text) {
-            Ok(point) => Ok(Some(resolve(point))),
-            Err(_) => Err(anyhow!(
-                "Invalid point {text:?} in -at: expected an index, an RFC 3339 time, an age such as -10m, or latest"
-            )),
-        },
+    let Some(text) = AtFlag::read(parsed).at else {
+        return if parsed.has_any(TIMELINE) {
+            Err(anyhow!("-timeline requires -at"))
+        } else {
+            Ok(None)
+        };
+    };
+    match api::parse_point(split_timeline(&text).1) {
+        // A store knows the present only up to its last change.
+        Ok(Point::Age(0)) => Ok(Some(At::Latest)),
+        Ok(point) => Ok(Some(resolve(point))),
+        Err(error) => Err(anyhow!("Invalid point {text:?} in -at: {error}")),
     }
+}
+
+/// Returns this machine's time in milliseconds since 1970.
+pub(super) fn now_ms() -> u64 {
+    u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0)
 }
 
 /// Turns an age into a time, by this machine's clock.
 pub(in crate::command) fn resolve(point: Point) -> At {
-    let now_ms = || u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0);
     match point {
         Point::Index(index) => At::Index(index),
         Point::Time(time_ms) => At::Time(time_ms),
@@ -62,7 +80,7 @@ pub(in crate::command) fn resolve(point: Point) -> At {
     }
 }
 
-/// Names a point: `timeline 0b9e52c4 to index 5120 (2027-01-12T11:02:57Z)`.
+/// Names a point: `timeline 0b9e52c4 to index 5120 (2027-01-12T11:02:57.120Z)`. `-at` takes this text.
 pub(super) fn describe(built: &Built) -> String {
     format!("timeline {} to index {}", ShownTimeline(built.timeline), ShownPoint(built.point))
 }
@@ -74,7 +92,44 @@ pub(super) fn build(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Built> {
-    read(store, parsed, console, async |source, report| history::build(source, at, report).await)
+    read(store, parsed, console, async |source, report| {
+        let refused = match history::build(source, at, &mut *report).await {
+            Err(BuildError::Unrestorable(refused)) => refused,
+            outcome => return outcome,
+        };
+        // Without the key, the list of timelines has only the time of the last upload for the last index.
+        let is_listed =
+            |it: &&history::StoredTimeline| at == At::Time(timelines::listed_end(it).time_ms);
+        match source.timelines.get(refused.timeline).filter(is_listed) {
+            Some(timeline) if matches!(refused.obstacle, Obstacle::BeyondEnd) => {
+                let id = timeline.id.to_string();
+                history::build(Source { timeline: Some(&id), ..source }, At::Latest, report).await
+            }
+            _ => Err(BuildError::Unrestorable(refused)),
+        }
+    })
+}
+
+/// Builds the latest state, or else the last one before the damage that prevents that.
+pub(super) fn build_newest_restorable(
+    store: Option<&str>,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Built> {
+    read(store, parsed, console, async |source, report| {
+        let refused = match history::build(source, At::Latest, &mut *report).await {
+            Err(BuildError::Unrestorable(refused)) => refused,
+            outcome => return outcome,
+        };
+        let Some(before) = refused.before else { return Err(BuildError::Unrestorable(refused)) };
+        report(Event::Warning(format!(
+            "what happened after index {} is unknown",
+            ShownPoint(before)
+        )));
+        let id = refused.timeline.to_string();
+        history::build(Source { timeline: Some(&id), ..source }, At::Index(before.index), report)
+            .await
+    })
 }
 
 /// Writes a snapshot to an unnamed temporary file, which no failure or signal leaves behind. Returns it at its start.
@@ -84,8 +139,12 @@ pub(super) fn to_file(write: impl FnOnce(BufWriter<&mut File>) -> io::Result<()>
         file.rewind().map(|()| file)
     });
     written.map_err(|error| {
-        let folder = std::env::temp_dir();
-        anyhow!("Error writing snapshot file: write {}: {}", folder.display(), reason(&error))
+        let folder = tempfile::env::temp_dir();
+        anyhow!(
+            "Error writing snapshot file: write {}: {}; TMPDIR names another directory",
+            folder.display(),
+            reason(&error)
+        )
     })
 }
 
@@ -98,8 +157,7 @@ pub(in crate::command) fn read<T>(
 ) -> Result<T> {
     let identities = source::identities(parsed)?;
     let (settings, timelines) = most_recent_store(store, parsed, console)?;
-    let (store, timeline) =
-        (stores::open(&settings, console)?, TimelineFlag::read(parsed).timeline);
+    let (store, timeline) = (stores::open(&settings, console)?, chosen_timeline(parsed));
     let source = Source {
         store: &*store,
         timelines: &timelines,
@@ -114,7 +172,10 @@ pub(in crate::command) fn read<T>(
             BuildError::UnknownTimeline(_)
             | BuildError::SeveralTimelines
             | BuildError::RebuiltCluster => {
-                anyhow!("{message}\n\n{}", timelines::text(&timelines))
+                anyhow!(
+                    "{message}\n\n{}",
+                    timelines::text(&timelines, &timelines::LastTimes::new())
+                )
             }
             BuildError::NoHistory
             | BuildError::Identity(_)

@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 use std::thread;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow};
 use bytes::{Bytes, BytesMut};
 use client::{Client, RestoreOptions, RestoreReport, Skipped, WriteOptions};
 use model::{PartError, PartParams, RestorePart};
@@ -82,6 +82,8 @@ flags! {
     struct RestoreFlags {
         /// Make servers before release 0.2.0 skip the record types of later Consul releases, as newer servers always do.
         skip_unknown: bool,
+        /// Leave out the snapshot's tokens that the cluster doesn't have, such as one that was deleted after a leak.
+        keep_deleted_tokens: bool,
     }
 }
 
@@ -91,7 +93,9 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
     summary: "Restore the state of a cluster from a snapshot",
     about: describe_with_file!(
         "Replace the state of the cluster with that of a snapshot: catalog, keys, sessions, ACL tokens and prepared \
-         queries. The snapshot is verified before anything changes.\n\nWith -only, -skip or -kv-prefix, restore only a \
+         queries. The snapshot is verified before anything changes. Tokens that the cluster has deleted become \
+         valid again, and are listed. After the loss of all servers of a cluster that -init has made, use \
+         'consul agent -server -init -restore' instead.\n\nWith -only, -skip or -kv-prefix, restore only a \
          part of the snapshot, in one atomic change. Locks are released if their sessions aren't restored too, and \
          sessions need their nodes. Older servers reject partial restores.\n\n\
          In place of FILE, name a store as for 'consul snapshot list', followed by latest or by the name of a snapshot. \
@@ -120,45 +124,9 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
     ],
 };
 
-/// Writes a decrypted snapshot into a file: the one that `word` names, or the newest state of that store.
-pub(in crate::command) fn copy_newest(
-    word: &str,
-    identity: &str,
-    to: &mut std::fs::File,
-    console: &mut Console<'_>,
-) -> Result<()> {
-    let parse = |more: &[&str]| {
-        let words = [format!("-identity={identity}")]
-            .into_iter()
-            .chain(more.iter().map(|it| (*it).to_owned()));
-        RESTORE.parse(&Vec::from_iter(words)).map_err(|_| anyhow!("invalid -restore {word:?}"))
-    };
-    let mut parsed = parse(&["--", word])?;
-    let is_file = word == "-" || std::path::Path::new(word).is_file();
-    let stores = if is_file {
-        Vec::new()
-    } else {
-        stores::list(Some(word), &parsed, console).unwrap_or_default()
-    };
-    if let Some(store) = stores.first().filter(|it| !it.snapshots.is_empty()) {
-        let is_continuous = !store.timelines(console)?.all.is_empty();
-        parsed = if is_continuous {
-            parse(&["-at=latest", "--", word])
-        } else {
-            parse(&["--", word, "latest"])
-        }?;
-    } else if std::path::Path::new(word).is_dir() {
-        bail!("Error: there is no snapshot in {word}; is its volume mounted?");
-    }
-    let identities = source::identities(&parsed)?;
-    let found = Wanted::parse(&parsed)?.find(true, &parsed, console)?;
-    if let Some(point) = found.point() {
-        console.println(format_args!("    Using {point}"));
-    }
-    let mut source = Source::of(found, identities.as_ref(), console)?;
-    std::io::copy(&mut source.reader, to)
-        .map(drop)
-        .map_err(|error| anyhow!("Error reading {word}: {error}"))
+/// Returns whether the command line has `-keep-deleted-tokens`.
+pub(super) fn keeps_deleted_tokens(parsed: &Parsed) -> bool {
+    RestoreFlags::read(parsed).keep_deleted_tokens
 }
 
 pub(in crate::command) fn restore(
@@ -182,7 +150,8 @@ pub(in crate::command) fn restore(
     let mut progress = Progress::new("Sending", None, console);
     let Source { reader, size } = Source::of(found, identities.as_ref(), console)?;
     progress.set_total(size);
-    let RestoreReport { skipped, warnings } = restore_from(reader, &client, &options, progress)?;
+    let RestoreReport { skipped, warnings } =
+        restore_from(reader, &client, &options, keeps_deleted_tokens(parsed), progress)?;
     console.println(done);
     for Skipped { r#type, count } in skipped {
         console.println(format_args!("Skipped {count} records of type {type}", type = r#type));
@@ -198,6 +167,7 @@ fn restore_from(
     source: impl Read + Send,
     client: &Client,
     options: &RestoreOptions,
+    keeps_deleted_tokens: bool,
     progress: Progress,
 ) -> Result<RestoreReport> {
     // A few chunks keep the connection busy; reading pauses when the channel is full.
@@ -209,8 +179,16 @@ fn restore_from(
     let (read, restored) = thread::scope(|scope| {
         let reading = scope.spawn(move || send(source, &sender, progress));
         let restored = http::block_on(async {
-            let restored = client.snapshot_restore_with_report(body, options).await;
-            restored.context("Error restoring snapshot")
+            if !keeps_deleted_tokens {
+                let restored = client.snapshot_restore_with_report(body, options).await;
+                return restored.context("Error restoring snapshot");
+            }
+            match client.snapshot_restore_keeping_deleted_tokens(body, options).await {
+                Err(client::Error::Unexpected { code: 404, .. }) => Err(anyhow!(
+                    "Error restoring snapshot: the agent is too old for -keep-deleted-tokens; nothing was changed"
+                )),
+                restored => restored.context("Error restoring snapshot"),
+            }
         });
         let read = reading.join();
         let read = read.unwrap_or_else(|panic| std::panic::resume_unwind(panic));

@@ -20,7 +20,7 @@ flags! {
     /// Flag for the keys that decrypt a snapshot.
     struct IdentityFlag {
         /// Identity file to decrypt the snapshot with: age secret keys from 'consul keygen -snapshot' or age-keygen.
-        identity: String as "file",
+        identity: Vec<String> as "file",
     }
 }
 
@@ -31,15 +31,14 @@ pub(super) fn location(word: &str, console: &Console<'_>) -> Result<Location> {
     Location::parse(word, &console.env_lookup()).map_err(|error| anyhow!("Error: {error}"))
 }
 
-/// Reads the identity file of `-identity`, if it is given.
+/// Reads the files of all `-identity` flags. A store has objects for several keys after a change of its recipients.
 pub(super) fn identities(parsed: &Parsed) -> Result<Option<Identities>> {
-    let file = &IdentityFlag::read(parsed).identity;
-    if file.is_empty() {
-        return Ok(None);
-    }
-    Identities::from_file(Path::new(file))
-        .map(Some)
-        .map_err(|error| anyhow!("Error reading identity file {file}: {error}"))
+    let files = IdentityFlag::read(parsed).identity;
+    let all = files.iter().filter(|file| !file.is_empty()).map(|file| {
+        Identities::from_file(Path::new(file))
+            .map_err(|error| anyhow!("Error reading identity file {file}: {error}"))
+    });
+    Ok(all.collect::<Result<Vec<_>>>()?.into_iter().reduce(Identities::and))
 }
 
 /// A snapshot that is read once, as a stream.

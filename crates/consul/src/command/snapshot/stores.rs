@@ -197,7 +197,7 @@ impl<'a> Selection<'a> {
     }
 
     /// Returns where the snapshot is.
-    fn locate(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Location> {
+    pub(super) fn locate(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Location> {
         let word = match self {
             Self::Stored(store, name) => {
                 return choose(&list(store, parsed, console)?, name, console);

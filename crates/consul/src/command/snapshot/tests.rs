@@ -441,6 +441,9 @@ fn encrypted_snapshots_require_their_identity() {
         consul(&["snapshot", "inspect", plain], b"", &[]).stdout
     );
     assert_eq!(open(&["verify", "-"]).status, 0);
+    // Each `-identity` counts, not only the last.
+    fs::write(path("other.txt"), consul(&["keygen", "-snapshot"], b"", &[]).stdout).unwrap();
+    assert_eq!(open(&["verify", "-identity", &path("other.txt"), &file]).status, 0);
     assert_eq!(open(&["diff", plain, &file]).stdout, "No difference\n");
     assert_eq!(open(&["diff", "-", &file]).stdout, "No difference\n");
     let address = format!("-http-addr={}", mock.address);

@@ -1,15 +1,16 @@
 //! `consul snapshot list -timelines`: what the continuous backup in a store can restore.
 
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use anyhow::Result;
-use backup::history::{ShownPoint, ShownTimeline, StoredTimeline, Timelines};
+use backup::history::{ShownPoint, ShownTime, ShownTimeline, StoredTimeline, Timelines};
 use daemon::snapshot_agent::store_arguments;
-use jiff::Timestamp;
 use model::history::{Gap, Origin, RecordId};
 use serde_json::{Value as Json, json};
 
-use super::{stores, wants_json};
+use super::{source, stores, wants_json};
+use crate::command::http;
 use crate::command::kv::pretty_json;
 use crate::command::table::Table;
 use crate::console::Console;
@@ -18,25 +19,38 @@ use crate::flags::Parsed;
 /// The number of gaps that the table names.
 const GAPS_SHOWN: usize = 3;
 
+/// The last records that were read from the objects of a store, by timeline.
+pub(super) type LastTimes = BTreeMap<model::Uuid, RecordId>;
+
 pub(super) fn list(
     store: Option<&str>,
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<String> {
     let as_json = wants_json(parsed)?;
+    let identities = source::identities(parsed)?;
     let stores = stores::list_timelines(store, parsed, console)?;
     let (mut texts, mut values) = (Vec::new(), Vec::new());
     for (settings, timelines) in &stores {
+        let opened = stores::open(settings, console)?;
+        let read = http::block_on(async {
+            let mut read = LastTimes::new();
+            for timeline in &timelines.all {
+                let last = timeline.read_last_record(&*opened, identities.as_ref()).await;
+                read.extend(last.map(|last| (timeline.id, last)));
+            }
+            Ok(read)
+        })?;
         let store = store_arguments(settings);
         let title = if stores.len() > 1 { format!("{store}:\n") } else { String::new() };
-        texts.push(format!("{title}{}", text(timelines)));
-        values.extend(timelines.all.iter().rev().map(|timeline| to_json(timeline, &store)));
+        texts.push(format!("{title}{}", text(timelines, &read)));
+        values.extend(timelines.all.iter().rev().map(|timeline| to_json(timeline, &read, &store)));
     }
     Ok(if as_json { pretty_json(&values, b"   ") } else { texts.join("\n\n") })
 }
 
 /// Formats the timelines, newest first.
-pub(super) fn text(timelines: &Timelines) -> String {
+pub(super) fn text(timelines: &Timelines, read: &LastTimes) -> String {
     if timelines.all.is_empty() {
         return "No timelines".to_owned();
     }
@@ -44,8 +58,10 @@ pub(super) fn text(timelines: &Timelines) -> String {
     let mut remarks = String::new();
     for timeline in timelines.all.iter().rev() {
         let id = ShownTimeline(timeline.id).to_string();
-        let (first, last) = ends(timeline);
-        let (first, last) = (ShownPoint(first).to_string(), ShownPoint(last).to_string());
+        let [first, last] = ends(timeline, read).map(|(point, is_exact)| {
+            let uploaded = || format!("{} (uploaded {})", point.index, ShownTime(point.time_ms));
+            if is_exact { ShownPoint(point).to_string() } else { uploaded() }
+        });
         table.row([&id, origin(timeline), &first, &last, &gaps(&timeline.gaps())]);
         match timeline.restorable().last() {
             None => remarks += &format!("\nTimeline {id} has no verified snapshot to start from."),
@@ -72,8 +88,14 @@ fn gaps(gaps: &[Gap]) -> String {
     }
 }
 
-/// Returns the first and the last index. Where no note has the time of one, it is that of the object's upload.
-fn ends(timeline: &StoredTimeline) -> (RecordId, RecordId) {
+/// Returns the last index with the time that the list has for it if no object is read.
+pub(super) fn listed_end(timeline: &StoredTimeline) -> RecordId {
+    let [_, (last, _)] = ends(timeline, &LastTimes::new());
+    last
+}
+
+/// Returns the first and the last index, and whether their times are exact. Otherwise they are those of the objects' uploads.
+fn ends(timeline: &StoredTimeline, read: &LastTimes) -> [(RecordId, bool); 2] {
     let at = |index| {
         let mut bases = timeline.all_bases();
         let base = bases.find(|base| (base.record.index..=base.summary.index).contains(&index));
@@ -82,16 +104,16 @@ fn ends(timeline: &StoredTimeline) -> (RecordId, RecordId) {
             let stored = objects.map(|object| object.modified_at).min()?;
             u64::try_from(stored.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_millis()).ok()
         };
-        RecordId { index, time_ms: base.map(|it| it.record.time_ms).or_else(uploaded).unwrap_or(0) }
+        let record = read.get(&timeline.id).filter(|it| it.index == index);
+        let exact = base.map(|it| &it.record).or(record).map(|it| it.time_ms);
+        (RecordId { index, time_ms: exact.or_else(uploaded).unwrap_or(0) }, exact.is_some())
     };
-    (at(timeline.first_index()), at(timeline.last_index()))
+    [at(timeline.first_index()), at(timeline.last_index())]
 }
 
-fn to_json(timeline: &StoredTimeline, store: &str) -> Json {
-    let (first, last) = ends(timeline);
-    let time = |point: RecordId| {
-        Some(Timestamp::from_millisecond(point.time_ms.try_into().ok()?).ok()?.to_string())
-    };
+fn to_json(timeline: &StoredTimeline, read: &LastTimes, store: &str) -> Json {
+    let [(first, _), (last, _)] = ends(timeline, read);
+    let time = |point: RecordId| ShownTime(point.time_ms).to_string();
     let range = |from, to| json!({"From": from, "To": to});
     let gaps = timeline.gaps().into_iter().map(|gap| range(gap.from, gap.to));
     let restorable = timeline.restorable().into_iter().map(|it| range(it.first.index, it.last));

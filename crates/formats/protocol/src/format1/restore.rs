@@ -3,7 +3,7 @@
 use serde::Serialize;
 use wire::compact::EncodeError;
 
-use crate::{Format, Hop, RestoreOptions, RestoreSummary};
+use crate::{Format, Hop, RestoreOptions, RestoreSummary, Source};
 
 #[derive(Serialize)]
 enum Request<O> {
@@ -12,9 +12,20 @@ enum Request<O> {
 
 /// Encodes a request. Unset fields are left out at the end, so that a server fails to decode only what it lacks.
 pub(crate) fn encode(hop: Hop, options: &RestoreOptions) -> Result<Vec<u8>, EncodeError> {
-    let RestoreOptions { token, datacenter, skip_unknown: skip, part, dry_run, source: _ } =
-        options;
+    let RestoreOptions {
+        token,
+        datacenter,
+        skip_unknown: skip,
+        part,
+        dry_run,
+        source: _,
+        keeps_deleted_tokens,
+    } = options;
     let one = Format::One;
+    if *keeps_deleted_tokens {
+        let all = (token, datacenter, skip, part, dry_run, None::<Source>, true);
+        return one.encode(&Request::Restore(hop, all));
+    }
     match (part, dry_run) {
         (None, false) => one.encode(&Request::Restore(hop, (token, datacenter, skip))),
         (Some(_), false) => one.encode(&Request::Restore(hop, (token, datacenter, skip, part))),
@@ -37,6 +48,17 @@ pub(crate) fn reveal_warnings(summary: &mut RestoreSummary) {
 mod tests {
     use super::*;
     use crate::Reply;
+
+    #[test]
+    fn no_format_loses_the_wish_to_keep_tokens_deleted() {
+        let options = RestoreOptions { keeps_deleted_tokens: true, ..RestoreOptions::default() };
+        assert_eq!(crate::Leveled::level(&options), crate::FeatureLevel::Six);
+        let request = crate::SnapshotRequest::Restore(Hop::First, options);
+        for format in [Format::One, Format::Two] {
+            let bytes = request.encode(format).unwrap();
+            assert_eq!(crate::SnapshotRequest::decode(&bytes).unwrap(), request);
+        }
+    }
 
     #[test]
     fn warnings_add_no_field() {

@@ -41,7 +41,7 @@ pub(crate) fn save(call: Call<'_>) -> Result<ResponseFuture, Response> {
 }
 
 /// The parameters that select a part of a snapshot.
-pub(crate) const PART_PARAMETERS: [&str; 5] = ["only", "skip", "kv-prefix", "into-prefix", "mode"];
+const PART_PARAMETERS: [&str; 5] = ["only", "skip", "kv-prefix", "into-prefix", "mode"];
 
 /// Replaces the state of the cluster by the snapshot in the body.
 pub(crate) fn restore(call: Call<'_>) -> Result<ResponseFuture, Response> {
@@ -52,7 +52,7 @@ pub(crate) fn restore(call: Call<'_>) -> Result<ResponseFuture, Response> {
             "{name} is a parameter of /v1/snapshot/part; this path restores everything"
         )));
     }
-    restore_archive(call, None)
+    restore_archive(call, None, false)
 }
 
 /// Restores a part of the snapshot in the body.
@@ -61,11 +61,25 @@ pub(crate) fn restore(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// everything.
 pub(crate) fn restore_part(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let part = part(&call)?;
-    restore_archive(call, Some(part))
+    restore_archive(call, Some(part), false)
+}
+
+/// Restores the snapshot in the body, or a part of it, without the tokens that the cluster doesn't have.
+///
+/// This has its own path, because older agents would ignore a parameter and revive the tokens.
+pub(crate) fn restore_keeping_deleted_tokens(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let part = optional_part(&call)?;
+    restore_archive(call, part, true)
+}
+
+/// Parses the [`PART_PARAMETERS`], if the request has any.
+pub(crate) fn optional_part(call: &Call<'_>) -> Result<Option<RestorePart>, Response> {
+    let is_partial = PART_PARAMETERS.into_iter().any(|name| call.query.has(name));
+    is_partial.then(|| part(call)).transpose()
 }
 
 /// Parses the [`PART_PARAMETERS`].
-pub(crate) fn part(call: &Call<'_>) -> Result<RestorePart, Response> {
+fn part(call: &Call<'_>) -> Result<RestorePart, Response> {
     let prefixes: Vec<&[u8]> = call.query.all("kv-prefix").collect();
     let part = RestorePart::parse(PartParams {
         only: call.query.get("only"),
@@ -77,10 +91,14 @@ pub(crate) fn part(call: &Call<'_>) -> Result<RestorePart, Response> {
     part.map_err(|error| bad_request(error.to_string()))
 }
 
-fn restore_archive(call: Call<'_>, part: Option<RestorePart>) -> Result<ResponseFuture, Response> {
-    let options = restore_options(&call, part)?;
+fn restore_archive(
+    call: Call<'_>,
+    part: Option<RestorePart>,
+    keeps_deleted_tokens: bool,
+) -> Result<ResponseFuture, Response> {
+    let options = RestoreOptions { keeps_deleted_tokens, ..restore_options(&call, part)? };
     // The response to a partial restore has a body, which confirms that only a part was restored.
-    let has_body = options.skip_unknown || options.part.is_some();
+    let has_body = options.skip_unknown || options.part.is_some() || keeps_deleted_tokens;
     let (cluster, pretty) = (call.api.cluster.clone(), call.pretty());
     Ok(ResponseFuture::new(async move {
         let restored = upload(&cluster, options, call.body).await?;
@@ -102,7 +120,14 @@ pub(crate) fn restore_options(
     let (token, datacenter) = (call.token(), call.datacenter());
     let skip_unknown = call.query.has("skip-unknown");
     let source = rpc::current_source();
-    Ok(RestoreOptions { token, datacenter, skip_unknown, part, dry_run: false, source })
+    Ok(RestoreOptions {
+        token,
+        datacenter,
+        skip_unknown,
+        part,
+        source,
+        ..RestoreOptions::default()
+    })
 }
 
 /// Streams the archive in the body to the servers.

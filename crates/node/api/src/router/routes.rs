@@ -240,6 +240,12 @@ pub(super) const ROUTES: &[Route] = &[
     route(Get, Exact("/v1/snapshot"), Read, snapshot::save),
     route(Put, Exact("/v1/snapshot"), Stream, snapshot::restore),
     route(Put, Exact("/v1/snapshot/part"), Stream, snapshot::restore_part),
+    route(
+        Put,
+        Exact("/v1/snapshot/keep-deleted-tokens"),
+        Stream,
+        snapshot::restore_keeping_deleted_tokens,
+    ),
     route(Put, Exact("/v1/snapshot/compare"), Stream, snapshot::restore_preview::compare),
 ];
 

@@ -39,7 +39,18 @@ pub(crate) async fn restore(
     options: RestoreOptions,
     mut archive: ByteStream,
 ) -> Result<RestoreSummary, CallError> {
-    let RestoreOptions { token, datacenter, skip_unknown: _, part, dry_run, source: _ } = options;
+    let RestoreOptions {
+        token,
+        datacenter,
+        skip_unknown: _,
+        part,
+        dry_run,
+        source: _,
+        keeps_deleted_tokens,
+    } = options;
+    if keeps_deleted_tokens {
+        return Err(errors::unsupported(server, "restores that keep tokens deleted"));
+    }
     if part.is_some() || dry_run {
         return Err(errors::unsupported(server, "partial restores and dry runs"));
     }

@@ -18,7 +18,7 @@ use crate::seal::{DecryptionError, Identities};
 use crate::stores::Store;
 
 /// What a full restore adds to the highest index of the store, so that clients never see an index twice.
-const INDEX_MARGIN: Index = 1_000_000;
+pub const INDEX_MARGIN: Index = 1_000_000;
 
 /// What a long operation reports while it runs.
 #[derive(Debug, Clone, PartialEq, Eq)]

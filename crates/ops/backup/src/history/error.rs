@@ -2,12 +2,11 @@
 
 use std::fmt;
 
-use jiff::Timestamp;
 use model::history::RecordId;
 use store::history::ReplayError;
 use uuid::Uuid;
 
-use super::Break;
+use super::{Break, ShownTime};
 use crate::seal::DecryptionError;
 
 /// Why no state is built.
@@ -118,15 +117,13 @@ impl fmt::Display for Break {
     }
 }
 
-/// Shows an index with its time: `5120 (2027-01-12T11:02:57Z)`.
+/// Shows an index with its time: `5120 (2027-01-12T11:02:57.120Z)`. `-at` takes the whole, and either part.
 #[derive(Debug, Clone, Copy)]
 pub struct ShownPoint(pub RecordId);
 
 impl fmt::Display for ShownPoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = i64::try_from(self.0.time_ms / 1000).unwrap_or(i64::MAX);
-        let time = Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX);
-        write!(f, "{} ({time})", self.0.index)
+        write!(f, "{} ({})", self.0.index, ShownTime(self.0.time_ms))
     }
 }
 

@@ -1,11 +1,17 @@
 //! Decides in which timeline a point lies, and at which bases the way to it can start.
 
 use std::cmp::Reverse;
+use std::fmt;
+use std::ops::ControlFlow;
 
+use jiff::Timestamp;
 use model::Index;
-use model::history::Origin;
+use model::history::{Origin, RecordId};
 
+use super::walk::Walk;
 use super::{Base, BuildError, StoredTimeline, Timelines};
+use crate::seal::Identities;
+use crate::stores::Store;
 
 /// A point of a stored history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,6 +22,18 @@ pub enum At {
     Index(Index),
     /// The last record that is not after this time, in milliseconds since 1970.
     Time(u64),
+}
+
+/// Shows milliseconds since 1970 in UTC. The fraction stays, since the whole second would select an earlier point.
+#[derive(Debug, Clone, Copy)]
+pub struct ShownTime(pub u64);
+
+impl fmt::Display for ShownTime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let time = i64::try_from(self.0).ok().and_then(|it| Timestamp::from_millisecond(it).ok());
+        let digits = if self.0.is_multiple_of(1000) { 0 } else { 3 };
+        write!(f, "{:.digits$}", time.unwrap_or(Timestamp::MAX))
+    }
 }
 
 impl Base {
@@ -44,6 +62,22 @@ impl Base {
 }
 
 impl StoredTimeline {
+    /// Reads the newest record of its objects; `None` if it has none, or that object can't be read or decrypted.
+    pub async fn read_last_record(
+        &self,
+        store: &dyn Store,
+        identities: Option<&Identities>,
+    ) -> Option<RecordId> {
+        let name = self.objects.iter().map(|it| it.name).max_by_key(|it| (it.last, it.after))?;
+        let (mut walk, mut last) = (Walk::new(store, self, identities, (None, name.after)), None);
+        let walked = walk.run(name.last, |record| {
+            last = Some(record.id());
+            ControlFlow::Continue(())
+        });
+        walked.await.ok()?;
+        last
+    }
+
     fn bases_by_index(&self) -> Vec<&Base> {
         let mut bases: Vec<&Base> = self.all_bases().collect();
         bases.sort_by_key(|base| (base.summary.index, base.name));

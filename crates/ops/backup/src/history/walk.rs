@@ -58,7 +58,11 @@ pub(super) async fn download(
 ) -> io::Result<SpooledTempFile> {
     let mut copy = tempfile::spooled_tempfile(IN_MEMORY_MAX);
     while let Some(piece) = content.try_next().await? {
-        copy.write_all(&piece)?;
+        copy.write_all(&piece).map_err(|error| {
+            let folder = tempfile::env::temp_dir();
+            let text = format!("cannot write a temporary file in {}: {error}", folder.display());
+            io::Error::new(error.kind(), text)
+        })?;
         advance(piece.len());
     }
     copy.rewind()?;

@@ -105,6 +105,13 @@ impl Identities {
         Ok(Self(identities))
     }
 
+    /// Adds the identities of another file.
+    #[must_use]
+    pub fn and(mut self, more: Self) -> Self {
+        self.0.extend(more.0);
+        self
+    }
+
     /// Generates an identity.
     pub fn generate() -> Self {
         Self(vec![x25519::Identity::generate()])

@@ -18,6 +18,8 @@ const TTLS: std::ops::RangeInclusive<Duration> =
 pub struct IdentityConfig {
     /// Whether this server makes a cluster if its data directory is empty.
     pub init: bool,
+    /// Whether the configuration names a datacenter. A clone otherwise takes that of its original.
+    pub has_datacenter: bool,
     /// The join token; empty for none.
     pub join_token: Secret,
     /// The file that has the join token.
@@ -63,6 +65,7 @@ pub(super) fn read(
     });
     let config = IdentityConfig {
         init: values.init.get(),
+        has_datacenter: values.datacenter.is_set(),
         join_token: Secret(values.join_token.get().trim().into()),
         join_token_file: values.join_token_file.to_path(),
         auto_encrypt: values.auto_encrypt_tls.get(),

@@ -4,6 +4,7 @@ mod apply;
 mod contacts;
 mod first;
 pub(super) mod keeper;
+mod rehearsal;
 mod restore;
 pub(super) mod revocations;
 pub(super) mod secured;
@@ -19,7 +20,9 @@ use authority::roots::Subject;
 use config::{Listener, Settings};
 use platform::file::{Readers, create_parents, replace};
 
-pub use self::first::{SnapshotSource, prepare};
+pub use self::first::prepare;
+pub use self::rehearsal::{Rehearsed, rehearse};
+pub use self::restore::{Fetched, Restore, SnapshotSource};
 use super::pools::LAN_KEYRING_FILE;
 
 /// Returns the time in milliseconds since 1970.

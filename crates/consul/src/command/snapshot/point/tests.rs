@@ -66,6 +66,38 @@ fn builds_and_verifies_an_index_a_time_and_the_latest() {
 }
 
 #[test]
+fn whatever_is_printed_selects_the_same_point() {
+    let built = |at: &str| snapshot(&["verify", &format!("-at={at}"), STORE]).stderr;
+    let latest = built("latest");
+    let description = latest.trim_end().strip_prefix("Built ").unwrap();
+    let point = description.split_once("to index ").unwrap().1;
+    let listed = json_of(&snapshot(&["list", "-timelines", "-format=json", STORE]));
+    let listed = listed[0]["LastTime"].as_str().unwrap();
+    assert_eq!(point, format!("16 ({listed})"));
+    for at in [description, point, listed, "now", "2023-11-14 23:13:26 +0100"] {
+        assert_eq!(built(at), latest, "{at}");
+    }
+    assert!(built("2023-11-14 22:13:26").contains("has no time zone"));
+    assert_eq!(backup::history::ShownTime(1120).to_string(), "1970-01-01T00:00:01.120Z");
+}
+
+#[test]
+fn a_rehearsal_rebuilds_the_point_and_leaves_the_store_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    copy_with_gap(dir.path());
+    let store = dir.path().to_str().unwrap();
+    let names = || Vec::from_iter(fs::read_dir(store).unwrap().map(|it| it.unwrap().path()));
+    let before = names();
+    let refused = snapshot(&["rehearse", store]);
+    assert!(refused.status == 1 && refused.error().contains("a gap from index 13"), "{refused:?}");
+    let report = json_of(&snapshot(&["rehearse", "-format=json", "-at=12", store]));
+    assert_eq!((&report["Index"], &report["Counts"]), (&json!(12), &json!({"keys": 3})));
+    assert_eq!(report["Time"], "2023-11-14T22:13:22Z");
+    assert!(report["AgeSeconds"].as_u64() > Some(0) && report["Datacenter"].is_null());
+    assert_eq!(names(), before);
+}
+
+#[test]
 fn only_a_full_restore_raises_the_index() {
     for (flags, index, what) in [
         (&[][..], 1_000_016, "Restored timeline"),

@@ -6,7 +6,7 @@ use rpc::RestoreOptions;
 use scheduler::{Priority, offload};
 
 use crate::call::{Call, ResponseFuture, json};
-use crate::endpoints::snapshot::{PART_PARAMETERS, part, restore_options, upload};
+use crate::endpoints::snapshot::{optional_part, restore_options, upload};
 use crate::error::internal_error;
 use crate::json::{Encode, object, table};
 
@@ -14,8 +14,7 @@ use crate::json::{Encode, object, table};
 ///
 /// This has its own path, because older agents would ignore a parameter and restore the snapshot.
 pub(crate) fn compare(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let is_partial = PART_PARAMETERS.into_iter().any(|name| call.query.has(name));
-    let part = if is_partial { Some(part(&call)?) } else { None };
+    let part = optional_part(&call)?;
     let options = RestoreOptions { dry_run: true, ..restore_options(&call, part)? };
     let (cluster, pretty) = (call.api.cluster.clone(), call.pretty());
     Ok(ResponseFuture::new(async move {

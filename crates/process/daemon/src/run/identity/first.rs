@@ -1,7 +1,7 @@
 //! Gives an agent its first certificate, before it starts.
 
 use std::fs::{self, File};
-use std::io::{self, Read as _, Seek as _};
+use std::io::{self, Read as _};
 use std::path::Path;
 use std::time::Duration;
 
@@ -14,10 +14,12 @@ use config::Settings;
 use model::Secret;
 use model::trust::{Authority, ClusterSettings, Credential, Enrollment, JoinRole, Membership};
 use rpc::enrollment::{Expected, Failure};
+use server::Rebuilt;
 
 use super::apply::{self, Grant};
 use super::contacts::Contacts;
-use super::{issue_own, now_ms, restore, secured, wanted_names};
+use super::restore::{self, Purpose, Restore, Snapshot};
+use super::{issue_own, now_ms, secured, wanted_names};
 use crate::run::node::GENERATION_FILE;
 use crate::run::notify::Notifier;
 use crate::run::pools::{LAN_KEYRING_FILE, WAN_KEYRING_FILE};
@@ -30,16 +32,13 @@ const PAUSE_MAX: Duration = Duration::from_secs(8);
 /// How long a machine at a join address has to accept a connection. It covers two lost packets.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Writes the decrypted snapshot of `-restore` into a file.
-pub type SnapshotSource<'a> = &'a mut dyn FnMut(&mut File) -> Result<()>;
-
 /// Makes or joins a cluster, if the settings ask for that and the data directory has no identity.
 ///
 /// Returns whether it has one now, so that the configuration must be read again. It waits for servers without a limit.
 ///
 /// # Errors
 /// If the cluster refuses, or the data directory belongs to another one.
-pub fn prepare(settings: &Settings, snapshot: Option<SnapshotSource<'_>>) -> Result<bool> {
+pub fn prepare(settings: &Settings, snapshot: Option<Restore<'_>>) -> Result<bool> {
     let wanted = &settings.identity;
     ensure!(
         snapshot.is_none() || (wanted.init && !wanted.has_join_token()),
@@ -53,7 +52,7 @@ pub fn prepare(settings: &Settings, snapshot: Option<SnapshotSource<'_>>) -> Res
     let (_lock, directory) = (data_dir::open(settings)?, Directory::of(dir));
     match directory.load()? {
         Some(identity) if identity.membership.is_some() || wanted.auto_encrypt => {
-            refuse_contradictions(settings, dir, &identity, snapshot.is_some())?;
+            refuse_contradictions(settings, dir, &identity, snapshot.as_ref())?;
             restore::finish(dir)?;
             return Ok(false);
         }
@@ -70,16 +69,17 @@ pub fn prepare(settings: &Settings, snapshot: Option<SnapshotSource<'_>>) -> Res
          a snapshot and restore it in the new cluster",
         dir.display()
     );
-    // Outside of the runtime, since stores have their own.
-    let snapshot = snapshot.map(|source| -> Result<File> {
+    let snapshot = snapshot.map(|Restore { source, clone }| {
         say("==> Restoring the snapshot...");
-        let mut file = tempfile::tempfile_in(dir)?;
-        source(&mut file)?;
-        Ok(file.rewind().map(|()| file)?)
+        // A server may have no other place to write to, or only one in memory.
+        let scratch = dir.join("scratch");
+        data_dir::create_private(&scratch)?;
+        let _ = tempfile::env::override_temp_dir(&scratch);
+        Snapshot::fetch(dir, source, if clone { Purpose::Clone } else { Purpose::Rebuild })
     });
     let snapshot = snapshot.transpose()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let enrolling = Enrolling { settings, dir, directory: &directory, key: directory.key()? };
+    let enrolling = Enrolling::new(settings, dir, &directory)?;
     let done = runtime.block_on(async {
         Notifier::from_environment().starting(Box::pin(enrolling.run(snapshot))).await
     });
@@ -92,9 +92,9 @@ fn refuse_contradictions(
     settings: &Settings,
     dir: &Path,
     identity: &Identity,
-    restores: bool,
+    restore: Option<&Restore<'_>>,
 ) -> Result<()> {
-    let dir = dir.display();
+    let (dir, restores) = (dir.display(), restore.is_some());
     ensure!(
         !settings.identity.init || identity.is_founder,
         "-init is refused: {dir} belongs to a cluster that this server has joined; omit -init"
@@ -102,6 +102,11 @@ fn refuse_contradictions(
     ensure!(
         !restores || identity.is_restored,
         "-restore is refused: {dir} has a cluster that -init has made; move that directory away first"
+    );
+    ensure!(
+        restore.is_none_or(|it| it.clone == identity.is_clone),
+        "-restore is refused: {dir} was restored {} -clone; move that directory away first",
+        if identity.is_clone { "with" } else { "without" }
     );
     if restores {
         say("==> WARNING: -restore is ignored, because the data directory was already restored");
@@ -122,15 +127,23 @@ fn refuse_contradictions(
     Ok(())
 }
 
-struct Enrolling<'a> {
+pub(super) struct Enrolling<'a> {
     settings: &'a Settings,
     dir: &'a Path,
     directory: &'a Directory,
     key: PrivateKey,
 }
 
-impl Enrolling<'_> {
-    async fn run(&self, snapshot: Option<File>) -> Result<()> {
+impl<'a> Enrolling<'a> {
+    pub(super) fn new(
+        settings: &'a Settings,
+        dir: &'a Path,
+        directory: &'a Directory,
+    ) -> Result<Self> {
+        Ok(Self { settings, dir, directory, key: directory.key()? })
+    }
+
+    async fn run(&self, snapshot: Option<Snapshot>) -> Result<()> {
         let Self { settings, dir, key, .. } = self;
         if settings.identity.auto_encrypt {
             let token = TokenStore::open(&settings.acl, Some(dir))?.shared(TokenKind::Agent).get();
@@ -149,33 +162,69 @@ impl Enrolling<'_> {
         }
         refuse_running_peers(settings).await?;
         let Some(snapshot) = snapshot else {
-            return self.found(authority::roots::rotate(None, now_ms())?, self.new_cluster());
+            return self.found(
+                authority::roots::rotate(None, now_ms())?,
+                self.new_cluster(None),
+                false,
+            );
         };
-        let table = restore::restore(settings, dir, snapshot).await?;
-        match table.authority().zip(table.cluster()) {
-            Some((authority, cluster)) => {
-                let node = self.enrollment();
-                let founding = admission::enroll(table.node(&node.node), &node, cluster);
-                let cluster =
-                    ClusterSettings { servers: Vec::new(), lan: Vec::new(), ..cluster.clone() };
-                self.save_founder(authority.clone(), cluster, &node, founding, true)?;
-            }
-            None => {
-                restore::discard_unfinished(dir)?;
-                bail!(
-                    "the snapshot has no authority: it is redacted, or not from a cluster that -init has made; start without -restore, and use 'consul snapshot restore'"
-                );
-            }
+        let is_clone = snapshot.purpose == Purpose::Clone;
+        let rebuilt = restore::restore(settings, dir, snapshot).await?;
+        let mut warnings = restore::warnings(&rebuilt);
+        if is_clone {
+            let cluster = self.new_cluster(rebuilt.trust.cluster());
+            self.found(authority::roots::rotate(None, now_ms())?, cluster, true)?;
+            say("    This is a clone: it has its own authority, gossip key and management token");
+        } else if let Some((authority, cluster)) =
+            rebuilt.trust.authority().zip(rebuilt.trust.cluster())
+        {
+            warnings.extend(self.succeed(authority, cluster, &rebuilt)?);
+        } else {
+            restore::discard_unfinished(dir)?;
+            bail!(
+                "the snapshot has no authority: it is redacted, or not from a cluster that -init has made; start without -restore, and use 'consul snapshot restore', or add -clone for a new authority"
+            );
         }
+        warnings.iter().for_each(|it| say(&format!("==> WARNING: {it}")));
         restore::finish(dir)
     }
 
-    fn new_cluster(&self) -> ClusterSettings {
-        let key = match &self.settings.gossip.encrypt {
-            Some(key) => key.as_base64().to_owned(),
-            None => gossip::keyring::encode_key(&rand::random::<[u8; 32]>()),
-        };
-        let datacenter = self.settings.node.datacenter.clone();
+    /// Makes this server the first of a rebuilt cluster. Returns a warning if that needs a new management token.
+    pub(super) fn succeed(
+        &self,
+        authority: &Authority,
+        cluster: &ClusterSettings,
+        rebuilt: &Rebuilt,
+    ) -> Result<Option<String>> {
+        let (node, mut cluster) = (self.enrollment(), cluster.clone());
+        let mut founding = admission::enroll(rebuilt.trust.node(&node.node), &node, &cluster);
+        // In another datacenter it is the replication token, which only the primary one can issue.
+        let needs_token =
+            !rebuilt.has_first_token && cluster.datacenter == cluster.primary_datacenter;
+        if needs_token {
+            admission::replace_first_token(&mut cluster, &mut founding, now_ms());
+        }
+        let cluster = ClusterSettings { servers: Vec::new(), lan: Vec::new(), ..cluster };
+        let identity = Identity { is_restored: true, ..Identity::default() };
+        self.save_founder(authority.clone(), cluster, &node, founding, identity)?;
+        let warning =
+            "the first management token was deleted or changed, so admin.env gets a new one";
+        Ok(needs_token.then(|| warning.to_owned()))
+    }
+
+    /// Returns the settings of a new cluster. A clone never has a gossip key of its `original`, even if that is configured.
+    fn new_cluster(&self, original: Option<&ClusterSettings>) -> ClusterSettings {
+        let is_own =
+            |key: &&str| original.iter().flat_map(|it| &it.gossip_keys).all(|it| it.0 != *key);
+        let key =
+            match self.settings.gossip.encrypt.as_ref().map(|it| it.as_base64()).filter(is_own) {
+                Some(key) => key.to_owned(),
+                None => gossip::keyring::encode_key(&rand::random::<[u8; 32]>()),
+            };
+        let datacenter = original
+            .filter(|_| !self.settings.identity.has_datacenter)
+            .map_or(&self.settings.node.datacenter, |it| &it.datacenter)
+            .clone();
         ClusterSettings {
             primary_datacenter: datacenter.clone(),
             datacenter,
@@ -197,19 +246,21 @@ impl Enrolling<'_> {
         }
     }
 
-    fn found(&self, authority: Authority, cluster: ClusterSettings) -> Result<()> {
+    fn found(&self, authority: Authority, cluster: ClusterSettings, is_clone: bool) -> Result<()> {
         let node = self.enrollment();
         let founding = admission::found(&authority, &cluster, &node);
-        self.save_founder(authority, cluster, &node, founding, false)
+        let identity = Identity { is_restored: is_clone, is_clone, ..Identity::default() };
+        self.save_founder(authority, cluster, &node, founding, identity)
     }
 
+    /// `origin` says how the data directory was filled.
     fn save_founder(
         &self,
         authority: Authority,
         cluster: ClusterSettings,
         node: &Enrollment,
         founding: model::trust::TrustChange,
-        is_restored: bool,
+        origin: Identity,
     ) -> Result<()> {
         let membership = Membership {
             node: node.node.clone(),
@@ -222,8 +273,7 @@ impl Enrolling<'_> {
             authority: Some(authority),
             is_founder: true,
             founding: Some(founding),
-            is_restored,
-            ..Identity::default()
+            ..origin
         };
         issue_own(self.directory, &mut identity, &self.key, self.settings)
     }
@@ -276,7 +326,7 @@ impl Enrolling<'_> {
         let issued = persist(attempt).await?;
         match issued {
             Grant { authority: Some(authority), membership: Some(member), .. } if founds => {
-                self.found(authority, member.cluster)
+                self.found(authority, member.cluster, false)
             }
             Grant { membership: Some(_), .. } => self.save(issued, token.servers),
             _ => bail!("the server's response has no settings"),

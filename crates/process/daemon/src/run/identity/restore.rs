@@ -1,23 +1,87 @@
 //! `-init -restore`: fills an empty data directory from a snapshot, before any other agent can see this server.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::Read as _;
+use std::io::{Read as _, Seek as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use authority::certificates::role_name;
-use authority::directory::Directory;
+use authority::directory::{Directory, Identity};
 use config::Settings;
 use consensus::RealDisk;
+use model::TokenId;
 use rpc::enrollment::{Connection, Expected};
-use rpc::{DisconnectedClient, RestoreOptions, StreamError};
-use server::{BootstrapMode, Dependencies, NoPeers, Server, SystemClock, TrustTable};
+use rpc::{DisconnectedClient, StreamError};
+use server::{
+    BootstrapMode, Dependencies, NoPeers, RebuildOptions, Rebuilt, Server, SystemClock, TrustTable,
+};
 
 use super::{now_ms, secured, write_private};
 use crate::run::data_dir;
 use crate::run::node::{HISTORY_DIR, LOG_DIR, open_history, raft_config, server_config};
+
+/// How long a server that is alone may take to read its log.
+const START_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The keys in which the snapshot agent has its lock, its status, and the id by which a store knows the cluster.
+const SNAPSHOT_AGENT_KEYS: &str = "consul-snapshot/";
+
+/// Writes a decrypted snapshot into a file.
+pub type SnapshotSource<'a> = &'a mut dyn FnMut(&mut File) -> Result<Fetched>;
+
+/// What a source knows about its snapshot.
+#[derive(Debug, Clone, Default)]
+pub struct Fetched {
+    /// Whether its index is already far above all that the lost cluster is known to have had.
+    pub has_raised_index: bool,
+    /// The secrets of its tokens that have to stay deleted.
+    pub deleted_tokens: BTreeSet<TokenId>,
+}
+
+/// The flag `-restore`.
+pub struct Restore<'a> {
+    /// Fetches its snapshot.
+    pub source: SnapshotSource<'a>,
+    /// Whether the data begins another cluster, instead of bringing back the lost one.
+    pub clone: bool,
+}
+
+impl std::fmt::Debug for Restore<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Restore").field("clone", &self.clone).finish_non_exhaustive()
+    }
+}
+
+/// What a snapshot is restored for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// To replace a lost cluster, whose servers must not be running.
+    Rebuild,
+    /// To begin another cluster, which never contacts the original.
+    Clone,
+    /// To try a rebuild beside the running cluster.
+    Rehearsal,
+}
+
+/// A snapshot that is ready to be restored.
+pub(super) struct Snapshot {
+    file: File,
+    fetched: Fetched,
+    pub(super) purpose: Purpose,
+}
+
+impl Snapshot {
+    /// Fetches it into an unnamed file in `dir`. Call it outside of a runtime, since stores have their own.
+    pub(super) fn fetch(dir: &Path, source: SnapshotSource<'_>, purpose: Purpose) -> Result<Self> {
+        let mut file = tempfile::tempfile_in(dir)?;
+        let fetched = source(&mut file)?;
+        file.rewind()?;
+        Ok(Self { file, fetched, purpose })
+    }
+}
 
 /// The file that says that the log and the journal belong to a restore that has not ended.
 fn marker(dir: &Path) -> PathBuf {
@@ -43,21 +107,41 @@ pub(super) fn finish(dir: &Path) -> Result<()> {
     }
 }
 
-/// Restores the snapshot, and returns its authority. The caller ends with [`finish`] or [`discard_unfinished`].
-pub(super) async fn restore(settings: &Settings, dir: &Path, file: File) -> Result<TrustTable> {
+/// Restores the snapshot. The caller ends with [`finish`] or [`discard_unfinished`].
+pub(super) async fn restore(
+    settings: &Settings,
+    dir: &Path,
+    snapshot: Snapshot,
+) -> Result<Rebuilt> {
     write_private(&marker(dir), b"")?;
     let restored = async {
         secured::record(dir, true)?;
-        let table = load(settings, dir, file).await?;
-        refuse_running(&table).await.map(|()| table)
+        let purpose = snapshot.purpose;
+        let rebuilt = load(settings, dir, snapshot).await?;
+        if purpose == Purpose::Rebuild {
+            refuse_running(&rebuilt.trust).await?;
+        }
+        anyhow::Ok(rebuilt)
     };
     restored.await.or_else(|error| discard_unfinished(dir).and(Err(error)))
 }
 
-/// Restores with a server that has no listener and no gossip.
-async fn load(settings: &Settings, dir: &Path, mut file: File) -> Result<TrustTable> {
+/// Returns what the restore has left out.
+pub(super) fn warnings(rebuilt: &Rebuilt) -> Vec<String> {
+    let skipped = rebuilt.summary.skipped.iter();
+    let skipped =
+        skipped.map(|(kind, count)| format!("{count} records of type {kind} are left out"));
+    skipped.chain(rebuilt.summary.warnings.iter().cloned()).collect()
+}
+
+/// Starts a server that has no listener and no gossip, and waits until it leads.
+pub(super) async fn start(
+    settings: &Settings,
+    dir: &Path,
+    identity: Option<&Identity>,
+) -> Result<Server> {
     data_dir::create_private(&dir.join("scratch"))?;
-    let mut config = server_config(settings, dir.join("scratch"), None);
+    let mut config = server_config(settings, dir.join("scratch"), identity);
     config.acl = server::Acl::default();
     let dependencies = Dependencies {
         disk: Arc::new(RealDisk::open(&dir.join(LOG_DIR))?),
@@ -70,6 +154,23 @@ async fn load(settings: &Settings, dir: &Path, mut file: File) -> Result<TrustTa
     };
     let log = raft_config(settings, &config);
     let server = Server::start(config, log, dependencies, BootstrapMode::Bootstrap).await?;
+    if let Err(error) = server.wait_for_leader(START_TIMEOUT).await {
+        server.shutdown().await;
+        return Err(error).context("starting the server");
+    }
+    Ok(server)
+}
+
+async fn load(settings: &Settings, dir: &Path, snapshot: Snapshot) -> Result<Rebuilt> {
+    let Snapshot { mut file, fetched, purpose } = snapshot;
+    let is_clone = purpose == Purpose::Clone;
+    let options = RebuildOptions {
+        index_margin: if fetched.has_raised_index { 0 } else { backup::history::INDEX_MARGIN },
+        deleted_tokens: fetched.deleted_tokens,
+        is_clone,
+        omitted_keys: is_clone.then(|| SNAPSHOT_AGENT_KEYS.into()),
+    };
+    let server = start(settings, dir, None).await?;
     let (sender, archive) = rpc::byte_stream();
     tokio::task::spawn_blocking(move || {
         let mut buffer = vec![0; 64 << 10];
@@ -85,12 +186,7 @@ async fn load(settings: &Settings, dir: &Path, mut file: File) -> Result<TrustTa
             }
         }
     });
-    let restored = async {
-        server.wait_for_leader(Duration::from_secs(60)).await?;
-        server.cluster().restore(RestoreOptions::default(), archive).await?;
-        anyhow::Ok(server.mark_rebuilt().await?)
-    };
-    let restored = restored.await.map(|()| server.trust());
+    let restored = server.rebuild(options, archive).await;
     server.shutdown().await;
     restored.context("restoring the snapshot")
 }
@@ -111,7 +207,7 @@ async fn refuse_running(table: &TrustTable) -> Result<()> {
     if let Some(address) = futures::future::join_all(probes).await.into_iter().flatten().next() {
         bail!(
             "-restore is refused: the server at {address} belongs to the snapshot's cluster, and is running. Stop all of \
-             its servers, or join it with a token and use 'consul snapshot restore'"
+             its servers, or join it with a token and use 'consul snapshot restore'. For a copy of it, add -clone"
         );
     }
     Ok(())

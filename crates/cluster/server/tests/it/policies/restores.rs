@@ -1,0 +1,109 @@
+//! Restores of tokens that were deleted since, and rebuilds.
+
+use authority::admission;
+use model::trust::{ClusterSettings, Enrollment};
+use model::{AclOp, Command, Token, TokenList};
+use rpc::{RestoreOptions, SaveOptions};
+use server::{RebuildOptions, TrustConfig};
+
+use super::{Caller, create, linking, settings, start};
+use crate::setup::{SingleServer, config, set, stream};
+
+async fn manager(root: &Caller) -> Token {
+    root.token(create(linking(&["global-management"]), None)).await
+}
+
+async fn delete(caller: &Caller, token: &Token) {
+    let deletion = AclOp::TokenDelete(token.details.accessor);
+    caller.write(Command::Acl(Box::new(deletion))).await.unwrap();
+}
+
+async fn save(caller: &Caller) -> Vec<u8> {
+    let options = SaveOptions { token: caller.1.clone(), ..SaveOptions::default() };
+    let (mut saved, mut archive) = (caller.0.save(options).await.unwrap(), Vec::new());
+    while let Some(piece) = saved.archive.next().await {
+        archive.extend_from_slice(&piece.unwrap());
+    }
+    archive
+}
+
+/// Returns the warnings.
+async fn restore(caller: &Caller, archive: &[u8], keeps_deleted_tokens: bool) -> Vec<String> {
+    let token = caller.1.clone();
+    let options = RestoreOptions { token, keeps_deleted_tokens, ..RestoreOptions::default() };
+    caller.0.restore(options, stream(archive.to_vec())).await.unwrap().warnings
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_lists_the_tokens_that_it_revives_or_keeps_them_deleted() {
+    let (_server, root) = start(settings()).await;
+    let leaked = manager(&root).await;
+    let archive = save(&root).await;
+    assert_eq!(restore(&root, &archive, false).await, [""; 0]);
+    delete(&root, &leaked).await;
+
+    let successor = root.with(&manager(&root).await);
+    let kept = restore(&successor, &archive, true).await;
+    assert_eq!(kept[1..], [format!("token {} \"\" stays deleted", leaked.details.accessor)]);
+    assert!(root.with(&leaked).write(set("a", "1")).await.is_err());
+    assert!(successor.may_write("a").await, "the operator is not locked out");
+
+    let revived = restore(&root, &archive, false).await;
+    assert_eq!(revived[1..], [format!("token {} \"\" is valid again", leaked.details.accessor)]);
+    assert!(root.with(&leaked).may_write("a").await);
+    assert!(successor.write(set("a", "1")).await.is_err(), "the restore is exact");
+}
+
+/// Starts the first server of a cluster with an authority. The caller has its first management token.
+async fn founded() -> (SingleServer, Caller) {
+    let cluster = ClusterSettings {
+        datacenter: "dc1".to_owned(),
+        primary_datacenter: "dc1".to_owned(),
+        management_token: admission::new_secret(),
+        ..ClusterSettings::default()
+    };
+    let node = Enrollment {
+        node: "one".to_owned(),
+        token: admission::new_secret(),
+        ..Enrollment::default()
+    };
+    let authority = authority::roots::rotate(None, 1_700_000_000_000).unwrap();
+    let founding = Some(admission::found(&authority, &cluster, &node));
+    let trust = TrustConfig { founding, ..TrustConfig::default() };
+    let server =
+        SingleServer::start(server::Config { acl: settings(), trust, ..config("one") }).await;
+    let admin = Caller(server.cluster.clone(), cluster.management_token.0);
+    (server, admin)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_says_that_it_leaves_out_another_authority() {
+    let ((_lost, lost), (_new, new)) = (founded().await, founded().await);
+    let archive = save(&lost).await;
+    assert_eq!(restore(&lost, &archive, false).await, [""; 0]);
+    assert!(restore(&new, &archive, false).await[0].contains("-init -restore"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_knows_a_dead_first_token_and_a_clone_has_no_secret_of_the_authority() {
+    let (_original, admin) = founded().await;
+    let second = admin.with(&manager(&admin).await);
+    let sound = save(&admin).await;
+    let tokens = admin.read(TokenList).await.unwrap();
+    delete(&second, tokens.iter().find(|it| it.secret.0 == admin.1).unwrap()).await;
+    for (archive, has_first_token) in [(sound.clone(), true), (save(&second).await, false)] {
+        let new = SingleServer::start(config("two")).await;
+        let options = RebuildOptions { index_margin: 1_000_000, ..RebuildOptions::default() };
+        let rebuilt = new.server.rebuild(options, stream(archive)).await.unwrap();
+        assert_eq!(rebuilt.has_first_token, has_first_token);
+        assert!(new.server.status().index > 1_000_000 && new.server.trust().cluster().is_some());
+    }
+
+    let clone = SingleServer::start(server::Config { acl: settings(), ..config("two") }).await;
+    let options = RebuildOptions { is_clone: true, ..RebuildOptions::default() };
+    clone.server.rebuild(options, stream(sound)).await.unwrap();
+    let table = clone.server.trust();
+    assert!(table.authority().is_none() && table.cluster().is_none() && table.nodes().count() == 0);
+    let left = Caller(clone.cluster.clone(), second.1.clone()).read(TokenList).await.unwrap();
+    assert_eq!(left.len(), tokens.len() - 2, "the first token and the node's are left out");
+}

@@ -1,0 +1,134 @@
+//! `consul snapshot rehearse`: proves that a cluster can be rebuilt from its backup, and measures how long that takes.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{BufReader, Seek as _};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, anyhow};
+use backup::history::ShownTime;
+use daemon::run::Rehearsed;
+use gocompat::GoDuration;
+use model::history::RecordId;
+use serde_json::json;
+
+use super::rebuild::{self, Chosen};
+use super::{FORMAT, agent, point, printable, source, stores, wants_json};
+use crate::command::kv::pretty_json;
+use crate::command::outcome::{Failure, OK, Status};
+use crate::command::table::Table;
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax};
+
+pub(in crate::command) const REHEARSE: Syntax = Syntax {
+    name: "snapshot rehearse",
+    arguments: "[STORE | FILE]",
+    summary: "Rehearse the rebuild of a lost cluster",
+    about: "Rebuild a first server from a backup, as 'consul agent -server -init -restore' does, start it from that data, \
+            and print the age and the contents of its state and how long all that took. It opens no port, contacts no \
+            server of the backup's cluster, and writes nothing to the store.\n\n\
+            The data directory is a temporary one in TMPDIR, which needs room for about three times the uncompressed \
+            state. It has the cluster's secrets, and is removed at the end.\n\n\
+            STORE is as for 'consul snapshot list'. Without -at, its newest state is used.",
+    example: "consul snapshot rehearse -identity=recovery.key s3://backups/prod\n\
+              consul snapshot rehearse -at=-1d -format=json /var/backups/consul",
+    flags: &[
+        FORMAT,
+        point::AT,
+        point::TIMELINE,
+        source::IDENTITY,
+        agent::FILES,
+        agent::STORAGE_FLAGS,
+    ],
+};
+
+/// A rehearsal that has succeeded.
+struct Report {
+    /// The description of the store; `None` for a single snapshot.
+    store: Option<String>,
+    /// The time is 0 if a snapshot doesn't name it.
+    point: RecordId,
+    /// The point as `-at` takes it.
+    description: String,
+    counts: BTreeMap<&'static str, u64>,
+    duration: Duration,
+    rehearsed: Rehearsed,
+}
+
+pub(in crate::command) fn rehearse(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
+    let backup = stores::argument(parsed).map_err(Failure::usage)?;
+    point::at(parsed).map_err(Failure::usage)?;
+    let as_json = wants_json(parsed)?;
+    let report = run(backup, parsed, console)?;
+    for warning in &report.rehearsed.warnings {
+        console.eprintln(format_args!("Warning: {}", printable(warning)));
+    }
+    console.println(if as_json { report.json() } else { report.text() });
+    Ok(OK)
+}
+
+fn run(backup: Option<&str>, parsed: &Parsed, console: &mut Console<'_>) -> Result<Report> {
+    let (started, mut used) = (Instant::now(), None);
+    let rehearsed = daemon::run::rehearse(&mut |file: &mut File| {
+        let Chosen { fetched, point, store } = rebuild::fetch(backup, parsed, file, console)?;
+        used = Some((file.try_clone()?, point, store));
+        Ok(fetched)
+    })?;
+    let duration = started.elapsed();
+    let (mut file, point, store) = used.context("Error: nothing was restored")?;
+    file.rewind()?;
+    let contents = backup::digest(BufReader::new(file));
+    let contents = contents.map_err(|error| anyhow!("Error counting the contents: {error}"))?;
+    let (point, description) = point.unwrap_or_else(|| {
+        // The id of a snapshot is its term, its index and its time.
+        let time_ms = contents.meta.id.rsplit('-').next().and_then(|it| it.parse().ok());
+        let point = RecordId { index: contents.meta.index, time_ms: time_ms.unwrap_or(0) };
+        (point, format!("the snapshot of index {}", point.index))
+    });
+    let store = store.map(|it| stores::open(&it, console)).transpose()?.map(|it| it.describe());
+    Ok(Report { store, point, description, counts: contents.digest.counts, duration, rehearsed })
+}
+
+impl Report {
+    /// Returns the time since the point, in whole seconds.
+    fn age(&self) -> Option<Duration> {
+        let time_ms = Some(self.point.time_ms).filter(|it| *it > 0)?;
+        Some(Duration::from_secs(point::now_ms().saturating_sub(time_ms) / 1000))
+    }
+
+    fn text(&self) -> String {
+        let age = self.age().map_or("unknown".to_owned(), |it| GoDuration::from(it).to_string());
+        let counts = self.counts.iter().map(|(what, count)| format!("{count} {what}"));
+        let cluster = match &self.rehearsed.datacenter {
+            Some(name) => format!("datacenter {}, with its authority", printable(name)),
+            None => "without an authority; bring it back with 'consul snapshot restore'".to_owned(),
+        };
+        let mut table = Table::default();
+        if let Some(store) = &self.store {
+            table.row(["Store", store]);
+        }
+        table.row(["Cluster", &cluster]);
+        table.row(["Age", &age]);
+        table.row(["Contents", &Vec::from_iter(counts).join(", ")]);
+        table.row(["Duration", &format!("{:.1}s", self.duration.as_secs_f64())]);
+        format!("Rebuilt {}\n\n{table}", self.description)
+    }
+
+    fn json(&self) -> String {
+        let age = self.age();
+        let value = json!({
+            "Store": self.store,
+            "Index": self.point.index,
+            "Time": age.map(|_| ShownTime(self.point.time_ms).to_string()),
+            "AgeSeconds": age.map(|it| it.as_secs()),
+            "Datacenter": self.rehearsed.datacenter,
+            "Counts": self.counts,
+            "DurationSeconds": self.duration.as_secs_f64(),
+            "Warnings": self.rehearsed.warnings,
+        });
+        pretty_json(&value, b"   ")
+    }
+}
