@@ -18,6 +18,10 @@
 #     --from-literal=RECIPIENT=age1... --from-literal=BUCKET=... --from-literal=AWS_REGION=... \
 #     --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=...
 #
+# After the loss of all volumes, delete the secret consul-join, and add -restore=STORE -identity=FILE to the agent of
+# consul-0 alone, with the store's credentials and the key from secrets. Then create consul-join as above, and remove
+# the flags and the key (docs/guides/recover.md).
+#
 # Updates and drains wait until the other servers are ready. Deleting a pod doesn't, so ask first:
 #
 #   admin operator can-stop consul-1 -wait=5m && kubectl -n consul delete pod consul-1

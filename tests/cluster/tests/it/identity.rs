@@ -43,7 +43,7 @@ macro_rules! scripts {
     )*};
 }
 
-scripts!(joining, moving, renewal, disaster, datacenters, logins);
+scripts!(joining, moving, renewal, disaster, rebuild, datacenters, logins);
 
 /// Relays `RELAY_PORT` to the server port, but hangs up on our protocol for certificates, as HashiCorp's servers do.
 fn relay_like_hashicorp() -> String {
@@ -71,11 +71,12 @@ fn auto_encrypt() {
     run_after(relay_like_hashicorp, &read("tests/it/identity/auto_encrypt.sh"));
 }
 
-/// Runs each block `sh on=MACHINE` of the page. The machines share a directory, in place of `scp`.
+/// Runs each block `sh on=MACHINE` of the page, and then those of the rebuild. The machines share a directory, in place of `scp`.
 #[test]
 fn the_commands_of_run_in_production_work() {
     let (page, mut script) =
         (read("../../docs/guides/production.md"), read("tests/it/identity/page.sh"));
+    let page = page + &read("../../docs/guides/recover.md");
     let mut blocks = 0;
     for item in manual::items(&page) {
         if let Item::Block { info, code } = item

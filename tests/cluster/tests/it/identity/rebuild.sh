@@ -1,0 +1,61 @@
+# shellcheck shell=bash
+# A rehearsal and a clone beside the running cluster, a restore in it, and a rebuild at an earlier point.
+init s1 1
+start s2 2 -server -join-token="$(consul join-token create -server)"
+start c1 4 -join-token="$(consul join-token create)"
+manager() { consul acl token create -policy-name=global-management -format=json | jq -r .SecretID; }
+as() { CONSUL_HTTP_TOKEN=$1 "${@:2}"; }
+discard() { consul acl token delete -accessor-id="$(as "$1" consul acl token read -self -format=json | jq -r .AccessorID)"; }
+instances() { [ "$(curl -sH "X-Consul-Token: $CONSUL_HTTP_TOKEN" 127.0.0.4:8500/v1/catalog/service/web | jq -r 'map(.ServiceID) | join(" ")')" = "$1" ]; }
+is_stored() { consul history list -store=store -name="$1" | grep "$1"; }
+eventually voters 2
+
+# The first management token is replaced before the point, and another leaks after it.
+first=$CONSUL_HTTP_TOKEN
+CONSUL_HTTP_TOKEN=$(manager)
+discard "$first"
+"$CONSUL" snapshot agent -continuous -flush-interval=100ms -local-path=store >> backup.log 2>&1 &
+# shellcheck disable=SC2034 # `crash` reads it.
+pids["backup"]=$!
+eventually prints bootstrap consul snapshot list -timelines store
+leaked=$(manager)
+eventually at 4 consul services register -name=web -id=stopped
+eventually instances stopped
+consul kv put good 1
+point=$(consul history list -name=good | awk 'NR == 2 { print $1 }')
+discard "$leaked"
+at 4 consul services register -name=web -id=running
+at 4 consul services deregister -id=stopped
+consul kv put bad 1
+eventually is_stored bad
+crash backup
+
+prints 'datacenter dc1, with its authority' consul snapshot rehearse store
+original=$CONSUL_HTTP_TOKEN
+init copy 9 -restore=store -clone -encrypt="$(jq -r '.[0]' s1/serf/local.keyring)"
+prints 1 consul kv get bad
+fails '' cmp s1/identity/ca.pem copy/identity/ca.pem
+fails '' cmp s1/serf/local.keyring copy/serf/local.keyring
+fails 'ACL not found' at 1 consul kv get bad
+crash copy
+fails 'restored with -clone' consul agent -server -init -restore=store -node=copy -data-dir=copy -bind=127.0.0.9
+export CONSUL_HTTP_TOKEN=$original CONSUL_HTTP_ADDR=127.0.0.1:8500
+
+prints 'stays deleted' at 4 consul snapshot restore -at="$point" -keep-deleted-tokens store
+# The periodic comparison would take more than a minute.
+restored=$SECONDS
+eventually instances running
+((SECONDS - restored < 30))
+
+# Both names are used again, and the server has no other place to write to than its data directory.
+crash s1 s2
+rm -r s1 s2
+TMPDIR=/nonexistent init s1 1 -restore=store -at="$point" -keep-deleted-tokens
+grep -q 'admin.env gets a new one' s1.log
+start s2 3 -server -join-token="$(consul join-token create -server)"
+eventually voters 2
+prints 1 consul kv get good
+fails 'No key' consul kv get bad
+fails 'ACL not found' as "$first" consul kv get good
+fails 'ACL not found' as "$leaked" consul kv get good
+eventually instances running
