@@ -38,6 +38,8 @@ mod pipe;
 mod redact;
 mod retention;
 pub mod seal;
+#[cfg(any(test, feature = "sim"))]
+pub mod sim;
 pub mod stores;
 mod verifier;
 

@@ -1,13 +1,13 @@
 //! A simulated object store that can be slow, refuse calls, hang, lose responses, fill up or
 //! truncate reads.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use backup::Name;
 use backup::history::ChangeName;
+use backup::sim::{Object, Objects};
 use backup::stores::{Content, Store, StoreError, StoredChanges, StoredSnapshot, Upload};
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
@@ -59,8 +59,7 @@ pub(crate) struct SimStore {
 struct State {
     rng: ChaCha8Rng,
     health: Health,
-    snapshots: BTreeMap<Name, Object>,
-    changes: BTreeMap<ChangeName, Object>,
+    objects: Objects,
     /// Snapshots published since the last `take_fresh`.
     fresh: Vec<(Name, Bytes)>,
     removals: Vec<Removal>,
@@ -73,18 +72,8 @@ pub(crate) struct Removal {
     pub(crate) notes: Vec<Bytes>,
 }
 
-#[derive(Clone)]
-struct Object {
-    content: Bytes,
-    written: SystemTime,
-    note: Option<Bytes>,
-}
-
-impl Object {
-    fn new(content: Bytes, now: Moment) -> Self {
-        let written = SystemTime::UNIX_EPOCH + EPOCH + Duration::from_nanos(now);
-        Self { content, written, note: None }
-    }
+fn object(content: Bytes, now: Moment) -> Object {
+    Object { content, modified_at: SystemTime::UNIX_EPOCH + EPOCH + Duration::from_nanos(now) }
 }
 
 /// The outcome of a call.
@@ -103,8 +92,7 @@ impl SimStore {
             state: Mutex::new(State {
                 rng,
                 health: Health::Good,
-                snapshots: BTreeMap::new(),
-                changes: BTreeMap::new(),
+                objects: Objects::default(),
                 fresh: Vec::new(),
                 removals: Vec::new(),
             }),
@@ -125,7 +113,7 @@ impl SimStore {
     /// The newest snapshot.
     pub(super) fn newest(&self) -> Option<Bytes> {
         let state = self.state();
-        let (_, object) = state.snapshots.last_key_value()?;
+        let (_, object) = state.objects.snapshots.last_key_value()?;
         Some(object.content.clone())
     }
 
@@ -143,8 +131,7 @@ impl SimStore {
     pub(crate) fn copy(&self) -> Arc<dyn Store> {
         let state = self.state();
         let copy = Arc::new(Self::new(self.number, state.rng.clone(), self.recorder.clone()));
-        copy.state().snapshots.clone_from(&state.snapshots);
-        copy.state().changes.clone_from(&state.changes);
+        copy.state().objects.clone_from(&state.objects);
         copy.open(&Process::new(0, 0))
     }
 
@@ -305,15 +292,7 @@ impl Store for StoreHandle {
     fn list(&self) -> BoxFuture<'_, Result<Vec<StoredSnapshot>, StoreError>> {
         let kind = EventKind::Lists { store: self.store.number, names: Vec::new() };
         self.recorded_call("list", kind, |store, call| {
-            let state = store.state();
-            let stored = |(name, object): (&Name, &Object)| StoredSnapshot {
-                name: *name,
-                size: object.content.len() as u64,
-                modified_at: object.written,
-                has_note: object.note.is_some(),
-            };
-            let all: Vec<StoredSnapshot> = state.snapshots.iter().map(stored).collect();
-            drop(state);
+            let all = store.state().objects.list();
             store.recorder.update_call(call, |kind| {
                 if let EventKind::Lists { names, .. } = kind {
                     *names = all.iter().map(|stored| stored.name).collect();
@@ -329,30 +308,28 @@ impl Store for StoreHandle {
     }
 
     fn get(&self, name: Name) -> BoxFuture<'_, Result<Content, StoreError>> {
-        self.read(name.to_string(), move |state| state.snapshots.get(&name)).boxed()
+        self.read(name.to_string(), move |state| state.objects.snapshots.get(&name)).boxed()
     }
 
     fn write_note(&self, name: Name, note: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
         self.call("write a note to", move |store| {
-            if let Some(object) = store.state().snapshots.get_mut(&name) {
-                object.note = Some(note);
+            let mut state = store.state();
+            if state.objects.snapshots.contains_key(&name) {
+                state.objects.notes.insert(name, note);
             }
         })
         .boxed()
     }
 
     fn read_note(&self, name: Name) -> BoxFuture<'_, Result<Option<Bytes>, StoreError>> {
-        self.call("read a note from", move |store| {
-            let state = store.state();
-            state.snapshots.get(&name).and_then(|object| object.note.clone())
-        })
-        .boxed()
+        self.call("read a note from", move |store| store.state().objects.notes.get(&name).cloned())
+            .boxed()
     }
 
     fn remove(&self, name: Name) -> BoxFuture<'_, Result<(), StoreError>> {
         let kind = EventKind::Removes { store: self.store.number, name, gone: None };
         self.recorded_call("remove from", kind, move |store, call| {
-            store.state().snapshots.remove(&name);
+            store.state().objects.remove(name);
             let now = store.recorder.now();
             store.recorder.update_call(call, |kind| {
                 if let EventKind::Removes { gone, .. } = kind {
@@ -364,15 +341,7 @@ impl Store for StoreHandle {
     }
 
     fn list_changes(&self) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>> {
-        self.call("list the changes of", |store| {
-            let stored = |(name, object): (&ChangeName, &Object)| StoredChanges {
-                name: *name,
-                size: object.content.len() as u64,
-                modified_at: object.written,
-            };
-            store.state().changes.iter().map(stored).collect()
-        })
-        .boxed()
+        self.call("list the changes of", |store| store.state().objects.list_changes()).boxed()
     }
 
     fn begin_changes(
@@ -383,15 +352,15 @@ impl Store for StoreHandle {
     }
 
     fn get_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<Content, StoreError>> {
-        self.read(name.to_string(), move |state| state.changes.get(&name)).boxed()
+        self.read(name.to_string(), move |state| state.objects.changes.get(&name)).boxed()
     }
 
     fn remove_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<(), StoreError>> {
         self.call("remove changes from", move |store| {
             let mut state = store.state();
-            if state.changes.remove(&name).is_some() {
-                let left = state.changes.keys().copied().collect();
-                let notes = state.snapshots.values().filter_map(|it| it.note.clone()).collect();
+            if state.objects.changes.remove(&name).is_some() {
+                let left = state.objects.changes.keys().copied().collect();
+                let notes = state.objects.notes.values().cloned().collect();
                 state.removals.push(Removal { name, left, notes });
             }
         })
@@ -448,8 +417,8 @@ impl Upload for SimUpload {
                 Target::Snapshot(name) => name,
                 Target::Changes(name) => {
                     let publish = handle.call("publish changes in", move |store| {
-                        let object = Object::new(content, store.recorder.now());
-                        store.state().changes.insert(name, object);
+                        let object = object(content, store.recorder.now());
+                        store.state().objects.changes.insert(name, object);
                     });
                     return publish.await;
                 }
@@ -458,9 +427,9 @@ impl Upload for SimUpload {
                 EventKind::Publishes { store: handle.store.number, name, uploaded, visible: None };
             let publish = handle.recorded_call("publish in", kind, move |store, call| {
                 let now = store.recorder.now();
-                let object = Object::new(content.clone(), now);
+                let object = object(content.clone(), now);
                 let mut state = store.state();
-                state.snapshots.insert(name, object);
+                state.objects.snapshots.insert(name, object);
                 state.fresh.push((name, content));
                 drop(state);
                 store.recorder.update_call(call, |kind| {

@@ -1,6 +1,5 @@
 //! A store in memory with configurable faults.
 
-use std::collections::BTreeMap;
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
@@ -14,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::Name;
 use crate::history::ChangeName;
+use crate::sim::{Object, Objects};
 use crate::stores::{Content, Store, StoreError, StoredChanges, StoredSnapshot, Upload};
 
 /// A fault.
@@ -56,9 +56,7 @@ pub(crate) enum Fault {
 
 #[derive(Debug, Default)]
 struct State {
-    snapshots: BTreeMap<Name, Vec<u8>>,
-    notes: BTreeMap<Name, Bytes>,
-    changes: BTreeMap<ChangeName, Vec<u8>>,
+    objects: Objects,
     faults: Vec<Fault>,
     /// The publication time of each snapshot.
     published: Vec<(Name, Instant)>,
@@ -101,27 +99,27 @@ impl Memory {
     /// Adds an empty snapshot.
     pub(crate) fn put(&self, id: u64) {
         let name = Name { id, encrypted: false };
-        self.state().snapshots.insert(name, Vec::new());
+        self.state().objects.snapshots.insert(name, object(Vec::new()));
     }
 
     pub(crate) fn truncate(&self, name: Name) {
-        self.state().snapshots.get_mut(&name).unwrap().truncate(100);
+        self.state().objects.snapshots.get_mut(&name).unwrap().content.truncate(100);
     }
 
     pub(crate) fn remove_notes(&self) {
-        self.state().notes.clear();
+        self.state().objects.notes.clear();
     }
 
     pub(crate) fn names(&self) -> Vec<Name> {
-        self.state().snapshots.keys().copied().collect()
+        self.state().objects.snapshots.keys().copied().collect()
     }
 
     pub(crate) fn content(&self, name: Name) -> Vec<u8> {
-        self.state().snapshots[&name].clone()
+        self.state().objects.snapshots[&name].content.to_vec()
     }
 
     pub(crate) fn note(&self, name: Name) -> Option<crate::Note> {
-        let note = self.state().notes.get(&name).cloned()?;
+        let note = self.state().objects.notes.get(&name).cloned()?;
         Some(crate::Note::decode(&note).unwrap())
     }
 
@@ -134,11 +132,11 @@ impl Memory {
     }
 
     pub(crate) fn changes(&self) -> Vec<ChangeName> {
-        self.state().changes.keys().copied().collect()
+        self.state().objects.changes.keys().copied().collect()
     }
 
     pub(crate) fn changes_content(&self, name: ChangeName) -> Vec<u8> {
-        self.state().changes[&name].clone()
+        self.state().objects.changes[&name].content.to_vec()
     }
 
     pub(crate) fn uploads_of_changes(&self) -> usize {
@@ -198,6 +196,10 @@ impl Memory {
     }
 }
 
+fn object(content: Vec<u8>) -> Object {
+    Object { content: content.into(), modified_at: SystemTime::UNIX_EPOCH }
+}
+
 impl Store for Memory {
     fn describe(&self) -> String {
         self.name.to_owned()
@@ -206,14 +208,7 @@ impl Store for Memory {
     fn list(&self) -> BoxFuture<'_, Result<Vec<StoredSnapshot>, StoreError>> {
         Box::pin(async {
             self.check(Fault::List, "list")?;
-            let state = self.state();
-            let stored = |(&name, content): (&Name, &Vec<u8>)| StoredSnapshot {
-                name,
-                size: content.len() as u64,
-                modified_at: SystemTime::UNIX_EPOCH,
-                has_note: state.notes.contains_key(&name),
-            };
-            Ok(state.snapshots.iter().map(stored).collect())
+            Ok(self.state().objects.list())
         })
     }
 
@@ -223,7 +218,7 @@ impl Store for Memory {
 
     fn get(&self, name: Name) -> BoxFuture<'_, Result<Content, StoreError>> {
         Box::pin(async move {
-            let content = self.state().snapshots.get(&name).cloned();
+            let content = self.state().objects.snapshots.get(&name).map(|it| it.content.to_vec());
             self.read(content.ok_or_else(|| StoreError::NotFound(name.to_string())))
         })
     }
@@ -231,7 +226,7 @@ impl Store for Memory {
     fn write_note(&self, name: Name, note: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             self.check(Fault::Note, "write the note")?;
-            self.state().notes.insert(name, note);
+            self.state().objects.notes.insert(name, note);
             Ok(())
         })
     }
@@ -239,7 +234,7 @@ impl Store for Memory {
     fn read_note(&self, name: Name) -> BoxFuture<'_, Result<Option<Bytes>, StoreError>> {
         Box::pin(async move {
             self.check(Fault::NoteRead, "read the note")?;
-            Ok(self.state().notes.get(&name).cloned())
+            Ok(self.state().objects.notes.get(&name).cloned())
         })
     }
 
@@ -250,8 +245,7 @@ impl Store for Memory {
                 self.check(Fault::Hold, "remove the oldest")?;
             }
             let mut state = self.state();
-            state.snapshots.remove(&name);
-            state.notes.remove(&name);
+            state.objects.remove(name);
             state.removed.push(name);
             Ok(())
         })
@@ -260,12 +254,7 @@ impl Store for Memory {
     fn list_changes(&self) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>> {
         Box::pin(async {
             self.check(Fault::List, "list")?;
-            let stored = |(&name, content): (&ChangeName, &Vec<u8>)| StoredChanges {
-                name,
-                size: content.len() as u64,
-                modified_at: SystemTime::UNIX_EPOCH,
-            };
-            Ok(self.state().changes.iter().map(stored).collect())
+            Ok(self.state().objects.list_changes())
         })
     }
 
@@ -278,7 +267,7 @@ impl Store for Memory {
 
     fn get_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<Content, StoreError>> {
         Box::pin(async move {
-            let mut content = self.state().changes.get(&name).cloned();
+            let mut content = self.state().objects.changes.get(&name).map(|it| it.content.to_vec());
             if self.has(Fault::CorruptChanges) {
                 content.iter_mut().for_each(|content| content[0] ^= 1);
             }
@@ -289,7 +278,7 @@ impl Store for Memory {
     fn remove_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             self.check(Fault::Remove, "remove")?;
-            self.state().changes.remove(&name);
+            self.state().objects.changes.remove(&name);
             Ok(())
         })
     }
@@ -339,15 +328,18 @@ impl Upload for Writing {
             if self.store.has(Fault::SlowPublish) {
                 sleep(Duration::from_secs(60)).await;
             }
-            let content = std::mem::take(&mut self.content);
+            let content = object(std::mem::take(&mut self.content));
             let mut state = self.store.state();
             match self.target {
                 Target::Snapshot(name) => {
-                    assert!(state.snapshots.insert(name, content).is_none(), "{name} was there");
+                    assert!(
+                        state.objects.snapshots.insert(name, content).is_none(),
+                        "{name} was there"
+                    );
                     state.published.push((name, Instant::now()));
                 }
                 Target::Changes(name) => {
-                    state.changes.insert(name, content);
+                    state.objects.changes.insert(name, content);
                     state.uploads_of_changes += 1;
                 }
             }
