@@ -47,21 +47,25 @@
 //! # Modules
 //!
 //! `leader` has the schedule, which `observe` and `takeover` start. `save` takes one snapshot, `take` uploads it to the
-//! destinations, `verify` verifies it there, and `rotate` removes old ones. `identity` tells clusters apart, and `service`
+//! destinations, `verify` verifies it there, and `rotate` removes old ones. `identity` and `generation` tell clusters apart,
+//! `standing` finds this one's place in a store, and `service`
 //! registers the agent with its health checks. `continuous` uploads the changes between snapshots.
 
 mod continuous;
+mod generation;
 mod identity;
 mod leader;
 mod leader_lock;
 mod metrics;
 mod observe;
+mod removal;
 mod rng;
 mod rotate;
 mod save;
 mod schedule;
 mod service;
 mod settings;
+mod standing;
 mod status;
 mod take;
 mod takeover;
@@ -85,6 +89,7 @@ use save::Saver;
 use service::{CheckReports, ServiceRegistration};
 use take::TakeError;
 
+pub use generation::LocalGeneration;
 pub use settings::{Clock, Continuous, Destination, Environment, Settings};
 
 pub use crate::verifier::VerifyMode;
@@ -142,6 +147,8 @@ pub struct DestinationOutcome {
     pub destination: String,
     /// The outcome.
     pub outcome: Outcome,
+    /// The alarm if another cluster writes there too, so that a restore of the latest snapshot is refused.
+    pub conflict: Option<String>,
 }
 
 /// The outcome of a snapshot. The messages name the destination.
@@ -165,24 +172,24 @@ impl Saved {
 
     /// Returns a message if the snapshot is missing or invalid at a destination.
     pub fn failure(&self) -> Option<String> {
-        self.join_reasons(|outcome| match outcome {
+        self.join_reasons(|at| match &at.outcome {
             Outcome::Verified | Outcome::Unverified(_) => None,
             Outcome::Invalid(reason) | Outcome::Failed(reason) => Some(reason),
         })
     }
 
-    /// Returns a message if the snapshot wasn't verified at every destination.
+    /// Returns a message if the snapshot wasn't verified at every destination, or one has a conflict.
     pub fn unverified_reason(&self) -> Option<String> {
-        self.join_reasons(|outcome| match outcome {
-            Outcome::Verified => None,
+        self.join_reasons(|at| match &at.outcome {
+            Outcome::Verified => at.conflict.as_ref(),
             Outcome::Unverified(reason) | Outcome::Invalid(reason) | Outcome::Failed(reason) => {
                 Some(reason)
             }
         })
     }
 
-    fn join_reasons(&self, of: impl Fn(&Outcome) -> Option<&String>) -> Option<String> {
-        let texts = self.destinations.iter().filter_map(|at| of(&at.outcome));
+    fn join_reasons(&self, of: impl Fn(&DestinationOutcome) -> Option<&String>) -> Option<String> {
+        let texts = self.destinations.iter().filter_map(of);
         let texts: Vec<&str> = texts.map(String::as_str).collect();
         (!texts.is_empty()).then(|| texts.join("; "))
     }

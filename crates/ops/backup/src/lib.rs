@@ -17,6 +17,7 @@
 //! ```
 
 pub mod agent;
+mod aging;
 mod convert;
 mod decode;
 mod diff;
@@ -33,6 +34,7 @@ mod listing;
 pub mod location;
 mod name;
 mod note;
+mod ownership;
 mod part;
 mod pipe;
 mod redact;
@@ -41,6 +43,7 @@ pub mod seal;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
 pub mod stores;
+mod survey;
 mod verifier;
 
 pub use convert::{ConvertError, Release, convert};
@@ -55,10 +58,12 @@ pub use listing::{Listed, NoteState};
 pub use location::Location;
 pub use name::{Name, ParseNameError};
 pub use note::{ClusterId, HistoryPlace, Note, ParseNoteError, Rules, Summary};
+pub use ownership::{Branch, Conflict, ParseBranchError, RecordName};
 pub use part::diff_part;
 pub use redact::{RedactError, Redacted, redact};
-pub use retention::Retention;
+pub use retention::{Defaulted, Retention};
 pub use store::archive::{ItemKind, TypeName};
 pub use store::diff::{Change, Difference, LISTED_MAX};
+pub use survey::{ChooseError, Depth, Survey};
 pub use verifier::StreamVerifier;
 pub use wire::archive::{ArchiveError, Meta};

@@ -1,9 +1,10 @@
 //! The snapshots of a store with their notes.
 
 use futures::{StreamExt, stream};
+use uuid::Uuid;
 
 use crate::stores::{Store, StoreError, StoredSnapshot};
-use crate::{Note, ParseNoteError, Summary};
+use crate::{HistoryPlace, Note, ParseNoteError, Summary};
 
 /// The number of notes to read concurrently.
 const READS: usize = 8;
@@ -77,6 +78,15 @@ impl Listed {
     /// Returns whether the file has another size than when it was saved.
     pub(crate) fn has_changed(&self) -> bool {
         self.note.present().is_some_and(|note| note.size != self.stored.size)
+    }
+
+    /// Returns its place in history, if its note has one.
+    pub(crate) fn place(&self) -> Option<HistoryPlace> {
+        self.note.present()?.history
+    }
+
+    pub(crate) fn timeline(&self) -> Option<Uuid> {
+        Some(self.place()?.timeline)
     }
 
     /// Returns what the snapshot contains, if that is known.

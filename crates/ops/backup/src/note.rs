@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use uuid::Uuid;
 
 use crate::stores::StoredSnapshot;
-use crate::{Hold, HoldReason, Loss, Retention, SnapshotDigest};
+use crate::{Branch, Hold, HoldReason, Loss, Retention, SnapshotDigest};
 
 /// The metadata of a stored snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,6 +38,12 @@ pub struct Note {
     pub history: Option<HistoryPlace>,
     /// The prefixes of the keys that its timeline doesn't record, as `GET /v1/history/status` names them.
     pub exclude_prefixes: Vec<String>,
+    /// The generation of the cluster, if its servers have announced one.
+    pub generation: Option<Branch>,
+    /// The recipients that it is encrypted to, if they are known.
+    pub recipients: Vec<String>,
+    /// For how long the store had been backed up, by a clock that doesn't jump. Earlier releases don't record it.
+    pub elapsed: Option<Duration>,
 }
 
 /// The place of a snapshot in the history of its cluster.
@@ -75,21 +81,24 @@ pub struct ClusterId {
     pub since: u64,
 }
 
-fn write_id<S: Serializer>(id: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn write_id<S: Serializer>(id: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(id)
 }
 
-fn read_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+pub(crate) fn read_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
 }
 
 /// How often an agent saves to a store, and which snapshots it keeps there.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "RulesJson", try_from = "RulesJson")]
 pub struct Rules {
     /// The retention rules.
     pub retention: Retention,
     /// The time between snapshots; zero if only one was saved.
     pub interval: Duration,
+    /// For how long every point stays restorable, if the store is known to get changes.
+    pub continuous_retain: Option<Duration>,
 }
 
 /// A summary of a snapshot's contents.
@@ -147,6 +156,12 @@ struct NoteJson {
     cursor: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     exclude_prefixes: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    generation: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    recipients: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    elapsed_millis: Option<u64>,
 }
 
 /// The rules, named like the agent's settings.
@@ -159,10 +174,12 @@ struct RulesJson {
     retain_daily: usize,
     retain_weekly: usize,
     retain_monthly: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    continuous_retain: Option<String>,
 }
 
 impl From<Rules> for RulesJson {
-    fn from(Rules { retention, interval }: Rules) -> Self {
+    fn from(Rules { retention, interval, continuous_retain }: Rules) -> Self {
         Self {
             interval: GoDuration::from(interval).to_string(),
             retain: retention.newest,
@@ -170,6 +187,7 @@ impl From<Rules> for RulesJson {
             retain_daily: retention.daily,
             retain_weekly: retention.weekly,
             retain_monthly: retention.monthly,
+            continuous_retain: continuous_retain.map(|time| GoDuration::from(time).to_string()),
         }
     }
 }
@@ -178,10 +196,12 @@ impl TryFrom<RulesJson> for Rules {
     type Error = ParseNoteError;
 
     fn try_from(written: RulesJson) -> Result<Self, ParseNoteError> {
-        let interval = GoDuration::parse(&written.interval)
-            .ok()
-            .filter(|interval| interval.0 >= 0)
-            .ok_or_else(|| ParseNoteError(format!("invalid interval {:?}", written.interval)))?;
+        let duration = |name: &str, text: &str| {
+            let time = GoDuration::parse(text).ok().filter(|time| time.0 >= 0);
+            time.map(|time| time.to_std())
+                .ok_or_else(|| ParseNoteError(format!("invalid {name} {text:?}")))
+        };
+        let continuous_retain = written.continuous_retain.map(|text| duration("retention", &text));
         Ok(Self {
             retention: Retention {
                 newest: written.retain,
@@ -190,7 +210,8 @@ impl TryFrom<RulesJson> for Rules {
                 weekly: written.retain_weekly,
                 monthly: written.retain_monthly,
             },
-            interval: interval.to_std(),
+            interval: duration("interval", &written.interval)?,
+            continuous_retain: continuous_retain.transpose()?,
         })
     }
 }
@@ -226,6 +247,9 @@ impl Note {
             hold: None,
             history: None,
             exclude_prefixes: Vec::new(),
+            generation: None,
+            recipients: Vec::new(),
+            elapsed: None,
         }
     }
 
@@ -251,6 +275,11 @@ impl Note {
             origin: self.history.map(|place| place.origin.name().to_owned()),
             cursor: self.history.map(|place| place.cursor().to_string()),
             exclude_prefixes: self.exclude_prefixes.clone(),
+            generation: self.generation.map(String::from),
+            recipients: self.recipients.clone(),
+            elapsed_millis: self
+                .elapsed
+                .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
         };
         let mut text = serde_json::to_vec_pretty(&written)
             .expect("numbers, texts, and a map whose keys are texts are always JSON");
@@ -284,6 +313,9 @@ impl Note {
             history: (read.cursor.zip(read.origin))
                 .and_then(|(cursor, origin)| HistoryPlace::parse(&cursor, &origin)),
             exclude_prefixes: read.exclude_prefixes,
+            generation: read.generation.and_then(|text| text.parse().ok()),
+            recipients: read.recipients,
+            elapsed: read.elapsed_millis.map(Duration::from_millis),
         })
     }
 }
@@ -312,6 +344,9 @@ mod tests {
             checked_at: Timestamp::from_second(1_479_474_972).unwrap(),
             failure: None,
             rules: None,
+            generation: Some(Branch::Generation(42)),
+            recipients: vec!["age1x".to_owned()],
+            elapsed: Some(Duration::from_millis(1500)),
             exclude_prefixes: vec!["vault/".to_owned()],
             history: Some(HistoryPlace {
                 timeline: Uuid::from_u128(7),
@@ -329,6 +364,7 @@ mod tests {
             rules: Some(Rules {
                 retention: Retention { newest: 30, monthly: 12, ..Retention::default() },
                 interval: Duration::from_secs(3600),
+                continuous_retain: Some(Duration::from_secs(7200)),
             }),
             summary: None,
             hold: Some(Hold::Released),

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-use crate::Name;
+use crate::{Name, Rules};
 
 /// Retention rules. A snapshot is kept if any rule keeps it. Hours, days, weeks (from Monday) and months are in UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -58,6 +58,64 @@ impl Retention {
             }
         }
         sorted.difference(&kept).copied().collect()
+    }
+}
+
+/// The rules that are defaults, since no operator has set them. A store's recorded rules take their place.
+///
+/// The default value says that every rule is explicit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Defaulted {
+    /// Whether [`Retention::newest`] is a default.
+    pub newest: bool,
+    /// Whether [`Retention::hourly`] is a default.
+    pub hourly: bool,
+    /// Whether [`Retention::daily`] is a default.
+    pub daily: bool,
+    /// Whether [`Retention::weekly`] is a default.
+    pub weekly: bool,
+    /// Whether [`Retention::monthly`] is a default.
+    pub monthly: bool,
+    /// Whether the time for which every point stays restorable is a default.
+    pub continuous: bool,
+}
+
+impl Defaulted {
+    /// No rule is explicit.
+    pub const ALL: Self = Self {
+        newest: true,
+        hourly: true,
+        daily: true,
+        weekly: true,
+        monthly: true,
+        continuous: true,
+    };
+}
+
+impl Rules {
+    /// Returns these rules, with a store's recorded ones in place of defaults and of what a single snapshot doesn't have.
+    pub(crate) fn over(self, recorded: Option<Self>, defaulted: Defaulted) -> Self {
+        let Some(recorded) = recorded else { return self };
+        let (own, theirs) = (self.retention, recorded.retention);
+        let pick = |is_default, own, theirs| if is_default { theirs } else { own };
+        let merged = Retention {
+            newest: pick(defaulted.newest, own.newest, theirs.newest),
+            hourly: pick(defaulted.hourly, own.hourly, theirs.hourly),
+            daily: pick(defaulted.daily, own.daily, theirs.daily),
+            weekly: pick(defaulted.weekly, own.weekly, theirs.weekly),
+            monthly: pick(defaulted.monthly, own.monthly, theirs.monthly),
+        };
+        // Zeros mean "keep all" only together, so they don't mix with other rules.
+        let is_own =
+            own.keeps_all() && !defaulted.newest || theirs.keeps_all() && !merged.keeps_all();
+        let explicit_retain = self.continuous_retain.filter(|_| !defaulted.continuous);
+        Self {
+            retention: if is_own { own } else { merged },
+            interval: if self.interval.is_zero() { recorded.interval } else { self.interval },
+            continuous_retain: explicit_retain
+                .or(recorded.continuous_retain)
+                .or(self.continuous_retain),
+        }
     }
 }
 
@@ -123,6 +181,29 @@ mod tests {
         let mixed = Retention { newest: 2, daily: 2, weekly: 2, ..rules };
         assert_eq!(kept(mixed, &all), of(&[167, 215, 239, 239]));
         assert_eq!(kept(rules, &all).len(), all.len());
+    }
+
+    #[test]
+    fn defaults_give_way_to_recorded_rules() {
+        let rules = |(newest, daily)| Rules {
+            retention: Retention { newest, daily, ..Retention::default() },
+            interval: std::time::Duration::ZERO,
+            continuous_retain: None,
+        };
+        // The explicit `retain` and `retain_daily`, the recorded ones, and those that apply.
+        for (newest, daily, recorded, expected) in [
+            (None, None, (48, 7), (48, 7)),
+            (None, None, (0, 0), (0, 0)),
+            (Some(2), None, (48, 7), (2, 7)),
+            (None, Some(0), (48, 7), (48, 0)),
+            (Some(0), None, (48, 7), (0, 0)),
+            (None, Some(7), (0, 0), (30, 7)),
+        ] {
+            let defaulted =
+                Defaulted { newest: newest.is_none(), daily: daily.is_none(), ..Defaulted::ALL };
+            let own = rules((newest.unwrap_or(30), daily.unwrap_or(0)));
+            assert_eq!(own.over(Some(rules(recorded)), defaulted), rules(expected), "{own:?}");
+        }
     }
 
     proptest! {

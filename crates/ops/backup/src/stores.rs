@@ -12,11 +12,12 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
-use crate::Name;
 use crate::history::ChangeName;
 use crate::location::EnvLookup;
+use crate::{Name, RecordName};
 
 mod azure;
+mod cache;
 mod errors;
 mod gcs;
 mod http;
@@ -59,7 +60,19 @@ pub struct StoredChanges {
     pub modified_at: SystemTime,
 }
 
-/// The maximum size of a note, in bytes, for reading and writing.
+/// What a store has beside its changes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Inventory {
+    /// The snapshots, oldest first.
+    pub snapshots: Vec<StoredSnapshot>,
+    /// The newest owner record.
+    pub record: Option<RecordName>,
+}
+
+/// The most change objects that are held in memory.
+const CHANGES_MAX: usize = 10_000_000;
+
+/// The maximum size of a note or an owner record, in bytes, for reading and writing.
 pub const NOTE_SIZE_MAX: usize = 64 << 10;
 
 /// Why an operation on a store failed. The message is one line and says what to do.
@@ -109,8 +122,23 @@ pub trait Store: Send + Sync + fmt::Debug + 'static {
         false
     }
 
-    /// Lists all snapshots, oldest first. Objects with other names are ignored.
-    fn list(&self) -> BoxFuture<'_, Result<Vec<StoredSnapshot>, StoreError>>;
+    /// Lists all snapshots and finds the newest owner record. Objects with other names are ignored.
+    fn inventory(&self) -> BoxFuture<'_, Result<Inventory, StoreError>>;
+
+    /// Lists all snapshots, oldest first.
+    fn list(&self) -> BoxFuture<'_, Result<Vec<StoredSnapshot>, StoreError>> {
+        Box::pin(async { Ok(self.inventory().await?.snapshots) })
+    }
+
+    /// Stores an owner record under a name that was never used.
+    fn append_record(
+        &self,
+        name: RecordName,
+        record: Bytes,
+    ) -> BoxFuture<'_, Result<(), StoreError>>;
+
+    /// Reads an owner record.
+    fn read_record(&self, name: RecordName) -> BoxFuture<'_, Result<Bytes, StoreError>>;
 
     /// Starts to upload a snapshot.
     fn begin_upload(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>>;
@@ -127,8 +155,28 @@ pub trait Store: Send + Sync + fmt::Debug + 'static {
     /// Removes a snapshot and its note. It is no error if they don't exist.
     fn remove(&self, name: Name) -> BoxFuture<'_, Result<(), StoreError>>;
 
-    /// Lists the change objects of all timelines, by name. Objects with other names are ignored.
-    fn list_changes(&self) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>>;
+    /// Lists the first `limit` change objects whose names sort behind `after`; fewer only at the end. Other names are ignored.
+    fn list_changes_after(
+        &self,
+        after: Option<ChangeName>,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>>;
+
+    /// Lists the change objects of all timelines, by name.
+    fn list_changes(&self) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>> {
+        const STEP: usize = 200_000;
+        Box::pin(async {
+            let mut all: Vec<StoredChanges> = Vec::new();
+            loop {
+                let next = self.list_changes_after(all.last().map(|it| it.name), STEP).await?;
+                all.extend(&next);
+                check_changes_count(self, all.len())?;
+                if next.len() < STEP {
+                    return Ok(all);
+                }
+            }
+        })
+    }
 
     /// Starts to upload a change object. It replaces one with the same name, since two agents may store the same records.
     fn begin_changes(&self, name: ChangeName)
@@ -139,6 +187,20 @@ pub trait Store: Send + Sync + fmt::Debug + 'static {
 
     /// Removes a change object. It is no error if it doesn't exist.
     fn remove_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<(), StoreError>>;
+}
+
+/// Returns an error for more change objects than are held in memory.
+pub(crate) fn check_changes_count(
+    store: &(impl Store + ?Sized),
+    count: usize,
+) -> Result<(), StoreError> {
+    if count <= CHANGES_MAX {
+        return Ok(());
+    }
+    Err(StoreError::failed(
+        format_args!("cannot list all changes ({})", store.describe()),
+        format_args!("there are more than {CHANGES_MAX} objects; let the old ones expire"),
+    ))
 }
 
 /// Returns an error for a note that exceeds the maximum size.

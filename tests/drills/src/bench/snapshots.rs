@@ -75,9 +75,7 @@ fn idle_memory(process: u32, folder: &Path) -> Result<f64> {
     // The JSON file beside a snapshot is written once the snapshot is verified.
     let is_verified = || {
         let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-        entries
-            .into_iter()
-            .any(|entry| entry.path().extension().is_some_and(|extension| extension == "json"))
+        entries.into_iter().any(|entry| entry.file_name().to_string_lossy().contains(".snap.json"))
     };
     while !is_verified() {
         if start.elapsed() > FIRST_MAX {

@@ -5,10 +5,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use backup::Name;
 use backup::history::ChangeName;
 use backup::sim::{Object, Objects};
-use backup::stores::{Content, Store, StoreError, StoredChanges, StoredSnapshot, Upload};
+use backup::stores::{Content, Inventory, Store, StoreError, StoredChanges, Upload};
+use backup::{Name, RecordName};
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
@@ -289,18 +289,35 @@ impl Store for StoreHandle {
         format!("{self:?}")
     }
 
-    fn list(&self) -> BoxFuture<'_, Result<Vec<StoredSnapshot>, StoreError>> {
+    fn inventory(&self) -> BoxFuture<'_, Result<Inventory, StoreError>> {
         let kind = EventKind::Lists { store: self.store.number, names: Vec::new() };
         self.recorded_call("list", kind, |store, call| {
-            let all = store.state().objects.list();
+            let all = store.state().objects.inventory();
             store.recorder.update_call(call, |kind| {
                 if let EventKind::Lists { names, .. } = kind {
-                    *names = all.iter().map(|stored| stored.name).collect();
+                    *names = all.snapshots.iter().map(|stored| stored.name).collect();
                 }
             });
             all
         })
         .boxed()
+    }
+
+    fn append_record(
+        &self,
+        name: RecordName,
+        record: Bytes,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.call("write a record to", move |store| {
+            store.state().objects.append_record(name, record)
+        })
+        .boxed()
+    }
+
+    fn read_record(&self, name: RecordName) -> BoxFuture<'_, Result<Bytes, StoreError>> {
+        let read =
+            self.call("read a record from", move |store| store.state().objects.read_record(name));
+        async { read.await? }.boxed()
     }
 
     fn begin_upload(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
@@ -340,8 +357,13 @@ impl Store for StoreHandle {
         .boxed()
     }
 
-    fn list_changes(&self) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>> {
-        self.call("list the changes of", |store| store.state().objects.list_changes()).boxed()
+    fn list_changes_after(
+        &self,
+        after: Option<ChangeName>,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>> {
+        let list = move |store: &SimStore| store.state().objects.list_changes(after, limit);
+        self.call("list the changes of", list).boxed()
     }
 
     fn begin_changes(

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use backup::Retention;
 use backup::agent::{
     AgentError, Clock, Continuous, Destination, Environment, Settings, VerifyMode,
 };
+use backup::{Defaulted, Retention};
 use client::{Client, Config};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -116,6 +116,7 @@ impl Supervisor {
                 .map(|(store, retention)| Destination {
                     store: store.open(&process),
                     retention: *retention,
+                    defaulted: Defaulted::default(),
                     arguments: "STORE".to_owned(),
                 })
                 .collect(),

@@ -209,7 +209,7 @@ impl Saboteur<'_> {
         let Some(built) = contents.build(timeline, last).await? else { return Ok(()) };
         let (property, mut archive) = ("a lost cluster is restored from its store", Vec::new());
         built
-            .write_for_restore(&mut archive)
+            .write_for_restore(built.point.time_ms, &mut archive)
             .map_err(|it| Violation::new(property, it.to_string()))?;
         for slot in 0..self.cluster.slots.len() {
             self.cluster.crash(slot, true).await;

@@ -105,7 +105,7 @@ pub(in crate::command) fn list(
     let (mut texts, mut values) = (Vec::new(), Vec::new());
     for listing in listings {
         let store = store_arguments(&listing.settings);
-        let rows = rows(listing.snapshots, &RetentionOverrides::read(parsed), now);
+        let rows = rows(listing.survey.snapshots, &RetentionOverrides::read(parsed), now);
         let title = if has_several { format!("{store}:\n") } else { String::new() };
         let mut text = format!("{title}{}", list_text(&rows, now));
         if rows.iter().any(|row| row.held.is_some()) {
@@ -135,7 +135,7 @@ pub(in crate::command) fn show(
         .map_err(|why| anyhow!("Error: {why}"))?;
     let store = text.strip_suffix(&name.to_string()).filter(|store| !store.is_empty());
     let listings = stores::list(store.or(Some(".")), parsed, console)?;
-    let known = listings.into_iter().flat_map(|listing| listing.snapshots).collect();
+    let known = listings.into_iter().flat_map(|listing| listing.survey.snapshots).collect();
     let now = Timestamp::now();
     let rows = rows(known, &RetentionOverrides::read(parsed), now);
     let row = rows.into_iter().find(|row| row.stored.name == name);

@@ -5,6 +5,7 @@ use std::io::{self, BufWriter, Seek};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
+use backup::Depth;
 use backup::history::{
     self, At, BuildError, Built, Event, Obstacle, ShownPoint, ShownTimeline, Source, Timelines,
 };
@@ -148,15 +149,38 @@ pub(super) fn to_file(write: impl FnOnce(BufWriter<&mut File>) -> io::Result<()>
     })
 }
 
-/// Runs `work` on the history of a store, with `-identity` and `-timeline`, and prints what it reports.
-pub(in crate::command) fn read<T>(
+/// Runs `work` on all of the history of a store.
+pub(in crate::command) fn read_whole<T>(
     store: Option<&str>,
     parsed: &Parsed,
     console: &mut Console<'_>,
     work: impl AsyncFnOnce(Source<'_>, &mut dyn FnMut(Event)) -> Result<T, BuildError>,
 ) -> Result<T> {
+    read_listed(stores::list_timelines(store, parsed, console)?, parsed, console, work)
+}
+
+/// Runs `work`, which builds points, on the history of a store. Older objects are listed only when a point needs them.
+fn read<T>(
+    store: Option<&str>,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+    work: impl AsyncFnOnce(Source<'_>, &mut dyn FnMut(Event)) -> Result<T, BuildError>,
+) -> Result<T> {
+    let is_latest =
+        matches!(at(parsed), Ok(None | Some(At::Latest))) && chosen_timeline(parsed).is_none();
+    let depth = if is_latest { Depth::Recent } else { Depth::All };
+    read_listed(stores::list_ends(depth, store, parsed, console)?, parsed, console, work)
+}
+
+/// Runs `work` on the history of a store, with `-identity` and `-timeline`, and prints what it reports.
+fn read_listed<T>(
+    stores: Vec<(StoreSettings, Timelines)>,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+    work: impl AsyncFnOnce(Source<'_>, &mut dyn FnMut(Event)) -> Result<T, BuildError>,
+) -> Result<T> {
     let identities = source::identities(parsed)?;
-    let (settings, timelines) = most_recent_store(store, parsed, console)?;
+    let (settings, timelines) = most_recent_store(stores, console)?;
     let (store, timeline) = (stores::open(&settings, console)?, chosen_timeline(parsed));
     let source = Source {
         store: &*store,
@@ -170,6 +194,7 @@ pub(in crate::command) fn read<T>(
         let message = format!("Error: {}", printable(&error.to_string()));
         match error {
             BuildError::UnknownTimeline(_)
+            | BuildError::Conflict(_)
             | BuildError::SeveralTimelines
             | BuildError::RebuiltCluster => {
                 anyhow!(
@@ -187,11 +212,9 @@ pub(in crate::command) fn read<T>(
 
 /// Of several configured stores, returns the first one that has the highest index.
 fn most_recent_store(
-    store: Option<&str>,
-    parsed: &Parsed,
+    stores: Vec<(StoreSettings, Timelines)>,
     console: &mut Console<'_>,
 ) -> Result<(StoreSettings, Timelines)> {
-    let stores = stores::list_timelines(store, parsed, console)?;
     let has_several = stores.len() > 1;
     let chosen =
         stores.into_iter().rev().max_by_key(|(_, it)| (!it.all.is_empty(), it.highest_index));

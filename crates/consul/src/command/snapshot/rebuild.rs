@@ -54,9 +54,13 @@ pub(super) fn fetch(
     let at = point::at(parsed)?;
     let is_file = backup.is_some_and(|it| it == "-" || Path::new(it).is_file());
     // The URL of a snapshot can't be told from that of a store, and its reader may have no right to list.
-    let listed = if is_file { Ok(Vec::new()) } else { stores::list(backup, parsed, console) };
+    let listed = if is_file {
+        Ok(Vec::new())
+    } else {
+        stores::list_to(backup::Depth::Recent, backup, parsed, console)
+    };
     let listings = listed.as_deref().unwrap_or_default();
-    let store = listings.iter().find(|it| !it.snapshots.is_empty());
+    let store = listings.iter().find(|it| !it.survey.snapshots.is_empty());
     let is_continuous = match store {
         Some(store) => !store.timelines(console)?.all.is_empty(),
         None => false,
@@ -113,7 +117,7 @@ fn fetch_point(
     console: &mut Console<'_>,
 ) -> Result<Chosen> {
     let built = point::build(store, at, parsed, console)?;
-    let written = built.write_for_restore(BufWriter::new(to));
+    let written = built.write_for_restore(point::now_ms(), BufWriter::new(to));
     written.map_err(|error| anyhow!("Error writing snapshot file: {}", reason(&error)))?;
     let point = Some((built.point, point::describe(&built)));
     let mut fetched = Fetched { has_raised_index: true, ..Fetched::default() };

@@ -1,7 +1,7 @@
 //! `consul snapshot release`: lets rotation remove the snapshots that it holds.
 
 use anyhow::{Context as _, Result, anyhow};
-use backup::{Hold, find_holds};
+use backup::{Branch, Hold, find_holds};
 use jiff::Timestamp;
 
 use super::agent::{FILES, STORAGE_FLAGS};
@@ -9,7 +9,16 @@ use super::stores::{self, Listing};
 use crate::command::http;
 use crate::command::outcome::{Failure, OK, Status};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax};
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flag for a store that several clusters have written to.
+    struct OwnerFlag {
+        /// Make this generation the store's owner, and release no held snapshot. The latest point is then its own, and the
+        /// backups of other clusters expire after the retention.
+        owner: Option<String> as "generation",
+    }
+}
 
 pub(in crate::command) const RELEASE: Syntax = Syntax {
     name: "snapshot release",
@@ -21,7 +30,7 @@ pub(in crate::command) const RELEASE: Syntax = Syntax {
             STORE is given as for 'consul snapshot list', which shows what is held.",
     example: "consul snapshot release /var/backups/consul\n\
               consul snapshot release -config-dir=/etc/consul-snapshot.d",
-    flags: &[FILES, STORAGE_FLAGS],
+    flags: &[OwnerFlag::TABLE, FILES, STORAGE_FLAGS],
 };
 
 pub(in crate::command) fn release(
@@ -29,7 +38,16 @@ pub(in crate::command) fn release(
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
     let store = stores::argument(parsed).map_err(Failure::usage)?;
+    let parse = |text: String| {
+        text.parse::<Branch>()
+            .map_err(|why| anyhow!("Invalid generation {text:?} in -owner: {why}"))
+    };
+    let owner = OwnerFlag::read(parsed).owner.map(parse).transpose().map_err(Failure::usage)?;
     let listings = stores::list(store, parsed, console)?;
+    if let Some(owner) = owner {
+        listings.iter().try_for_each(|it| choose_owner(it, owner, console))?;
+        return Ok(OK);
+    }
     let released = listings.iter().map(|it| release_in(it, console)).sum::<Result<usize>>()?;
     if released == 0 {
         console.println("No snapshots are held");
@@ -37,12 +55,20 @@ pub(in crate::command) fn release(
     Ok(OK)
 }
 
+fn choose_owner(listing: &Listing, owner: Branch, console: &mut Console<'_>) -> Result<()> {
+    let store = stores::open(&listing.settings, console)?;
+    let chosen = listing.survey.choose_owner(&*store, owner, rand::random());
+    http::block_on(async { chosen.await.map_err(|why| anyhow!("Error: {why}")) })?;
+    console.println(format_args!("Generation {owner} now owns {}", store.describe()));
+    Ok(())
+}
+
 /// Records the release in the note of each held snapshot, and returns their number.
 fn release_in(listing: &Listing, console: &mut Console<'_>) -> Result<usize> {
-    let holds = find_holds(&listing.snapshots);
+    let holds = find_holds(&listing.survey.snapshots);
     let store = stores::open(&listing.settings, console)?;
     http::block_on(async {
-        for snapshot in &listing.snapshots {
+        for snapshot in &listing.survey.snapshots {
             let name = snapshot.stored.name;
             let Some(reason) = holds.get(&name) else { continue };
             let note = snapshot.note_with(Hold::Released, Timestamp::now());

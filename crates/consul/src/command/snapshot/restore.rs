@@ -101,7 +101,7 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
          In place of FILE, name a store as for 'consul snapshot list', followed by latest or by the name of a snapshot. \
          With the snapshot agent's configuration files or storage flags, the store may be omitted.\n\n\
          With -at, restore the state at that point of the store's continuous backup, as 'consul snapshot build' makes it. \
-         A full restore then raises the cluster's index a million above the highest in the store."
+         A full restore then raises the cluster's index at least a million above the highest in the store."
     ),
     example: "consul snapshot restore backup.snap\n\
               consul snapshot restore /var/backups/consul latest\n\

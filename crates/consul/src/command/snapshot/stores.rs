@@ -4,9 +4,9 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use backup::history::{At, Timelines};
+use backup::history::{At, Changes, Timelines};
 use backup::stores::{self, Store, StoreError, StoreSettings, Timeouts};
-use backup::{Listed, Location, Name, find_holds, location};
+use backup::{Depth, Listed, Location, Name, Survey, find_holds, location};
 use client::Client;
 
 use super::agent::{FILES, has_storage_settings, storage_settings};
@@ -22,11 +22,21 @@ const LATEST: &str = "latest";
 pub(super) struct Listing {
     pub(super) settings: StoreSettings,
     has_static_name: bool,
-    pub(super) snapshots: Vec<Listed>,
+    pub(super) survey: Survey,
 }
 
 /// Lists the store of the argument, or else all configured ones. Of several stores, those that fail only cause a warning.
 pub(super) fn list(
+    argument: Option<&str>,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Vec<Listing>> {
+    list_to(Depth::All, argument, parsed, console)
+}
+
+/// Like [`list`], with the notes up to this depth.
+pub(super) fn list_to(
+    depth: Depth,
     argument: Option<&str>,
     parsed: &Parsed,
     console: &mut Console<'_>,
@@ -36,17 +46,17 @@ pub(super) fn list(
         let url = location::parse_store(text, &storage.env_lookup());
         let url = url.map_err(|why| anyhow!("Error: {why}"))?;
         let (settings, fallback) = storage.complete(url).context("Error")?;
-        let listing = read(settings, console);
-        let is_empty = !listing.as_ref().is_ok_and(|listing| !listing.snapshots.is_empty());
-        let fallback = fallback.filter(|_| is_empty).and_then(|it| read(it, console).ok());
+        let listing = read(settings, depth, console);
+        let is_empty = !listing.as_ref().is_ok_and(|listing| !listing.survey.snapshots.is_empty());
+        let fallback = fallback.filter(|_| is_empty).and_then(|it| read(it, depth, console).ok());
         return fallback
-            .filter(|it| !it.snapshots.is_empty())
+            .filter(|it| !it.survey.snapshots.is_empty())
             .map_or(listing, Ok)
             .map(|it| vec![it]);
     }
     let (mut listings, mut errors) = (Vec::new(), Vec::new());
     for settings in storage.destinations().context("Error")? {
-        match read(settings, console) {
+        match read(settings, depth, console) {
             Ok(listing) => listings.push(listing),
             Err(error) => errors.push(error),
         }
@@ -58,21 +68,63 @@ pub(super) fn list(
     Ok(listings)
 }
 
-/// Lists the timelines of the stores that [`list`] finds.
+/// Lists the timelines of the stores that [`list`] finds, with all their objects.
 pub(super) fn list_timelines(
     argument: Option<&str>,
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Vec<(StoreSettings, Timelines)>> {
     let listings = list(argument, parsed, console)?;
-    listings.iter().map(|it| Ok((it.settings.clone(), it.timelines(console)?))).collect()
+    let whole = |listing: Listing| {
+        let store = open(&listing.settings, console)?;
+        let changes = http::block_on(async { Changes::all(&*store).await.map_err(failed) })?;
+        Ok((listing.settings, listing.survey.timelines(&changes)))
+    };
+    listings.into_iter().map(whole).collect()
+}
+
+/// Lists the timelines with what a build needs at first. With [`Depth::Recent`] that is only enough for the latest point.
+pub(super) fn list_ends(
+    depth: Depth,
+    argument: Option<&str>,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Vec<(StoreSettings, Timelines)>> {
+    let ends = |listing: Listing, console: &Console<'_>| {
+        let mut timelines = listing.timelines(console)?;
+        let has_base = timelines.all.last().is_some_and(|newest| !newest.bases.is_empty());
+        if listing.survey.is_partial && !has_base {
+            timelines = read(listing.settings.clone(), Depth::All, console)?.timelines(console)?;
+        }
+        Ok((listing.settings, timelines))
+    };
+    list_to(depth, argument, parsed, console)?.into_iter().map(|it| ends(it, console)).collect()
+}
+
+fn failed(reason: StoreError) -> anyhow::Error {
+    anyhow!("Error: {reason}")
 }
 
 impl Listing {
+    /// Returns the timelines, each with the changes from its newest base on.
     pub(super) fn timelines(&self, console: &Console<'_>) -> Result<Timelines> {
         let store = open(&self.settings, console)?;
-        let listed = async { store.list_changes().await.map_err(|why| anyhow!("Error: {why}")) };
-        Ok(Timelines::new(&self.snapshots, &http::block_on(listed)?))
+        let listed = async { self.survey.recent_changes(&*store).await.map_err(failed) };
+        Ok(self.survey.timelines(&http::block_on(listed)?))
+    }
+
+    /// Returns the owner's newest snapshot, unless the store has a conflict.
+    fn latest(&self, console: &Console<'_>) -> Result<Option<Name>> {
+        // Credentials may permit reading only the snapshots, whose notes show a conflict too.
+        let timelines = self.timelines(console);
+        let timelines = timelines.unwrap_or_else(|_| self.survey.timelines(&Changes::default()));
+        match timelines.conflict {
+            None => Ok(timelines.latest_snapshot),
+            Some(conflict) => Err(anyhow!(
+                "Error: {}; write the name of a snapshot in place of latest",
+                super::printable(&conflict.to_string())
+            )),
+        }
     }
 
     /// Returns the last index of the changes that follow a snapshot, if the store has any.
@@ -89,8 +141,7 @@ pub(super) fn open(settings: &StoreSettings, console: &Console<'_>) -> Result<Bo
     store.map_err(|reason| anyhow!("Error: {reason}"))
 }
 
-fn read(settings: StoreSettings, console: &Console<'_>) -> Result<Listing> {
-    let failed = |reason: StoreError| anyhow!("Error: {reason}");
+fn read(settings: StoreSettings, depth: Depth, console: &Console<'_>) -> Result<Listing> {
     let store = open(&settings, console)?;
     if let StoreSettings::Local(folder) = &settings {
         // The store treats a missing directory as empty, but here it is probably a typo.
@@ -99,10 +150,8 @@ fn read(settings: StoreSettings, console: &Console<'_>) -> Result<Listing> {
             anyhow!("Error: cannot list the snapshots in {}: {reason}", folder.display())
         })?;
     }
-    let snapshots = http::block_on(async {
-        Ok(Listed::read_all(&*store, store.list().await.map_err(failed)?).await)
-    })?;
-    Ok(Listing { settings, has_static_name: store.has_static_name(), snapshots })
+    let survey = http::block_on(async { Survey::read(&*store, depth).await.map_err(failed) })?;
+    Ok(Listing { settings, has_static_name: store.has_static_name(), survey })
 }
 
 /// Returns the STORE argument; `None` if flags or files select the stores.
@@ -166,7 +215,11 @@ impl<'a> Wanted<'a> {
             Self::Point(store, at) => point::build(store, at, parsed, console)?,
         };
         let file = point::to_file(|file| {
-            if is_full_restore { built.write_for_restore(file) } else { built.write(file) }
+            if is_full_restore {
+                built.write_for_restore(point::now_ms(), file)
+            } else {
+                built.write(file)
+            }
         })?;
         Ok(Found::Built(file, point::describe(&built)))
     }
@@ -225,7 +278,7 @@ impl<'a> Selection<'a> {
             return Ok(location);
         }
         match list(Some(store.unwrap_or(word)), parsed, console) {
-            Ok(listings) if listings.iter().any(|it| !it.snapshots.is_empty()) => {
+            Ok(listings) if listings.iter().any(|it| !it.survey.snapshots.is_empty()) => {
                 choose(&listings, None, console)
             }
             // Opening it says that it is missing, or a directory.
@@ -236,9 +289,14 @@ impl<'a> Selection<'a> {
 
 /// Finds a snapshot in the first store that has it; without a name, the newest one of all.
 fn choose(listings: &[Listing], name: Option<Name>, console: &mut Console<'_>) -> Result<Location> {
-    let all = listings.iter().rev().flat_map(|it| it.snapshots.iter().map(move |one| (it, one)));
-    let wanted = all.filter(|(_, one)| name.is_none_or(|name| one.stored.name == name));
-    let Some((listing, chosen)) = wanted.max_by_key(|(_, one)| one.stored.name) else {
+    let all =
+        listings.iter().rev().flat_map(|it| it.survey.snapshots.iter().map(move |one| (it, one)));
+    let mut wanted = name;
+    for listing in listings.iter().filter(|_| name.is_none()) {
+        wanted = wanted.max(listing.latest(console)?);
+    }
+    let Some((listing, chosen)) = all.filter(|(_, one)| Some(one.stored.name) == wanted).last()
+    else {
         let only = listings.iter().find(|it| name.is_none() && it.has_static_name);
         return match (only, name) {
             (Some(it), _) => Ok(Location::stored(&it.settings, Name { id: 0, encrypted: false })),
@@ -251,8 +309,9 @@ fn choose(listings: &[Listing], name: Option<Name>, console: &mut Console<'_>) -
         return Ok(location);
     }
     // After a disaster, the newest snapshot may be one of the damage.
-    let holds = find_holds(&listing.snapshots);
-    let mut larger = listing.snapshots.iter().rev().filter(|older| older.has_more_than(chosen));
+    let holds = find_holds(&listing.survey.snapshots);
+    let mut larger =
+        listing.survey.snapshots.iter().rev().filter(|older| older.has_more_than(chosen));
     if let Some((name, reason)) = larger.find_map(|older| holds.get_key_value(&older.stored.name)) {
         bail!(
             "Error: the latest snapshot, {location}, has less data than {}, which is {reason}. \

@@ -706,12 +706,16 @@ fn kept_snapshots() -> tempfile::TempDir {
             hold: None,
             history: None,
             exclude_prefixes: Vec::new(),
+            generation: None,
+            recipients: Vec::new(),
+            elapsed: None,
             size: 2048,
             checked_at: jiff::Timestamp::from_second(1_704_067_260).unwrap(),
             failure: (hour == 1).then(|| "the object is cut off\u{1b}".to_owned()),
             rules: (hour == 1).then_some(backup::Rules {
                 retention: backup::Retention { newest: 2, ..backup::Retention::default() },
                 interval: std::time::Duration::from_secs(3600),
+                continuous_retain: None,
             }),
         };
         let note = match hour {
@@ -723,6 +727,29 @@ fn kept_snapshots() -> tempfile::TempDir {
     }
     fs::write(dir.path().join("other"), "").unwrap();
     dir
+}
+
+#[test]
+fn the_latest_snapshot_of_two_clusters_is_refused_until_an_operator_chooses() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = fs::read(fixture("full-0.7.1.snap")).unwrap();
+    for (id, generation) in [(1, 0xa), (2, 0xb), (3, 0xa), (4, 0xb)] {
+        let (name, size) = (backup::Name { id, encrypted: false }, archive.len() as u64);
+        let modified_at = std::time::UNIX_EPOCH;
+        let stored = backup::stores::StoredSnapshot { name, size, modified_at, has_note: true };
+        let mut note = backup::Note::unverified(&stored, jiff::Timestamp::UNIX_EPOCH);
+        note.generation = Some(backup::Branch::Generation(generation));
+        fs::write(dir.path().join(name.to_string()), &archive).unwrap();
+        fs::write(dir.path().join(format!("{name}.json")), note.encode()).unwrap();
+    }
+    let store = dir.path().to_str().unwrap();
+    let verify = || consul(&["snapshot", "verify", store, "latest"], b"", &[]);
+    let release = |flag| consul(&["snapshot", "release", flag, store], b"", &[]);
+    assert!(verify().error().contains("its owner, generation 0000000a, and 0000000b"));
+    assert!(release("-owner=a").error().contains("eight hexadecimal digits"));
+    assert!(release("-owner=0000000c").error().contains("which has: 0000000a, 0000000b"));
+    assert!(release("-owner=0000000a").stdout.starts_with("Generation 0000000a now owns"));
+    assert!(verify().stderr.contains("consul-3.snap"));
 }
 
 #[test]

@@ -56,13 +56,19 @@ pub(super) fn text(timelines: &Timelines, read: &LastTimes) -> String {
     }
     let mut table = Table::new(["Timeline", "Origin", "From", "To", "Gaps"]);
     let mut remarks = String::new();
+    let has_branches = timelines.all.iter().any(|it| it.branch != timelines.all[0].branch);
     for timeline in timelines.all.iter().rev() {
         let id = ShownTimeline(timeline.id).to_string();
         let [first, last] = ends(timeline, read).map(|(point, is_exact)| {
             let uploaded = || format!("{} (uploaded {})", point.index, ShownTime(point.time_ms));
             if is_exact { ShownPoint(point).to_string() } else { uploaded() }
         });
-        table.row([&id, origin(timeline), &first, &last, &gaps(&timeline.gaps())]);
+        let gaps =
+            if timeline.is_partial { "not listed".to_owned() } else { gaps(&timeline.gaps()) };
+        table.row([&id, origin(timeline), &first, &last, &gaps]);
+        if let Some(branch) = timeline.branch.filter(|_| has_branches) {
+            remarks += &format!("\nTimeline {id} is of generation {branch}.");
+        }
         match timeline.restorable().last() {
             None => remarks += &format!("\nTimeline {id} has no verified snapshot to start from."),
             Some(range) if range.last < timeline.last_index() => {
@@ -120,6 +126,7 @@ fn to_json(timeline: &StoredTimeline, read: &LastTimes, store: &str) -> Json {
     json!({
         "Timeline": timeline.id.to_string(),
         "Origin": origin(timeline),
+        "Generation": timeline.branch.map(String::from),
         "FirstIndex": first.index,
         "FirstTime": time(first),
         "LastIndex": last.index,

@@ -10,6 +10,7 @@
 //! `alarm` makes the health check.
 
 mod alarm;
+mod audit;
 mod batch;
 mod board;
 mod follow;

@@ -5,33 +5,40 @@ use std::io::Read;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::{FutureExt, TryFutureExt};
 use jiff::Timestamp;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::continuous::kept_bases;
 use super::leader_lock::LeaderLock;
+use super::removal::remove_all;
+use super::standing::{Reach, Standing};
 use super::take::{DestinationError, LONG_STORE_TIMEOUT, STORE_TIMEOUT, with_timeout};
 use super::verify::read_stored;
-use super::{Destination, VerifyMode, identity};
+use super::{Destination, Settings, VerifyMode, identity};
+use crate::aging::kept_by_the_stores_clock;
 use crate::digest::verify_with;
 use crate::hold::{baseline, holds_to_record};
+use crate::ownership::Writer;
 use crate::seal::{DecryptionError, SnapshotReader};
-use crate::stores::{StoreError, StoredSnapshot};
-use crate::{Hold, HoldReason, Listed, Name, Note, NoteState, SnapshotError, Summary, find_holds};
+use crate::stores::StoredSnapshot;
+use crate::{
+    Depth, Hold, HoldReason, Listed, Name, Note, NoteState, SnapshotError, Summary, Survey,
+    find_holds,
+};
 
 /// The time after which a step of a rotation leaves the rest to the next one.
 const ROTATION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// The rotation at one destination.
 pub(super) struct Rotation<'a> {
+    pub(super) settings: &'a Settings,
     pub(super) place: &'a Destination,
     pub(super) lock: &'a LeaderLock<'a>,
     /// The key of the cluster's identity.
     pub(super) identity_key: &'a str,
     pub(super) checking: VerifyMode,
     pub(super) now: Timestamp,
-    /// For how long every point can be restored, if the agent uploads changes.
-    pub(super) continuous_retain: Option<Duration>,
 }
 
 /// The result of a rotation.
@@ -59,46 +66,59 @@ struct Examined {
 enum Content {
     Snapshot(Box<Note>),
     Damaged,
-    /// It is encrypted, access is denied, or it has records that this release can't restore.
+    /// It is encrypted, or has records that this release can't restore.
     Unknown,
 }
 
 impl Rotation<'_> {
     /// Removes the snapshots that are neither held nor kept by the retention rules, as long as the lock is held.
     ///
-    /// `saved` and all newer snapshots are kept in any case.
+    /// `saved` and all newer snapshots are kept in any case, and so are those of another cluster.
     pub(super) async fn run(&self, saved: Listed) -> Rotated {
-        let store = &self.place.store;
-        let mut stored = match with_timeout(LONG_STORE_TIMEOUT, store, store.list()).await {
-            Ok(stored) => stored,
+        let (store, name) = (&self.place.store, saved.stored.name);
+        let read = async {
+            let mut survey = Survey::read(&**store, Depth::All).await?;
+            survey.insert(saved);
+            let (writer, reach) = (Writer::Saved(name), Reach::Retention(u64::MAX));
+            Ok((Standing::read(self.settings, self.place, &survey, writer, reach).await?, survey))
+        };
+        let (standing, survey) = match with_timeout(LONG_STORE_TIMEOUT, store, read).await {
+            Ok(read) => read,
             Err(error) => return Rotated { failures: vec![error], ..Rotated::default() },
         };
-        let newest = stored.iter().map(|stored| stored.name.id).max();
-        stored.retain(|stored| stored.name < saved.stored.name);
-        let Examined { mut listed, mut damaged, failure } = self.examine(stored).await;
+        let newest = survey.snapshots.last().map(|snapshot| snapshot.stored.name.id);
+        if let Some(conflict) = survey.unreadable_record() {
+            let failures = vec![DestinationError::Conflict(store.describe(), conflict)];
+            return Rotated { newest, holds: None, failures };
+        }
+        let (permit, retention) = (standing.permit(&survey), standing.rules.retention);
+        let mut own = survey.snapshots;
+        own.retain(|it| it.stored.name <= name && !permit.foreign.contains(&it.stored.name));
+        let Some(saved) = own.pop().filter(|_| !retention.keeps_all()) else {
+            return Rotated { newest, holds: Some(BTreeMap::new()), failures: Vec::new() };
+        };
+        let Examined { mut listed, mut damaged, failure } = self.examine(own).await;
         listed.push(saved);
         let holds = find_holds(&listed);
         let baseline = baseline(&listed, &holds);
         let names = listed.iter().map(|snapshot| snapshot.stored.name).chain(damaged.clone());
         let names: Vec<Name> = names.filter(|name| !holds.contains_key(name)).collect();
-        let mut expired = self.place.retention.expired(&names);
+        let mut expired = retention.expired(&names);
         // A damaged file expires like the others, but takes no place from one that can be restored.
         damaged.extend(listed.iter().filter(|it| it.has_changed()).map(|it| it.stored.name));
         let intact: Vec<Name> = names.into_iter().filter(|name| !damaged.contains(name)).collect();
-        let superfluous: BTreeSet<Name> =
-            self.place.retention.expired(&intact).into_iter().collect();
+        let superfluous: BTreeSet<Name> = retention.expired(&intact).into_iter().collect();
         expired.retain(|name| {
             Some(*name) != baseline && (superfluous.contains(name) || damaged.contains(name))
         });
         let is_complete = failure.is_none();
         let mut failures = Vec::from_iter(failure);
-        match self.kept_bases(&listed).await {
-            Ok(kept) => expired.retain(|name| !kept.contains(name)),
-            Err(error) => {
-                expired.clear();
-                failures.push(error);
-            }
-        }
+        let kept = [
+            self.kept_bases(&listed, &standing),
+            kept_by_the_stores_clock(&listed, retention),
+            permit.spared,
+        ];
+        expired.retain(|name| kept.iter().all(|kept| !kept.contains(name)));
         // Until the holds are recorded, the snapshots that show the loss must stay too.
         match self.record(&listed).await {
             Ok(()) => failures.extend(self.remove(expired).await),
@@ -107,29 +127,35 @@ impl Rotation<'_> {
         Rotated { newest, holds: is_complete.then_some(holds), failures }
     }
 
-    /// Returns the snapshots that history needs. An agent that uploads no changes never looks at them.
-    async fn kept_bases(&self, listed: &[Listed]) -> Result<BTreeSet<Name>, DestinationError> {
-        let (store, Some(retain)) = (&self.place.store, self.continuous_retain) else {
-            return Ok(kept_bases(listed, None));
-        };
-        let objects = with_timeout(LONG_STORE_TIMEOUT, store, store.list_changes()).await?;
-        Ok(kept_bases(listed, Some((retain, &objects))))
+    /// Returns the snapshots that history needs, also if another process uploads the changes.
+    fn kept_bases(&self, listed: &[Listed], standing: &Standing) -> BTreeSet<Name> {
+        // The notes of earlier releases don't say for how long points are kept.
+        let retain = standing.rules.continuous_retain.unwrap_or(Duration::MAX);
+        let objects = &standing.changes.objects;
+        let mut kept = kept_bases(listed, Some((retain, objects)));
+        if self.settings.continuous.is_none() {
+            let ends: BTreeMap<_, _> =
+                objects.iter().map(|it| (it.name.timeline, it.name.last)).collect();
+            for snapshot in listed {
+                let place = snapshot.place();
+                if place.is_none_or(|it| ends.get(&it.timeline) <= Some(&it.record.index)) {
+                    kept.remove(&snapshot.stored.name);
+                }
+            }
+            kept.extend(kept_bases(listed, None));
+        }
+        kept
     }
 
-    /// Reads the notes, and the snapshots that have none.
-    async fn examine(&self, stored: Vec<StoredSnapshot>) -> Examined {
+    /// Reads the snapshots that have no note.
+    async fn examine(&self, listed: Vec<Listed>) -> Examined {
         let store = &self.place.store;
         let mut examined = Examined::default();
         let begun = Instant::now();
         let out_of_time = || DestinationError::ExaminationTimedOut(store.describe());
-        let Ok(listed) = timeout(ROTATION_TIMEOUT, Listed::read_all(&**store, stored)).await else {
-            return Examined { failure: Some(out_of_time()), ..examined };
-        };
         for Listed { stored, note } in listed.into_iter().rev() {
             let content = match note {
-                NoteState::Present(_) | NoteState::Unreadable(StoreError::AccessDenied { .. }) => {
-                    Ok(None)
-                }
+                NoteState::Present(_) => Ok(None),
                 NoteState::Unreadable(error) => {
                     examined.failure = Some(DestinationError::Store(store.describe(), error));
                     break;
@@ -194,7 +220,6 @@ impl Rotation<'_> {
                 listed: stored.size,
                 received,
             }),
-            Err(StoreError::AccessDenied { .. }) => Ok(Content::Unknown),
             Err(error) => Err(DestinationError::Store(store.describe(), error)),
         }
     }
@@ -230,20 +255,18 @@ impl Rotation<'_> {
     /// Removes snapshots, and returns the errors.
     async fn remove(&self, names: Vec<Name>) -> Vec<DestinationError> {
         let store = &self.place.store;
-        let mut failures = Vec::new();
         let begun = Instant::now();
-        for name in names {
-            // After the lock is lost, the new leader decides what to remove.
-            if !self.lock.is_held() || begun.elapsed() > ROTATION_TIMEOUT {
-                break;
-            }
-            // A snapshot under a legal hold doesn't prevent the removal of others.
-            match with_timeout(STORE_TIMEOUT, store, store.remove(name)).await {
-                Ok(()) => tracing::debug!("Removed snapshot {}", name.id),
-                Err(error) => failures.push(error),
-            }
-        }
-        failures
+        // After the lock is lost, the new leader decides what to remove.
+        let may_go_on = || self.lock.is_held() && begun.elapsed() <= ROTATION_TIMEOUT;
+        let remove = |at: usize| {
+            let name = names[at];
+            store
+                .remove(name)
+                .inspect_ok(move |()| tracing::debug!("Removed snapshot {}", name.id))
+                .boxed()
+        };
+        let errors = remove_all(names.len(), 1, &may_go_on, &remove).await;
+        errors.into_iter().map(|error| DestinationError::Store(store.describe(), error)).collect()
     }
 }
 

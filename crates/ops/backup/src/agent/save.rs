@@ -1,7 +1,7 @@
 //! Takes one snapshot: chooses its id, saves and verifies it, writes its note, and removes old snapshots.
 
 use std::collections::BTreeMap;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use client::Client;
@@ -14,20 +14,26 @@ use super::leader_lock::LeaderLock;
 use super::observe::{self, Found};
 use super::rng::SeededRng;
 use super::rotate::{Rotated, Rotation, describe_holds};
+use super::standing::{self, Reach, Standing};
 use super::take::{
     DestinationError, STORE_TIMEOUT, SnapshotOrigin, SnapshotRequest, TakeError, TakenSnapshot,
-    with_timeout,
+    with_timeout, within,
 };
 use super::takeover::{self, Observation, Takeover};
 use super::verify::{Expected, verify};
 use super::{
     Clock, Destination, DestinationOutcome, Outcome, Saved, Settings, StopSignal, VerifyMode,
-    identity, metrics, schedule,
+    generation, identity, metrics, schedule,
 };
-use crate::note::{Note, Rules, Summary};
+use crate::aging::elapsed_after;
+use crate::note::{Note, Summary};
+use crate::ownership::Writer;
 use crate::seal::Identities;
 use crate::stores::{StoreError, StoredSnapshot};
-use crate::{ClusterId, HoldReason, Listed, Name, NoteState};
+use crate::{ClusterId, Conflict, Depth, HoldReason, Listed, Name, NoteState, Survey};
+
+/// How long the note of a snapshot waits for the store's owner and rules.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Takes snapshots.
 pub(super) struct Saver<'a> {
@@ -46,6 +52,10 @@ pub(super) struct Saver<'a> {
     published: BTreeMap<usize, u64>,
     /// The description of the held snapshots, by the position of the destination.
     held: BTreeMap<usize, String>,
+    /// The id, the elapsed time and the start of the last snapshot that this instance has noted, by the position of the destination.
+    noted: BTreeMap<usize, (u64, Duration, Instant)>,
+    /// The alarms that were logged last, by the position of the destination.
+    alarms: BTreeMap<usize, Vec<String>>,
     has_warned_about_clock: bool,
     has_warned_about_identity: bool,
 }
@@ -56,6 +66,7 @@ pub(super) struct NewSnapshot {
     /// The positions of its destinations in the settings.
     positions: Vec<usize>,
     origin: SnapshotOrigin,
+    began: Instant,
     /// A temporary identity for this snapshot only, since the agent needs no permanent one. It is discarded after verification.
     identities: Option<Identities>,
 }
@@ -79,6 +90,8 @@ impl<'a> Saver<'a> {
             last_started: None,
             published: BTreeMap::new(),
             held: BTreeMap::new(),
+            noted: BTreeMap::new(),
+            alarms: BTreeMap::new(),
             has_warned_about_clock: false,
             has_warned_about_identity: false,
         }
@@ -145,6 +158,9 @@ impl<'a> Saver<'a> {
             return without_holds(Observation::Empty);
         };
         let note = observe::read_note(place, name).await;
+        if !self.is_usable(name, note.as_ref()).await {
+            return without_holds(Observation::Empty);
+        }
         if let Some(note) = &note {
             if cluster.is_some_and(|cluster| note.cluster.is_some() && note.cluster != *cluster) {
                 return without_holds(Observation::Empty);
@@ -156,6 +172,26 @@ impl<'a> Saver<'a> {
         }
         let observation = Observation::Snapshot { id: name.id, note: note.map(Box::new) };
         (observation, observe::holds(place, found).await)
+    }
+
+    /// Returns whether a stored snapshot may be of this cluster, and the key of each of today's recipients opens it.
+    async fn is_usable(&self, name: Name, note: Option<&Note>) -> bool {
+        let Some(note) = note else {
+            return name.encrypted != self.settings.recipients.is_empty();
+        };
+        let recipients = standing::recipients(self.settings);
+        let is_encrypted = name.encrypted || !note.recipients.is_empty();
+        if is_encrypted == recipients.is_empty()
+            || recipients.iter().any(|it| !note.recipients.contains(it))
+        {
+            return false;
+        }
+        match note.generation {
+            Some(its) => {
+                generation::read(self.client, self.settings).await.is_none_or(|own| own == its)
+            }
+            None => true,
+        }
     }
 
     fn set_holds(&mut self, position: usize, holds: &BTreeMap<Name, HoldReason>) {
@@ -243,6 +279,7 @@ impl<'a> Saver<'a> {
             |(destination, outcome): (&Destination, Result<(), DestinationError>)| {
                 DestinationOutcome {
                     destination: destination.store.describe(),
+                    conflict: None,
                     outcome: match outcome {
                         Ok(()) => Outcome::Unverified("not verified yet".to_owned()),
                         Err(error) => {
@@ -265,6 +302,7 @@ impl<'a> Saver<'a> {
             },
             positions,
             origin,
+            began,
             identities,
         })
     }
@@ -272,9 +310,10 @@ impl<'a> Saver<'a> {
     /// Verifies a snapshot at each destination and writes a note beside it.
     ///
     /// Destinations are verified one after the other, since each time the whole state is loaded into memory.
-    pub(super) async fn verify(&self, fresh: &mut NewSnapshot) {
+    pub(super) async fn verify(&mut self, fresh: &mut NewSnapshot) {
+        let settings = self.settings;
         for (ordinal, position) in fresh.positions.iter().enumerate() {
-            let destination = &self.settings.destinations[*position];
+            let destination = &settings.destinations[*position];
             let Saved { name, size, ref received, ref destinations } = fresh.saved;
             if matches!(destinations[ordinal].outcome, Outcome::Failed(_)) {
                 continue;
@@ -295,7 +334,9 @@ impl<'a> Saver<'a> {
                 }
             };
             fresh.saved.destinations[ordinal].outcome = outcome;
-            let note = Note { failure, ..self.note(fresh, destination) };
+            let mut note = Note { failure, ..self.note(fresh) };
+            fresh.saved.destinations[ordinal].conflict =
+                Box::pin(self.enter(*position, fresh, &mut note)).await;
             let written = destination.store.write_note(name, Bytes::from(note.encode()));
             if let Err(error) = with_timeout(STORE_TIMEOUT, &destination.store, written).await {
                 tracing::warn!("Cannot write the note of snapshot {}: {error}", name.id);
@@ -311,7 +352,81 @@ impl<'a> Saver<'a> {
         }
     }
 
-    fn note(&self, fresh: &NewSnapshot, destination: &Destination) -> Note {
+    /// Enters a snapshot into this cluster's branch of a store: completes its note, and brings the owner record up to date.
+    ///
+    /// Returns the alarm if another cluster writes there too.
+    async fn enter(
+        &mut self,
+        position: usize,
+        fresh: &NewSnapshot,
+        note: &mut Note,
+    ) -> Option<String> {
+        let (settings, name) = (self.settings, fresh.saved.name);
+        let (place, saved) = (&settings.destinations[position], self.listed(fresh, note.clone()));
+        let own = self.noted.get(&position).map(|(id, elapsed, began)| {
+            (*id, elapsed.saturating_add(fresh.began.duration_since(*began)))
+        });
+        note.elapsed = Some(own.map_or(Duration::ZERO, |(_, elapsed)| elapsed));
+        // Defaults in a note would pass for the store's rules.
+        let is_known = !place.defaulted.newest || place.store.has_static_name();
+        note.rules = is_known.then(|| standing::configured_rules(settings, place));
+        if place.store.has_static_name() {
+            return None;
+        }
+        let read = async {
+            let mut survey = Survey::read(&*place.store, Depth::Recent).await?;
+            let unreadable = survey.unreadable();
+            survey.insert(saved);
+            let standing =
+                Standing::read(settings, place, &survey, Writer::Saved(name), Reach::Latest);
+            Ok((standing.await?, survey, unreadable))
+        };
+        let (mut alarms, mut conflict) = (Vec::new(), None);
+        match within(SURVEY_TIMEOUT, read).await {
+            Err(error) => alarms.push(standing::unlisted_alarm(place, &error)),
+            Ok((_, _, Some(unreadable))) => {
+                alarms.push(standing::conflict_alarm(place, &unreadable, None))
+            }
+            Ok((standing, survey, None)) => {
+                note.rules = Some(standing.rules);
+                if let Some((older, newer)) = previous(&survey, &standing, name)
+                    && own.is_none_or(|(id, _)| id != older.stored.name.id)
+                {
+                    note.elapsed = Some(elapsed_after(older, newer, settings.interval));
+                }
+                let (timelines, branch) =
+                    (standing.timelines(&survey), standing.ownership.writer());
+                let alarm = standing::latest_alarm(place, &timelines, branch);
+                let has_rival =
+                    timelines.conflict.is_some_and(|it| !matches!(it, Conflict::Unreadable { .. }));
+                conflict = alarm.clone().filter(|_| has_rival);
+                alarms.extend(alarm.filter(|_| has_rival || self.backup.is_some()));
+                alarms.extend(standing.record(place, &survey, self.rng.instance_id()).await);
+            }
+        }
+        self.noted.insert(position, (name.id, note.elapsed.unwrap_or_default(), fresh.began));
+        self.set_alarms(position, alarms);
+        conflict
+    }
+
+    fn set_alarms(&mut self, position: usize, alarms: Vec<String>) {
+        if let Some(backup) = self.backup {
+            return backup.board.set_alarms(position, alarms);
+        }
+        let logged = self.alarms.entry(position).or_default();
+        alarms.iter().filter(|it| !logged.contains(it)).for_each(|alarm| tracing::warn!("{alarm}"));
+        *logged = alarms;
+    }
+
+    /// Returns a new snapshot as a listing would have it.
+    fn listed(&self, fresh: &NewSnapshot, note: Note) -> Listed {
+        let (Saved { name, size, .. }, modified_at) = (&fresh.saved, SystemTime::from(self.now()));
+        let stored = StoredSnapshot { name: *name, size: *size, modified_at, has_note: true };
+        Listed { stored, note: NoteState::Present(Box::new(note)) }
+    }
+
+    /// Returns the note of a snapshot, without what depends on the destination.
+    fn note(&self, fresh: &NewSnapshot) -> Note {
         Note {
             id: fresh.saved.name.id,
             summary: Some(Summary::from_digest(&fresh.saved.received)),
@@ -321,10 +436,10 @@ impl<'a> Saver<'a> {
             size: fresh.saved.size,
             checked_at: self.now(),
             failure: None,
-            rules: Some(Rules {
-                retention: destination.retention,
-                interval: self.settings.interval,
-            }),
+            rules: None,
+            generation: fresh.origin.generation,
+            recipients: standing::recipients(self.settings),
+            elapsed: None,
             hold: None,
         }
     }
@@ -332,7 +447,7 @@ impl<'a> Saver<'a> {
     /// Removes old snapshots at each destination where the new one isn't missing or invalid: otherwise the old ones may be the only
     /// valid ones.
     pub(super) async fn rotate(&mut self, fresh: &NewSnapshot, lock: &LeaderLock<'_>) {
-        let Saved { name, size, ref destinations, .. } = fresh.saved;
+        let Saved { name, ref destinations, .. } = fresh.saved;
         let identity_key = &identity::key(self.settings);
         for (&position, at) in fresh.positions.iter().zip(destinations) {
             let place = &self.settings.destinations[position];
@@ -343,20 +458,11 @@ impl<'a> Saver<'a> {
             if !may_rotate {
                 continue;
             }
-            let now = self.now();
-            let saved = Listed {
-                stored: StoredSnapshot {
-                    name,
-                    size,
-                    modified_at: SystemTime::from(now),
-                    has_note: true,
-                },
-                note: NoteState::Present(Box::new(self.note(fresh, place))),
-            };
-            let (checking, continuous_retain) =
-                (self.checking, self.settings.continuous.map(|rules| rules.retain));
-            let rotation = Rotation { place, lock, identity_key, checking, now, continuous_retain };
-            let Rotated { newest, holds, failures } = rotation.run(saved).await;
+            let elapsed = self.noted.get(&position).map(|(_, elapsed, _)| *elapsed);
+            let saved = self.listed(fresh, Note { elapsed, ..self.note(fresh) });
+            let (settings, checking, now) = (self.settings, self.checking, self.now());
+            let rotation = Rotation { settings, place, lock, identity_key, checking, now };
+            let Rotated { newest, holds, failures } = Box::pin(rotation.run(saved)).await;
             // Another instance may have saved a newer snapshot; the next id must be greater.
             self.update_newest(newest);
             if let Some(holds) = holds {
@@ -398,6 +504,19 @@ impl<'a> Saver<'a> {
             ))
         })
     }
+}
+
+/// Returns the noted snapshot before a new one, of the same branch if there is any, and the new one.
+fn previous<'a>(
+    survey: &'a Survey,
+    standing: &Standing,
+    name: Name,
+) -> Option<(&'a Listed, &'a StoredSnapshot)> {
+    let at = survey.snapshots.iter().rposition(|snapshot| snapshot.stored.name == name)?;
+    let older = survey.snapshots[..at].iter().filter(|snapshot| snapshot.summary().is_some());
+    let ownership = &standing.ownership;
+    let older = older.max_by_key(|snapshot| ownership.branch_of(snapshot) == ownership.writer())?;
+    Some((older, &survey.snapshots[at].stored))
 }
 
 /// Converts nanoseconds since 1970 to a timestamp.

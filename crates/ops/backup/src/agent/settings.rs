@@ -5,10 +5,11 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::Retention;
+use super::LocalGeneration;
 use crate::seal::Recipient;
 use crate::stores::Store;
 use crate::verifier::VerifyMode;
+use crate::{Defaulted, Retention};
 
 /// The settings of the snapshot agent.
 #[derive(Debug, Clone)]
@@ -29,6 +30,8 @@ pub struct Settings {
     pub lock_key: String,
     /// After how many consecutive failures the leader releases the lock, so that another instance can try; 0: never. Default: 3.
     pub max_failures: u32,
+    /// Where a server reads its own generation. Default: nowhere, so the local agent is asked.
+    pub generation: Option<LocalGeneration>,
     /// The recipients that snapshots are encrypted to. Default: none, which disables encryption.
     pub recipients: Vec<Recipient>,
     /// The destinations; each snapshot is saved to all of them. At least one is required.
@@ -65,6 +68,8 @@ pub struct Destination {
     pub store: Arc<dyn Store>,
     /// Which snapshots are kept there.
     pub retention: Retention,
+    /// Which of the rules are defaults, and give way to those that the store has recorded.
+    pub defaulted: Defaulted,
     /// The arguments that select the store on the command line, for messages that name a command.
     pub arguments: String,
 }
@@ -80,6 +85,7 @@ impl Default for Settings {
             deregister_after: Some(Duration::from_secs(72 * HOUR)),
             lock_key: "consul-snapshot/lock".to_owned(),
             max_failures: 3,
+            generation: None,
             recipients: Vec::new(),
             destinations: Vec::new(),
             continuous: None,

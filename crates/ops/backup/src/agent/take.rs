@@ -14,12 +14,12 @@ use tokio::time::{sleep, timeout};
 
 use super::continuous::Source;
 use super::leader_lock::{LeaderLock, NotConfirmed};
-use super::{Destination, Settings, StopSignal, VerifyMode, identity};
+use super::{Destination, Settings, StopSignal, VerifyMode, generation, identity};
 use crate::digest::digest_with;
 use crate::seal::{Recipient, encrypt};
 use crate::stores::{Content, Store, StoreError, Upload};
 use crate::verifier::StreamVerifier;
-use crate::{ClusterId, HistoryPlace, Name, SnapshotDigest};
+use crate::{Branch, ClusterId, HistoryPlace, Name, SnapshotDigest};
 
 /// The timeout of a small request, and of a write for which other destinations wait.
 ///
@@ -53,6 +53,8 @@ pub(super) enum DestinationError {
     Store(String, StoreError),
     #[error("{0}: timeout while examining the snapshots")]
     ExaminationTimedOut(String),
+    #[error("{0}: {1}")]
+    Conflict(String, crate::Conflict),
     #[error("{store}: {name} has {listed} bytes, but {received} were received")]
     Size { store: String, name: Name, listed: u64, received: u64 },
 }
@@ -73,6 +75,8 @@ pub(super) struct TakenSnapshot {
 pub(super) struct SnapshotOrigin {
     /// The identity of the cluster, if the snapshot contains one.
     pub(super) cluster: Option<ClusterId>,
+    /// The cluster's generation, if it is known.
+    pub(super) generation: Option<Branch>,
     /// Its place in history, if that is enabled.
     pub(super) history: Option<HistoryPlace>,
     /// The prefixes of the keys that its timeline doesn't record, as far as they are known.
@@ -175,12 +179,13 @@ impl SnapshotRequest<'_> {
         let sent = upload_all(&mut content, uploads).await;
         drop(content);
         let (received, cluster, recorded) = verifier.finish().await;
-        let origin = SnapshotOrigin { cluster, history, exclude_prefixes, recorded };
         // A transfer error also makes the archive invalid, so it is reported first.
         let size = sent?;
         let received = received.map_err(|error| {
             TakeError::Failed(format!("the servers sent an invalid snapshot: {error}"))
         })?;
+        let generation = generation::read(self.client, self.settings).await;
+        let origin = SnapshotOrigin { cluster, generation, history, exclude_prefixes, recorded };
         match lock.confirm().await {
             Ok(()) => Ok((size, received, origin)),
             Err(NotConfirmed::Lost(error)) => Err(TakeError::LockLost(error)),

@@ -2,10 +2,12 @@
 
 mod cluster;
 mod continuous;
+mod counted;
 mod destinations;
 mod holds;
 mod journal;
 mod memory;
+mod stores;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -23,7 +25,7 @@ use super::*;
 use crate::fixtures::snapshot;
 use crate::seal::{Identities, SnapshotReader};
 use crate::stores::Store;
-use crate::{Retention, digest};
+use crate::{Defaulted, Retention, digest};
 
 const KEY: &str = "consul-snapshot/lock";
 const STATUS: &str = "consul-snapshot/status";
@@ -104,6 +106,7 @@ fn place(store: &Memory) -> Destination {
     Destination {
         store: Arc::new(store.clone()),
         retention: Retention { newest: 3, ..Retention::default() },
+        defaulted: Defaulted::default(),
         arguments: store.describe(),
     }
 }

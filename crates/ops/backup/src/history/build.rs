@@ -20,6 +20,14 @@ use crate::stores::Store;
 /// What a full restore adds to the highest index of the store, so that clients never see an index twice.
 pub const INDEX_MARGIN: Index = 1_000_000;
 
+/// What it also adds for each millisecond since the store's latest snapshot: more indexes than a cluster can use.
+///
+/// A rebuilt cluster may be lost before it has stored anything. The next rebuild is later, so it begins above that cluster.
+const INDEXES_PER_MS: Index = 100;
+
+/// The most time that counts, so that a wrong clock leaves indexes far below 2^53, up to which JSON parsers are exact.
+const OUTAGE_MAX_MS: u64 = 10 * 366 * 24 * 60 * 60 * 1000;
+
 /// What a long operation reports while it runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
@@ -57,6 +65,8 @@ pub struct Built {
     meta: Meta,
     /// The highest index of the store.
     highest_index: Index,
+    /// The time of the state in the store's latest snapshot, in milliseconds since 1970.
+    saved_ms: u64,
 }
 
 impl Built {
@@ -68,12 +78,15 @@ impl Built {
         self.write_at(self.point.index, output)
     }
 
-    /// Writes a snapshot whose restore raises the cluster's index far above all that the store has seen.
+    /// Writes a snapshot whose restore raises the cluster's index far above all that the store has seen, and above
+    /// those of an earlier restore from it. `now_ms` is the time in milliseconds since 1970.
     ///
     /// # Errors
     /// The errors of `output`.
-    pub fn write_for_restore(&self, output: impl Write) -> io::Result<()> {
-        self.write_at(self.highest_index.saturating_add(INDEX_MARGIN), output)
+    pub fn write_for_restore(&self, now_ms: u64, output: impl Write) -> io::Result<()> {
+        let outage_ms = now_ms.saturating_sub(self.saved_ms).min(OUTAGE_MAX_MS);
+        let margin = INDEX_MARGIN + outage_ms * INDEXES_PER_MS;
+        self.write_at(self.highest_index.saturating_add(margin), output)
     }
 
     fn write_at(&self, index: Index, output: impl Write) -> io::Result<()> {
@@ -137,7 +150,11 @@ fn warnings(source: Source<'_>, timeline: &StoredTimeline, at: At) -> impl Itera
             "the newer snapshot {name} is not used, since it has no note that names its timeline"
         )
     });
-    excluded.into_iter().chain(other)
+    let unreadable = source.timelines.unreadable.last().map(|name| {
+        let count = source.timelines.unreadable.len();
+        format!("snapshots whose notes can't be read are not used: {count}, up to {name}")
+    });
+    excluded.into_iter().chain(other).chain(unreadable)
 }
 
 /// The state on the way to a point.
@@ -220,7 +237,11 @@ impl<F: FnMut(Event)> Builder<'_, F> {
             (self.report)(Event::Warning(format!("cannot use {name}: {fault}")));
         }
         let highest_index = timelines.highest_index;
-        Ok(Built { timeline: timeline.id, point, view, meta, highest_index })
+        // If a clock was ahead, ids stay ahead. The servers' clock may have been right.
+        let latest =
+            timelines.all.last().and_then(|it| it.all_bases().max_by_key(|base| base.name));
+        let saved_ms = latest.map_or(0, |base| base.taken_ms().min(base.record.time_ms));
+        Ok(Built { timeline: timeline.id, point, view, meta, highest_index, saved_ms })
     }
 
     /// Applies the records up to the point, and returns its index.

@@ -7,6 +7,7 @@ use store::history::ReplayError;
 use uuid::Uuid;
 
 use super::{Break, ShownTime};
+use crate::Conflict;
 use crate::seal::DecryptionError;
 
 /// Why no state is built.
@@ -30,6 +31,9 @@ pub enum BuildError {
          choose one with -timeline=ID"
     )]
     RebuiltCluster,
+    /// Several clusters write to the store, or it is unknown which does.
+    #[error("{0}; choose a timeline with -timeline=ID")]
+    Conflict(Conflict),
     /// The identity is missing or wrong.
     #[error(transparent)]
     Identity(DecryptionError),

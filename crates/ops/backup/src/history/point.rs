@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use jiff::Timestamp;
 use model::Index;
-use model::history::{Origin, RecordId};
+use model::history::RecordId;
 
 use super::walk::Walk;
 use super::{Base, BuildError, StoredTimeline, Timelines};
@@ -141,8 +141,12 @@ impl Timelines {
     /// # Errors
     /// If there is none, or if the user has to choose.
     pub fn choose(&self, at: At) -> Result<&StoredTimeline, BuildError> {
-        let (newest, older) = self.all.split_last().ok_or(BuildError::NoHistory)?;
-        if newest.origin == Some(Origin::Bootstrap) && !older.is_empty() {
+        // Only an index can name a point of one branch alone.
+        if let Some(conflict) = self.conflict.as_ref().filter(|_| !matches!(at, At::Index(_))) {
+            return Err(BuildError::Conflict(conflict.clone()));
+        }
+        let newest = self.all.last().ok_or(BuildError::NoHistory)?;
+        if self.may_be_replacement() {
             return Err(BuildError::RebuiltCluster);
         }
         let begun: Vec<_> = self.all.iter().filter(|it| it.begins_by(at)).collect();

@@ -7,8 +7,10 @@ use model::Index;
 use model::history::{Gap, Origin, RecordId};
 use uuid::Uuid;
 
+use super::Changes;
+use crate::ownership::Ownership;
 use crate::stores::{Store, StoreError, StoredChanges};
-use crate::{Listed, Name, Note, Summary};
+use crate::{Branch, Conflict, Depth, Listed, Name, Note, NoteState, Summary, Survey};
 
 /// A snapshot at which the changes of a timeline can start.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,6 +49,10 @@ pub struct StoredTimeline {
     pub failed_bases: Vec<Base>,
     /// The change objects, by name.
     pub objects: Vec<StoredChanges>,
+    /// Whether objects before its newest base were left out, so that ranges and gaps are known only from that base on.
+    pub is_partial: bool,
+    /// The cluster that has written it, if that is known.
+    pub branch: Option<Branch>,
 }
 
 impl StoredTimeline {
@@ -126,12 +132,22 @@ impl StoredTimeline {
 /// The timelines of a store.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Timelines {
-    /// The timelines, oldest first.
+    /// The timelines, oldest first. Those of clusters that another has replaced come before all others.
     pub all: Vec<StoredTimeline>,
-    /// The snapshots that are no bases, oldest first: they have no readable note, or it names no timeline.
+    /// The snapshots that are no bases, oldest first: they have no valid note, or it names no timeline.
     pub other_snapshots: Vec<Name>,
-    /// The highest index of all snapshots and objects.
+    /// The snapshots whose notes can't be read, oldest first.
+    pub unreadable: Vec<Name>,
+    /// The highest index of all snapshots and objects, and of the owner record.
     pub highest_index: Index,
+    /// The newest snapshot, leaving out those of clusters that another has replaced.
+    pub latest_snapshot: Option<Name>,
+    /// Why the latest point is in doubt.
+    pub conflict: Option<Conflict>,
+    /// The timeline that the owner had when an operator chose it.
+    chosen: Option<Uuid>,
+    /// Whether snapshots of earlier clusters may have been left out.
+    has_unlisted_branches: bool,
 }
 
 impl Timelines {
@@ -140,6 +156,10 @@ impl Timelines {
         let mut found = Self::default();
         let mut by_id = BTreeMap::<Uuid, StoredTimeline>::new();
         for Listed { stored, note } in snapshots {
+            if matches!(note, NoteState::Unreadable(_)) {
+                found.unreadable.push(stored.name);
+                continue;
+            }
             let known = note.present().and_then(|note| Some((note, note.summary.clone()?)));
             let index = known.as_ref().map_or(0, |(_, summary)| summary.index);
             found.highest_index = found.highest_index.max(index);
@@ -174,13 +194,52 @@ impl Timelines {
         found
     }
 
-    /// Lists a store and reads its notes.
+    /// Sorts the contents of a store into timelines, and these into the branches of their clusters.
+    pub(crate) fn of(survey: &Survey, changes: &Changes, ownership: &Ownership) -> Self {
+        let mut found = Self::new(&survey.snapshots, &changes.objects);
+        for timeline in &mut found.all {
+            timeline.is_partial = changes.partial.contains(&timeline.id);
+            timeline.branch = ownership.branch_of_timeline(timeline.id);
+        }
+        found.all.sort_by_key(|timeline| !ownership.has_ended(timeline.branch));
+        let recorded = survey.record().map_or(0, |record| record.highest_index);
+        let latest =
+            survey.snapshots.iter().rfind(|it| !ownership.has_ended(ownership.branch_of(it)));
+        Self {
+            highest_index: found.highest_index.max(recorded),
+            latest_snapshot: latest.map(|snapshot| snapshot.stored.name),
+            conflict: survey.unreadable().or_else(|| ownership.conflict()),
+            chosen: ownership.chosen_timeline(),
+            has_unlisted_branches: survey.is_partial && ownership.branches().count() > 1,
+            ..found
+        }
+    }
+
+    /// Lists all of a store and reads its notes.
     ///
     /// # Errors
     /// If it can't be listed.
     pub async fn read(store: &dyn Store) -> Result<Self, StoreError> {
-        let snapshots = Listed::read_all(store, store.list().await?).await;
-        Ok(Self::new(&snapshots, &store.list_changes().await?))
+        let survey = Survey::read(store, Depth::All).await?;
+        Ok(survey.timelines(&Changes::all(store).await?))
+    }
+
+    /// Reads what the latest point of each recent timeline needs, however many objects precede it.
+    ///
+    /// # Errors
+    /// If the store can't be listed.
+    pub async fn read_recent(store: &dyn Store) -> Result<Self, StoreError> {
+        let survey = Survey::read(store, Depth::Recent).await?;
+        Ok(survey.timelines(&survey.recent_changes(store).await?))
+    }
+
+    /// Returns whether the newest timeline is that of a new cluster beside older ones, and no operator has chosen it.
+    pub(crate) fn may_be_replacement(&self) -> bool {
+        self.all.split_last().is_some_and(|(newest, older)| {
+            newest.origin == Some(Origin::Bootstrap)
+                && (!older.is_empty() || self.has_unlisted_branches)
+                && self.chosen != Some(newest.id)
+        })
     }
 
     /// Returns the timeline with this id.

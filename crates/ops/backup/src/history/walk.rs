@@ -11,6 +11,7 @@ use model::Index;
 use model::history::{Gap, Record, RecordId};
 use tempfile::SpooledTempFile;
 
+use super::scan::{PAGE, seek};
 use super::{ChangeName, ChangeReader, ObjectError, StoredTimeline};
 use crate::seal::Identities;
 use crate::stores::{Content, Store, StoreError, StoredChanges};
@@ -110,6 +111,10 @@ pub(super) struct Walk<'a> {
     /// The objects that have.
     faults: Vec<(ChangeName, Fault)>,
     listings: u32,
+    /// Whether the timeline may have more than `objects`.
+    is_partial: bool,
+    /// The index from which they were last listed.
+    listed_from: Option<Index>,
     /// The newest record that was passed on; `None` at the start of a walk without a base.
     last: Option<RecordId>,
     /// No record lies above `last` up to this index.
@@ -125,7 +130,19 @@ impl<'a> Walk<'a> {
         (last, complete): (Option<RecordId>, Index),
     ) -> Self {
         let (objects, faults) = (timeline.objects.clone(), Vec::new());
-        Self { store, timeline, identities, objects, faults, listings: 0, last, complete }
+        let (listings, is_partial, listed_from) = (0, timeline.is_partial, None);
+        Self {
+            store,
+            timeline,
+            identities,
+            objects,
+            faults,
+            listings,
+            is_partial,
+            listed_from,
+            last,
+            complete,
+        }
     }
 
     /// Returns the index up to which all records were passed on.
@@ -259,18 +276,27 @@ impl<'a> Walk<'a> {
         Ok(if id.index == upto { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     }
 
-    /// Lists the objects again if one has vanished. Returns whether it did.
+    /// Lists the next objects if one has vanished, or if they were left out. Returns whether it did.
     async fn list_again(&mut self) -> bool {
         let has_vanished = |(name, fault): &(ChangeName, Fault)| {
             matches!(fault, Fault::Store(StoreError::NotFound(_))) && name.continues(self.complete)
         };
-        if self.listings == LISTINGS_MAX || !self.faults.iter().any(has_vanished) {
+        let (timeline, after) = (self.timeline.id, self.complete);
+        if self.listings < LISTINGS_MAX && self.faults.iter().any(has_vanished) {
+            self.listings += 1;
+        } else if !self.is_partial || self.listed_from == Some(after) {
             return false;
         }
-        self.listings += 1;
-        let Ok(mut objects) = self.store.list_changes().await else {
-            return false;
+        self.listed_from = Some(after);
+        let mut objects = match seek(self.store, timeline, 0, after).await {
+            Ok((_, page)) => page,
+            Err(error) => {
+                let next = ChangeName { timeline, after, last: after + 1, encrypted: false };
+                self.faults.push((next, error.into()));
+                return false;
+            }
         };
+        self.is_partial = objects.len() >= PAGE;
         self.faults.retain(|(_, fault)| !matches!(fault, Fault::Store(StoreError::NotFound(_))));
         objects.retain(|StoredChanges { name, .. }| {
             name.timeline == self.timeline.id

@@ -20,7 +20,8 @@ pub(super) fn store_error(what: String, why: object_store::Error) -> StoreError 
         }
         below = inner.source();
     }
-    let (description, is_advice) = explain(&error_chain(&why));
+    let text = error_chain(&why);
+    let (description, is_advice) = explain(&text);
     if is_advice {
         return StoreError::Failed { what, why: description };
     }
@@ -28,6 +29,10 @@ pub(super) fn store_error(what: String, why: object_store::Error) -> StoreError 
     match why {
         Kind::NotFound { path, .. } => StoreError::NotFound(path),
         Kind::PermissionDenied { .. } | Kind::Unauthenticated { .. } => {
+            StoreError::AccessDenied { action: what, reason: description }
+        }
+        // The library has no kind for the errors of a listing.
+        _ if text.contains("status code: 403") => {
             StoreError::AccessDenied { action: what, reason: description }
         }
         _ => StoreError::Failed { what, why: description },
@@ -112,6 +117,11 @@ fn hint(code: &str, text: &str) -> Option<&'static str> {
             "the bucket is in another region; set its region"
         }
         "QuotaExceeded" | "XMinioStorageFull" | "XAmzStorageFull" => STORE_FULL_HINT,
+        // <https://docs.aws.amazon.com/AmazonS3/latest/API/API_GetObject.html>
+        // <https://learn.microsoft.com/rest/api/storageservices/blob-service-error-codes>
+        "InvalidObjectState" | "BlobArchived" | "BlobBeingRehydrated" => {
+            "the object is in an archive storage class; restore it there first"
+        }
         "SlowDown" | "ServerBusy" => "the store is overloaded; try again later",
         "MethodNotAllowed" | "NotImplemented" => {
             "the store doesn't support the request; if it isn't Amazon S3, disable server-side encryption"
@@ -195,6 +205,15 @@ mod tests {
             (
                 "<Error><Code>NoSuchBucket</Code>\n<Message>Gone.</Message></Error>",
                 "cannot x: the bucket doesn't exist; create it, or correct its name in the settings (the store returned: Gone.)",
+            ),
+            (
+                "status code: 403 Forbidden: <Code>AccessDenied</Code><Message>No</Message>",
+                "cannot x: AccessDenied: No; check the credentials and their permissions",
+            ),
+            (
+                "status code: 403 Forbidden: <Code>InvalidObjectState</Code>",
+                "cannot x: the object is in an archive storage class; restore it there first (the store returned: \
+                 InvalidObjectState)",
             ),
             ("a\n  b", "cannot x: Generic S3 error: a b"),
             ("<Code>Odd</Code><Message>It is \n odd</Message>", "cannot x: Odd: It is odd"),

@@ -12,11 +12,11 @@ use futures::stream::{self, StreamExt};
 use tempfile::NamedTempFile;
 
 use super::{
-    Content, NOTE_SIZE_MAX, Store, StoreError, StoredChanges, StoredSnapshot, Upload,
+    Content, Inventory, NOTE_SIZE_MAX, Store, StoreError, StoredChanges, StoredSnapshot, Upload,
     check_note_size,
 };
-use crate::Name;
 use crate::history::{ChangeName, FOLDER};
+use crate::{Name, RecordName};
 
 /// Keeps snapshots as files in a directory, which is created with the first upload.
 #[derive(Debug, Clone)]
@@ -49,9 +49,17 @@ impl Local {
         StoreError::failed(format_args!("cannot {what} {folder}"), format_args!("{reason}{hint}"))
     }
 
-    fn list_now(&self) -> Result<Vec<StoredSnapshot>, StoreError> {
-        let failed = |error| self.failed("list the snapshots in", &error);
-        let mut found = Vec::new();
+    fn unlisted(&self, what: &str, reason: &io::Error) -> StoreError {
+        if reason.kind() != io::ErrorKind::PermissionDenied {
+            return self.failed(what, reason);
+        }
+        let action = format!("cannot {what} {}", self.folder.display());
+        StoreError::AccessDenied { action, reason: reason.to_string() }
+    }
+
+    fn list_now(&self) -> Result<Inventory, StoreError> {
+        let failed = |error| self.unlisted("list the snapshots in", &error);
+        let (mut found, mut record) = (Vec::new(), None);
         let mut notes = BTreeSet::new();
         for entry in entries(&self.folder).map_err(failed)? {
             let entry = entry.map_err(failed)?;
@@ -59,11 +67,12 @@ impl Local {
             let Some(file_name) = file_name.to_str() else {
                 continue;
             };
+            record = record.max(RecordName::parse(file_name));
             notes.extend(Name::from_note_name(file_name));
             let Ok(name) = file_name.parse() else {
                 continue;
             };
-            let Some(metadata) = file_metadata(&entry).map_err(failed)? else {
+            let Some(metadata) = file_metadata(&entry.path()).map_err(failed)? else {
                 continue;
             };
             found.push(StoredSnapshot {
@@ -77,29 +86,38 @@ impl Local {
             stored.has_note = notes.contains(&stored.name);
         }
         found.sort_by_key(|stored| stored.name);
-        Ok(found)
+        Ok(Inventory { snapshots: found, record })
     }
 
-    fn list_changes_now(&self) -> io::Result<Vec<StoredChanges>> {
-        let mut found = Vec::new();
+    fn list_changes_now(
+        &self,
+        after: Option<ChangeName>,
+        limit: usize,
+    ) -> io::Result<Vec<StoredChanges>> {
+        let mut timelines = BTreeSet::new();
         for timeline in entries(&self.folder.join(FOLDER))? {
-            let timeline = timeline?;
-            let id = timeline.file_name();
-            if id.to_str().is_none_or(|id| uuid::Uuid::try_parse(id).is_err()) {
-                continue;
+            let id = timeline?.file_name();
+            timelines.extend(id.to_str().and_then(|id| uuid::Uuid::try_parse(id).ok()));
+        }
+        let mut found = Vec::new();
+        for timeline in timelines.range(after.map_or(uuid::Uuid::nil(), |name| name.timeline)..) {
+            let (folder, mut names) = (format!("{FOLDER}/{timeline}"), Vec::new());
+            for entry in entries(&self.folder.join(&folder))? {
+                let name =
+                    format!("{folder}/{}", entry?.file_name().display()).parse::<ChangeName>();
+                names.extend(name.ok().filter(|name| Some(*name) > after));
             }
-            for entry in entries(&timeline.path())? {
-                let entry = entry?;
-                let path = format!("{FOLDER}/{}/{}", id.display(), entry.file_name().display());
-                if let Ok(name) = path.parse()
-                    && let Some(metadata) = file_metadata(&entry)?
-                {
+            names.sort_unstable();
+            for name in names {
+                if found.len() >= limit {
+                    return Ok(found);
+                }
+                if let Some(metadata) = file_metadata(&self.folder.join(name.to_string()))? {
                     let (size, modified_at) = (metadata.len(), metadata.modified()?);
                     found.push(StoredChanges { name, size, modified_at });
                 }
             }
         }
-        found.sort_by_key(|stored| stored.name);
         Ok(found)
     }
 
@@ -186,8 +204,25 @@ impl Local {
         write().map_err(|error| self.failed("write a note to", &error))
     }
 
+    fn append_record_now(&self, name: RecordName, record: &[u8]) -> Result<(), StoreError> {
+        check_note_size(|| format!("cannot write {name}"), record.len() as u64)?;
+        let write = || {
+            let mut file = self.unfinished()?;
+            file.write_all(record)?;
+            file.as_file().sync_all()?;
+            file.persist_noclobber(self.folder.join(name.to_string()))?;
+            self.sync_folder()
+        };
+        write().map_err(|error| self.failed("write an owner record to", &error))
+    }
+
     fn read_note_now(&self, name: Name) -> Result<Option<Bytes>, StoreError> {
-        let path = self.folder.join(name.note_name());
+        self.read_document(&name.note_name())
+    }
+
+    /// Reads a note or an owner record.
+    fn read_document(&self, name: &str) -> Result<Option<Bytes>, StoreError> {
+        let path = self.folder.join(name);
         let what = || format!("cannot read {}", path.display());
         let mut note = Vec::new();
         let read = File::open(&path)
@@ -229,11 +264,15 @@ impl Local {
     fn remove_now(&self, name: Name) -> Result<(), StoreError> {
         // The note is removed first: a snapshot without a note is found again by the next rotation, a note without a snapshot isn't.
         // If the snapshot can't be removed, its note is restored.
-        let note = self.read_note_now(name).ok().flatten();
-        for file in [name.note_name(), name.to_string()] {
+        let (mut files, note) = ([name.note_name(), name.to_string()], self.read_note_now(name));
+        // A note that can't be read can't be restored either, so it goes last.
+        if note.is_err() {
+            files.reverse();
+        }
+        for file in files {
             match fs::remove_file(self.folder.join(file)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    if let Some(note) = note
+                    if let Ok(Some(note)) = note
                         && let Err(error) = self.write_note_now(name, &note)
                     {
                         tracing::warn!(
@@ -259,8 +298,8 @@ fn entries(folder: &Path) -> io::Result<impl Iterator<Item = io::Result<fs::DirE
 }
 
 /// Returns `None` for anything but a file, and for one that was removed in the meantime.
-fn file_metadata(entry: &fs::DirEntry) -> io::Result<Option<fs::Metadata>> {
-    match entry.metadata() {
+fn file_metadata(path: &Path) -> io::Result<Option<fs::Metadata>> {
+    match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         metadata => Ok(Some(metadata?).filter(fs::Metadata::is_file)),
     }
@@ -286,8 +325,21 @@ impl Store for Local {
         format!("Local -> Path: {:?}", self.folder)
     }
 
-    fn list(&self) -> BoxFuture<'_, Result<Vec<StoredSnapshot>, StoreError>> {
+    fn inventory(&self) -> BoxFuture<'_, Result<Inventory, StoreError>> {
         Box::pin(async { self.list_now() })
+    }
+
+    fn append_record(
+        &self,
+        name: RecordName,
+        record: Bytes,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move { self.append_record_now(name, &record) })
+    }
+
+    fn read_record(&self, name: RecordName) -> BoxFuture<'_, Result<Bytes, StoreError>> {
+        let name = name.to_string();
+        Box::pin(async move { self.read_document(&name)?.ok_or(StoreError::NotFound(name)) })
     }
 
     fn begin_upload(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
@@ -310,9 +362,13 @@ impl Store for Local {
         Box::pin(async move { self.remove_now(name) })
     }
 
-    fn list_changes(&self) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>> {
-        let failed = |error| self.failed("list the changes in", &error);
-        Box::pin(async move { self.list_changes_now().map_err(failed) })
+    fn list_changes_after(
+        &self,
+        after: Option<ChangeName>,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>> {
+        let failed = |error| self.unlisted("list the changes in", &error);
+        Box::pin(async move { self.list_changes_now(after, limit).map_err(failed) })
     }
 
     fn begin_changes(

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::io;
+use std::ops::ControlFlow;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -10,19 +11,22 @@ use std::time::{Duration, SystemTime};
 use bytes::{Bytes, BytesMut};
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, StreamExt, TryStreamExt};
+use locks::Mutex;
 use object_store::client::{HttpError, HttpErrorKind};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use tokio::time::{sleep, timeout};
 
+use super::cache::{Cache, Version};
 use super::errors::{is_batch_server_error, is_unauthenticated, store_error};
 use super::parts::{KeyKind, MultipartUploader, Target};
 use super::{
-    Content, Store, StoreError, StoredChanges, StoredSnapshot, Timeouts, Upload, check_note_size,
+    Content, Inventory, Store, StoreError, StoredChanges, StoredSnapshot, Timeouts, Upload,
+    check_note_size,
 };
-use crate::Name;
 use crate::history::{ChangeName, FOLDER};
 use crate::name::NOTE_SUFFIX;
+use crate::{Name, RecordName};
 
 /// The prefix of snapshot names.
 const NAMES_AFTER: &str = "consul-";
@@ -33,7 +37,7 @@ const PAGE_RETRIES_MAX: u32 = 3;
 /// The timeout of a complete listing, in case the store's pages never end.
 const LIST_TIMEOUT: Duration = Duration::from_secs(900);
 
-/// The maximum number of objects under the prefix.
+/// The maximum number of objects in one listing.
 const OBJECTS_MAX: u32 = 1_000_000;
 
 /// Keeps snapshots as objects under a prefix.
@@ -46,6 +50,7 @@ pub struct Bucket {
     /// The cloud and the bucket, for users.
     description: String,
     timeouts: Timeouts,
+    cache: Arc<Mutex<Cache>>,
 }
 
 impl Bucket {
@@ -65,6 +70,7 @@ impl Bucket {
             static_key: only.map(path).transpose()?,
             description: described,
             timeouts: Timeouts::default(),
+            cache: Arc::default(),
         })
     }
 
@@ -100,45 +106,68 @@ impl Bucket {
         name.to_string().split('/').fold(self.prefix.clone(), Path::join)
     }
 
-    async fn list_snapshots(&self) -> Result<Vec<StoredSnapshot>, StoreError> {
+    fn record_key(&self, name: RecordName) -> Path {
+        self.prefix.clone().join(name.to_string())
+    }
+
+    async fn list_snapshots(&self) -> Result<Inventory, StoreError> {
         let (mut snapshots, mut notes) = (BTreeMap::new(), BTreeSet::new());
+        let (mut documents, mut record) = (BTreeMap::new(), None::<(RecordName, Version)>);
         let add = |path: &str, object: &ObjectMeta| {
-            notes.extend(Name::from_note_name(path));
-            if let Ok(name) = path.parse::<Name>() {
+            if let Some(name) = Name::from_note_name(path) {
+                notes.insert(name);
+                documents.insert(self.note_key(name).to_string(), Version::of(object));
+            } else if let Ok(name) = path.parse::<Name>() {
                 snapshots.insert(name, (object.size, SystemTime::from(object.last_modified)));
+            } else if let Some(name) = RecordName::parse(path)
+                && record.as_ref().is_none_or(|(newest, _)| *newest < name)
+            {
+                record = Some((name, Version::of(object)));
             }
+            ControlFlow::Continue(())
         };
         // Starts the listing at the prefix of snapshot names, which is behind the changes.
-        self.list_below(&self.prefix, NAMES_AFTER, "list the snapshots", add).await?;
+        let start = self.prefix.clone().join(NAMES_AFTER);
+        self.list_below(&self.prefix, start, "list the snapshots", add).await?;
+        documents.extend(record.clone().map(|(name, it)| (self.record_key(name).to_string(), it)));
+        self.cache.lock().update(documents);
         let stored = |(name, (size, modified_at))| StoredSnapshot {
             name,
             size,
             modified_at,
             has_note: notes.contains(&name),
         };
-        Ok(snapshots.into_iter().map(stored).collect())
+        let snapshots = snapshots.into_iter().map(stored).collect();
+        Ok(Inventory { snapshots, record: record.map(|(name, _)| name) })
     }
 
-    async fn list_change_objects(&self) -> Result<Vec<StoredChanges>, StoreError> {
+    async fn list_change_objects(
+        &self,
+        after: Option<ChangeName>,
+        limit: usize,
+    ) -> Result<Vec<StoredChanges>, StoreError> {
         let mut found = BTreeMap::new();
         let add = |path: &str, object: &ObjectMeta| {
-            if let Ok(name) = path.parse::<ChangeName>() {
+            if let Some(name) = path.parse::<ChangeName>().ok().filter(|name| Some(*name) > after) {
                 let (size, modified_at) = (object.size, object.last_modified.into());
                 found.insert(name, StoredChanges { name, size, modified_at });
             }
+            if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
-        self.list_below(&self.prefix.clone().join(FOLDER), "0", "list the changes", add).await?;
+        let folder = self.prefix.clone().join(FOLDER);
+        let start = after.map_or_else(|| folder.clone().join("0"), |name| self.changes_key(name));
+        self.list_below(&folder, start, "list the changes", add).await?;
         Ok(found.into_values().collect())
     }
 
-    /// Passes on the objects of a folder that sort behind `start`, with their paths within the store. A store may list an
-    /// object twice.
+    /// Passes on the objects of a folder that sort behind `after`, with their paths within the store, until `add` breaks.
+    /// A store may list an object twice.
     async fn list_below(
         &self,
         folder: &Path,
-        start: &str,
+        mut after: Path,
         what: &str,
-        mut add: impl FnMut(&str, &ObjectMeta),
+        mut add: impl FnMut(&str, &ObjectMeta) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
         if self.static_key.is_some() {
             return Ok(());
@@ -150,7 +179,6 @@ impl Bucket {
             format!("{}/", self.prefix)
         };
         let list = async {
-            let mut after = folder.clone().join(start);
             let (mut count, mut failures) = (0, 0);
             loop {
                 let mut pages = self.store.list_with_offset(Some(folder), &after);
@@ -164,8 +192,10 @@ impl Bucket {
                     };
                     count += 1;
                     check_count(count, &what)?;
-                    if let Some(path) = object.location.as_ref().strip_prefix(&root) {
-                        add(path, &object);
+                    if let Some(path) = object.location.as_ref().strip_prefix(&root)
+                        && add(path, &object).is_break()
+                    {
+                        return Ok(());
                     }
                     if object.location > after {
                         after = object.location;
@@ -220,24 +250,32 @@ impl Bucket {
         .boxed())
     }
 
-    async fn put_note(&self, name: Name, note: Bytes) -> Result<(), StoreError> {
-        let key = self.note_key(name);
+    /// Writes a note or an owner record.
+    async fn put_document(&self, key: Path, note: Bytes) -> Result<(), StoreError> {
         let what = || self.action(&format!("write {key}"));
         check_note_size(what, note.len() as u64)?;
         let put = || self.store.put(&key, note.clone().into());
-        request_with_reauth(&what(), self.timeouts.request, put).await.map(|_| ())
+        let written = request_with_reauth(&what(), self.timeouts.request, put).await;
+        self.cache.lock().forget(key.as_ref());
+        written.map(|_| ())
     }
 
     async fn get_note(&self, name: Name) -> Result<Option<Bytes>, StoreError> {
-        let key = self.note_key(name);
+        match self.get_document(self.note_key(name)).await {
+            Err(StoreError::NotFound(_)) => Ok(None),
+            note => note.map(Some),
+        }
+    }
+
+    /// Reads a note or an owner record, unless the last listing has shown the version that was read before.
+    async fn get_document(&self, key: Path) -> Result<Bytes, StoreError> {
+        let listed = self.cache.lock().get(key.as_ref());
+        if let Some((_, Some(content))) = listed {
+            return Ok(content);
+        }
         let what = || self.action(&format!("read {key}"));
-        let got = match request_with_reauth(&what(), self.timeouts.request, || self.store.get(&key))
-            .await
-        {
-            Ok(got) => got,
-            Err(StoreError::NotFound(_)) => return Ok(None),
-            Err(error) => return Err(error),
-        };
+        let got =
+            request_with_reauth(&what(), self.timeouts.request, || self.store.get(&key)).await?;
         check_note_size(what, got.meta.size)?;
         // The announced size may be wrong, so the limit is checked while reading.
         let mut note = BytesMut::new();
@@ -248,7 +286,10 @@ impl Bucket {
             check_note_size(what, (note.len() + piece.len()) as u64)?;
             note.extend_from_slice(&piece);
         }
-        Ok(Some(note.freeze()))
+        if let Some((version, _)) = listed {
+            self.cache.lock().insert(key.as_ref(), &version, &note);
+        }
+        Ok(note.freeze())
     }
 
     async fn delete_one(&self, key: &Path, what: &str) -> Result<(), StoreError> {
@@ -268,14 +309,22 @@ impl Bucket {
     /// The note is removed first: a snapshot without a note is found again by the next rotation, a note without a snapshot isn't.
     /// If the snapshot can't be removed, because of a legal hold or a retention policy, its note is restored.
     async fn delete(&self, name: Name) -> Result<(), StoreError> {
-        let note = self.get_note(name).await.ok().flatten();
-        for key in [self.note_key(name), self.key(name)] {
+        let (mut keys, note) = ([self.note_key(name), self.key(name)], self.get_note(name).await);
+        // A note that can't be read can't be restored either, so it goes last.
+        if note.is_err() {
+            keys.reverse();
+        }
+        for key in keys {
+            self.cache.lock().forget(key.as_ref());
             let what = self.action(&format!("remove {key}"));
             match self.delete_one(&key, &what).await {
                 Ok(()) | Err(StoreError::NotFound(_)) => {}
                 Err(error) => {
-                    if let Some(note) = note
-                        && let Err(error) = self.put_note(name, note).await
+                    let is_untouched = key == self.note_key(name)
+                        && matches!(error, StoreError::AccessDenied { .. });
+                    if let Ok(Some(note)) = note
+                        && !is_untouched
+                        && let Err(error) = self.put_document(self.note_key(name), note).await
                     {
                         tracing::warn!(
                             "Cannot restore the note of a snapshot that could not be removed: {error}"
@@ -312,8 +361,20 @@ impl Store for Bucket {
         self.static_key.is_some()
     }
 
-    fn list(&self) -> BoxFuture<'_, Result<Vec<StoredSnapshot>, StoreError>> {
+    fn inventory(&self) -> BoxFuture<'_, Result<Inventory, StoreError>> {
         Box::pin(self.list_snapshots())
+    }
+
+    fn append_record(
+        &self,
+        name: RecordName,
+        record: Bytes,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(self.put_document(self.record_key(name), record))
+    }
+
+    fn read_record(&self, name: RecordName) -> BoxFuture<'_, Result<Bytes, StoreError>> {
+        Box::pin(self.get_document(self.record_key(name)))
     }
 
     fn begin_upload(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
@@ -327,7 +388,7 @@ impl Store for Bucket {
     }
 
     fn write_note(&self, name: Name, note: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
-        Box::pin(self.put_note(name, note))
+        Box::pin(self.put_document(self.note_key(name), note))
     }
 
     fn read_note(&self, name: Name) -> BoxFuture<'_, Result<Option<Bytes>, StoreError>> {
@@ -338,8 +399,12 @@ impl Store for Bucket {
         Box::pin(self.delete(name))
     }
 
-    fn list_changes(&self) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>> {
-        Box::pin(self.list_change_objects())
+    fn list_changes_after(
+        &self,
+        after: Option<ChangeName>,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>> {
+        Box::pin(self.list_change_objects(after, limit))
     }
 
     fn begin_changes(

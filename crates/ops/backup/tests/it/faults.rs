@@ -187,6 +187,30 @@ async fn declared_lengths_are_not_trusted() {
 }
 
 #[tokio::test]
+async fn a_denied_listing_is_told_from_a_failed_one() {
+    let server = S3Server::start().await;
+    let store = open(&server, timeouts());
+    server.server.fault(|_| Some(refusal(403, "AccessDenied", "No.")));
+    for error in [store.list().await.unwrap_err(), store.list_changes().await.unwrap_err()] {
+        assert!(matches!(error, backup::stores::StoreError::AccessDenied { .. }), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_note_is_read_again_only_after_it_has_changed() {
+    let server = S3Server::start().await;
+    let (store, other) = (open(&server, timeouts()), open(&server, timeouts()));
+    for (note, reads) in [("{}", 1), ("{ }", 2)] {
+        other.write_note(named(1), note.into()).await.unwrap();
+        for _ in 0..2 {
+            store.list().await.unwrap();
+            assert_eq!(store.read_note(named(1)).await.unwrap().unwrap(), note);
+        }
+        assert_eq!(server.server.count("GET", "") - server.server.count("GET", "list-type"), reads);
+    }
+}
+
+#[tokio::test]
 async fn a_listing_resumes_at_the_failed_page() {
     let server = S3Server::start().await;
     let store = open(&server, timeouts());

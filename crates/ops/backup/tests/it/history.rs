@@ -130,9 +130,41 @@ async fn what_is_damaged_is_replaced_by_what_covers_it() {
     let built = built.unwrap();
     history.assert_has(&built);
     assert_eq!((built.point.index, warnings.len()), (82, 3), "{warnings:?}");
-    let mut snapshot = Vec::new();
-    built.write_for_restore(&mut snapshot).unwrap();
-    assert_eq!(backup::verify_restore(&snapshot[..]).unwrap().meta.index, 1_000_082);
+    // The newest base has the state of second 80. A later rebuild begins above an earlier one.
+    for (now_ms, index) in [(0, 1_000_082), (80_000, 1_000_082), (90_000, 2_000_082)] {
+        let mut snapshot = Vec::new();
+        built.write_for_restore(now_ms, &mut snapshot).unwrap();
+        assert_eq!(backup::verify_restore(&snapshot[..]).unwrap().meta.index, index);
+    }
+}
+
+#[tokio::test]
+async fn older_objects_are_listed_only_for_the_points_that_need_them() {
+    let (history, backup) = (History::new(1, 9, 1_300), Backup::new());
+    let [_, newest] = [0, 1_290].map(|at| backup.base(&history, at));
+    for at in 1..1_300 {
+        backup.object(&history, at..at + 1);
+    }
+    let listed = history::Timelines::read_recent(&backup.store()).await.unwrap();
+    assert!(listed.all[0].is_partial && listed.all[0].objects.len() < 1_100);
+    flip(backup.path(newest), 0.5);
+    for (at, index) in [(At::Latest, 13_000), (At::Index(11_000), 11_000)] {
+        let build = backup
+            .read(&listed, None, async |source, report| history::build(source, at, report).await);
+        let built = build.await.0.unwrap();
+        history.assert_has(&built);
+        assert_eq!(built.point.index, index);
+    }
+}
+
+#[tokio::test]
+async fn latest_is_not_guessed_behind_a_note_that_cannot_be_read() {
+    let (old, new, backup) = (History::new(1, 1, 2), History::new(2, 2, 4), Backup::new());
+    backup.base(&old, 1);
+    let note = backup.path(format!("{}.json", backup.base(&new, 3)));
+    fs::remove_file(&note).unwrap();
+    fs::create_dir(&note).unwrap();
+    assert_refused(backup.build(&old, At::Latest).await, &["can't be read", "-timeline=ID"]);
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use backup::history::{ChangeName, ChangeUpload};
 use backup::stores::{NOTE_SIZE_MAX, Store, StoreError};
-use backup::{Name, Retention};
+use backup::{Name, RecordName, Retention};
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -27,6 +27,7 @@ macro_rules! promises {
             a_thousand_and_more_are_listed_and_rotated
             changes_are_kept_apart_from_snapshots
             changes_are_listed_across_pages
+            the_newest_owner_record_is_found
         );
     };
 }
@@ -265,4 +266,18 @@ pub(crate) async fn changes_are_listed_across_pages(store: &dyn Store) {
         .await;
     assert_eq!(change_names(store).await, all);
     assert_eq!(store.list().await.unwrap(), []);
+    for (after, expected) in [(697, &all[698..703]), (1_047, &all[1_048..])] {
+        let page = store.list_changes_after(Some(all[after]), 5).await.unwrap();
+        assert_eq!(Vec::from_iter(page.iter().map(|stored| stored.name)), expected);
+    }
+}
+
+pub(crate) async fn the_newest_owner_record_is_found(store: &dyn Store) {
+    assert_eq!(store.inventory().await.unwrap().record, None);
+    let [old, new] = [(9, u64::MAX), (10, 0)].map(|(number, random)| RecordName { number, random });
+    store.append_record(new, "new".into()).await.unwrap();
+    store.append_record(old, "old".into()).await.unwrap();
+    let inventory = store.inventory().await.unwrap();
+    assert_eq!((inventory.record, inventory.snapshots), (Some(new), vec![]));
+    assert_eq!(store.read_record(new).await.unwrap(), "new");
 }

@@ -1,10 +1,12 @@
 //! The statistics that `consul info` shows.
 
+use std::collections::BTreeSet;
 use std::thread;
 
 use agent::{LocalState, Section, Sections, Stats};
 use config::Settings;
-use gossip::Gossip;
+use gossip::{Gossip, Member};
+use protocol::GenerationTag;
 use rpc::RemoteBackend;
 use server::Server;
 
@@ -40,8 +42,33 @@ pub(super) fn collector(
             node::Role::Client(servers) => sections.push(("consul", client_section(servers))),
         }
         let named = sections.into_iter().map(|(name, section)| (name.to_owned(), section));
-        Sections::from_iter(named)
+        let mut sections = Sections::from_iter(named);
+        if let Some((generation, consul)) =
+            generation(&role, &gossip).zip(sections.get_mut("consul"))
+        {
+            consul.insert("generation".to_owned(), generation);
+        }
+        sections
     }
+}
+
+/// Returns the generation of this server, or of the servers that this client agent uses. Backups name their cluster by it.
+///
+/// It is `-` until there is exactly one, and `None` with servers of a release without generations.
+fn generation(role: &node::Role, gossip: &Gossip) -> Option<String> {
+    let servers: Vec<Member> = match role {
+        node::Role::Server(_) => vec![gossip.local()],
+        node::Role::Client(remote) => {
+            let used = remote.servers().all().to_vec();
+            let members = used.iter().filter_map(|server| gossip.member(&server.node));
+            members.filter(|member| member.status == gossip::Status::Alive).collect()
+        }
+    };
+    let tags = Vec::from_iter(servers.iter().filter_map(|it| it.tags.get(GenerationTag::NAME)));
+    let ids: BTreeSet<_> =
+        tags.iter().filter_map(|tag| Some(GenerationTag::parse(tag)?.id)).collect();
+    let only = ids.first().filter(|_| ids.len() == 1).map(ToString::to_string);
+    (!tags.is_empty()).then(|| only.unwrap_or_else(|| GenerationTag::NONE.to_owned()))
 }
 
 fn section(pairs: &[(&str, String)]) -> Section {

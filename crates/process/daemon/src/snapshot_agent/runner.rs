@@ -58,6 +58,7 @@ impl PreparedAgent {
             destinations.push(Destination {
                 store: Arc::from(store),
                 retention: storage.retention,
+                defaulted: storage.defaulted,
                 arguments: store_arguments(&storage.destination),
             });
         }
@@ -69,6 +70,7 @@ impl PreparedAgent {
             deregister_after: settings.deregister_after,
             lock_key: settings.lock_key.clone(),
             max_failures: settings.max_failures,
+            generation: None,
             recipients: settings.recipients.clone(),
             destinations,
             continuous: settings.continuous,

@@ -13,10 +13,10 @@ use std::time::Duration;
 use std::{fmt, fs};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use backup::Retention;
 use backup::agent::Continuous;
 use backup::seal::{InvalidRecipient, Recipient};
 use backup::stores::StoreSettings;
+use backup::{Defaulted, Retention};
 use client::Config;
 use config::Document;
 use config::reload::Reload;
@@ -86,6 +86,7 @@ pub(super) struct Settings {
 pub(super) struct Storage {
     pub(super) destination: StoreSettings,
     pub(super) retention: Retention,
+    pub(super) defaulted: Defaulted,
 }
 
 /// Settings from flags, files and the environment, before validation.

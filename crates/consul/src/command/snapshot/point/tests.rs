@@ -100,15 +100,15 @@ fn a_rehearsal_rebuilds_the_point_and_leaves_the_store_alone() {
 #[test]
 fn only_a_full_restore_raises_the_index() {
     for (flags, index, what) in [
-        (&[][..], 1_000_016, "Restored timeline"),
-        (&["-kv-prefix=bench/"], 12, "Restored kv of timeline"),
+        (&[][..], 1_000_016..u64::MAX, "Restored timeline"),
+        (&["-kv-prefix=bench/"], 12..13, "Restored kv of timeline"),
     ] {
         let mock = MockAgent::tcp(|_| MockResponse::ok(r#"{"Skipped": []}"#));
         let address = format!("-http-addr={}", mock.address);
         let restored = snapshot(&[&["restore", &address, "-at=12"], flags, &[STORE]].concat());
         assert!(restored.stdout.starts_with(what), "{restored:?}");
         let sent = mock.requests().pop().unwrap().body;
-        assert_eq!(backup::verify_restore(&sent[..]).unwrap().meta.index, index);
+        assert!(index.contains(&backup::verify_restore(&sent[..]).unwrap().meta.index));
     }
 }
 

@@ -67,6 +67,7 @@ fn judge(state: &State, places: &[String], now: Instant) -> (CheckStatus, String
         }
         let gap = lane.gap.as_ref().filter(|(found, _)| now < *found + GAP_ALARM);
         alarms.extend(gap.map(|(_, gap)| format!("{place} has a gap: {gap}")));
+        alarms.extend(lane.alarms.iter().cloned());
     }
     if !alarms.is_empty() {
         return (CheckStatus::Critical, alarms.join("; "));

@@ -44,6 +44,8 @@ pub(super) struct Lane {
     pub(super) failure: Option<String>,
     /// When the last gap was found, and its description.
     pub(super) gap: Option<(Instant, String)>,
+    /// What is wrong with the store, as sentences.
+    pub(super) alarms: Vec<String>,
 }
 
 #[derive(Debug, Default)]
@@ -115,6 +117,13 @@ impl Board {
                 state.extra = state.extra.map(|(began, _)| (began, 0));
             }
         });
+    }
+
+    /// Replaces the alarms of a destination, and logs the new ones.
+    pub(in crate::agent) fn set_alarms(&self, position: usize, alarms: Vec<String>) {
+        let before = self
+            .update(|state| std::mem::replace(&mut state.lanes[position].alarms, alarms.clone()));
+        alarms.iter().filter(|it| !before.contains(it)).for_each(|alarm| tracing::warn!("{alarm}"));
     }
 
     /// Starts the work that follows the rotation after the snapshot with this id.

@@ -13,6 +13,7 @@ use super::board::{NewBase, State};
 use super::follow::Follower;
 use super::object::CopyError;
 use super::source::{After, ReadError, Request, within};
+use crate::agent::standing::{latest_alarm, unlisted_alarm};
 use crate::agent::take::{self, STORE_TIMEOUT};
 use crate::agent::verify::read_content;
 use crate::history::{Base, ChangeName, ChangeReader, StoredTimeline, Timelines};
@@ -136,12 +137,7 @@ impl Follower<'_, '_> {
             };
         let (timeline, reported) = (current.id, self.reported(&status, current.id));
         let nothing = Found::Nothing(timeline, reported.map(|(first, _)| first));
-        let listed = match take::within(STORE_TIMEOUT, Timelines::read(self.store)).await {
-            Ok(listed) => Some(listed),
-            // The credentials permit only uploads.
-            Err(StoreError::AccessDenied { .. }) => None,
-            Err(error) => return Err(error.into()),
-        };
+        let listed = self.list(timeline).await?;
         let stored = listed.as_ref().and_then(|listed| listed.get(timeline));
         let found = match stored.zip(stored.and_then(End::of)) {
             Some((_, end)) if self.was_refused(timeline, end.index()) => None,
@@ -156,13 +152,34 @@ impl Follower<'_, '_> {
             },
             None => None,
         };
-        let found =
-            found.or_else(|| self.unlisted(timeline, own, reported.filter(|_| listed.is_none())));
+        let is_blind = listed.as_ref().is_none_or(|listed| !listed.unreadable.is_empty());
+        let found = found.or_else(|| self.unlisted(timeline, own, reported.filter(|_| is_blind)));
         let previous = || self.previous(listed.as_ref().filter(|_| stored.is_none())?);
         Ok(match found {
             Some((start, first)) => Found::Position(start, first),
             None => previous().map_or(nothing, Found::Previous),
         })
+    }
+
+    /// Reads the end of the store, and reports its alarms. Returns `None` if the credentials permit only uploads.
+    async fn list(&self, timeline: Uuid) -> Result<Option<Timelines>, StoreError> {
+        let place = &self.backup.settings.destinations[self.position];
+        let read = Box::pin(Timelines::read_recent(self.store));
+        let (listed, alarm) = match take::within(STORE_TIMEOUT, read).await {
+            Ok(listed) => {
+                // Until this cluster has a base, the store's latest point is another's.
+                let own = listed.get(timeline).and_then(|own| own.branch);
+                let is_concerned = own.is_some() || listed.conflict.is_some();
+                let alarm = latest_alarm(place, &listed, own).filter(|_| is_concerned);
+                (Some(listed), alarm)
+            }
+            Err(error @ StoreError::AccessDenied { .. }) => {
+                (None, Some(unlisted_alarm(place, &error)))
+            }
+            Err(error) => return Err(error),
+        };
+        self.backup.board.set_alarms(self.position, Vec::from_iter(alarm));
+        Ok(listed)
     }
 
     fn was_refused(&self, timeline: Uuid, index: Index) -> bool {

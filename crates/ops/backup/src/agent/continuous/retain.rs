@@ -1,13 +1,14 @@
 //! Decides which bases rotation keeps for the changes, and which changes expire.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use model::Index;
 use model::history::Origin;
 use uuid::Uuid;
 
 use super::NewBase;
+use crate::aging::cutoff;
 use crate::history::{ChangeName, Timelines};
 use crate::stores::StoredChanges;
 use crate::{HistoryPlace, Hold, Listed, Name, NoteState, Retention, find_holds};
@@ -16,11 +17,6 @@ const DAY_NS: u64 = 24 * 60 * 60 * 1_000_000_000;
 
 fn place(snapshot: &Listed) -> Option<HistoryPlace> {
     snapshot.note.present()?.history
-}
-
-/// Returns the lowest id of a snapshot that is within `retain` of the one with this id.
-fn cutoff(id: u64, retain: Duration) -> u64 {
-    id.saturating_sub(u64::try_from(retain.as_nanos()).unwrap_or(u64::MAX))
 }
 
 /// Returns the newest verified base before the cutoff, from which its point is restored. Held ones may be of another cluster.
@@ -38,7 +34,7 @@ pub(in crate::agent) fn kept_bases(
     continuous: Option<(Duration, &[StoredChanges])>,
 ) -> BTreeSet<Name> {
     let mut kept = BTreeSet::new();
-    let Some((newest, current)) = listed.last().map(|it| (it.stored.name, place(it))) else {
+    let Some(current) = listed.last().map(place) else {
         return kept;
     };
     // The cluster may be the empty replacement of one that was lost.
@@ -52,7 +48,7 @@ pub(in crate::agent) fn kept_bases(
     let Some((retain, objects)) = continuous else {
         return kept;
     };
-    let (timelines, cutoff) = (Timelines::new(listed, objects), cutoff(newest.id, retain));
+    let (timelines, cutoff) = (Timelines::new(listed, objects), cutoff(listed, retain));
     kept.extend(base_before(&timelines, listed, cutoff));
     for timeline in &timelines.all {
         // The first of each day stays the same while the day goes on. A gap starts another range.
@@ -82,12 +78,15 @@ pub(super) fn expired_changes(
     if retention.keeps_all() || listed.iter().any(is_unknown) {
         return Vec::new();
     }
-    let (holds, cutoff) = (find_holds(listed), cutoff(newest.id, retain));
+    let (holds, cutoff) = (find_holds(listed), cutoff(listed, retain));
     let by_age = base_before(&Timelines::new(listed, &[]), listed, cutoff);
     let names = listed.iter().rev().map(|snapshot| snapshot.stored.name);
     let by_count =
         names.filter(|name| !holds.contains_key(name)).take(retention.newest.max(1)).min();
     let oldest = by_age.min(by_count);
+    // Times of the store are compared only with each other.
+    let expired_at =
+        listed.iter().find(|it| Some(it.stored.name) == by_age).map(|it| it.stored.modified_at);
     // For each timeline with a base, the index up to which no changes are needed.
     let mut needless = BTreeMap::<Uuid, Index>::new();
     for snapshot in listed {
@@ -103,7 +102,7 @@ pub(super) fn expired_changes(
             _ if !is_current && newest.place.origin == Origin::Bootstrap => false,
             Some(index) => object.name.last <= *index,
             // The notes may be lost, or newer than the listing.
-            None => !is_current && object.modified_at < UNIX_EPOCH + Duration::from_nanos(cutoff),
+            None => !is_current && Some(object.modified_at) < expired_at,
         }
     };
     let expired = objects.iter().filter(has_expired).map(|object| object.name);
@@ -112,6 +111,8 @@ pub(super) fn expired_changes(
 
 #[cfg(test)]
 mod tests {
+    use std::time::UNIX_EPOCH;
+
     use jiff::Timestamp;
     use model::history::RecordId;
 

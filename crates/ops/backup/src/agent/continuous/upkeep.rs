@@ -1,30 +1,28 @@
 //! The leader's work at a destination after a snapshot: merges the objects before it, and removes expired ones.
-//! Between snapshots it checks that the destination still has what was uploaded.
+//! Between snapshots it runs the audits.
 
 use std::convert::Infallible;
-use std::time::Duration;
 
-use futures::{StreamExt, stream};
 use model::Index;
 use model::history::Cursor;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
-use super::board::State;
+use super::audit::{self, Auditor};
 use super::object::{Contents, CopyError, copy, step_timeout};
 use super::retain::expired_changes;
 use super::{Backup, NewBase};
-use crate::Listed;
 use crate::agent::leader_lock::LeaderLock;
-use crate::agent::take::{LONG_STORE_TIMEOUT, STORE_TIMEOUT, within};
+use crate::agent::removal::remove_all;
+use crate::agent::standing::{Reach, Standing};
+use crate::agent::take::{LONG_STORE_TIMEOUT, within};
 use crate::agent::{Destination, metrics};
 use crate::history::{ChangeName, StoredTimeline, Timelines};
+use crate::ownership::Writer;
 use crate::stores::{StoreError, StoredChanges};
+use crate::{Depth, NoteState, Survey};
 
 /// The number of objects that are removed at once.
 const REMOVALS: usize = 8;
-
-/// How often a destination is listed to find what others have removed.
-const AUDIT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 struct Upkeep<'a> {
     backup: &'a Backup<'a>,
@@ -38,15 +36,16 @@ pub(super) async fn run(backup: &Backup<'_>, position: usize, lock: &LeaderLock<
     let upkeep = Upkeep { backup, place, lock };
     // Rotation may have removed the base before the new one.
     let (mut previous, mut is_broken) = (None::<Cursor>, false);
+    let mut auditor = Auditor::new(backup, position);
     loop {
         let next = backup.board.until(|state| state.lanes[position].upkeep.take());
-        let Ok(base) = timeout(AUDIT_INTERVAL, next).await else {
-            is_broken |= upkeep.audit(position).await;
+        let Ok(base) = timeout(audit::INTERVAL, next).await else {
+            is_broken |= auditor.tick().await;
             continue;
         };
         let from = previous.replace(base.place.cursor());
         let from = from.filter(|it| it.timeline == base.place.timeline).map(|it| it.record.index);
-        let first = upkeep.after(base, from).await;
+        let first = Box::pin(upkeep.after(base, from)).await;
         let restart = std::mem::take(&mut is_broken).then(|| base.place.cursor());
         match first.map(|first| restart.or(first)) {
             Ok(Some(first)) => backup.board.update(|state| {
@@ -69,29 +68,6 @@ pub(super) async fn run(backup: &Backup<'_>, position: usize, lock: &LeaderLock<
 }
 
 impl Upkeep<'_> {
-    /// Raises the alarm and asks for a base if the destination can't restore the last upload. Returns whether it did.
-    async fn audit(&self, position: usize) -> bool {
-        let (board, store) = (&self.backup.board, &*self.place.store);
-        let lane = |state: &State| state.lanes[position].first.and(state.lanes[position].stored);
-        let Some(Cursor { timeline, record, .. }) = board.get(lane) else { return false };
-        // Uploads report a destination that fails, and credentials may permit no listing.
-        let Ok(listed) = within(LONG_STORE_TIMEOUT, Timelines::read(store)).await else {
-            return false;
-        };
-        let ranges = listed.get(timeline).map(StoredTimeline::restorable).unwrap_or_default();
-        if ranges.last().is_some_and(|range| range.last >= record.index) {
-            return false;
-        }
-        let gap = "a snapshot or changes that were uploaded are missing from it".to_owned();
-        tracing::error!("The continuous backup in {} has a gap: {gap}", store.describe());
-        metrics::GAPS.increment(1);
-        board.update(|state| {
-            let lane = &mut state.lanes[position];
-            (lane.gap, lane.wants_base) = (Some((Instant::now(), gap)), true);
-        });
-        true
-    }
-
     /// Returns the oldest base of the timeline that still has its changes.
     async fn after(
         &self,
@@ -99,11 +75,33 @@ impl Upkeep<'_> {
         from: Option<Index>,
     ) -> Result<Option<Cursor>, StoreError> {
         let store = &*self.place.store;
-        let list = async { Ok(Listed::read_all(store, store.list().await?).await) };
-        let listed = within(LONG_STORE_TIMEOUT, list).await?;
-        let mut objects = within(LONG_STORE_TIMEOUT, store.list_changes()).await?;
-        let retain = self.backup.rules.retain;
-        let expired = expired_changes(&listed, &objects, base, self.place.retention, retain);
+        let read = async {
+            let depth = if self.place.retention.keeps_all() { Depth::Recent } else { Depth::All };
+            let survey = Survey::read(store, depth).await?;
+            let (writer, reach) =
+                (Writer::Following(base.place.timeline), Reach::Retention(base.id));
+            Ok((
+                Standing::read(self.backup.settings, self.place, &survey, writer, reach).await?,
+                survey,
+            ))
+        };
+        let (standing, survey) = within(LONG_STORE_TIMEOUT, read).await?;
+        // The audit reports it.
+        if survey.unreadable().is_some() {
+            return Ok(None);
+        }
+        let (permit, rules) = (standing.permit(&survey), standing.rules);
+        let is_partial = survey.is_partial
+            || rules.retention.keeps_all()
+                && standing.changes.partial.contains(&base.place.timeline);
+        let (mut listed, mut objects) = (survey.snapshots, standing.changes.objects);
+        // A note that can't be read may be of any cluster.
+        listed.retain(|it| {
+            matches!(it.note, NoteState::Unreadable(_)) || !permit.foreign.contains(&it.stored.name)
+        });
+        let retain = rules.continuous_retain.unwrap_or(self.backup.rules.retain);
+        let mut expired = expired_changes(&listed, &objects, base, rules.retention, retain);
+        expired.retain(|name| permit.covers(name.timeline) && !is_partial);
         objects.retain(|object| expired.binary_search(&object.name).is_err());
         let timelines = Timelines::new(&listed, &objects);
         let timeline = timelines.get(base.place.timeline);
@@ -112,7 +110,8 @@ impl Upkeep<'_> {
             Some(_) | None => Ok(()),
         };
         self.remove(expired).await.and(merged)?;
-        let ranges = timeline.map(StoredTimeline::restorable).unwrap_or_default();
+        let ranges =
+            timeline.filter(|_| !is_partial).map(StoredTimeline::restorable).unwrap_or_default();
         // Objects that are yet to be uploaded look like a gap before the new base.
         let range = ranges.iter().rfind(|range| range.first != base.place.record).or(ranges.last());
         Ok(range.map(|range| Cursor::after(base.place.timeline, range.first)))
@@ -158,16 +157,9 @@ impl Upkeep<'_> {
 
     /// Removes objects as long as the lock is held, and returns the first error. A legal hold on one doesn't keep the others.
     async fn remove(&self, names: Vec<ChangeName>) -> Result<(), StoreError> {
-        let remove = |name| async move {
-            // A directory never blocks, and uploads must go on.
-            tokio::task::yield_now().await;
-            if !self.lock.is_held() {
-                return Ok(());
-            }
-            within(STORE_TIMEOUT, self.place.store.remove_changes(name)).await
-        };
-        let results = stream::iter(names).map(remove).buffered(REMOVALS);
-        results.fold(Ok(()), |first, result| std::future::ready(first.and(result))).await
+        let remove = |at: usize| self.place.store.remove_changes(names[at]);
+        let errors = remove_all(names.len(), REMOVALS, &|| self.lock.is_held(), &remove).await;
+        errors.into_iter().next().map_or(Ok(()), Err)
     }
 }
 

@@ -67,6 +67,8 @@ struct State {
     denied_keys: &'static [&'static str],
     /// While history is enabled, snapshots have its keys.
     history: Option<Journal>,
+    /// The generation of the servers; without one they are of an earlier release.
+    generation: Option<u32>,
 }
 
 /// The simulated cluster.
@@ -94,6 +96,7 @@ impl Cluster {
             asked: Vec::new(),
             denied_keys: &[],
             history: None,
+            generation: None,
         };
         Self { state: Arc::new(Mutex::new(state)), news: Arc::default() }
     }
@@ -114,6 +117,10 @@ impl Cluster {
 
     pub(super) fn set_history(&self, history: Option<Journal>) {
         self.state().history = history;
+    }
+
+    pub(super) fn set_generation(&self, generation: u32) {
+        self.state().generation = Some(generation);
     }
 
     /// Reads or changes the history.
@@ -233,6 +240,11 @@ impl Cluster {
             if state.nodes[node].is_away {
                 return Err(io::Error::other("connection refused"));
             }
+        }
+        if let Some(generation) = self.state().generation.filter(|_| path == "/v1/agent/self") {
+            let stats = json!({"consul": {"generation": format!("{generation:08x}")}});
+            let own = json!({"Config": {"NodeName": node, "Datacenter": "dc1"}, "Stats": stats});
+            return Ok((200, 0, Answered::Text(own.to_string())));
         }
         if let Some(path) = path.strip_prefix("/v1/agent/") {
             let mut state = self.state();

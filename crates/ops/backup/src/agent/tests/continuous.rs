@@ -197,14 +197,15 @@ async fn uploads_need_no_leader_and_survive_the_local_agent() {
 #[tokio::test(start_paused = true)]
 async fn a_restarted_agent_continues_without_a_key_or_a_snapshot() {
     let store = Memory::new("shelf");
-    let (fixture, agent) = Fixture::with_backup(encrypted(&store)).await;
+    let settings = encrypted(&store);
+    let (fixture, agent) = Fixture::with_backup(settings.clone()).await;
     let before = fixture.write_slowly(2).await;
     agent.stop().await;
     // The servers forget the reports.
     fixture.write();
     fixture.cluster.journal(Journal::lose_record);
     let last = fixture.write_slowly(2).await;
-    let _agent = fixture.start(fixture.cluster.client("a"), 2, encrypted(&store));
+    let _agent = fixture.start(fixture.cluster.client("a"), 2, settings);
     sleep(2 * SECOND).await;
     assert_eq!(
         (store.ranges(), store.names().len()),
@@ -221,7 +222,8 @@ async fn credentials_for_uploads_suffice() {
     fixture.write_slowly(2).await;
     sleep(INTERVAL).await;
     assert_eq!((store.ranges(), store.names().len()), (vec![(2, 4), (4, 6)], 2));
-    assert_eq!(fixture.alarm().0, "passing");
+    let (status, text) = fixture.alarm();
+    assert!(status == "critical" && text.starts_with("shelf can't be listed"), "{text}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -11,10 +11,10 @@ use futures::stream::{self, StreamExt};
 use locks::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
-use crate::Name;
 use crate::history::ChangeName;
 use crate::sim::{Object, Objects};
-use crate::stores::{Content, Store, StoreError, StoredChanges, StoredSnapshot, Upload};
+use crate::stores::{Content, Inventory, Store, StoreError, StoredChanges, Upload};
+use crate::{Name, RecordName};
 
 /// A fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +50,8 @@ pub(crate) enum Fault {
     NoteRead,
     /// The credentials don't permit listing.
     ListDenied,
+    /// The credentials don't permit reading.
+    ReadDenied,
     /// The credentials don't permit writing.
     WriteDenied,
 }
@@ -62,6 +64,7 @@ struct State {
     published: Vec<(Name, Instant)>,
     removed: Vec<Name>,
     uploads_of_changes: usize,
+    listings_of_changes: usize,
     /// The number of uploads in progress.
     unfinished: usize,
     /// The content for [`Fault::Another`].
@@ -72,12 +75,13 @@ struct State {
 #[derive(Debug, Clone)]
 pub(crate) struct Memory {
     name: &'static str,
+    began: Instant,
     state: Arc<Mutex<State>>,
 }
 
 impl Memory {
     pub(crate) fn new(name: &'static str) -> Self {
-        Self { name, state: Arc::default() }
+        Self { name, began: Instant::now(), state: Arc::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -99,7 +103,22 @@ impl Memory {
     /// Adds an empty snapshot.
     pub(crate) fn put(&self, id: u64) {
         let name = Name { id, encrypted: false };
-        self.state().objects.snapshots.insert(name, object(Vec::new()));
+        self.state().objects.snapshots.insert(name, self.object(Vec::new()));
+    }
+
+    /// Adds an empty change object.
+    pub(crate) fn put_changes(&self, name: ChangeName) {
+        self.state().objects.changes.insert(name, self.object(Vec::new()));
+    }
+
+    /// Returns an object that is stored now, by a clock that is right.
+    fn object(&self, content: Vec<u8>) -> Object {
+        let now = Duration::from_nanos(super::BEGIN) + self.began.elapsed();
+        Object { content: content.into(), modified_at: SystemTime::UNIX_EPOCH + now }
+    }
+
+    pub(crate) fn listings_of_changes(&self) -> usize {
+        self.state().listings_of_changes
     }
 
     pub(crate) fn truncate(&self, name: Name) {
@@ -149,6 +168,8 @@ impl Memory {
 
     fn check(&self, fault: Fault, what: &str) -> Result<(), StoreError> {
         let is_denied = (fault == Fault::List && self.has(Fault::ListDenied))
+            || (matches!(fault, Fault::Read | Fault::NoteRead | Fault::ReadDenied)
+                && self.has(Fault::ReadDenied))
             || (matches!(fault, Fault::Begin | Fault::Note) && self.has(Fault::WriteDenied));
         if is_denied {
             let (action, reason) = (format!("cannot {what}"), "access denied".to_owned());
@@ -196,19 +217,34 @@ impl Memory {
     }
 }
 
-fn object(content: Vec<u8>) -> Object {
-    Object { content: content.into(), modified_at: SystemTime::UNIX_EPOCH }
-}
-
 impl Store for Memory {
     fn describe(&self) -> String {
         self.name.to_owned()
     }
 
-    fn list(&self) -> BoxFuture<'_, Result<Vec<StoredSnapshot>, StoreError>> {
+    fn inventory(&self) -> BoxFuture<'_, Result<Inventory, StoreError>> {
         Box::pin(async {
             self.check(Fault::List, "list")?;
-            Ok(self.state().objects.list())
+            Ok(self.state().objects.inventory())
+        })
+    }
+
+    fn append_record(
+        &self,
+        name: RecordName,
+        record: Bytes,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            self.check(Fault::Note, "write the record")?;
+            self.state().objects.append_record(name, record);
+            Ok(())
+        })
+    }
+
+    fn read_record(&self, name: RecordName) -> BoxFuture<'_, Result<Bytes, StoreError>> {
+        Box::pin(async move {
+            self.check(Fault::ReadDenied, "read the record")?;
+            self.state().objects.read_record(name)
         })
     }
 
@@ -251,10 +287,16 @@ impl Store for Memory {
         })
     }
 
-    fn list_changes(&self) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>> {
-        Box::pin(async {
+    fn list_changes_after(
+        &self,
+        after: Option<ChangeName>,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>> {
+        Box::pin(async move {
             self.check(Fault::List, "list")?;
-            Ok(self.state().objects.list_changes())
+            let mut state = self.state();
+            state.listings_of_changes += 1;
+            Ok(state.objects.list_changes(after, limit))
         })
     }
 
@@ -328,7 +370,7 @@ impl Upload for Writing {
             if self.store.has(Fault::SlowPublish) {
                 sleep(Duration::from_secs(60)).await;
             }
-            let content = object(std::mem::take(&mut self.content));
+            let content = self.store.object(std::mem::take(&mut self.content));
             let mut state = self.store.state();
             match self.target {
                 Target::Snapshot(name) => {

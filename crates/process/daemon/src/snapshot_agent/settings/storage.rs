@@ -3,8 +3,8 @@
 use std::path::{self, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use backup::Retention;
 use backup::stores::{Azure, AzureCloud, Gcs, S3, StoreSettings};
+use backup::{Defaulted, Retention};
 use config::field::{Text, Uint};
 use config::snapshot_agent::StorageKind;
 
@@ -21,6 +21,17 @@ impl<'a> Layers<'a> {
             daily: count(self.values.snapshot_retain_daily),
             weekly: count(self.values.snapshot_retain_weekly),
             monthly: count(self.values.snapshot_retain_monthly),
+        }
+    }
+
+    fn defaulted(&self) -> Defaulted {
+        Defaulted {
+            newest: !self.values.snapshot_retain.is_set(),
+            hourly: !self.values.snapshot_retain_hourly.is_set(),
+            daily: !self.values.snapshot_retain_daily.is_set(),
+            weekly: !self.values.snapshot_retain_weekly.is_set(),
+            monthly: !self.values.snapshot_retain_monthly.is_set(),
+            continuous: !self.values.continuous_retain.is_set(),
         }
     }
 
@@ -53,7 +64,7 @@ impl<'a> Layers<'a> {
             StorageKind::Azure => StoreSettings::Azure(self.azure()?),
             StorageKind::Google => StoreSettings::Gcs(self.google()),
         };
-        Ok(Some(Storage { destination, retention: self.retention() }))
+        Ok(Some(Storage { destination, retention: self.retention(), defaulted: self.defaulted() }))
     }
 
     pub(super) fn s3(&self) -> S3 {

@@ -104,8 +104,11 @@ fn defaults_are_those_of_the_original() {
     let storage = Storage {
         destination: StoreSettings::Local(".".into()),
         retention: Retention { newest: 30, ..Retention::default() },
+        defaulted: Defaulted::ALL,
     };
     assert_eq!(settings.destinations, [storage]);
+    let explicit = resolve(&["-retain=30"], "{}", &[]).unwrap().destinations[0].defaulted;
+    assert_eq!(explicit, Defaulted { newest: false, ..Defaulted::ALL });
     let settings = resolve(&["-deregister-after=0", "-interval=0", "-syslog"], "{}", &[]).unwrap();
     assert_eq!((settings.deregister_after, settings.interval), (None, None));
     assert_eq!(settings.syslog, Some(Facility::LOCAL0));

@@ -1,0 +1,136 @@
+//! Checks between snapshots that a destination still restores the last upload, and that no other cluster writes to it.
+
+use std::time::Duration;
+
+use client::Consistency;
+use model::history::Cursor;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::Backup;
+use super::board::{Lane, NewBase};
+use crate::agent::standing::{Reach, Standing, latest_alarm, unlisted_alarm};
+use crate::agent::take::{LONG_STORE_TIMEOUT, within};
+use crate::agent::{Destination, metrics};
+use crate::history::StoredTimeline;
+use crate::ownership::Writer;
+use crate::stores::StoreError;
+use crate::{Conflict, Depth, Survey};
+
+/// The time between audits while changes are uploaded.
+pub(super) const INTERVAL: Duration = Duration::from_secs(30);
+
+/// The time between audits of an idle cluster, whose requests would otherwise be nearly all audits.
+const IDLE_INTERVAL: Duration = Duration::from_secs(5 * 60);
+
+/// The audits of one destination.
+pub(super) struct Auditor<'a> {
+    backup: &'a Backup<'a>,
+    position: usize,
+    place: &'a Destination,
+    /// A new leader may be a copy, so it looks often at first.
+    began: Instant,
+    /// When the last conclusive audit was, and the last upload before it.
+    last: Option<(Instant, Cursor)>,
+}
+
+impl<'a> Auditor<'a> {
+    pub(super) fn new(backup: &'a Backup<'a>, position: usize) -> Self {
+        let place = &backup.settings.destinations[position];
+        Self { backup, position, place, began: Instant::now(), last: None }
+    }
+
+    fn lane<T>(&self, read: impl FnOnce(&Lane) -> T) -> T {
+        self.backup.board.get(|state| read(&state.lanes[self.position]))
+    }
+
+    /// Audits the destination if that is due. Returns whether it has found a gap.
+    pub(super) async fn tick(&mut self) -> bool {
+        let stored = self.lane(|lane| lane.first.and(lane.stored).filter(|_| !lane.wants_base));
+        let Some(stored) = stored else { return false };
+        let is_idle = self.began.elapsed() > IDLE_INTERVAL
+            && self.last.is_some_and(|(at, last)| last == stored && at.elapsed() < IDLE_INTERVAL);
+        if is_idle {
+            return false;
+        }
+        self.last = Some((Instant::now(), stored));
+        let audited = within(LONG_STORE_TIMEOUT, Box::pin(self.audit(stored))).await;
+        let (alarms, has_gap) = audited.unwrap_or_else(|error| {
+            // Credentials don't change by themselves.
+            self.last.take_if(|_| !matches!(error, StoreError::AccessDenied { .. }));
+            (vec![unlisted_alarm(self.place, &error)], false)
+        });
+        self.backup.board.set_alarms(self.position, alarms);
+        has_gap
+    }
+
+    /// Returns the alarms, and whether there is a gap.
+    async fn audit(&self, stored: Cursor) -> Result<(Vec<String>, bool), StoreError> {
+        let (Self { backup, place, .. }, timeline) = (self, stored.timeline);
+        let own = self.lane(|lane| lane.base);
+        let survey = Survey::read(&*place.store, Depth::Recent).await?;
+        let writer = Writer::Following(timeline);
+        let standing =
+            Standing::read(backup.settings, place, &survey, writer, Reach::Latest).await?;
+        let (timelines, branch) = (standing.timelines(&survey), standing.ownership.writer());
+        let mut alarms = Vec::from_iter(latest_alarm(place, &timelines, branch));
+        if matches!(timelines.conflict, Some(Conflict::Unreadable { .. })) {
+            return Ok((alarms, false));
+        }
+        if survey.is_behind(&standing.ownership, &standing.changes) && self.runs(timeline).await {
+            alarms.extend(standing.record(place, &survey, backup.rng.instance_id()).await);
+        }
+        let newest = timelines.all.iter().rfind(|it| it.all_bases().next().is_some());
+        match timelines.get(timeline).filter(|it| it.all_bases().next().is_some()) {
+            // Its bases are older than the notes that were read, or their notes can't be read.
+            None if survey.is_partial || !timelines.unreadable.is_empty() => self.want_base(),
+            found if !found.is_some_and(|found| restores(found, stored, own)) => {
+                self.report_gap();
+                return Ok((alarms, true));
+            }
+            // `latest` would select the timeline of a copy.
+            _ if alarms.is_empty()
+                && newest.is_some_and(|newest| newest.id != timeline)
+                && self.runs(timeline).await =>
+            {
+                self.want_base();
+            }
+            _ => {}
+        }
+        Ok((alarms, false))
+    }
+
+    /// Returns whether the cluster has a leader and this timeline. An agent can outlive its cluster.
+    async fn runs(&self, timeline: Uuid) -> bool {
+        let status = self.backup.source.status(Consistency::Consistent).await;
+        status.is_ok_and(|(current, _)| current.id == timeline)
+    }
+
+    fn want_base(&self) {
+        self.backup.board.update(|state| state.lanes[self.position].wants_base = true);
+    }
+
+    fn report_gap(&self) {
+        let gap = "a snapshot or changes that were uploaded are missing from it".to_owned();
+        tracing::error!(
+            "The continuous backup in {} has a gap: {gap}",
+            self.place.store.describe()
+        );
+        metrics::GAPS.increment(1);
+        self.backup.board.update(|state| {
+            let lane = &mut state.lanes[self.position];
+            (lane.gap, lane.wants_base) = (Some((Instant::now(), gap)), true);
+        });
+    }
+}
+
+/// Returns whether a base leads to the last upload. This instance's own counts also if it could not be read back.
+fn restores(timeline: &StoredTimeline, stored: Cursor, own: Option<NewBase>) -> bool {
+    let unverified = timeline
+        .failed_bases
+        .iter()
+        .filter(|base| own.is_some_and(|own| own.id == base.name.id && !own.is_verified));
+    let ends = unverified.map(|base| timeline.complete_until(base.summary.index));
+    let verified = timeline.restorable().pop().map(|range| range.last);
+    ends.chain(verified).any(|last| last >= stored.record.index)
+}

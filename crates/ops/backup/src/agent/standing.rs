@@ -1,0 +1,134 @@
+//! This cluster's standing at a destination: whether it owns the store, which rules apply, and what is wrong.
+
+use std::time::Duration;
+
+use model::history::Origin;
+
+use super::take::{STORE_TIMEOUT, within};
+use super::{Destination, Settings};
+use crate::aging::cutoff;
+use crate::history::{Changes, PAGE, Timelines};
+use crate::ownership::{Ownership, Permit, Writer};
+use crate::stores::StoreError;
+use crate::{Branch, Conflict, Rules, Survey};
+
+/// How many of the oldest change objects are listed for their expiry. Merging leaves one for each snapshot.
+const EXPIRING_MAX: usize = 10 * PAGE;
+
+/// Which change objects are listed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    /// Those that the latest point needs.
+    Latest,
+    /// Those within the retention, and those since the base before the snapshot with this id.
+    Retention(u64),
+}
+
+/// What a writer concludes from a [`Survey`].
+pub(super) struct Standing {
+    pub(super) changes: Changes,
+    pub(super) ownership: Ownership,
+    /// The explicit settings, and the store's recorded rules in place of defaults.
+    pub(super) rules: Rules,
+}
+
+/// Returns the rules of the settings for a destination.
+pub(super) fn configured_rules(settings: &Settings, place: &Destination) -> Rules {
+    let continuous_retain = settings.continuous.map(|rules| rules.retain);
+    Rules { retention: place.retention, interval: settings.interval, continuous_retain }
+}
+
+/// Returns the recipients as notes and records have them.
+pub(super) fn recipients(settings: &Settings) -> Vec<String> {
+    settings.recipients.iter().map(ToString::to_string).collect()
+}
+
+impl Standing {
+    /// Lists the changes, and finds the writer's branch.
+    pub(super) async fn read(
+        settings: &Settings,
+        place: &Destination,
+        survey: &Survey,
+        writer: Writer,
+        reach: Reach,
+    ) -> Result<Self, StoreError> {
+        let recorded = survey.ownership(&Changes::default(), Some(writer)).rules();
+        let rules = configured_rules(settings, place).over(recorded, place.defaulted);
+        let (since, head) = match reach {
+            Reach::Latest => (u64::MAX, PAGE),
+            Reach::Retention(id) if rules.retention.keeps_all() => (id, PAGE),
+            Reach::Retention(id) => {
+                let retain = rules.continuous_retain.unwrap_or(Duration::MAX);
+                (cutoff(&survey.snapshots, retain).min(id), EXPIRING_MAX)
+            }
+        };
+        let changes = survey.changes_since(&*place.store, since, head).await?;
+        let mut ownership = survey.ownership(&changes, Some(writer));
+        ownership.set_settings(rules, recipients(settings));
+        Ok(Self { changes, ownership, rules })
+    }
+
+    pub(super) fn permit(&self, survey: &Survey) -> Permit {
+        self.ownership.permit(&survey.snapshots, self.rules)
+    }
+
+    pub(super) fn timelines(&self, survey: &Survey) -> Timelines {
+        Timelines::of(survey, &self.changes, &self.ownership)
+    }
+
+    /// Appends an owner record if the store's is outdated. Returns the alarm if that fails.
+    pub(super) async fn record(
+        &self,
+        place: &Destination,
+        survey: &Survey,
+        random: u64,
+    ) -> Option<String> {
+        let append = survey.append(&*place.store, &self.ownership, &self.changes, random);
+        let error = within(STORE_TIMEOUT, append).await.err()?;
+        Some(format!("{}: its owner and rules can't be recorded: {error}", place.store.describe()))
+    }
+}
+
+/// Returns the alarm for a destination that can't be listed.
+pub(super) fn unlisted_alarm(place: &Destination, error: &StoreError) -> String {
+    let store = place.store.describe();
+    format!(
+        "{store} can't be listed, so what it can restore is unknown and nothing is removed: {error}"
+    )
+}
+
+/// Returns the alarm for a destination in which `latest` selects nothing. `own` is this cluster's branch.
+pub(super) fn conflict_alarm(
+    place: &Destination,
+    conflict: &Conflict,
+    own: Option<Branch>,
+) -> String {
+    let (store, arguments) = (place.store.describe(), &place.arguments);
+    let own = own.map_or_else(String::new, |own| format!("; this cluster is generation {own}"));
+    match conflict {
+        Conflict::Unreadable { .. } => format!("{store}: {conflict}; nothing is removed"),
+        Conflict::Rivals { .. } | Conflict::Timelines(..) => format!(
+            "{store}: {conflict}{own}. A restore of the latest point is refused. Give each cluster a store of its own, \
+             then run 'consul snapshot release -owner=GENERATION {arguments}' for the one that stays"
+        ),
+    }
+}
+
+/// Returns the alarm if a restore of the latest point would be refused.
+pub(super) fn latest_alarm(
+    place: &Destination,
+    timelines: &Timelines,
+    own: Option<Branch>,
+) -> Option<String> {
+    if let Some(conflict) = &timelines.conflict {
+        return Some(conflict_alarm(place, conflict, own));
+    }
+    let newest = timelines.all.last().filter(|it| it.origin == Some(Origin::Bootstrap))?;
+    let owner = newest.branch.filter(|_| timelines.may_be_replacement())?;
+    Some(format!(
+        "{} has the backup of an earlier cluster, and this one is new, so a restore of the latest point is refused. Restore \
+         that backup, or run 'consul snapshot release -owner={owner} {}' to go on without it",
+        place.store.describe(),
+        place.arguments
+    ))
+}

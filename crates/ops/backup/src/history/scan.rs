@@ -1,0 +1,101 @@
+//! Lists the change objects from an index on, with a number of requests that doesn't grow with the objects before it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::Index;
+use uuid::Uuid;
+
+use super::ChangeName;
+use crate::stores::{Store, StoreError, StoredChanges, check_changes_count};
+
+/// The number of names that S3 and Google Cloud Storage return for a request
+/// (<https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListObjectsV2.html>).
+pub(crate) const PAGE: usize = 1_000;
+
+/// How many objects before an index are listed too. Names sort by their first index, so one of these reaches across it.
+const LOOK_BACK: usize = 16;
+
+/// The change objects of a store, possibly without older ones.
+#[derive(Debug, Clone, Default)]
+pub struct Changes {
+    /// The objects, by name.
+    pub(crate) objects: Vec<StoredChanges>,
+    /// The timelines of which some were left out.
+    pub(crate) partial: BTreeSet<Uuid>,
+}
+
+impl Changes {
+    /// Lists all change objects.
+    ///
+    /// # Errors
+    /// If the store can't be listed.
+    pub async fn all(store: &dyn Store) -> Result<Self, StoreError> {
+        Ok(Self { objects: store.list_changes().await?, partial: BTreeSet::new() })
+    }
+
+    /// Lists the first `head` objects, and those of each timeline from its index in `needed` on.
+    pub(crate) async fn since(
+        store: &dyn Store,
+        needed: &BTreeMap<Uuid, Index>,
+        head: usize,
+    ) -> Result<Self, StoreError> {
+        let (mut objects, mut partial, mut met) =
+            (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+        let (mut page, mut limit) = (store.list_changes_after(None, head).await?, head);
+        loop {
+            objects.extend(page.iter().map(|object| (object.name, *object)));
+            check_changes_count(store, objects.len())?;
+            let Some(last) = page.last().filter(|_| page.len() >= limit).map(|it| it.name) else {
+                return Ok(Self { objects: objects.into_values().collect(), partial });
+            };
+            let is_first = met.insert(last.timeline);
+            limit = PAGE;
+            page = match needed.get(&last.timeline) {
+                Some(&index) if is_first && last.after < index => {
+                    let (from, page) = seek(store, last.timeline, last.after, index).await?;
+                    partial.extend((from > last.after).then_some(last.timeline));
+                    page
+                }
+                // Nothing can be restored from a timeline without a base.
+                None if !is_first => {
+                    partial.insert(last.timeline);
+                    store
+                        .list_changes_after(Some(position(last.timeline, Index::MAX)), PAGE)
+                        .await?
+                }
+                Some(_) | None => store.list_changes_after(Some(last), PAGE).await?,
+            };
+        }
+    }
+}
+
+/// Returns a name that sorts before those of the objects that begin at this index.
+fn position(timeline: Uuid, after: Index) -> ChangeName {
+    ChangeName { timeline, after, last: 0, encrypted: false }
+}
+
+/// Returns the page of objects that begins shortly before `index`, but not below `low`, and the index at which it begins.
+///
+/// It steps back ever further while it finds too few objects, and bisects once it has found too many.
+pub(super) async fn seek(
+    store: &dyn Store,
+    timeline: Uuid,
+    mut low: Index,
+    index: Index,
+) -> Result<(Index, Vec<StoredChanges>), StoreError> {
+    let (mut high, mut step) = (index, 4 * LOOK_BACK as Index);
+    loop {
+        let is_near = high.saturating_sub(low) <= LOOK_BACK as Index;
+        let from = if is_near { low } else { high.saturating_sub(step).max(low.midpoint(high)) };
+        let page = store.list_changes_after(Some(position(timeline, from)), PAGE).await?;
+        let before =
+            page.partition_point(|it| it.name.timeline == timeline && it.name.after <= index);
+        if is_near || (LOOK_BACK..PAGE).contains(&before) {
+            return Ok((from, page));
+        } else if before < LOOK_BACK {
+            (high, step) = (from, step.saturating_mul(16));
+        } else {
+            low = page[PAGE - LOOK_BACK].name.after.max(from);
+        }
+    }
+}
