@@ -61,7 +61,7 @@ pub(crate) struct Agent {
     pub(crate) cluster: Cluster,
     /// The level of the release that it stands for.
     pub(crate) level: rpc::FeatureLevel,
-    gossip: Option<Gossip>,
+    pub(crate) gossip: Option<Gossip>,
     /// The agent's tasks. Dropping the set aborts them.
     tasks: JoinSet<()>,
 }

@@ -24,7 +24,7 @@ pub(crate) use logs::listen;
 pub(crate) use machine::Host;
 pub(crate) use recorder::Recorder;
 pub use scenario::{BackupsReport, run_backups};
-pub(crate) use store::{Health, Removal, SimStore};
+pub(crate) use store::{Access, BaseRemoval, Health, Removal, SimStore};
 pub(crate) use supervisor::{AgentSettings, ProcessFaults, Supervisor};
 
 /// The key that snapshot agents lock.

@@ -3,13 +3,14 @@
 //! `truth.rs` is the observer. It keeps the state after every log entry, and derives from two states what the record
 //! between them must be; `rows.rs` reads a state for it. Neither uses the code that records or stores history.
 //!
-//! `writers.rs` and `admin.rs` are the workload, `disasters.rs` has the faults that only this scenario has, and
+//! `writers.rs` and `admin.rs` are the workload, `disasters.rs` has the faults that only this scenario has, one of them in `copy.rs`, and
 //! `scenario.rs` drives a run. The checkers are `stores.rs` and `past.rs` for earlier states, `audit.rs` for what each
 //! server has, `feed.rs` for consumers, and `shown.rs` for single changes. `caller.rs` checks the author of each write.
 
 mod admin;
 mod audit;
 mod caller;
+mod copy;
 mod disasters;
 mod feed;
 mod past;

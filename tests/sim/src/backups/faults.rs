@@ -5,16 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::{
-    Client, Config, DeleteCondition, KvPut, PutCondition, QueryOptions, RestoreOptions,
-    WriteOptions,
+    Client, DeleteCondition, KvPut, PutCondition, QueryOptions, RestoreOptions, WriteOptions,
 };
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::LOCK_KEY;
-use super::machine::{Host, Loopback};
-use super::process::Process;
+use super::machine::Host;
 use super::recorder::Recorder;
 use super::store::{Health, SimStore};
 use crate::archive;
@@ -70,13 +68,7 @@ pub(super) struct ExternalClient {
 impl ExternalClient {
     /// Creates a client of a random machine's agent.
     fn client(&mut self) -> Result<Client, client::Error> {
-        let host = &self.hosts[self.rng.random_range(0..self.hosts.len())];
-        let loopback = Loopback {
-            host: Arc::clone(host),
-            process: Process::new(0, host.machine.slot),
-            recorder: None,
-        };
-        Client::with_transport(loopback, Config::default())
+        self.hosts[self.rng.random_range(0..self.hosts.len())].client()
     }
 
     /// Injects faults of these kinds until the fault-free period starts.

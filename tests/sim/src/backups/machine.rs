@@ -4,6 +4,7 @@
 //! Only the sockets are left out. The real client calls the real `/v1` handlers, which reach the
 //! servers over the simulated network.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use agent::{
     Parts, Sections, Settings,
 };
 use bytes::Bytes;
-use client::{Body, Pieces, Request, Response, Transport};
+use client::{Body, Client, Config, Pieces, Request, Response, Transport};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use http::{HeaderName, HeaderValue};
@@ -66,11 +67,12 @@ impl Host {
         let settings = Settings::default();
         let (control, requests) = mpsc::channel::<ControlRequest>(1);
         drop(requests);
+        let gossip = agent.gossip.clone();
         let parts = Parts {
             membership: Box::new(SingleMember(identity.member(&settings))),
             log_buffer: LogBuffer::default(),
             control,
-            stats: Box::new(Sections::new),
+            stats: Box::new(move || gossip.as_ref().map(stats).unwrap_or_default()),
             metrics: Box::new(MetricsSnapshot::default),
             local: agent.local.clone(),
             acl: AclResolver::unenforced(),
@@ -86,6 +88,13 @@ impl Host {
         Ok(())
     }
 
+    /// Returns a client of the Consul agent, whose calls are not recorded.
+    pub(crate) fn client(self: &Arc<Self>) -> Result<Client, client::Error> {
+        let process = Process::new(0, self.machine.slot);
+        let loopback = Loopback { host: Arc::clone(self), process, recorder: None };
+        Client::with_transport(loopback, Config::default())
+    }
+
     /// Kills the Consul agent.
     pub(crate) fn kill(&self) {
         if let Some(Running { agent, endpoint }) = self.running(Option::take) {
@@ -97,6 +106,16 @@ impl Host {
     fn endpoint(&self) -> Option<HttpApi> {
         self.running(|running| running.as_ref().map(|running| running.endpoint.clone()))
     }
+}
+
+/// Returns the one statistic that the snapshot agent reads: the generation of the alive servers, or `-` unless they have one.
+fn stats(gossip: &gossip::Gossip) -> Sections {
+    let members = gossip.members();
+    let alive = members.iter().filter(|member| member.status == gossip::Status::Alive);
+    let ids: BTreeSet<&str> =
+        alive.filter_map(|it| Some(it.tags.get("_gen")?.split_once('.')?.0)).collect();
+    let id = ids.first().filter(|_| ids.len() == 1).copied().unwrap_or("-");
+    Sections::from([("consul".to_owned(), [("generation".to_owned(), id.to_owned())].into())])
 }
 
 /// A membership stub. The snapshot agent does not use the member list.

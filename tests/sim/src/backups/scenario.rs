@@ -158,6 +158,7 @@ async fn run_scenario(mut sim: Simulation) -> Result<BackupsReport, Violation> {
             settings: settings.clone(),
             process_faults,
             quiet_max_ms: 40_000,
+            offset_max_ms: 600_000,
             world: world.clone(),
             recorder: recorder.clone(),
             rng: split(&mut sim.rng),

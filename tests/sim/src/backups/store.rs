@@ -1,4 +1,4 @@
-//! A simulated object store that can be slow, refuse calls, hang, lose responses, fill up or
+//! A simulated object store that can be slow, refuse or deny calls, hang, lose responses, fill up or
 //! truncate reads.
 
 use std::fmt;
@@ -40,6 +40,16 @@ pub(crate) enum Health {
     Full(usize),
     /// Reads return truncated content.
     Truncates,
+    /// The credentials lack one permission.
+    Denies(Access),
+}
+
+/// A permission that credentials may lack while uploads go on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    List,
+    Read,
+    Remove,
 }
 
 /// The Unix time at which a run starts, on an accurate clock.
@@ -63,6 +73,13 @@ struct State {
     /// Snapshots published since the last `take_fresh`.
     fresh: Vec<(Name, Bytes)>,
     removals: Vec<Removal>,
+    base_removals: Vec<BaseRemoval>,
+}
+
+/// The removal of a snapshot, and what the store had before.
+pub(crate) struct BaseRemoval {
+    pub(crate) name: Name,
+    pub(crate) before: Objects,
 }
 
 /// The removal of a change object, and what the store had afterwards.
@@ -95,6 +112,7 @@ impl SimStore {
                 objects: Objects::default(),
                 fresh: Vec::new(),
                 removals: Vec::new(),
+                base_removals: Vec::new(),
             }),
             recovered: Notify::new(),
             recorder,
@@ -127,12 +145,27 @@ impl SimStore {
         std::mem::take(&mut self.state().removals)
     }
 
+    /// Takes the removals of snapshots since the previous call.
+    pub(crate) fn take_base_removals(&self) -> Vec<BaseRemoval> {
+        std::mem::take(&mut self.state().base_removals)
+    }
+
+    /// Returns the time since 1970 by the store's clock, which is right.
+    pub(crate) fn now(&self) -> Duration {
+        EPOCH + Duration::from_nanos(self.recorder.now())
+    }
+
+    /// Returns a handle for an operator, or for another cluster.
+    pub(crate) fn open_outside(self: &Arc<Self>) -> Arc<dyn Store> {
+        self.open(&Process::new(0, 0))
+    }
+
     /// Returns a store without faults that has what this one has at the moment.
     pub(crate) fn copy(&self) -> Arc<dyn Store> {
         let state = self.state();
         let copy = Arc::new(Self::new(self.number, state.rng.clone(), self.recorder.clone()));
         copy.state().objects.clone_from(&state.objects);
-        copy.open(&Process::new(0, 0))
+        copy.open_outside()
     }
 
     /// Returns a process's handle to the store.
@@ -165,6 +198,7 @@ impl SimStore {
                 | Health::Slow(_)
                 | Health::Hangs
                 | Health::Full(_)
+                | Health::Denies(_)
                 | Health::Truncates => Outcome::Done,
             };
             (rng.random_range(1..=longest), outcome)
@@ -216,6 +250,22 @@ impl fmt::Debug for StoreHandle {
 }
 
 impl StoreHandle {
+    /// Makes a call if the credentials permit it.
+    fn with<'a, T: Send + 'a>(
+        &'a self,
+        access: Access,
+        call: impl Future<Output = Result<T, StoreError>> + Send + 'a,
+    ) -> BoxFuture<'a, Result<T, StoreError>> {
+        Box::pin(async move {
+            if self.store.state().health != Health::Denies(access) {
+                return call.await;
+            }
+            self.call("reach", |_| ()).await?;
+            let action = format!("no {access:?} in {self:?}");
+            Err(StoreError::AccessDenied { action, reason: "access denied".to_owned() })
+        })
+    }
+
     /// Makes a call without recording it.
     async fn call<T: Send + 'static>(
         &self,
@@ -291,7 +341,7 @@ impl Store for StoreHandle {
 
     fn inventory(&self) -> BoxFuture<'_, Result<Inventory, StoreError>> {
         let kind = EventKind::Lists { store: self.store.number, names: Vec::new() };
-        self.recorded_call("list", kind, |store, call| {
+        let list = self.recorded_call("list", kind, |store, call| {
             let all = store.state().objects.inventory();
             store.recorder.update_call(call, |kind| {
                 if let EventKind::Lists { names, .. } = kind {
@@ -299,8 +349,8 @@ impl Store for StoreHandle {
                 }
             });
             all
-        })
-        .boxed()
+        });
+        self.with(Access::List, list)
     }
 
     fn append_record(
@@ -317,7 +367,7 @@ impl Store for StoreHandle {
     fn read_record(&self, name: RecordName) -> BoxFuture<'_, Result<Bytes, StoreError>> {
         let read =
             self.call("read a record from", move |store| store.state().objects.read_record(name));
-        async { read.await? }.boxed()
+        self.with(Access::Read, async { read.await? })
     }
 
     fn begin_upload(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>> {
@@ -325,7 +375,10 @@ impl Store for StoreHandle {
     }
 
     fn get(&self, name: Name) -> BoxFuture<'_, Result<Content, StoreError>> {
-        self.read(name.to_string(), move |state| state.objects.snapshots.get(&name)).boxed()
+        self.with(
+            Access::Read,
+            self.read(name.to_string(), move |state| state.objects.snapshots.get(&name)),
+        )
     }
 
     fn write_note(&self, name: Name, note: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
@@ -339,22 +392,27 @@ impl Store for StoreHandle {
     }
 
     fn read_note(&self, name: Name) -> BoxFuture<'_, Result<Option<Bytes>, StoreError>> {
-        self.call("read a note from", move |store| store.state().objects.notes.get(&name).cloned())
-            .boxed()
+        let read = self
+            .call("read a note from", move |store| store.state().objects.notes.get(&name).cloned());
+        self.with(Access::Read, read)
     }
 
     fn remove(&self, name: Name) -> BoxFuture<'_, Result<(), StoreError>> {
         let kind = EventKind::Removes { store: self.store.number, name, gone: None };
-        self.recorded_call("remove from", kind, move |store, call| {
-            store.state().objects.remove(name);
+        let remove = self.recorded_call("remove from", kind, move |store, call| {
+            let mut state = store.state();
+            let before = state.objects.clone();
+            state.base_removals.push(BaseRemoval { name, before });
+            state.objects.remove(name);
+            drop(state);
             let now = store.recorder.now();
             store.recorder.update_call(call, |kind| {
                 if let EventKind::Removes { gone, .. } = kind {
                     *gone = Some(now);
                 }
             });
-        })
-        .boxed()
+        });
+        self.with(Access::Remove, remove)
     }
 
     fn list_changes_after(
@@ -363,7 +421,7 @@ impl Store for StoreHandle {
         limit: usize,
     ) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>> {
         let list = move |store: &SimStore| store.state().objects.list_changes(after, limit);
-        self.call("list the changes of", list).boxed()
+        self.with(Access::List, self.call("list the changes of", list))
     }
 
     fn begin_changes(
@@ -374,19 +432,22 @@ impl Store for StoreHandle {
     }
 
     fn get_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<Content, StoreError>> {
-        self.read(name.to_string(), move |state| state.objects.changes.get(&name)).boxed()
+        self.with(
+            Access::Read,
+            self.read(name.to_string(), move |state| state.objects.changes.get(&name)),
+        )
     }
 
     fn remove_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.call("remove changes from", move |store| {
+        let remove = self.call("remove changes from", move |store| {
             let mut state = store.state();
             if state.objects.changes.remove(&name).is_some() {
                 let left = state.objects.changes.keys().copied().collect();
                 let notes = state.objects.notes.values().cloned().collect();
                 state.removals.push(Removal { name, left, notes });
             }
-        })
-        .boxed()
+        });
+        self.with(Access::Remove, remove)
     }
 }
 
@@ -425,6 +486,7 @@ impl Upload for SimUpload {
                 | Health::Hangs
                 | Health::Flaky
                 | Health::Full(_)
+                | Health::Denies(_)
                 | Health::Truncates => Ok(()),
             }
         }

@@ -62,6 +62,8 @@ pub(crate) struct Supervisor {
     pub(crate) process_faults: ProcessFaults,
     /// The longest time between two chances of a fault, in milliseconds.
     pub(crate) quiet_max_ms: u64,
+    /// The largest error of the clock, in milliseconds.
+    pub(crate) offset_max_ms: i64,
     pub(crate) world: World,
     pub(crate) recorder: Recorder,
     pub(crate) rng: ChaCha8Rng,
@@ -199,7 +201,7 @@ impl Supervisor {
                     self.recorder.record_fault(from);
                 }
                 6 | 7 if self.process_faults.clocks => {
-                    let offset = self.rng.random_range(-600_000..600_000);
+                    let offset = self.rng.random_range(-self.offset_max_ms..self.offset_max_ms);
                     self.offset_ms.store(offset, Ordering::Relaxed);
                 }
                 _ => {}

@@ -7,13 +7,15 @@ use std::time::Duration;
 use consensus::Disk;
 use consensus::sim::DiskFault;
 use futures::future::join_all;
+use model::history::RecordId;
 use rand::RngExt;
 use tokio::time::{sleep, timeout};
 
 use super::caller::Caller;
+use super::copy;
 use super::stores::Contents;
 use super::truth::Run;
-use crate::backups::{Health, SimStore};
+use crate::backups::{Access, Health, SimStore};
 use crate::check::Violation;
 use crate::cluster::Cluster;
 use crate::world::within;
@@ -29,7 +31,9 @@ pub(super) enum Disaster {
     DamagedJournal,
     /// The leader's wall clock jumps.
     LeaderClock,
-    /// A store is slow, silent, full or unreliable.
+    /// A copy of the cluster saves to one of its stores.
+    SharedStore,
+    /// A store is slow, silent, full or unreliable, or denies an operation.
     UnreliableStore,
     /// One server, which may be behind, continues alone with `peers.json`.
     PeersFile,
@@ -38,11 +42,12 @@ pub(super) enum Disaster {
 }
 
 /// The disasters with the probability that a run has them.
-pub(super) const DISASTERS: [(Disaster, f64); 7] = [
+pub(super) const DISASTERS: [(Disaster, f64); 8] = [
     (Disaster::PowerFailure, 0.5),
     (Disaster::JournalDisk, 0.4),
     (Disaster::DamagedJournal, 0.4),
     (Disaster::LeaderClock, 0.3),
+    (Disaster::SharedStore, 0.35),
     (Disaster::UnreliableStore, 0.7),
     (Disaster::PeersFile, 0.25),
     (Disaster::Rebuild, 0.15),
@@ -69,6 +74,7 @@ impl Saboteur<'_> {
                 let slot = self.run.world.leader().map_or(slot, |leader| leader.slot);
                 self.cluster.slots[slot].wall.jump(self.cluster.rng.random_range(-20_000..20_000));
             }
+            Disaster::SharedStore => self.share_store().await?,
             Disaster::UnreliableStore => self.break_store(),
             Disaster::PeersFile => self.recover_alone(slot).await?,
             Disaster::Rebuild => self.rebuild().await?,
@@ -149,7 +155,10 @@ impl Saboteur<'_> {
     fn break_store(&mut self) {
         let rng = &mut self.cluster.rng;
         let store = &self.stores[rng.random_range(0..self.stores.len())];
-        store.set_health(match rng.random_range(0..8) {
+        store.set_health(match rng.random_range(0..11) {
+            8 => Health::Denies(Access::List),
+            9 => Health::Denies(Access::Read),
+            10 => Health::Denies(Access::Remove),
             0 => Health::Refuses,
             1 => Health::Hangs,
             2 => Health::Full(rng.random_range(0..4_000)),
@@ -203,14 +212,27 @@ impl Saboteur<'_> {
         self.converge().await
     }
 
+    /// Returns the last point of the cluster in a store, and the archive that restores it.
+    async fn last_point(&self, store: &SimStore) -> Result<Option<(RecordId, Vec<u8>)>, Violation> {
+        let contents = Contents::read(self.run, store).await?;
+        let Some((timeline, _, last)) = contents.claims().pop() else { return Ok(None) };
+        let Some(built) = contents.build(timeline, last).await? else { return Ok(None) };
+        let (now_ms, mut archive) =
+            (u64::try_from(store.now().as_millis()).unwrap_or(0), Vec::new());
+        let written = built.write_for_restore(now_ms, &mut archive);
+        written.map_err(|error| Violation::new("a point can be written", error.to_string()))?;
+        Ok(Some((built.point, archive)))
+    }
+
+    async fn share_store(&mut self) -> Result<(), Violation> {
+        let store = &self.stores[self.cluster.rng.random_range(0..self.stores.len())];
+        let Some((point, archive)) = self.last_point(store).await? else { return Ok(()) };
+        copy::save(store, archive.into(), point, self.cluster.rng.random()).await
+    }
+
     async fn rebuild(&mut self) -> Result<(), Violation> {
-        let contents = Contents::read(self.run, &self.stores[0]).await?;
-        let Some((timeline, _, last)) = contents.claims().pop() else { return Ok(()) };
-        let Some(built) = contents.build(timeline, last).await? else { return Ok(()) };
-        let (property, mut archive) = ("a lost cluster is restored from its store", Vec::new());
-        built
-            .write_for_restore(built.point.time_ms, &mut archive)
-            .map_err(|it| Violation::new(property, it.to_string()))?;
+        let Some((_, archive)) = self.last_point(&self.stores[0]).await? else { return Ok(()) };
+        let property = "a lost cluster is restored from its store";
         for slot in 0..self.cluster.slots.len() {
             self.cluster.crash(slot, true).await;
             self.cluster.wipe(slot);

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::Retention;
 use backup::agent::Continuous;
+use backup::history::{At, Changes};
+use backup::{Depth, Retention, Survey};
 use consensus::Disk;
 use model::history::Image;
-use model::{AclOp, Command, KvVerb, Privileges, Text, Token, TokenId, Uuid};
+use model::{AclOp, Command, Index, KvVerb, Privileges, Text, Token, TokenId, Uuid};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::task::JoinSet;
@@ -82,7 +83,7 @@ async fn run_scenario(mut sim: Simulation) -> Result<HistoryReport, Violation> {
         let clients = Box::pin(scenario.start_clients()).await?;
         let hosts = Box::pin(scenario.start_snapshot_agents(&mut tasks, &recorder)).await?;
         Box::pin(scenario.inject_faults()).await?;
-        Box::pin(scenario.check_end(clients)).await.map(|()| hosts)
+        Box::pin(scenario.check_end(clients, &hosts)).await.map(|()| hosts)
     };
     let outcome = outcome.await;
     let Scenario { sim, run, .. } = scenario;
@@ -184,9 +185,11 @@ impl Scenario {
             token: MASTER_TOKEN,
         };
         let [kills, shutdowns, suspensions, hosts, clocks] =
-            [0.3, 0.3, 0.3, 0.2, 0.2].map(|probability| rng.random_bool(probability));
+            [0.3, 0.3, 0.3, 0.2, 0.5].map(|probability| rng.random_bool(probability));
         let process_faults = ProcessFaults { kills, shutdowns, suspensions, hosts, clocks };
         world.record("plan", || format!("{settings:?}, {process_faults:?}, {:?}", cluster.history));
+        // Ten minutes, or far more than the retention.
+        let offset_max_ms = if rng.random_bool(0.3) { 600_000 } else { 400 * 86_400_000 };
         let mut hosts = Vec::new();
         for slot in AGENT_SLOTS {
             let host = Arc::new(Host::new(Machine {
@@ -204,6 +207,7 @@ impl Scenario {
                 settings: settings.clone(),
                 process_faults,
                 quiet_max_ms: 12_000,
+                offset_max_ms,
                 world: world.clone(),
                 recorder: recorder.clone(),
                 rng: ChaCha8Rng::seed_from_u64(rng.random()),
@@ -247,7 +251,11 @@ impl Scenario {
     }
 
     /// Checks what must hold some time after the last fault.
-    async fn check_end(&mut self, mut clients: JoinSet<()>) -> Result<(), Violation> {
+    async fn check_end(
+        &mut self,
+        mut clients: JoinSet<()>,
+        hosts: &[Arc<Host>],
+    ) -> Result<(), Violation> {
         let ended = async {
             while let Some(ended) = clients.join_next().await {
                 ended.map_err(|error| Violation::new("clients do not panic", error.to_string()))?;
@@ -266,7 +274,69 @@ impl Scenario {
         for store in self.stores.clone() {
             self.check_store(&store, written.unwrap_or_default()).await?;
         }
+        let index = self.run.truth(|truth| truth.steps[written.unwrap_or_default()].index);
+        Box::pin(self.check_verdict(hosts, index)).await?;
+        for store in self.stores.clone() {
+            Box::pin(self.check_choice(&store, index)).await?;
+            check_removals(&self.run, &store)?;
+        }
         Ok(())
+    }
+
+    fn timeline(&self) -> Uuid {
+        self.run.truth(|truth| truth.steps[truth.newest()].timeline_id()).unwrap_or_default()
+    }
+
+    /// Returns why `latest` doesn't restore the cluster from a store up to this index.
+    async fn restores_latest(&self, store: &SimStore, index: Index) -> Result<(), String> {
+        let restored = async {
+            Contents::read(&self.run, store).await?.restores_latest(self.timeline(), index).await
+        };
+        self.run.report(restored.await).unwrap_or(Ok(()))
+    }
+
+    /// Checks that the check of continuous backup doesn't go on passing while a store can't restore its latest point.
+    async fn check_verdict(&self, hosts: &[Arc<Host>], index: Index) -> Result<(), Violation> {
+        let property = "whenever the verdict is good, the latest point restores";
+        // An agent notices another cluster with its next snapshot or audit.
+        within(35, property, async || {
+            let mut statuses = Vec::new();
+            for client in hosts.iter().filter_map(|host| host.client().ok()) {
+                let checks = client.agent_checks().await.unwrap_or_default().into_values();
+                statuses.extend(
+                    checks.filter(|it| it.name.ends_with("Continuous Backup")).map(|it| it.status),
+                );
+            }
+            if !statuses.iter().any(|status| status == "passing") {
+                self.run.count("bad verdicts");
+                return Ok(());
+            }
+            for store in &self.stores {
+                self.restores_latest(store, index).await?;
+            }
+            self.run.count("good verdicts");
+            Ok(())
+        })
+        .await
+    }
+
+    /// Checks that `latest` restores the cluster, at the latest once an operator has made it the store's owner.
+    async fn check_choice(&self, store: &Arc<SimStore>, index: Index) -> Result<(), Violation> {
+        let (handle, mut random) = (store.open_outside(), 0);
+        within(120, "an operator's choice ends a conflict", async || {
+            let Err(reason) = self.restores_latest(store, index).await else { return Ok(()) };
+            let survey = Survey::read(&*handle, Depth::All).await.map_err(|it| it.to_string())?;
+            let timelines =
+                survey.timelines(&Changes::all(&*handle).await.map_err(|it| it.to_string())?);
+            let own = timelines.get(self.timeline()).and_then(|timeline| timeline.branch);
+            if let Some(own) = own.filter(|_| timelines.choose(At::Latest).is_err()) {
+                random += 1;
+                survey.choose_owner(&*handle, own, random).await.map_err(|it| it.to_string())?;
+                self.run.count("chosen owners");
+            }
+            Err(reason)
+        })
+        .await
     }
 
     /// Checks that no record is lost without a cause, and that servers fill their gaps with what their peers have.

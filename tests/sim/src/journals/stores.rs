@@ -14,13 +14,15 @@ use model::{Check, Index, Text, Uuid};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
+use super::copy;
 use super::rows::{difference, rows};
 use super::shown::{AGREEMENT, Between};
 use super::truth::{Run, StepId, Truth};
-use crate::backups::{Removal, SimStore};
+use crate::backups::{BaseRemoval, Removal, SimStore};
 use crate::check::Violation;
 
 const BUILDS: &str = "each index that a store claims builds that state";
+const RETAINS: &str = "no point within the retention is lost";
 
 fn failed(error: impl ToString) -> Violation {
     Violation::new(BUILDS, error.to_string())
@@ -49,9 +51,10 @@ impl Contents {
         Ok(Self { run: run.clone(), store, timelines })
     }
 
-    /// Returns the ranges that it claims to restore, each with its timeline.
+    /// Returns the ranges that it claims to restore of the cluster, each with its timeline.
     pub(super) fn claims(&self) -> Vec<(Uuid, Index, Index)> {
-        let ranges = self.timelines.all.iter().flat_map(|timeline| {
+        let ranges = self.timelines.all.iter().filter(|it| it.id != copy::TIMELINE);
+        let ranges = ranges.flat_map(|timeline| {
             let ranges = timeline.restorable().into_iter();
             ranges.map(|range| (timeline.id, range.first.index, range.last))
         });
@@ -98,6 +101,26 @@ impl Contents {
             }
             Err(error) => Err(failed(format!("{point}: {error}"))),
         })
+    }
+
+    /// Checks that `latest` selects this timeline and builds it at least up to this index. The inner error says why not.
+    pub(super) async fn restores_latest(
+        &self,
+        timeline: Uuid,
+        index: Index,
+    ) -> Result<Result<(), String>, Violation> {
+        let recent = Timelines::read_recent(&*self.store).await.map_err(failed)?;
+        let last = match recent.choose(At::Latest) {
+            Ok(chosen) if chosen.id != timeline => {
+                return Ok(Err(format!("it selects {}", chosen.id)));
+            }
+            Ok(chosen) => chosen.last_index(),
+            Err(error) => return Ok(Err(error.to_string())),
+        };
+        if last < index || !self.claims().iter().any(|it| (it.0, it.2) == (timeline, last)) {
+            return Ok(Err(format!("{:?} don't reach {last} and {index}", self.claims())));
+        }
+        self.build(timeline, last).await.map(|_| Ok(()))
     }
 
     /// Checks that each change object has exactly the records that its name promises.
@@ -183,8 +206,9 @@ impl Truth {
     }
 }
 
-/// Checks that no removal of a change object has made an index unrestorable. Nothing expires within a run.
+/// Checks that no removal has made a point unrestorable. A run is shorter than the retention, whatever its clocks say.
 pub(super) fn check_removals(run: &Run, store: &SimStore) -> Result<(), Violation> {
+    store.take_base_removals().iter().try_for_each(|removal| check_base_removal(run, removal))?;
     let mut notes = BTreeMap::new();
     for Removal { name, left, notes: present } in store.take_removals() {
         let is_inside = |it: &&ChangeName| {
@@ -214,10 +238,35 @@ pub(super) fn check_removals(run: &Run, store: &SimStore) -> Result<(), Violatio
         };
         if let Some(index) = (name.after + 1..=name.last).find(is_lost) {
             let what = format!("without {name}, no base of {bases:?} leads to index {index}");
-            return Err(Violation::new("what a store can restore stays restorable", what));
+            return Err(Violation::new(RETAINS, what));
         }
         run.count("merged objects");
     }
+    Ok(())
+}
+
+/// Checks that another base leads to the point of a removed one. Later points follow from there.
+fn check_base_removal(
+    run: &Run,
+    BaseRemoval { name, before }: &BaseRemoval,
+) -> Result<(), Violation> {
+    let place =
+        |note: &[u8]| Note::decode(note).ok().filter(|note| note.failure.is_none())?.history;
+    let removed = before.notes.get(name).and_then(|note| place(note));
+    let Some(removed) = removed.filter(|place| place.timeline != copy::TIMELINE) else {
+        return Ok(());
+    };
+    let (timeline, index) = (removed.timeline, removed.record.index);
+    let objects = Vec::from_iter(before.changes.keys().copied());
+    let others = before.notes.iter().filter(|(other, _)| *other != name);
+    let others = others.filter_map(|(_, note)| place(note)).filter(|it| it.timeline == timeline);
+    let bases = Vec::from_iter(others.map(|base| base.record.index));
+    if !bases.iter().any(|base| (*base..=reach(*base, timeline, &objects)).contains(&index)) {
+        let what =
+            format!("without {name}, no base of {bases:?} leads to index {index} of {timeline}");
+        return Err(Violation::new(RETAINS, what));
+    }
+    run.count("rotated bases");
     Ok(())
 }
 
