@@ -71,6 +71,20 @@ groups:
         annotations:
           summary: "Servers of {{ $labels.job }} have different histories"
           description: Run consul doctor, and then consul operator keep-generation on a server of the side to keep.
+      - alert: ConsulBackupFailing
+        expr: max by (job) (consul_backup_healthy) == 0 and max by (job) (consul_backup_destinations) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup of {{ $labels.job }} would not survive a disaster"
+          description: Run consul snapshot status.
+      - alert: ConsulNoBackup
+        expr: max by (job) (consul_backup_destinations) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The servers of {{ $labels.job }} know of no backup"
+          description: Run consul snapshot configure, or start the snapshot agent.
       - alert: ConsulLeaderFlapping
         expr: sum by (job) (increase(consul_raft_state_leader[15m])) > 3.5
         labels: {severity: warning}

@@ -55,6 +55,12 @@ tests:
       - {series: 'consul_kv_replication_held_deletions{job="consul-faulty"}', values: 9x30}
       - {series: 'consul_raft_generations{job="consul-healthy"}', values: 1x30}
       - {series: 'consul_raft_generations{job="consul-faulty"}', values: 2x30}
+      - {series: 'consul_backup_healthy{job="consul-healthy"}', values: 1x30}
+      - {series: 'consul_backup_healthy{job="consul-faulty"}', values: 0x30}
+      - {series: 'consul_backup_healthy{job="consul-new"}', values: 0x30}
+      - {series: 'consul_backup_destinations{job="consul-healthy"}', values: 1x30}
+      - {series: 'consul_backup_destinations{job="consul-faulty"}', values: 1x30}
+      - {series: 'consul_backup_destinations{job="consul-new"}', values: 0x30}
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 30m
@@ -69,6 +75,8 @@ tests:
           - {labels: '{alertname="ConsulStateMismatch",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulStateRebuilt",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulTwoGenerations",job="consul-faulty"}', value: 1}
+          - {labels: '{alertname="ConsulBackupFailing",job="consul-faulty"}', value: 1}
+          - {labels: '{alertname="ConsulNoBackup",job="consul-new"}', value: 1}
           - {labels: '{alertname="ConsulLeaderFlapping",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulDiskFull",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulSlowDisk",job="consul-faulty"}', value: 1}

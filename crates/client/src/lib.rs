@@ -35,6 +35,7 @@ mod acl_replication;
 mod address;
 mod agent;
 mod autopilot;
+mod backup;
 mod base64;
 mod catalog;
 mod catalog_filter;
@@ -71,6 +72,9 @@ pub use acl_replication::AclReplication;
 pub use address::Address;
 pub use agent::{AgentService, LogStream, Maintenance, Member};
 pub use autopilot::{AutopilotConfiguration, AutopilotState};
+pub use backup::{
+    BackupDestination, BackupSettings, BackupStatus, BackupSynced, LastRehearsal, Rehearsal,
+};
 pub use catalog::{CatalogNode, CatalogServices};
 pub use catalog_filter::{CatalogFilter, NodeDetails};
 pub use comparison::{ComparedServer, StateComparison};
@@ -81,6 +85,7 @@ pub use health::{HealthCheck, HealthService, ServiceEntry};
 pub use kv::{DeleteCondition, KvPair, KvPut, PutCondition};
 pub use lanes::{LaneUsage, Limits, SourceUsage};
 pub use lock::{Cleanup, HeldLock, LOCK_FLAGS, Lock, LockOptions};
+pub use model::backup::{Change as BackupChange, Rules as BackupRules};
 pub use model::{BehaviorVersion, Lane, PartError, PartParams, RestoreMode, RestorePart, Section};
 pub use operator::{KeyChange, Keyring, RaftConfiguration, RaftServer};
 pub use options::{Answer, Consistency, Meta, QueryOptions, Wait, WriteOptions};

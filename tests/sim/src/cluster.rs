@@ -320,6 +320,7 @@ impl Cluster {
             scratch_dir: std::env::temp_dir(),
             history: self.history,
             kv_replication: Vec::new(),
+            backup: server::BackupConfig::default(),
             autopilot: model::AutopilotConfig::defaults(self.behavior),
             behavior: self.behavior,
             level,

@@ -21,6 +21,7 @@ use crate::local::LocalServer;
 mod accessor_cache;
 mod generations;
 pub(crate) mod listing;
+pub(crate) mod own;
 mod policy_cache;
 mod privileges_cache;
 mod remote;
@@ -89,7 +90,7 @@ impl Resolver {
         check: TokenCheck,
     ) -> Result<(Permissions, Option<std::time::Duration>), Error> {
         let acl = &self.local.config.acl;
-        if !acl.is_enabled() {
+        if !acl.is_enabled() || (token.is_empty() && own::is_current()) {
             return Ok((Permissions::unlimited(), None));
         }
         match check {

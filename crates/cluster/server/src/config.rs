@@ -28,6 +28,8 @@ pub struct Config {
     pub history: HistoryConfig,
     /// The settings of the cluster's certificate authority.
     pub trust: crate::TrustConfig,
+    /// This server's own part of the settings of backups.
+    pub backup: crate::BackupConfig,
     /// The keys that the leader copies from other datacenters.
     pub kv_replication: Vec<crate::KvReplication>,
     /// The release of Consul to follow in this server's own duties. A request brings that of its agent.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::access::Resolver;
+use crate::backups::Ledger;
 use crate::bootstrap::Bootstrapper;
 use crate::change_times::Sampler;
 use crate::comparison::repair::Repair;
@@ -35,6 +36,7 @@ pub(crate) struct Core {
     pub(crate) stopping: Stopping,
     pub(crate) change_times: Sampler,
     pub(crate) history: History,
+    pub(crate) backups: Ledger,
     pub(crate) snapshots: Snapshots,
     pub(crate) coordinates: CoordinateBuffer,
     pub(crate) repair: Repair,
@@ -51,6 +53,7 @@ impl Core {
         leader_known_for: Duration,
         repair: Repair,
         timers: Arc<SessionTimers>,
+        backups: Ledger,
     ) -> Self {
         let local = Arc::new(local);
         let leadership = Arc::new(LeaderTracker::new(local.clone(), leader_known_for));
@@ -64,6 +67,7 @@ impl Core {
             stopping: Stopping::default(),
             change_times: Sampler::new(local.clone(), leadership.clone()),
             history: History::new(),
+            backups,
             snapshots: Snapshots::new(),
             coordinates: CoordinateBuffer::default(),
             repair,

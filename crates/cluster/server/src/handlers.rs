@@ -180,6 +180,11 @@ impl RpcHandler for MemberHandler {
             let statement = generation::answer(&core.local, &core.leadership, &message);
             return Box::pin(std::future::ready(statement));
         }
+        if crate::backups::exchange::is_request(&message) {
+            return Box::pin(
+                async move { crate::backups::exchange::answer(&core, &message).await },
+            );
+        }
         if journal::is_request(&message) {
             return Box::pin(async move {
                 // A wrong state makes wrong records.

@@ -163,6 +163,7 @@ async fn lead(
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
+        Box::pin(crate::backups::found(core)).await;
         // Clients use the master token as soon as they see a leader or its node in the catalog.
         while let Err(error) = acl::ensure_tokens(local, proposer).await {
             tracing::warn!("cannot create the built-in ACL tokens: {error}");
@@ -214,6 +215,7 @@ async fn run_restartable_duties(
     let mut replaced = signals.replaced.clone();
     loop {
         replaced.borrow_and_update();
+        Box::pin(crate::backups::orphans::release(local, proposer)).await;
         tokio::select! {
             biased;
             changed = replaced.changed() => if changed.is_err() { return },
@@ -221,6 +223,7 @@ async fn run_restartable_duties(
             () = label("reconcile peers", reconcile_peers(&catalog, foreign_servers)) => {}
             () = label("reconcile catalog", reconcile_catalog(&catalog, resolver)) => {}
             () = label("authority", crate::trust::duty::run(core)) => {}
+            () = label("backups", crate::backups::duty::run(core)) => {}
             () = label("token expiry", token_expiry::run(local, proposer)) => {}
             () = label("acl replication", acl_replicator.run()) => {}
             () = label("kv replication", kv_replication::run(core)) => {}

@@ -12,6 +12,7 @@ mod access;
 mod acl;
 mod addresses;
 mod background;
+mod backups;
 mod behavior;
 mod bootstrap;
 mod change_times;
@@ -67,6 +68,9 @@ mod trust;
 mod wan;
 mod write;
 
+pub use backups::{
+    BackupAssignment, BackupConfig, BackupFounding, Backups, CheckSetting, InvalidSetting,
+};
 pub use clock::{SystemClock, WallClock};
 pub use config::{Config, SnapshotExecution};
 pub use generation::{KeepError, generations_in, judge_statements};

@@ -117,11 +117,16 @@ async fn operate_local(
         }
         Operation::ReportArchives(positions) => {
             core.history.archives.report(positions, None);
+            crate::backups::record_positions(core, positions);
             Ok(OperationResponse::Nothing)
         }
         Operation::Trust(request) => Box::pin(crate::trust::execute(core, request, &options.token))
             .await
             .map(|it| OperationResponse::Trust(Box::new(it))),
+        Operation::Backup(request) => {
+            let response = Box::pin(crate::backups::execute(core, request, options)).await?;
+            Ok(OperationResponse::Backup(Box::new(response)))
+        }
         Operation::Login(login) => {
             Box::pin(crate::acl::login::login(core, login)).await.map(OperationResponse::Token)
         }

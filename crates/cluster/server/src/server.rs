@@ -163,6 +163,7 @@ impl Server {
         let peer_config = log.clone();
         let levels_file = consensus::SideFile::new(Arc::clone(&disk), levels::FILE);
         let addresses = Addresses::default();
+        let backups = crate::backups::Ledger::load(&disk);
         let transport = Arc::new(ResolvingTransport { transport, addresses: addresses.clone() });
         let generation_files = generation::record::Files::new(&disk);
         let log = consensus::Config { defers_fence: gossip.is_some(), ..log };
@@ -205,7 +206,8 @@ impl Server {
             relayed_index: 0.into(),
             hold: crate::hold::Hold::default(),
         };
-        let core = Arc::new(Core::new(local, peer_config.election_timeout_max, repair, timers));
+        let core =
+            Arc::new(Core::new(local, peer_config.election_timeout_max, repair, timers, backups));
         crate::wan::configure(&core.local).map_err(StartError::Tags)?;
         let (shutdown, stop) = watch::channel(false);
         let duties = tokio::spawn(scheduler::profile::label(
@@ -218,6 +220,11 @@ impl Server {
     /// Returns the handle for in-process requests to this server.
     pub fn cluster(&self) -> Cluster {
         Cluster::new(LocalBackend(Arc::clone(&self.core)))
+    }
+
+    /// Returns the handle for the work on backups that the process does for this server.
+    pub fn backups(&self) -> crate::Backups {
+        crate::Backups(Arc::clone(&self.core))
     }
 
     /// Returns the handle through which the token for ACL replication is replaced.
@@ -402,6 +409,7 @@ impl Server {
         }
         self.core.datacenters.shutdown().await;
         state_age::save(&self.core.local);
+        self.core.backups.save().await;
         self.core.local.consensus.shutdown().await;
         self.journal_writer.stop().await;
     }

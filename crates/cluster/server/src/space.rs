@@ -48,6 +48,8 @@ pub(crate) fn needed_by(command: &Command) -> Space {
         | Command::TombstoneReap(_)
         // A revocation must work, and a new server may replace a full one.
         | Command::Trust(_)
+        // A backup matters most when the disks are about to fail.
+        | Command::BackupSet(_)
         // It also aborts a restore, which prevents checkpoints while it is open.
         | Command::RestoreCommit(_) => true,
         Command::Register(_)

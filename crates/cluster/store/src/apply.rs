@@ -102,6 +102,10 @@ impl Applier<'_> {
             Command::Kv(op) => self.kv(&op),
             Command::AutopilotSet(set) => Ok(CommandResponse::Applied(self.set_autopilot(&set))),
             Command::LimitsSet(limits) => Ok(self.set_limits(&limits)),
+            Command::BackupSet(settings) => {
+                self.state.backup = Some(settings.into());
+                Ok(CommandResponse::Nothing)
+            }
             Command::KvReplication(op) => self.kv_replication(op),
             Command::Txn(ops) => Ok(CommandResponse::Txn(self.txn(&ops))),
             Command::CatalogTxn(ops) => Ok(CommandResponse::CatalogTxn(self.catalog_txn(&ops))),

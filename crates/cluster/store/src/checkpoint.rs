@@ -63,6 +63,7 @@ mod kind {
     pub(super) const AUTH_METHOD: u8 = 25;
     pub(super) const BINDING_RULE: u8 = 26;
     pub(super) const TRUST: u8 = 27;
+    pub(super) const BACKUP: u8 = 28;
     pub(super) const END: u8 = 255;
 }
 
@@ -201,6 +202,9 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
     }
     if let Some(history) = &state.history {
         out.record(kind::HISTORY, history)?;
+    }
+    if let Some(settings) = &state.backup {
+        out.record(kind::BACKUP, settings)?;
     }
     out.end()
 }
@@ -459,6 +463,7 @@ fn insert(
         }
         kind::AUTOPILOT => state.autopilot = Some(row(record)?),
         kind::LANE_LIMITS => state.lane_limits = row(record)?,
+        kind::BACKUP => state.backup = Some(row(record)?),
         kind::HISTORY => state.history = Some(row(record)?),
         kind::REPLICATED_KEY => state.kv_replicas.insert_key(row(record)?),
         kind => {

@@ -74,6 +74,7 @@ pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
         | Command::History(_)
         | Command::AutopilotSet(_)
         | Command::LimitsSet(_)
+        | Command::BackupSet(_)
         | Command::AclDelete(_)
         | Command::QuerySet(_)
         | Command::QueryDelete(_) => estimate.add(INDEXED_ROW),

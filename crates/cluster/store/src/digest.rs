@@ -223,6 +223,9 @@ fn settings(state: &State) -> RowSum {
     let limits = hash_numbers(state.lane_limits);
     let mut sum =
         RowSum(hash_numbers([state.index_offset, state.restore_index, autopilot, limits]));
+    if let Some(settings) = &state.backup {
+        sum.add(hash_row(settings));
+    }
     if let Some(history) = &state.history {
         let ((high, low), last) = (history.timeline.id.as_u64_pair(), history.last);
         let purge = history.purges.last().map_or(0, |purge| purge.index);

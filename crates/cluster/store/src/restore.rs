@@ -119,6 +119,7 @@ impl OpenRestore {
         }
         state.acls.was_bootstrapped |= live.acls.was_bootstrapped || live.proves_bootstrap();
         state.lane_limits = live.lane_limits;
+        state.backup.clone_from(&live.backup);
         state.history.clone_from(&live.history);
         state.format = state.format.max(live.format);
         // Rows may have higher indexes than the header claims, and blocking queries compare with those.

@@ -58,6 +58,7 @@ pub(crate) struct State {
     pub(crate) lock_delays: LockDelays,
     pub(crate) autopilot: Option<Arc<AutopilotConfig>>,
     pub(crate) lane_limits: [u64; Lane::ALL.len()],
+    pub(crate) backup: Option<Arc<model::backup::Settings>>,
     /// `None` while history is disabled.
     pub(crate) history: Option<HistoryState>,
 }

@@ -12,6 +12,7 @@ pub(crate) mod acl_policy;
 pub(crate) mod acl_replica;
 pub(crate) mod acl_token;
 mod autopilot;
+mod backup;
 pub(crate) mod catalog;
 pub(crate) mod coordinate;
 pub(crate) mod kv;

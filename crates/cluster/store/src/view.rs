@@ -88,6 +88,11 @@ impl View {
         self.0.state.sessions.get(id)
     }
 
+    /// Returns the keys that a session has locked.
+    pub fn keys_locked_by(&self, session: Uuid) -> impl Iterator<Item = &model::Text> {
+        self.state().kv.locked_by(session)
+    }
+
     /// Returns the token with this id. The time that the lookup takes reveals nothing about existing ids.
     pub fn token(&self, id: &[u8]) -> Option<&Arc<AclToken>> {
         self.0.state.acls.get(id)

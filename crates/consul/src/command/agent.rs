@@ -19,7 +19,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             SIGHUP reloads the configuration. SIGINT and SIGTERM stop the agent; by default a client leaves the cluster \
             first and a server doesn't.",
     example: "consul agent -dev\n\
-              consul agent -server -init -data-dir=/var/lib/consul -bind=10.0.0.1\n\
+              consul agent -server -init -backup=s3://bucket/prod -data-dir=/var/lib/consul -bind=10.0.0.1\n\
               consul agent -join-token-file=token -data-dir=/var/lib/consul",
     flags: &[FILES, ModeFlags::TABLE, ROLE, RestoreFlags::TABLE, DataDirFlag::TABLE, SETTINGS],
 };
@@ -91,6 +91,10 @@ pub(super) const ROLE: &[Flag] = key_flags! {
     "server": bool => "server",
     /// Make a secure cluster of this server, unless its data directory has one.
     "init": bool => "init",
+    /// With -init, back the cluster up to this store: a URL or a directory. On every server, it allows that directory.
+    "backup": Vec<String> as "store" => "backup.stores",
+    /// Public key to encrypt the backup of -init to. Without one, -init writes recovery.key into the data directory.
+    "backup-encrypt-to": Vec<String> as "recipient" => "backup.encrypt_to",
     /// Join a secure cluster with this token from 'consul join-token create'. [env: CONSUL_JOIN_TOKEN]
     "join-token": String as "token" => "join_token",
     /// File with the join token; the agent waits for it.
@@ -282,6 +286,12 @@ fn start(
     let mut fetch = |file: &mut std::fs::File| {
         super::snapshot::fetch_for_agent(restore, selector.clone(), file, console)
     };
+    let rebuild = daemon::run::Rebuild {
+        source: restore,
+        identities: &flags.identity,
+        is_clone: flags.clone,
+    };
+    daemon::run::plan_backup(&settings, (!restore.is_empty()).then_some(rebuild))?;
     let source = daemon::run::Restore { source: &mut fetch, clone: flags.clone };
     let source = (!restore.is_empty()).then_some(source);
     if daemon::run::prepare(&settings, source)? {

@@ -3,6 +3,7 @@
 pub(super) mod agent;
 mod build;
 mod compare;
+mod configure;
 pub(super) mod convert;
 mod decode;
 mod download;
@@ -17,11 +18,14 @@ mod release;
 mod restore;
 mod save;
 mod source;
+mod status;
 mod stores;
+mod sync;
 mod timelines;
 
 pub(super) use build::{BUILD, build};
 pub(super) use compare::{DIFF, VERIFY, diff, verify};
+pub(super) use configure::{CONFIGURE, configure};
 pub(super) use decode::{DECODE, decode};
 pub(super) use inspect::{INSPECT, inspect};
 pub(super) use list::{LIST, SHOW, list, show};
@@ -32,6 +36,8 @@ pub(super) use release::{RELEASE, release};
 pub(super) use restore::{RESTORE, restore};
 pub(super) use save::{SAVE, save};
 pub(super) use source::IDENTITY;
+pub(super) use status::{STATUS, status};
+pub(super) use sync::{SYNC, sync};
 
 use anyhow::{Result, anyhow};
 

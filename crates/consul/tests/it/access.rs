@@ -189,12 +189,16 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             "PUT",
             "/v1/acl/create"
             | "/v1/operator/autopilot/configuration"
+            | "/v1/operator/backup"
+            | "/v1/operator/backup/sync"
+            | "/v1/operator/backup/report"
             | "/v1/operator/limits"
             | "/v1/acl/auth-method"
             | "/v1/acl/binding-rule"
             | "/v1/operator/authority/rotate"
             | "/v1/operator/join-token",
         ) => vec![put(path, "{}")],
+        ("PUT", "/v1/operator/backup/rehearsal") => vec![put(path, r#"{"Store":"s"}"#)],
         ("PUT", "/v1/acl/update") => vec![put(path, r#"{"ID":"extra"}"#)],
         ("PUT", "/v1/acl/destroy/") => vec![put("/v1/acl/destroy/extra", "")],
         ("PUT", "/v1/acl/clone/") => vec![put("/v1/acl/clone/reader", "")],
@@ -251,6 +255,8 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             | "/v1/operator/autopilot/health"
             | "/v1/openapi.json"
             | "/v1/operator/autopilot/state"
+            | "/v1/operator/backup"
+            | "/v1/operator/backup/syncs"
             | "/v1/operator/limits"
             | "/v1/operator/usage"
             | "/v1/operator/verify"

@@ -25,6 +25,8 @@ pub struct Agent {
     pub traffic: Option<Traffic>,
     /// The write lanes of the leader.
     pub lanes: Observed<Vec<Lane>>,
+    /// The servers' verdict on backups.
+    pub backup: Observed<Backup>,
     /// The leader's comparison of the servers' states.
     pub states: Observed<Vec<ComparedState>>,
     /// What protects this agent.
@@ -35,6 +37,24 @@ pub struct Agent {
     pub generations: Vec<(String, Vec<String>)>,
     /// Whether it is a client agent that has no server to send requests to.
     pub uses_no_server: bool,
+}
+
+/// The servers' verdict on backups.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Backup {
+    /// They know of none.
+    None,
+    /// A destination doesn't have the current state yet, and nothing has failed.
+    Starting,
+    /// Every destination is up to date.
+    Ok,
+    /// There are problems.
+    Failing {
+        /// Those of destinations, each with the destination's id.
+        destinations: Vec<(String, String)>,
+        /// Those of single servers.
+        servers: Vec<String>,
+    },
 }
 
 /// The state of a takeover from HashiCorp's servers. The default is that there is none.

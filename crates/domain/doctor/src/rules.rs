@@ -1,5 +1,6 @@
 //! Applies all rules, and sorts their findings.
 
+mod backup;
 mod comparison;
 mod datacenters;
 mod hashicorp;
@@ -37,6 +38,7 @@ pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
     findings.extend(servers::logs(facts));
     findings.extend(comparison::check(&facts.states));
     findings.extend(history::check(facts));
+    findings.extend(backup::check(&facts.backup));
     findings.extend(network::ports(facts));
     findings.extend(datacenters::check(facts));
     findings.extend(network::clocks(facts));

@@ -113,6 +113,8 @@ commands! {
         token Management, lane if matches!(**op, HistoryOp::Revert(_)) { Keys } else { Consensus };
     /// Changes the table of the authority. Only the leader proposes it. Returns [`CommandResponse::Applied`].
     Trust(change: Box<crate::trust::TrustChange>), token Management, lane Consensus;
+    /// Replaces the settings of the servers' backup. Only the leader proposes it. Returns [`CommandResponse::Nothing`].
+    BackupSet(settings: Box<crate::backup::Settings>), token Management, lane Consensus;
 }
 
 /// Before version 8 of the ACL rules, everyone may register nodes and checks, even with an unknown token.

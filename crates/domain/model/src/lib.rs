@@ -13,6 +13,7 @@
 //! ```
 
 mod acl;
+pub mod backup;
 mod behavior;
 mod catalog;
 mod command;

@@ -213,6 +213,11 @@ operations! {
     Login(login: Box<crate::Login>) => Token(Arc<Token>), token Skip, leader true, idempotent false;
     /// Deletes the caller's token, which a login has made.
     Logout => Nothing, token Skip, leader true, idempotent false;
+    /// Asks about backups, or configures them.
+    Backup(request: Box<crate::backup::Request>) => Backup(Box<crate::backup::Response>),
+        token if **request == crate::backup::Request::Status { Exists } else { Management },
+        leader true,
+        idempotent !matches!(**request, crate::backup::Request::Configure(_));
 }
 
 /// The response to an [`Operation`].
@@ -260,4 +265,6 @@ pub enum OperationResponse {
     Trust(Box<TrustResponse>),
     /// The token of a login.
     Token(Arc<Token>),
+    /// The response to a request about backups.
+    Backup(Box<crate::backup::Response>),
 }

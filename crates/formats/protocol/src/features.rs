@@ -229,6 +229,7 @@ impl Leveled for Command {
                 batch.changes.iter().map(change_level).max().unwrap_or(FeatureLevel::Three)
             }
             Self::LimitsSet(_) => FeatureLevel::Four,
+            Self::BackupSet(_) => FeatureLevel::Six,
         }
     }
 }
@@ -353,6 +354,7 @@ impl Leveled for Operation {
             | Self::Login(_)
             | Self::Logout
             | Self::ReportArchives(_) => FeatureLevel::Five,
+            Self::Backup(_) => FeatureLevel::Six,
         }
     }
 }

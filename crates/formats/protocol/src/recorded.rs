@@ -15,6 +15,7 @@ use crate::{
     SnapshotRequest, WithMeta, WriteOptions, log,
 };
 
+mod backup;
 mod behavior;
 mod catalog;
 mod comparison;
@@ -903,8 +904,8 @@ fn messages_match_their_recordings() {
             Register, Deregister, Kv, Txn, SessionCreate, SessionDestroy, AclSet, AclDelete,
             QuerySet, QueryDelete, Coordinates, SessionExpire, LockDelaysBegin, TombstoneReap,
             RestoreBegin, RestoreChunk, RestoreCommit, KvReplication, CatalogTxn,
-            AclReplicate, Acl, AutopilotSet, LimitsSet, KeepUnchanged, History, Trust,
-        } of commands().into_iter().chain([identity::command()]))),
+            AclReplicate, Acl, AutopilotSet, LimitsSet, KeepUnchanged, History, Trust, BackupSet,
+        } of commands().into_iter().chain([identity::command(), backup::command()]))),
         encoded(each_variant!(ReadRequest {
             KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,
@@ -936,14 +937,14 @@ fn messages_match_their_recordings() {
             AutopilotConfig, AutopilotHealth, Limits,
             AclVersion, AclReplication, AclReplicationAcceptLoss, ResolveRules,
             CompareStates, RequestDigests, ReportDigests, Revert, ReportArchives,
-            Trust, Login, Logout,
-        } of [operations(), history::operations(), identity::operations()].concat())),
+            Trust, Login, Logout, Backup,
+        } of [operations(), history::operations(), identity::operations(), vec![backup::operation()]].concat())),
         encoded(each_variant!(OperationResponse {
             Nothing, Peers, RaftConfiguration, Keyring, Policy, Fired, Session,
             Datacenters, DatacenterCoordinates, Role, KvReplication,
             AutopilotConfig, AutopilotHealth, Limits,
-            AclVersion, AclReplication, StateComparison, Verdict, Reverted, Trust, Token,
-        } of operated().into_iter().chain(identity::operated()))),
+            AclVersion, AclReplication, StateComparison, Verdict, Reverted, Trust, Token, Backup,
+        } of operated().into_iter().chain(identity::operated()).chain([backup::operated()]))),
         parts().concat(),
         behavior::fields(),
         catalog::fields(),
@@ -951,6 +952,7 @@ fn messages_match_their_recordings() {
         acl::parts(),
         history::parts(),
         identity::parts(),
+        backup::parts(),
     ];
     for (format, recorded) in [
         (Format::One, include_str!("recorded/format1.txt")),

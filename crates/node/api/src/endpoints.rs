@@ -30,6 +30,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     operator::fuzz(bytes);
     let _ = operator::autopilot::decode_config(bytes, model::BehaviorVersion::default());
     let _ = operator::lanes::decode_limits(bytes);
+    operator::backup::fuzz(bytes);
     agent::definition::fuzz(bytes);
     agent::services::fuzz(bytes);
     history::fuzz(bytes);

@@ -1,8 +1,8 @@
 //! The snapshot agent: saves the servers' state at intervals to one or more destinations, and verifies that each stored snapshot
 //! can be restored.
 //!
-//! [`run()`] runs the agent until it is stopped, [`once()`] takes a single snapshot. Both get the clock, the random seed and the
-//! use of threads from their [`Environment`].
+//! [`run()`] runs the agent until it is stopped, [`once()`] takes a single snapshot, and [`run_in_server()`] is the same engine in
+//! the leader of the servers. All get the clock, the random seed and the use of threads from their [`Environment`].
 //!
 //! # Leadership and schedule
 //!
@@ -48,17 +48,20 @@
 //!
 //! `leader` has the schedule, which `observe` and `takeover` start. `save` takes one snapshot, `take` uploads it to the
 //! destinations, `verify` verifies it there, and `rotate` removes old ones. `identity` and `generation` tell clusters apart,
-//! `standing` finds this one's place in a store, and `service`
-//! registers the agent with its health checks. `continuous` uploads the changes between snapshots.
+//! `standing` finds this one's place in a store, and `service` registers the agent with its health checks. `continuous` uploads
+//! the changes between snapshots. `report` sends the `findings` to the servers, and `heartbeat` tells a monitor elsewhere.
 
 mod continuous;
+mod findings;
 mod generation;
+mod heartbeat;
 mod identity;
 mod leader;
 mod leader_lock;
 mod metrics;
 mod observe;
 mod removal;
+mod report;
 mod rng;
 mod rotate;
 mod save;
@@ -81,16 +84,19 @@ use futures::future::{BoxFuture, OptionFuture, Shared};
 use tokio::time::{sleep, timeout};
 
 use continuous::Backup;
+use findings::{Findings, SnapshotFinding};
 use leader::{Leader, LeadershipEnd, StatusEntry};
 use leader_lock::LeaderLock;
 use observe::StandbyProbe;
+use report::Reporter;
 use rng::SeededRng;
 use save::Saver;
 use service::{CheckReports, ServiceRegistration};
 use take::TakeError;
 
 pub use generation::LocalGeneration;
-pub use settings::{Clock, Continuous, Destination, Environment, Settings};
+pub use heartbeat::{Heartbeat, InvalidHeartbeat};
+pub use settings::{Clock, Continuous, Destination, Environment, Host, Settings};
 
 pub use crate::verifier::VerifyMode;
 use crate::{Name, SnapshotDigest};
@@ -215,13 +221,29 @@ fn run_boxed(
     environment: Environment,
     stop: StopSignal<'_>,
 ) -> BoxFuture<'_, Result<(), AgentError>> {
-    Box::pin(run_until(client, settings, environment, stop))
+    Box::pin(run_until(client, settings, environment, None, stop))
+}
+
+/// Like [`run()`], for a server while it leads: without a lock and a service, and without ever giving up.
+///
+/// # Errors
+/// If the settings are invalid.
+pub fn run_in_server(
+    client: Client,
+    settings: Settings,
+    environment: Environment,
+    host: Host,
+    stop: BoxFuture<'_, ()>,
+) -> BoxFuture<'_, Result<(), AgentError>> {
+    let settings = Settings { max_failures: 0, ..settings };
+    Box::pin(run_until(client, settings, environment, Some(host), stop.shared()))
 }
 
 async fn run_until(
     client: Client,
     settings: Settings,
     environment: Environment,
+    host: Option<Host>,
     stop: StopSignal<'_>,
 ) -> Result<(), AgentError> {
     check_settings(&settings)?;
@@ -240,11 +262,28 @@ async fn run_until(
         Saver::new(&client, &settings, &environment.clock, environment.verify_mode, &rng);
     saver.backup = backup.as_ref();
     let leader = Leader::new(&client, &settings, saver, &reports, &rng, &instance);
+    let reporter = Reporter {
+        client: &client,
+        settings: &settings,
+        clock: &environment.clock,
+        findings: &reports.findings,
+        instance: &instance,
+        host: host.as_ref(),
+    };
+    let reporting = Box::pin(reporter.run(backup.as_ref()));
+    if let Some(host) = &host {
+        tokio::select! {
+            biased;
+            () = Box::pin(work_in_server(leader, host, &stop)) => return Ok(()),
+            never = reporting => match never {},
+        }
+    }
     tracing::info!("Snapshot agent running");
     let ended = tokio::select! {
         biased;
         ended = Box::pin(work(leader, &instance, &stop)) => ended,
         () = service.run() => Ok(()),
+        never = reporting => match never {},
     };
     service.deregister().await;
     ended
@@ -272,8 +311,19 @@ pub async fn once(
         saver.ensure_identity().await;
     };
     unless_stopped(&stop, look).await.ok_or(AgentError::Stopped)?;
-    let all = (0..settings.destinations.len()).collect();
-    let mut fresh = match saver.take(all, &LeaderLock::NotRequired, stop.clone()).await {
+    let all = Vec::from_iter(0..settings.destinations.len());
+    let findings = Findings::default();
+    findings.found(vec![SnapshotFinding::default(); all.len()]);
+    let (clock, findings) = (&environment.clock, &findings);
+    let reporter = Reporter {
+        client: &client,
+        settings: &settings,
+        clock,
+        findings,
+        instance: "",
+        host: None,
+    };
+    let mut fresh = match saver.take(all.clone(), &LeaderLock::NotRequired, stop.clone()).await {
         Ok(fresh) => fresh,
         Err(TakeError::Stopped) => return Err(AgentError::Stopped),
         Err(
@@ -283,6 +333,8 @@ pub async fn once(
         ) => {
             status.record_failure(&error, &saver);
             unless_stopped(&stop, status.write(1, None, &saver)).await;
+            findings.failed(&all, &error);
+            unless_stopped(&stop, Box::pin(reporter.finish_single())).await;
             return Err(AgentError::Save(format!("snapshot failed: {error}")));
         }
     };
@@ -294,6 +346,8 @@ pub async fn once(
         failure.iter().for_each(|error| status.record_failure(error, &saver));
         let failures = u32::from(failure.is_some());
         status.write(failures, None, &saver).await;
+        findings.saved(&all, &fresh.saved);
+        Box::pin(reporter.finish_single()).await;
         saver.rotate(&fresh, &LeaderLock::NotRequired).await;
         failure
     };
@@ -343,6 +397,14 @@ async fn work(leader: Leader<'_>, instance: &str, stop: &StopSignal<'_>) -> Resu
     tokio::join!(biased; Box::pin(contend(leader, instance, stop)), uploads).0
 }
 
+/// Saves snapshots and changes until it is stopped. The election of the servers takes the place of the lock.
+async fn work_in_server(mut leader: Leader<'_>, host: &Host, stop: &StopSignal<'_>) {
+    let (backup, reports) = (leader.saver.backup, leader.reports);
+    leader.status.set_node(&host.node);
+    let uploads = OptionFuture::from(backup.map(|backup| Box::pin(backup.run(reports, stop))));
+    tokio::join!(biased; Box::pin(leader.lead(LeaderLock::NotRequired, stop.clone())), uploads);
+}
+
 /// Acquires the lock and leads, repeatedly, until it is stopped.
 async fn contend(
     mut leader: Leader<'_>,
@@ -379,7 +441,9 @@ async fn contend(
                 failures = 0;
                 last_warning.clear();
                 tracing::info!("Obtained leadership");
-                let end = leader.lead(&held, stop.clone()).await;
+                let (client, key) = (leader.client, &settings.lock_key);
+                let end =
+                    leader.lead(LeaderLock::Held { client, key, held: &held }, stop.clone()).await;
                 release(held, &end).await;
                 match end {
                     LeadershipEnd::Stopped => return Ok(()),
@@ -411,7 +475,14 @@ async fn contend(
                 rng::backoff(failures)
             }
         };
-        let pause = sleep(leader.rng.jitter(pause));
+        let pause = async {
+            tokio::select! {
+                biased;
+                () = sleep(leader.rng.jitter(pause)) => {}
+                // The delay has grown during an outage, which is over.
+                () = leader.reports.findings.recovered.notified(), if failures > 0 => {}
+            }
+        };
         if unless_stopped(stop, pause).await.is_none() {
             return Ok(());
         }

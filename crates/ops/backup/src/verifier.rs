@@ -18,6 +18,9 @@ use crate::stores::Content;
 pub enum VerifyMode {
     /// On separate threads, while the archives are streamed.
     Thread,
+    /// Like `Thread`, but a stored snapshot is checked record by record instead of being loaded: for a server, which has no
+    /// memory for a second state.
+    Streamed,
     /// In the agent's task, after an archive was received completely: for simulations with small archives.
     Inline,
 }
@@ -51,7 +54,7 @@ impl<T: Send + 'static> StreamVerifier<T> {
 
     fn start_in(mode: VerifyMode, work: VerifyFn<T>) -> Self {
         match mode {
-            VerifyMode::Thread => {
+            VerifyMode::Thread | VerifyMode::Streamed => {
                 let (sender, pieces) = pipe_to_thread();
                 let thread = tokio::task::spawn_blocking(move || work(Box::new(pieces)));
                 Self {

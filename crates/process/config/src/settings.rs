@@ -4,6 +4,7 @@
 
 mod acl;
 mod api;
+mod backup;
 mod behavior;
 mod client_addresses;
 mod dns;
@@ -30,6 +31,7 @@ use model::{BehaviorVersion, Text};
 
 pub use self::acl::AclConfig;
 pub use self::api::ApiConfig;
+pub use self::backup::BackupConfig;
 pub use self::client_addresses::{ClientAddr, Listener};
 pub use self::gossip::{EncryptKey, GossipConfig, Pool};
 pub use self::http_limits::HttpLimits;
@@ -68,6 +70,8 @@ pub struct Settings {
     pub tls: ::tls::Config,
     /// How the agent gets a certificate from its cluster.
     pub identity: IdentityConfig,
+    /// This server's own part of the settings of backups.
+    pub backup: BackupConfig,
     /// The DNS interface. The seed is set when the DNS server starts.
     pub dns: ::dns::Config,
     /// The HTTP API.
@@ -116,6 +120,7 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
     let node = node::read(values, dev, host)?;
     let server = server::read(values, dev, &node.datacenter, &mut warnings)?;
     let identity = identity::read(values, dev, server.enabled, &mut warnings)?;
+    let backup = backup::read(values, server.enabled, &mut warnings);
     let network = network::read(values, dev, host, behavior, &mut warnings)?;
     let process = process::read(values, dev, server.enabled)?;
     let acl = acl::read(values, &node.datacenter, server.enabled, &mut warnings)?;
@@ -151,6 +156,7 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
         acl,
         tls,
         identity,
+        backup,
         dns,
         api,
         local,

@@ -1,5 +1,6 @@
 //! Collects the facts for `consul doctor`. The crate `doctor` has the rules.
 
+mod backup;
 mod catalog;
 mod comparison;
 mod data_dir;
@@ -83,11 +84,12 @@ impl Examiner {
     }
 
     async fn collect(&self, token: Text) -> facts::Agent {
-        let (traffic, (client, servers), catalog, lanes, states, load, security) = tokio::join!(
+        let (traffic, (client, servers), catalog, lanes, backup, states, load, security) = tokio::join!(
             traffic::collect(&self.cluster, &token).boxed(),
             self.reporter.survey().boxed(),
             timeout::bounded(catalog::collect(&self.cluster, &self.agent, token.clone()).boxed()),
             lanes::collect(&self.cluster, token.clone()).boxed(),
+            backup::collect(&self.cluster, token.clone()).boxed(),
             comparison::collect(&self.cluster, token.clone()).boxed(),
             load::collect(self.agent.clone(), self.limits.clone()),
             self.protection.collect(&self.agent).boxed(),
@@ -101,6 +103,7 @@ impl Examiner {
             load,
             traffic,
             lanes,
+            backup,
             states,
             security,
             hashicorp,

@@ -12,6 +12,7 @@ use tls::Tls;
 
 use crate::signals::Signals;
 
+mod backups;
 mod banner;
 mod components;
 mod data_dir;
@@ -50,6 +51,7 @@ mod watchdog;
 mod watches;
 mod workers;
 
+pub use backups::{Rebuild, normalize_store, plan_backup};
 use components::Components;
 pub use identity::{Fetched, Rehearsed, Restore, SnapshotSource, prepare, rehearse};
 use listeners::Listeners;

@@ -100,7 +100,11 @@ async fn authorize(
         access::log_denial(changes::check(list, &permissions), request.name())?;
     }
     if let ReadRequest::HistoryExport(export) = request {
-        core.history.archives.report(&std::mem::take(&mut export.stored), Some(&options.token));
+        let stored = std::mem::take(&mut export.stored);
+        // The server's own engine has no token with which a report could be passed on.
+        let token = Some(&options.token).filter(|_| !access::own::is_current());
+        core.history.archives.report(&stored, token);
+        crate::backups::record_positions(core, &stored);
     }
     Ok(permissions)
 }

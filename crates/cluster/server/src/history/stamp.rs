@@ -25,6 +25,9 @@ pub(crate) enum Author {
 impl Author {
     /// Returns the author of the running request.
     pub(crate) fn current(accessor: Option<Uuid>) -> Self {
+        if crate::access::own::is_current() {
+            return Self::Leader;
+        }
         Self::Client { accessor, source: rpc::current_source() }
     }
 

@@ -546,6 +546,7 @@ mod tests {
             compress_threads: 1,
             snapshot_execution: crate::SnapshotExecution::InPlace,
             trust: crate::TrustConfig::default(),
+            backup: crate::BackupConfig::default(),
             step_rows_max: Config::STEP_ROWS_MAX,
             level: rpc::FeatureLevel::NEWEST,
             seed: Some(1),

@@ -45,6 +45,7 @@ pub(crate) async fn run(core: &Core) {
                 let generations = crate::generations_in(gossip, &core.local.config.datacenter);
                 gauge!("consul.raft.generations").set(to_f64(generations.len()));
             }
+            record_backups(core);
             gauge!("consul.rpc.queries_blocking").set(WAITING_QUERIES.load(Ordering::Relaxed));
             scheduler::grid::sleep(INTERVAL).await;
         }
@@ -120,6 +121,17 @@ fn record_history(local: &LocalServer) {
     gauge!("consul.history.bytes").set(to_f64(usize::try_from(bytes).unwrap_or(usize::MAX)));
     gauge!("consul.history.gaps").set(to_f64(gaps));
     gauge!("consul.history.age").set(Duration::from_millis(age_ms));
+}
+
+fn record_backups(core: &Core) {
+    let (status, now_ms) = (crate::backups::status(core), core.local.clock.now_ms());
+    let destinations = || status.destinations.iter();
+    let oldest = destinations().map(|it| it.snapshot_ms).filter(|ms| *ms > 0).min();
+    let age_ms = oldest.map_or(0, |ms| now_ms.saturating_sub(ms));
+    gauge!("consul.backup.healthy").set(f64::from(status.state == model::backup::State::Ok));
+    gauge!("consul.backup.destinations").set(to_f64(status.destinations.len()));
+    gauge!("consul.backup.lag").set(destinations().map(|it| it.lag).max().unwrap_or_default());
+    gauge!("consul.backup.snapshot_age").set(Duration::from_millis(age_ms));
 }
 
 fn record_members(gossip: &Gossip, datacenter: &str) {

@@ -5,6 +5,7 @@
 mod access;
 mod agent_paths;
 mod autopilot;
+mod backups;
 mod behavior;
 mod catalog;
 mod comparison;

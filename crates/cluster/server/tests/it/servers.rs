@@ -57,7 +57,7 @@ type Falsified = Arc<Mutex<BTreeMap<NodeId, ([u8; 4], [u8; 4])>>>;
 /// Delivers Raft messages to whichever server listens at the peer's address.
 struct ByAddress {
     inner: SimTransport,
-    /// Carries the statements about generations, which the server answers and not its log.
+    /// Carries the messages about generations and backups, which the server answers and not its log.
     rpc_network: RpcNetwork,
     from: SocketAddr,
     listening: Listening,
@@ -66,7 +66,7 @@ struct ByAddress {
 
 impl Transport for ByAddress {
     fn call(&self, peer: Peer, mut message: Bytes) -> TransportFuture {
-        if message.starts_with(b"\0generation") {
+        if message.starts_with(b"\0generation") || message.starts_with(b"\0backups") {
             let handler = self.rpc_network.handler(self.from, peer.address.parse().unwrap());
             return Box::pin(async move {
                 Ok(handler

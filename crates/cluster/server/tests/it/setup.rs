@@ -38,6 +38,7 @@ pub(crate) fn config(node: &str) -> Config {
         compress_threads: 1,
         snapshot_execution: server::SnapshotExecution::OnAThread,
         trust: server::TrustConfig::default(),
+        backup: server::BackupConfig::default(),
         step_rows_max: Config::STEP_ROWS_MAX,
         level: rpc::FeatureLevel::NEWEST,
         seed: Some(7),

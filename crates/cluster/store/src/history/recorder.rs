@@ -143,7 +143,10 @@ pub(crate) fn operation(command: &Command) -> &'static str {
             },
         },
         // These change nothing that is recorded.
-        Command::Coordinates(_) | Command::LockDelaysBegin(_) | Command::TombstoneReap(_) => "",
+        Command::Coordinates(_)
+        | Command::LockDelaysBegin(_)
+        | Command::TombstoneReap(_)
+        | Command::BackupSet(_) => "",
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
 use backup::history::ShownTime;
+use client::{Rehearsal, WriteOptions};
 use daemon::run::Rehearsed;
 use gocompat::GoDuration;
 use model::history::RecordId;
@@ -14,6 +15,7 @@ use serde_json::json;
 
 use super::rebuild::{self, Chosen};
 use super::{FORMAT, agent, point, printable, source, stores, wants_json};
+use crate::command::http;
 use crate::command::kv::pretty_json;
 use crate::command::outcome::{Failure, OK, Status};
 use crate::command::table::Table;
@@ -25,8 +27,9 @@ pub(in crate::command) const REHEARSE: Syntax = Syntax {
     arguments: "[STORE | FILE]",
     summary: "Rehearse the rebuild of a lost cluster",
     about: "Rebuild a first server from a backup, as 'consul agent -server -init -restore' does, start it from that data, \
-            and print the age and the contents of its state and how long all that took. It opens no port, contacts no \
-            server of the backup's cluster, and writes nothing to the store.\n\n\
+            and print the age and the contents of its state and how long all that took. It opens no port and writes \
+            nothing to the store. Afterwards it reports the rehearsal to the agent at -http-addr, for \
+            'consul snapshot status'. That needs a management token; if it fails, it is only a warning.\n\n\
             The data directory is a temporary one in TMPDIR, which needs room for about three times the uncompressed \
             state. It has the cluster's secrets, and is removed at the end.\n\n\
             STORE is as for 'consul snapshot list'. Without -at, its newest state is used.",
@@ -37,10 +40,15 @@ pub(in crate::command) const REHEARSE: Syntax = Syntax {
         point::AT,
         point::TIMELINE,
         source::IDENTITY,
+        http::AGENT,
+        http::DATACENTER,
         agent::FILES,
         agent::STORAGE_FLAGS,
     ],
 };
+
+/// How long the report to the cluster may take. A rehearsal needs no cluster.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A rehearsal that has succeeded.
 struct Report {
@@ -67,7 +75,27 @@ pub(in crate::command) fn rehearse(
         console.eprintln(format_args!("Warning: {}", printable(warning)));
     }
     console.println(if as_json { report.json() } else { report.text() });
+    if let Err(error) = record(&report, parsed, console) {
+        let cause = printable(&format!("{error:#}"));
+        console.eprintln(format_args!(
+            "Warning: 'consul snapshot status' won't show this rehearsal: {cause}"
+        ));
+    }
     Ok(OK)
+}
+
+/// Reports the rehearsal of a store to the servers.
+fn record(report: &Report, parsed: &Parsed, console: &mut Console<'_>) -> Result<()> {
+    let Some(store) = &report.store else { return Ok(()) };
+    let (client, datacenter) = stores::connect(parsed, console)?;
+    let rehearsal = Rehearsal::new(report.point.index, report.point.time_ms, report.duration);
+    let options = WriteOptions { datacenter, ..WriteOptions::default() };
+    http::block_on(async {
+        let reported = client.backup_report_rehearsal(store, &rehearsal, &options);
+        Ok(tokio::time::timeout(REPORT_TIMEOUT, reported)
+            .await
+            .context("the agent didn't respond")??)
+    })
 }
 
 fn run(backup: Option<&str>, parsed: &Parsed, console: &mut Console<'_>) -> Result<Report> {

@@ -43,6 +43,7 @@ fn healthy() -> Agent {
         load: Ok(Load::default()),
         traffic: None,
         lanes: Ok(Vec::new()),
+        backup: Ok(crate::facts::Backup::Ok),
         states: Ok(Vec::new()),
     }
 }

@@ -98,6 +98,7 @@ impl Command {
             | Self::AclReplicate(_)
             | Self::History(_)
             | Self::Trust(_)
+            | Self::BackupSet(_)
             | Self::RestoreBegin(_)
             | Self::RestoreChunk(_)
             | Self::RestoreCommit(_) => permissions.require_management()?,
@@ -252,9 +253,17 @@ impl Operation {
             | Self::Logout
             | Self::SessionRenew(_) => Ok(()),
             Self::Trust(request) if request.is_open() => Ok(()),
-            Self::Trust(_) | Self::AclReplicationAcceptLoss | Self::ReportArchives(_) => {
-                permissions.require_management()
+            // The status is also the response to a change of the settings.
+            Self::Backup(request)
+                if **request == crate::backup::Request::Status
+                    && !permissions.unobserved().is_management() =>
+            {
+                permissions.require(Resource::Operator, b"", Access::Read)
             }
+            Self::Trust(_)
+            | Self::Backup(_)
+            | Self::AclReplicationAcceptLoss
+            | Self::ReportArchives(_) => permissions.require_management(),
             Self::Revert(request) => match &request.target {
                 RevertTarget::Keys { key, recurse, .. } => {
                     authorize_past(key, *recurse, permissions)

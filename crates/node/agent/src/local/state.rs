@@ -271,6 +271,11 @@ impl State {
         !self.hides_own_service || service.origin != Origin::Own
     }
 
+    /// Whether it belongs to a server.
+    pub(super) fn is_server(&self) -> bool {
+        self.own_service.is_some()
+    }
+
     /// The services that clients of the agent see.
     pub(super) fn listed_services(&self) -> impl Iterator<Item = &Arc<Service>> {
         self.services.values().filter(|it| self.is_listed(it)).map(|it| &it.service)

@@ -64,7 +64,7 @@ pub(super) struct Differences {
 
 /// Compares the local state with the catalog.
 ///
-/// The check `serfHealth` belongs to the leader and is ignored.
+/// The check `serfHealth` belongs to the leader and is ignored. So does the service `consul-backup` of a server, with its check.
 pub(super) fn compare(state: &State, catalog: &Catalog) -> Differences {
     let mut differences = Differences::default();
     let mut services = BTreeMap::new();
@@ -106,6 +106,10 @@ pub(super) fn compare(state: &State, catalog: &Catalog) -> Differences {
         {
             differences.remove(Item::Check(key.clone()), &remote.check_id);
         }
+    }
+    if state.is_server() {
+        services.remove(model::backup::SERVICE.as_bytes());
+        checks.remove(model::backup::SERVICE.as_bytes());
     }
     for (key, check) in checks {
         // The catalog removes it together with its service.

@@ -4,7 +4,7 @@ mod body;
 mod parameters;
 mod point;
 mod refusal;
-mod rows;
+pub(crate) mod rows;
 
 use std::time::Duration;
 

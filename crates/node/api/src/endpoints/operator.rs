@@ -15,6 +15,7 @@ use crate::json::{DecodeError, Encode, Reader, decode, object};
 
 pub(crate) mod authority;
 pub(crate) mod autopilot;
+pub(crate) mod backup;
 pub(crate) mod comparison;
 pub(crate) mod generation;
 pub(crate) mod kv_replication;

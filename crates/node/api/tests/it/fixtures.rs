@@ -71,6 +71,7 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
             return FakeResponse::Operate(OperationResponse::DatacenterCoordinates(vec![list]));
         }
         "comparison" => return FakeResponse::Operate(comparison()),
+        "backup" => return FakeResponse::Operate(backup(rest)),
         "limits" => return FakeResponse::Operate(limits()),
         "autopilot" => return FakeResponse::Operate(autopilot(rest)),
         "usage" => ReadResponse::CatalogUsage(model::Usage {
@@ -783,6 +784,35 @@ fn comparison() -> OperationResponse {
         server(2, StateStatus::NotCompared(NotCompared::OlderRelease), Vec::new()),
     ];
     OperationResponse::StateComparison(StateComparison { log_index: 40, servers })
+}
+
+fn backup(kind: &str) -> OperationResponse {
+    use model::backup::{DestinationStatus, Receipt, Rehearsal, Response, State, Status, Synced};
+    let destination = DestinationStatus {
+        id: "0a1b2c3d".to_owned(),
+        name: "S3".to_owned(),
+        store: Some("s3://b".to_owned()),
+        is_continuous: true,
+        state: State::Failing,
+        problems: vec!["it lacks changes".to_owned()],
+        snapshot: u64::MAX,
+        snapshot_ms: 1000,
+        due_ms: 0,
+        index: 7,
+        lag: std::time::Duration::from_secs(100),
+    };
+    let rehearsal =
+        Some(Rehearsal { store: "S3".to_owned(), time_ms: 2000, ..Rehearsal::default() });
+    let (state, destinations) = (State::Failing, vec![destination]);
+    let mut status = Status { state, destinations, rehearsal, ..Status::default() };
+    status.settings.stores = vec!["s3://b".to_owned()];
+    status.settings.rules.retain = Some(5);
+    OperationResponse::Backup(Box::new(match kind {
+        "synced" => Response::Synced(Synced { index: 7, warnings: Vec::new() }),
+        "wanted" => Response::Wanted(7),
+        "receipt" => Response::Receipt(Receipt { restore_index: 3, holders: vec!["a".to_owned()] }),
+        _ => Response::Status(Box::new(status)),
+    }))
 }
 
 fn limits() -> OperationResponse {

@@ -70,6 +70,7 @@ impl Subject {
                 enforce_version_8: (config.behavior_of)(HERE) == BehaviorVersion::V1_22,
                 ..server::Acl::default()
             },
+            backup: server::BackupConfig::default(),
             trust: server::TrustConfig {
                 auto_encrypt: config.auto_encrypt.is_some(),
                 domain: "consul".to_owned(),

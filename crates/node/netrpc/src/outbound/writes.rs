@@ -87,6 +87,7 @@ pub(super) async fn write(
         | Command::RestoreChunk(_)
         | Command::RestoreCommit(_)
         | Command::KeepUnchanged(_)
+        | Command::BackupSet(_)
         | Command::Trust(_) => Err(server.unsupported("the commands of a leader")),
     }
 }

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::{CheckStatus, Client, HeldLock, KvPut, PutCondition, QueryOptions, WriteOptions};
+use client::{CheckStatus, Client, KvPut, PutCondition, QueryOptions, WriteOptions};
 use futures::future::OptionFuture;
 use gocompat::GoDuration;
+use model::backup::Role;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::leader_lock::LeaderLock;
@@ -90,9 +91,12 @@ impl<'a> Leader<'a> {
     }
 
     /// Saves snapshots until leadership ends.
-    pub(super) async fn lead(&mut self, held: &HeldLock, stop: StopSignal<'_>) -> LeadershipEnd {
-        let (client, key) = (self.client, &self.settings.lock_key);
-        let lock = LeaderLock::Held { client, key, held };
+    pub(super) async fn lead(
+        &mut self,
+        lock: LeaderLock<'_>,
+        stop: StopSignal<'_>,
+    ) -> LeadershipEnd {
+        self.reports.findings.begin(Role::Starting);
         metrics::set_flag(&metrics::LEADING, true);
         self.reports.remove(&[CheckKind::Destinations]);
         let backup = self.saver.backup;
@@ -105,6 +109,7 @@ impl<'a> Leader<'a> {
         // A stopping leader still uploads the last changes.
         backup.inspect(|backup| backup.board.set_leading(end == LeadershipEnd::Stopped));
         metrics::set_flag(&metrics::LEADING, false);
+        self.reports.findings.begin(Role::Standby);
         self.reports.remove(&[CheckKind::Saving, CheckKind::Verified, CheckKind::Held]);
         end
     }
@@ -114,7 +119,7 @@ impl<'a> Leader<'a> {
         lock: &LeaderLock<'_>,
         stop: StopSignal<'_>,
     ) -> Result<LeadershipEnd, LeadershipEnd> {
-        let (mut due, mut catch_up) = run_while_leading(lock, &stop, self.take_over()).await?;
+        let (mut due, mut catch_up) = run_while_leading(lock, &stop, self.take_over(lock)).await?;
         let mut failures = 0;
         loop {
             self.save_bases_until(lock, &stop, due).await?;
@@ -182,7 +187,7 @@ impl<'a> Leader<'a> {
     }
 
     /// Reports what the destinations have, and returns when the first snapshot is due and whether only some of them get it.
-    async fn take_over(&mut self) -> (Instant, Option<CatchUp>) {
+    async fn take_over(&mut self, lock: &LeaderLock<'_>) -> (Instant, Option<CatchUp>) {
         let heard = self.status.read().await;
         let reports = self.reports;
         let slow = async {
@@ -192,11 +197,17 @@ impl<'a> Leader<'a> {
             reports.set(CheckKind::Saving, CheckStatus::Warning, text);
             std::future::pending().await
         };
-        let Takeover { delay, lagging, saving, verified } = tokio::select! {
+        let Takeover { delay, mut lagging, saving, verified, findings } = tokio::select! {
             biased;
             takeover = self.saver.take_over(heard) => takeover,
             never = slow => never,
         };
+        // An election may interrupt a server between a snapshot and its verification.
+        if matches!(lock, LeaderLock::NotRequired) {
+            let is_needed = |at: &usize| lagging.contains(at) || findings[*at].alarm.is_some();
+            lagging = (0..findings.len()).filter(is_needed).collect();
+        }
+        reports.findings.found(findings);
         reports.set(CheckKind::Saving, saving.0, &saving.1);
         self.report_held();
         let now = Instant::now();
@@ -231,18 +242,18 @@ impl<'a> Leader<'a> {
         catch_up: Option<&CatchUp>,
     ) -> Result<SaveResult, LeadershipEnd> {
         let all = || (0..self.settings.destinations.len()).collect();
-        let positions = catch_up.map_or_else(all, |catch_up| catch_up.lagging.clone());
-        let mut fresh = match self.saver.take(positions, lock, stop.clone()).await {
+        let positions: Vec<usize> = catch_up.map_or_else(all, |catch_up| catch_up.lagging.clone());
+        let mut fresh = match self.saver.take(positions.clone(), lock, stop.clone()).await {
             Ok(fresh) => fresh,
             Err(TakeError::Stopped) => return Err(LeadershipEnd::Stopped),
             Err(TakeError::LockLost(reason)) => return Err(LeadershipEnd::Lost(reason)),
             Err(TakeError::Failed(reason)) => {
-                self.record_total_failure(&reason);
+                self.record_total_failure(&positions, &reason);
                 run_while_leading(lock, stop, self.write_status(None)).await?;
                 return Ok(SaveResult::Failed);
             }
             Err(TakeError::MaybePublished(reason)) => {
-                self.record_total_failure(&reason);
+                self.record_total_failure(&positions, &reason);
                 run_while_leading(lock, stop, self.write_status(None)).await?;
                 if run_while_leading(lock, stop, self.saver.was_published()).await? {
                     tracing::warn!(
@@ -266,6 +277,7 @@ impl<'a> Leader<'a> {
         }
         // If leadership ends here, the snapshot is kept, but old ones must not be removed any more.
         run_while_leading(lock, stop, self.saver.verify(&mut fresh)).await?;
+        self.reports.findings.saved(&positions, &fresh.saved);
         let (status, text) = match fresh.saved.unverified_reason() {
             None => {
                 catch_up.and_then(|catch_up| catch_up.unverified.clone()).unwrap_or_else(|| {
@@ -297,7 +309,8 @@ impl<'a> Leader<'a> {
         Ok(save_result)
     }
 
-    fn record_total_failure(&mut self, reason: &str) {
+    fn record_total_failure(&mut self, positions: &[usize], reason: &str) {
+        self.reports.findings.failed(positions, reason);
         tracing::error!("Snapshot failed: {reason}");
         self.record_failure(reason);
     }
@@ -353,6 +366,11 @@ impl<'a> StatusEntry<'a> {
                 ..Status::default()
             },
         }
+    }
+
+    /// Names the node, which is otherwise asked of the local agent.
+    pub(super) fn set_node(&mut self, node: &str) {
+        node.clone_into(&mut self.status.node);
     }
 
     /// Reads the entry of the previous instance and returns the id of the newest snapshot in it.

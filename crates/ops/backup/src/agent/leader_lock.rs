@@ -14,7 +14,7 @@ const READ_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The lock that permits saving snapshots.
 pub(super) enum LeaderLock<'a> {
-    /// A single snapshot needs no lock.
+    /// A single snapshot needs no lock, and neither does the leader of the servers.
     NotRequired,
     /// This instance holds the lock.
     Held { client: &'a Client, key: &'a str, held: &'a HeldLock },

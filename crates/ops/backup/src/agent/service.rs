@@ -15,6 +15,7 @@ use locks::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
+use super::findings::Findings;
 use super::rng::{SeededRng, backoff};
 use super::status::truncate;
 
@@ -68,8 +69,8 @@ impl CheckKind {
 
     fn name(self) -> &'static str {
         match self {
-            Self::Alive => "Consul Snapshot Agent Alive",
-            Self::Saving => "Consul Snapshot Agent Saving Snapshots",
+            Self::Alive => model::backup::AGENT_ALIVE_CHECK,
+            Self::Saving => model::backup::AGENT_SAVING_CHECK,
             Self::Verified => "Consul Snapshot Agent Verified Restore",
             Self::Held => "Consul Snapshot Agent Held Snapshots",
             Self::Destinations => "Consul Snapshot Agent Destinations",
@@ -114,6 +115,8 @@ struct Report {
 pub(super) struct CheckReports {
     reports: Mutex<BTreeMap<CheckKind, Report>>,
     changed: Notify,
+    /// The same by destination, for the servers.
+    pub(super) findings: Findings,
 }
 
 impl CheckReports {

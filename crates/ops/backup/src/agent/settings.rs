@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::LocalGeneration;
+use super::{Heartbeat, LocalGeneration};
 use crate::seal::Recipient;
 use crate::stores::Store;
 use crate::verifier::VerifyMode;
@@ -38,6 +38,8 @@ pub struct Settings {
     pub destinations: Vec<Destination>,
     /// Whether and how the changes between snapshots are uploaded. Default: not at all. [`once`](super::once) ignores it.
     pub continuous: Option<Continuous>,
+    /// What is called after each success, for a dead man's switch. Default: nothing.
+    pub heartbeat: Option<Heartbeat>,
 }
 
 /// The settings of continuous backup.
@@ -89,8 +91,18 @@ impl Default for Settings {
             recipients: Vec::new(),
             destinations: Vec::new(),
             continuous: None,
+            heartbeat: None,
         }
     }
+}
+
+/// The server that runs the engine for its own cluster.
+#[derive(Debug, Clone)]
+pub struct Host {
+    /// The name of its node.
+    pub node: String,
+    /// The store in the replicated settings from which each destination was opened.
+    pub stores: Vec<String>,
 }
 
 /// The agent's inputs that make its behavior reproducible in tests.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use client::CheckStatus;
 
+use super::findings::{self, SnapshotFinding};
 use super::save::timestamp;
 use super::schedule::initial_delay;
 use crate::Note;
@@ -30,6 +31,8 @@ pub(super) struct Takeover {
     pub(super) saving: (CheckStatus, String),
     /// The verification of the other destinations' snapshots; `None` if there are no others.
     pub(super) verified: Option<(CheckStatus, String)>,
+    /// What was found at each destination.
+    pub(super) findings: Vec<SnapshotFinding>,
 }
 
 /// Decides from the description of each destination and what was observed there. `now` is in nanoseconds since 1970.
@@ -82,11 +85,28 @@ pub(super) fn plan(observed: &[(String, Observation)], now: u64, interval: Durat
     Takeover {
         delay: delay.unwrap_or_default(),
         lagging,
+        findings: observed.iter().map(|(_, observation)| finding(observation)).collect(),
         saving: (status, format!("this instance is now the leader; {text}")),
         verified: if unverified.is_empty() {
             verified.map(|text| (CheckStatus::Passing, text))
         } else {
             Some((CheckStatus::Critical, unverified.join("; ")))
         },
+    }
+}
+
+fn finding(observation: &Observation) -> SnapshotFinding {
+    match observation {
+        Observation::Snapshot { id, note } => {
+            let failure = match note {
+                Some(note) => note.failure.as_deref(),
+                None => Some("it has no record of a verification"),
+            };
+            SnapshotFinding { id: Some(Some(*id)), alarm: failure.map(findings::unverified) }
+        }
+        Observation::Empty => SnapshotFinding { id: Some(None), alarm: None },
+        Observation::Unknown { error, is_fault } => {
+            SnapshotFinding { id: None, alarm: is_fault.then(|| error.clone()) }
+        }
     }
 }

@@ -56,7 +56,7 @@ async fn check_stored(
     checking: VerifyMode,
 ) -> Result<(), VerifyError> {
     let identities = expected.identities.cloned();
-    let work = move |read: Box<dyn Read + Send>| load(read, identities.as_ref());
+    let work = move |read: Box<dyn Read + Send>| load(read, identities.as_ref(), checking);
     // If the download was interrupted, the snapshot may still be valid.
     let (verdict, size) = read_stored(store, expected.name, checking, work)
         .await
@@ -114,14 +114,18 @@ async fn drain(content: &mut Content) -> io::Result<u64> {
 }
 
 fn load(
-    input: impl Read,
+    mut input: impl Read,
     identities: Option<&Identities>,
+    checking: VerifyMode,
 ) -> Result<SnapshotDigest, SnapshotError> {
+    let check = |input: &mut dyn Read| match checking {
+        VerifyMode::Streamed => crate::digest(input),
+        VerifyMode::Thread | VerifyMode::Inline => verify_restore(input),
+    };
     match identities {
-        None => verify_restore(input),
+        None => check(&mut input),
         Some(_) => {
-            let opened = SnapshotReader::new(input, identities);
-            verify_restore(opened.map_err(SnapshotError::state)?)
+            check(&mut SnapshotReader::new(input, identities).map_err(SnapshotError::state)?)
         }
     }
 }

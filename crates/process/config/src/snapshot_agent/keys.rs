@@ -91,6 +91,9 @@ declare! {
         snapshot_lock_key "snapshot.lock_key": Text = "consul-snapshot/lock" => Rebuild, flag("lock-key", "key");
         /// Number of consecutive failures after which the leader gives up the lock. With 0, never.
         snapshot_max_failures "snapshot.max_failures": Uint = "3" => Rebuild, flag("max-failures", "number");
+        /// URL to call after each verified snapshot, and each minute while a continuous backup is up to date.
+        snapshot_heartbeat_url "snapshot.heartbeat_url": Text => Rebuild, flag("heartbeat-url", "url"), secret,
+            note("For a dead man's switch. Not in the original.");
         /// Accepted for compatibility; snapshots need no scratch files.
         snapshot_local_scratch_path "snapshot.local_scratch_path": Text => Rebuild, flag("local-scratch-path", "dir"),
             note("It must be a writable directory.");

@@ -62,7 +62,7 @@ async fn rejected(
     Ok(by_error.into_iter().take(ERRORS_MAX).collect())
 }
 
-/// Returns the ids of a node's services, except the one that the leader registers for servers.
+/// Returns the ids of a node's services, except those that the leader registers for servers.
 async fn services(
     cluster: &Cluster,
     node: Text,
@@ -70,5 +70,8 @@ async fn services(
 ) -> Result<Vec<String>, Error> {
     let found = cluster.read(CatalogNode { node }, options.clone()).await?.response;
     let services = found.iter().flat_map(|it| &it.services);
-    Ok(services.filter(|it| it.id != "consul").map(|it| it.id.to_string()).collect())
+    Ok(services
+        .filter(|it| it.id != "consul" && it.id != model::backup::SERVICE)
+        .map(|it| it.id.to_string())
+        .collect())
 }

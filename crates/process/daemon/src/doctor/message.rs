@@ -63,6 +63,7 @@ pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
         load: Err(String::new()),
         traffic: None,
         lanes: Ok(Vec::new()),
+        backup: Err(String::new()),
         states: Ok(Vec::new()),
     })
 }

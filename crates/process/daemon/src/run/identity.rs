@@ -32,6 +32,12 @@ fn now_ms() -> u64 {
         .map_or(0, |it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX))
 }
 
+/// Returns whether a data directory without an identity has a log for which `-init` refuses it.
+pub(super) fn has_foreign_log(dir: &Path) -> bool {
+    let log = std::fs::read_dir(dir.join(super::node::LOG_DIR));
+    log.is_ok_and(|mut files| files.next().is_some()) && !restore::marker(dir).exists()
+}
+
 /// Returns the names under which others may reach this agent.
 fn wanted_names(settings: &Settings) -> Vec<String> {
     let (network, configured) = (&settings.network, &settings.identity);

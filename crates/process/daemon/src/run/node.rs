@@ -228,6 +228,11 @@ impl Node {
         Ok(node)
     }
 
+    /// Starts a task that ends by itself after the stop flag is set. A server runs until then.
+    pub(super) fn add_task(&self, start: impl FnOnce(&watch::Receiver<bool>) -> JoinHandle<()>) {
+        self.tasks.lock().push(start(&self.stop.subscribe()));
+    }
+
     /// Leaves the cluster gracefully.
     pub(super) async fn leave(&self) {
         match &self.role {
@@ -327,6 +332,7 @@ pub(super) fn server_config(
             founding: enrolled.and_then(|it| it.founding.clone()),
             saved_roots: enrolled.map(|it| it.roots.clone()).unwrap_or_default(),
         },
+        backup: server::BackupConfig::default(),
         datacenter: settings.node.datacenter.clone(),
         node_name: settings.node.name.clone(),
         advertise_address: settings.gossip.lan.advertise.ip(),
@@ -411,6 +417,7 @@ async fn start_server(
         None => (Arc::new(MemoryDisk::new()), std::env::temp_dir()),
     };
     let mut config = server_config(settings, scratch_dir, enrolled);
+    config.backup = super::backups::server_config(settings)?;
     config.acl.bootstrap_reset_file =
         settings.node.data_dir.as_ref().map(|dir| dir.join("acl-bootstrap-reset"));
     if settings.network.rpc_advertise.ip() != config.advertise_address {

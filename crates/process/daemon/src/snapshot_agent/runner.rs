@@ -74,6 +74,7 @@ impl PreparedAgent {
             recipients: settings.recipients.clone(),
             destinations,
             continuous: settings.continuous,
+            heartbeat: settings.heartbeat.clone(),
         };
         Ok(Self { client, agent, is_one_shot: settings.interval.is_none() })
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use std::{fmt, fs};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use backup::agent::Continuous;
+use backup::agent::{Continuous, Heartbeat};
 use backup::seal::{InvalidRecipient, Recipient};
 use backup::stores::StoreSettings;
 use backup::{Defaulted, Retention};
@@ -77,6 +77,7 @@ pub(super) struct Settings {
     pub(super) destinations: Vec<Storage>,
     /// `None` uploads no changes between snapshots.
     pub(super) continuous: Option<Continuous>,
+    pub(super) heartbeat: Option<Heartbeat>,
     /// Warnings to log at startup.
     pub(super) warnings: Vec<String>,
 }
@@ -186,6 +187,8 @@ impl RawSettings {
             retention,
             destinations,
             continuous,
+            heartbeat: Heartbeat::parse(values.snapshot_heartbeat_url.get())
+                .map_err(|reason| anyhow!("snapshot.heartbeat_url: {reason}"))?,
             warnings,
             client: layers.client()?,
         };

@@ -12,7 +12,7 @@ consul() {
   case "$*" in
     agent*-restore*)
       eventually has_backup
-      crash s1 s2 s3 backup
+      crash s1 s2 s3
       rm -r s1 s2 s3
       ;;&
     agent*)
@@ -21,11 +21,7 @@ consul() {
       eventually prints '"127' curl -s "127.0.0.$NUMBER:8500/v1/status/leader"
       [[ "$*" != *-init* ]] || eventually test -e "$DATA/admin.env"
       ;;
-    'snapshot agent'*)
-      "$CONSUL" "${@/\/mnt\/backups/backups}" >> backup.log 2>&1 &
-      # shellcheck disable=SC2034 # `crash` reads it.
-      pids["backup"]=$!
-      ;;
+    'snapshot status') eventually voters 3 && eventually "$CONSUL" snapshot status ;;
     doctor) eventually voters 3 && eventually "$CONSUL" doctor ;;
     *) "$CONSUL" "$@" ;;
   esac
@@ -34,7 +30,7 @@ consul() {
 # The store has a write that is newer than its snapshot.
 has_backup() {
   ls backups/*.snap* && { "$CONSUL" kv get last || "$CONSUL" kv put last write; } &&
-    rm -f built.snap && "$CONSUL" snapshot build -identity=backup.key -at=latest backups built.snap &&
+    rm -f built.snap && "$CONSUL" snapshot build -identity=recovery.key -at=latest backups built.snap &&
     "$CONSUL" snapshot decode built.snap | grep '"last"'
 }
 

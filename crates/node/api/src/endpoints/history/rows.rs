@@ -223,6 +223,6 @@ fn time(ms: u64) -> String {
 }
 
 /// Like [`time`], but empty for 0.
-fn known_time(ms: u64) -> String {
+pub(crate) fn known_time(ms: u64) -> String {
     if ms == 0 { String::new() } else { time(ms) }
 }

@@ -1,4 +1,4 @@
-//! The health check of continuous backup.
+//! The alarms of continuous backup: for its health check, and for the reports to the servers.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -31,6 +31,14 @@ pub(super) async fn run(backup: &Backup<'_>, reports: &CheckReports) -> Infallib
             let lag = state.lanes.iter().map(|lane| lag(lane, now)).max();
             (lag.unwrap_or_default(), state.is_leading.then(|| judge(state, &places, now)))
         });
+        let (alarms, is_catching_up) = backup.board.get(|state| {
+            let alarms = state.lanes.iter().map(|lane| {
+                let own = alarms(lane, now).map(|alarm| format!("it {alarm}"));
+                own.chain(lane.alarms.iter().cloned()).chain(disproof(state)).collect()
+            });
+            (alarms.collect(), state.lanes.iter().any(|lane| lane.first.is_none()))
+        });
+        reports.findings.set_changes(alarms, is_catching_up);
         metrics::LAG.set(lag.as_secs_f64());
         if report != reported {
             match &report {
@@ -47,28 +55,34 @@ fn lag(lane: &Lane, now: Instant) -> Duration {
     lane.due.map_or(Duration::ZERO, |due| now.saturating_duration_since(due))
 }
 
+fn disproof(state: &State) -> Option<String> {
+    let (from, to) = state.disproved?;
+    Some(format!(
+        "the changes after index {} don't lead to the snapshot of index {}",
+        from.index, to.index
+    ))
+}
+
+/// Returns what keeps changes from a destination, each as a sentence without its subject.
+fn alarms(lane: &Lane, now: Instant) -> impl Iterator<Item = String> {
+    let cause = match &lane.failure {
+        Some(failure) => failure,
+        None if lane.wants_base => "it has no snapshot to continue from",
+        None => "the upload is slow",
+    };
+    let behind =
+        (lag(lane, now) > LAG_MAX).then(|| format!("is more than {LAG_MAX:?} behind: {cause}"));
+    let gap = lane.gap.as_ref().filter(|(found, _)| now < *found + GAP_ALARM);
+    behind.into_iter().chain(gap.map(|(_, gap)| format!("has a gap: {gap}")))
+}
+
 /// The text has no position or age, since each new output would be a write to the cluster.
 fn judge(state: &State, places: &[String], now: Instant) -> (CheckStatus, String) {
-    let mut alarms = Vec::new();
-    if let Some((from, to)) = state.disproved {
-        alarms.push(format!(
-            "the changes after index {} don't lead to the snapshot of index {}",
-            from.index, to.index
-        ));
-    }
-    for (lane, place) in state.lanes.iter().zip(places) {
-        if lag(lane, now) > LAG_MAX {
-            let cause = match &lane.failure {
-                Some(failure) => failure,
-                None if lane.wants_base => "it has no snapshot to continue from",
-                None => "the upload is slow",
-            };
-            alarms.push(format!("{place} is more than {LAG_MAX:?} behind: {cause}"));
-        }
-        let gap = lane.gap.as_ref().filter(|(found, _)| now < *found + GAP_ALARM);
-        alarms.extend(gap.map(|(_, gap)| format!("{place} has a gap: {gap}")));
-        alarms.extend(lane.alarms.iter().cloned());
-    }
+    let of_lanes = state.lanes.iter().zip(places).flat_map(|(lane, place)| {
+        let own = alarms(lane, now).map(move |alarm| format!("{place} {alarm}"));
+        own.chain(lane.alarms.iter().cloned())
+    });
+    let alarms = Vec::from_iter(disproof(state).into_iter().chain(of_lanes));
     if !alarms.is_empty() {
         return (CheckStatus::Critical, alarms.join("; "));
     }

@@ -23,6 +23,8 @@ const STANDBY_INTERVALS: u32 = 3;
 pub(super) struct Pace {
     pub(super) interval: Duration,
     pub(super) is_leading: bool,
+    /// Whether a sync waits for records that the destination lacks.
+    pub(super) is_awaited: bool,
     /// When the previous upload began.
     pub(super) uploaded_at: Option<Instant>,
 }
@@ -108,10 +110,12 @@ impl Batch {
 
     /// Returns when to upload; `None` if it is empty.
     pub(super) fn due(&self, pace: Pace) -> Option<Instant> {
-        let latest = self.pages.front()?.1 + LAZY_DELAY;
+        let read_at = self.pages.front()?.1;
+        let latest = read_at + LAZY_DELAY;
         let ready = self.urgent_since().map_or(latest, |since| since.min(latest));
         Some(match pace.uploaded_at {
             _ if !pace.is_leading => ready + pace.interval * STANDBY_INTERVALS,
+            _ if pace.is_awaited => read_at,
             Some(previous) if !self.is_full() => ready.max(previous + pace.interval),
             Some(_) | None => ready,
         })
@@ -171,7 +175,9 @@ mod tests {
             assert_eq!(batch.start(), cursor(stored));
             let due = [true, false].map(|is_leading| {
                 let uploaded_at = previous.map(|seconds| began + second * seconds);
-                let due = batch.due(Pace { interval: 2 * second, is_leading, uploaded_at });
+                let pace =
+                    Pace { interval: 2 * second, is_leading, is_awaited: false, uploaded_at };
+                let due = batch.due(pace);
                 due.map(|due| (due - began).as_secs())
             });
             assert_eq!(due, expected, "{pages}");

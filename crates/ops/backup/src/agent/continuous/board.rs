@@ -51,6 +51,8 @@ pub(super) struct Lane {
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) is_leading: bool,
+    /// The index up to which a sync waits for the changes.
+    pub(super) wanted: Index,
     /// The destinations, in the order of the settings.
     pub(super) lanes: Vec<Lane>,
     /// The newest snapshot, until the proof begins with it.
@@ -107,6 +109,11 @@ impl Board {
                 (lane.wants_base, lane.upkeep, lane.due) = (false, None, None);
             }
         });
+    }
+
+    /// Makes the changes up to this index due at once.
+    pub(in crate::agent) fn set_wanted(&self, index: Index) {
+        self.update(|state| state.wanted = index);
     }
 
     /// Lets the changes at a destination begin at a snapshot.

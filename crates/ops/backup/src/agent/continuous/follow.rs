@@ -280,7 +280,9 @@ impl<'a, 's> Follower<'a, 's> {
 
     fn due(&self, run: &Run) -> Option<Instant> {
         let (interval, uploaded_at) = (self.interval(), self.uploaded_at);
-        run.batch.due(Pace { interval, is_leading: self.is_leading(), uploaded_at })
+        let (is_leading, wanted) = self.backup.board.get(|state| (state.is_leading, state.wanted));
+        let is_awaited = wanted > run.batch.start().record.index;
+        run.batch.due(Pace { interval, is_leading, is_awaited, uploaded_at })
     }
 
     /// Returns the time until the next read, after one that began at `began`.
@@ -327,14 +329,17 @@ impl<'a, 's> Follower<'a, 's> {
         }
     }
 
-    /// Runs `work` until the agent is stopped, or this instance gets or loses the lock.
+    /// Runs `work` until the agent is stopped, this instance gets or loses the lock, or a sync begins.
     async fn unless_interrupted<T>(
         &self,
         is_leading: bool,
         work: impl Future<Output = T>,
     ) -> Option<T> {
-        let changed =
-            self.backup.board.until(|state| (state.is_leading != is_leading).then_some(()));
+        let seen = (is_leading, self.backup.board.get(|state| state.wanted));
+        let changed = self
+            .backup
+            .board
+            .until(|state| ((state.is_leading, state.wanted) != seen).then_some(()));
         tokio::select! {
             biased;
             () = self.stop.clone() => None,

@@ -69,6 +69,12 @@ struct State {
     history: Option<Journal>,
     /// The generation of the servers; without one they are of an earlier release.
     generation: Option<u32>,
+    /// The last report of any instance.
+    report: Value,
+    restore_index: u64,
+    holders: Vec<String>,
+    /// The index that a sync waits for.
+    wanted: u64,
 }
 
 /// The simulated cluster.
@@ -97,6 +103,10 @@ impl Cluster {
             denied_keys: &[],
             history: None,
             generation: None,
+            report: Value::Null,
+            restore_index: 0,
+            holders: Vec::new(),
+            wanted: 0,
         };
         Self { state: Arc::new(Mutex::new(state)), news: Arc::default() }
     }
@@ -164,6 +174,23 @@ impl Cluster {
         state.store.sessions.clear();
         state.store.index += 10;
         self.news.notify_waiters();
+    }
+
+    /// Says that the current state comes from a restore, and which instances have reported since.
+    pub(super) fn mark_restored(&self, holders: Vec<String>) {
+        let mut state = self.state();
+        state.store.index += 1;
+        (state.restore_index, state.holders) = (state.store.index, holders);
+    }
+
+    pub(super) fn last_report(&self) -> Value {
+        self.state().report.clone()
+    }
+
+    /// Begins a sync of all changes so far.
+    pub(super) fn sync(&self) {
+        let index = self.journal(|journal| journal.end().record.index);
+        self.state().wanted = index;
     }
 
     /// Replaces the servers by empty ones, whose index starts again.
@@ -256,6 +283,9 @@ impl Cluster {
         if self.state().are_servers_away && !(route.is_some() && query.contains_key("stale")) {
             return no_leader();
         }
+        if let Some(route) = path.strip_prefix("/v1/operator/backup/") {
+            return Ok((200, 0, Answered::Text(self.backups(route, call).await.to_string())));
+        }
         if route == Some("export") {
             let exported = self.export(call).await;
             return Ok((exported.0, 0, Answered::Export(exported)));
@@ -279,6 +309,21 @@ impl Cluster {
         match self.keys_and_sessions(call).await {
             Some((status, index, text)) => Ok((status, index, Answered::Text(text))),
             None => no_leader(),
+        }
+    }
+
+    async fn backups(&self, route: &str, call: &Call<'_>) -> Value {
+        if route == "report" {
+            let mut state = self.state();
+            state.report = serde_json::from_slice(call.body.as_ref()).unwrap();
+            return json!({"RestoreIndex": state.restore_index, "Holders": state.holders});
+        }
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
+        loop {
+            let (news, wanted) = (self.news.notified(), self.state().wanted);
+            if Some(wanted) > call.number("index") || timeout_at(deadline, news).await.is_err() {
+                return json!({"Index": wanted});
+            }
         }
     }
 

@@ -407,3 +407,44 @@ async fn it_needs_history() {
     assert!(error.ends_with("history is disabled; run 'consul history enable'"), "{error}");
     assert!(store.names().is_empty() && fixture.cluster.services("a").is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_sync_makes_every_change_due_at_once() {
+    let store = Memory::new("shelf");
+    let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;
+    fixture.write();
+    sleep(MOMENT).await;
+    // One would wait for the interval, and the other for a minute.
+    for write in [|journal: &mut Journal| journal.write(&["key"]), Journal::write_session] {
+        let index = fixture.cluster.journal(write);
+        sleep(MOMENT).await;
+        assert!(store.last() < index);
+        fixture.cluster.sync();
+        sleep(MOMENT).await;
+        assert_eq!(fixture.cluster.journal(|journal| journal.reported("shelf")), Some(index));
+    }
+    let report = fixture.cluster.last_report();
+    assert_eq!(report["Role"], "saving");
+    assert_eq!(report["Destinations"][0]["Snapshot"], store.names()[0].id.to_string());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_a_restore_has_brought_back_is_not_waited_for() {
+    let store = Memory::new("shelf");
+    let (fixture, first) = Fixture::with_backup(continuous(&[&store])).await;
+    let (holder, session) = (fixture.cluster.value(KEY).unwrap(), fixture.cluster.holder(KEY));
+    fixture.cluster.mark_restored(vec![holder]);
+    let standby = fixture.start(fixture.cluster.client("b"), 2, continuous(&[&store]));
+    sleep(MINUTE).await;
+    assert_eq!(fixture.cluster.holder(KEY), session, "a holder that runs keeps it");
+    standby.stop().await;
+
+    first.kill().await;
+    fixture.cluster.mark_restored(Vec::new());
+    let _next = fixture.start(fixture.cluster.client("c"), 3, continuous(&[&store]));
+    sleep(SECOND).await;
+    let index = fixture.write();
+    sleep(SECOND).await;
+    assert_eq!(store.last(), index);
+    assert!(![session, String::new()].contains(&fixture.cluster.holder(KEY)));
+}

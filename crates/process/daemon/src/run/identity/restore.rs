@@ -84,7 +84,7 @@ impl Snapshot {
 }
 
 /// The file that says that the log and the journal belong to a restore that has not ended.
-fn marker(dir: &Path) -> PathBuf {
+pub(super) fn marker(dir: &Path) -> PathBuf {
     Directory::of(dir).path().join("restoring")
 }
 

@@ -1,0 +1,281 @@
+//! Calls about backups: `/v1/operator/backup`.
+
+use std::time::Duration;
+
+use gocompat::GoDuration;
+use jiff::Timestamp;
+use model::backup::{Change, DestinationReport, Newest, Receipt, Report, Role, State};
+use reqwest::Method;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::operator::datacenter_parameter;
+use crate::request::ApiRequest;
+use crate::{Client, Error, QueryOptions, WriteOptions};
+
+const PATH: &str = "/v1/operator/backup";
+
+/// The servers' verdict on the backups of their datacenter. Times are in RFC 3339, and empty if they are unknown.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+#[non_exhaustive]
+pub struct BackupStatus {
+    /// `ok`, `starting`, `failing`, or `none` if the servers know of no backup.
+    pub state: String,
+    /// The problems of single servers. The destinations have their own.
+    pub problems: Vec<String>,
+    /// The destinations.
+    pub destinations: Vec<BackupDestination>,
+    /// The settings of the servers' own backup.
+    pub settings: BackupSettings,
+    /// The last rehearsal.
+    pub rehearsal: Option<LastRehearsal>,
+}
+
+impl BackupStatus {
+    /// Returns whether a disaster would be survived.
+    pub fn is_ok(&self) -> bool {
+        self.state == State::Ok.name()
+    }
+}
+
+/// The verdict on one destination.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+#[non_exhaustive]
+pub struct BackupDestination {
+    /// A short id, by which it can be removed.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// Its description.
+    pub name: String,
+    /// `servers` or `agent`.
+    pub saved_by: String,
+    /// Its entry of [`BackupSettings::stores`]; empty for that of a snapshot agent.
+    pub store: String,
+    /// Whether it gets the changes between snapshots.
+    pub continuous: bool,
+    /// `ok`, `starting` or `failing`.
+    pub state: String,
+    /// Its problems.
+    pub problems: Vec<String>,
+    /// The id of its newest snapshot; empty if none is known.
+    pub snapshot: String,
+    /// When that was started.
+    pub snapshot_time: String,
+    /// When the next one is due.
+    pub due_time: String,
+    /// The index of the newest change that it has.
+    pub index: u64,
+    /// The age of the oldest change that it lacks.
+    pub lag_seconds: u64,
+}
+
+/// The settings of the servers' own backup. A rule that no operator has given is `None`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+#[non_exhaustive]
+pub struct BackupSettings {
+    /// The stores.
+    pub stores: Vec<String>,
+    /// The public keys that the backup is encrypted to.
+    pub recipients: Vec<String>,
+    /// The time between two snapshots.
+    pub interval: Option<String>,
+    /// How many of the newest snapshots are kept.
+    pub retain: Option<u64>,
+    /// For how many hours the newest snapshot is kept.
+    pub retain_hourly: Option<u64>,
+    /// For how many days the newest snapshot is kept.
+    pub retain_daily: Option<u64>,
+    /// For how many weeks the newest snapshot is kept.
+    pub retain_weekly: Option<u64>,
+    /// For how many months the newest snapshot is kept.
+    pub retain_monthly: Option<u64>,
+    /// For how long every point can be restored.
+    pub continuous_retain: Option<String>,
+}
+
+/// A rebuild from a store that has succeeded as a test.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Rehearsal {
+    point_index: u64,
+    point_time_ms: u64,
+    duration: Duration,
+}
+
+impl Rehearsal {
+    /// Describes the rebuild of the point with this index and this time, in milliseconds since 1970.
+    pub fn new(point_index: u64, point_time_ms: u64, duration: Duration) -> Self {
+        Self { point_index, point_time_ms, duration }
+    }
+}
+
+/// A [`Rehearsal`] as the servers remember it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+#[non_exhaustive]
+pub struct LastRehearsal {
+    /// The store's description.
+    pub store: String,
+    /// The index of the point that was rebuilt.
+    pub point_index: u64,
+    /// The time of that point.
+    pub point_time: String,
+    /// How long the rebuild took.
+    pub duration: String,
+    /// When it was reported.
+    pub time: String,
+}
+
+/// The result of [`Client::backup_sync`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct BackupSynced {
+    /// The index up to which every continuous destination has the changes.
+    pub index: u64,
+    /// What may still keep a write from being restored.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+}
+
+fn duration(time: Duration) -> String {
+    GoDuration::from(time).to_string()
+}
+
+fn request(method: Method, path: &str, options: &WriteOptions) -> ApiRequest {
+    ApiRequest::new(method, format!("{PATH}{path}"))
+        .parameters(datacenter_parameter(&options.datacenter))
+        .token(&options.token)
+}
+
+fn destination(part: &DestinationReport) -> Value {
+    let (snapshot, age) = match part.newest {
+        Newest::Unknown => (None, None),
+        Newest::Absent => (Some(String::new()), None),
+        Newest::Snapshot { id, age } => (Some(id.to_string()), Some(duration(age))),
+    };
+    let DestinationReport { name, store, alarms, .. } = part;
+    json!({"Name": name, "Store": store, "Snapshot": snapshot, "SnapshotAge": age, "Alarms": alarms})
+}
+
+impl Client {
+    /// Returns the verdict on backups.
+    ///
+    /// # Errors
+    /// If the request fails, or the response is not the expected one.
+    pub async fn backup_status(&self, options: &QueryOptions) -> Result<BackupStatus, Error> {
+        self.operator_read(PATH, options).await
+    }
+
+    /// Changes the settings of the servers' own backup, or makes them forget a destination.
+    ///
+    /// # Errors
+    /// If the request fails, or the leader refuses a setting.
+    pub async fn backup_configure(
+        &self,
+        change: &Change,
+        options: &WriteOptions,
+    ) -> Result<BackupStatus, Error> {
+        let Change { add, remove, recipients, rules } = change;
+        let body = json!({
+            "Add": add,
+            "Remove": remove,
+            "Recipients": recipients,
+            "Interval": rules.interval.map(duration),
+            "Retain": rules.retain,
+            "RetainHourly": rules.retain_hourly,
+            "RetainDaily": rules.retain_daily,
+            "RetainWeekly": rules.retain_weekly,
+            "RetainMonthly": rules.retain_monthly,
+            "ContinuousRetain": rules.continuous_retain.map(duration),
+        });
+        self.backup_call(request(Method::PUT, "", options).body(body.to_string())).await
+    }
+
+    /// Returns when every continuous destination has all writes that were complete before the call.
+    ///
+    /// # Errors
+    /// If the request fails, there is no continuous backup, or the writes are not stored within `wait`.
+    pub async fn backup_sync(
+        &self,
+        wait: Duration,
+        options: &WriteOptions,
+    ) -> Result<BackupSynced, Error> {
+        self.backup_call(request(Method::PUT, "/sync", options).parameter("wait", duration(wait)))
+            .await
+    }
+
+    /// Tells the servers that a rebuild from the store with this description has succeeded.
+    ///
+    /// # Errors
+    /// If the request fails.
+    pub async fn backup_report_rehearsal(
+        &self,
+        store: &str,
+        rehearsal: &Rehearsal,
+        options: &WriteOptions,
+    ) -> Result<(), Error> {
+        let time = i64::try_from(rehearsal.point_time_ms).ok();
+        let time = time.and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or_default();
+        let body = json!({
+            "Store": store,
+            "PointIndex": rehearsal.point_index,
+            "PointTime": time.to_string(),
+            "Duration": duration(Duration::from_millis(
+                u64::try_from(rehearsal.duration.as_millis()).unwrap_or(u64::MAX)
+            )),
+        });
+        let request = request(Method::PUT, "/rehearsal", options).body(body.to_string());
+        self.backup_call::<BackupStatus>(request).await.map(drop)
+    }
+
+    /// Sends the report of a snapshot agent.
+    #[doc(hidden)]
+    pub async fn backup_report(
+        &self,
+        report: &Report,
+        options: &WriteOptions,
+    ) -> Result<Receipt, Error> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "PascalCase")]
+        struct Received {
+            restore_index: u64,
+            holders: Vec<String>,
+        }
+        let role = match report.role {
+            Role::Standby => "standby",
+            Role::Starting => "starting",
+            Role::Saving => "saving",
+        };
+        let body = json!({
+            "Instance": report.instance,
+            "Role": role,
+            "Interval": duration(report.interval),
+            "FlushInterval": duration(report.flush_interval),
+            "Destinations": Vec::from_iter(report.destinations.iter().map(destination)),
+        });
+        let request = request(Method::PUT, "/report", options).body(body.to_string());
+        let Received { restore_index, holders } = self.backup_call(request).await?;
+        Ok(Receipt { restore_index, holders })
+    }
+
+    /// Waits some seconds for a sync above this index, and returns the highest index that one has asked for.
+    #[doc(hidden)]
+    pub async fn backup_await_sync(
+        &self,
+        index: u64,
+        options: &WriteOptions,
+    ) -> Result<u64, Error> {
+        // Agents recognize a request that waits by a positive index.
+        let request =
+            request(Method::GET, "/syncs", options).parameter("index", index.max(1).to_string());
+        self.backup_call::<BackupSynced>(request).await.map(|wanted| wanted.index)
+    }
+
+    async fn backup_call<T: DeserializeOwned>(&self, request: ApiRequest) -> Result<T, Error> {
+        self.json(self.send_ok(request).await?).await
+    }
+}

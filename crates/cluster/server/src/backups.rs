@@ -1,0 +1,169 @@
+//! Backups, as the servers see them: the settings, the memory of destinations, and the verdict. No store is touched here.
+//!
+//! The settings are in the replicated state. What is known about each destination changes with every upload, and is known of
+//! snapshot agents that no operator has announced, so it is not in the log: each server has it in a file, which earlier releases
+//! ignore. Start with `memory.rs` and `verdict.rs`; `exchange.rs` spreads the memory, and `duty.rs` shows the verdict as a check.
+
+mod carrier;
+pub(crate) mod duty;
+pub(crate) mod exchange;
+mod handle;
+mod ledger;
+mod memory;
+pub(crate) mod orphans;
+mod settings;
+mod sync;
+mod verdict;
+
+use std::time::Duration;
+
+use model::Error;
+use model::backup::{Receipt, Rehearsal, Report, Request, Response, Status};
+use model::history::ArchivePosition;
+use protocol::FeatureLevel;
+use rpc::{Consistency, OperateOptions};
+use tokio::time::{Instant, timeout};
+
+pub use self::handle::{
+    BackupAssignment, BackupConfig, BackupFounding, Backups, CheckSetting, InvalidSetting,
+};
+pub(crate) use self::ledger::Ledger;
+pub(crate) use self::settings::found;
+use crate::access::own;
+use crate::core::Core;
+use crate::directory;
+use crate::history::Author;
+use crate::read::ensure_consistency;
+
+/// The interval at which the verdict is brought up to date.
+const TICK: Duration = Duration::from_secs(1);
+
+/// The interval at which the leader exchanges its memory with the other servers.
+const EXCHANGE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The interval at which times and positions are written to the file. Other changes are written at once.
+const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Executes an authorized request.
+pub(crate) async fn execute(
+    core: &Core,
+    request: &Request,
+    options: &OperateOptions,
+) -> Result<Response, Error> {
+    let leads = core.leadership.leads();
+    if !(leads || (options.stale && *request == Request::Status)) {
+        return Err(Error::NoLeader);
+    }
+    match request {
+        Request::Status if !leads => {}
+        Request::Status => {
+            ensure_consistency(core, Consistency::Default).await?;
+            // An operator who has just moved the recovery key expects to see that.
+            exchange::with_all(core).await;
+        }
+        Request::Configure(change) => {
+            directory::require_level(&core.local, FeatureLevel::Six)?;
+            let accessor = core.resolver.accessor(&core.local.state.view(), &options.token);
+            settings::configure(core, change, &Author::current(accessor)).await?;
+            spread(core).await;
+        }
+        Request::Rehearsal(rehearsal) => {
+            let (store, time_ms) = (memory::name(&rehearsal.store), core.local.clock.now_ms());
+            core.backups.update(|it| it.rehearse(Rehearsal { store, time_ms, ..*rehearsal }));
+            spread(core).await;
+        }
+        Request::Report(report) => return record_report(core, report).map(Response::Receipt),
+        Request::Sync(time) => return sync::sync(core, *time).await.map(Response::Synced),
+        Request::AwaitSync(known) => return sync::wanted(core, *known).await.map(Response::Wanted),
+    }
+    Ok(Response::Status(Box::new(status(core))))
+}
+
+/// Makes an operator's change outlast this server, as far as the others answer.
+async fn spread(core: &Core) {
+    tokio::join!(biased; core.backups.save(), exchange::with_all(core));
+}
+
+fn record_report(core: &Core, report: &Report) -> Result<Receipt, Error> {
+    let (view, now_ms) = (core.local.state.view(), core.local.clock.now_ms());
+    let stores = view.backup().map_or(&[][..], |it| &it.stores);
+    core.backups.update(|memory| {
+        memory.follow(stores, now_ms);
+        memory.report(report, own::is_current(), now_ms)
+    })?;
+    Ok(Receipt { restore_index: view.restore_index(), holders: core.backups.hear(report) })
+}
+
+/// Takes the positions that an engine has sent along with a read of history.
+pub(crate) fn record_positions(core: &Core, positions: &[ArchivePosition]) {
+    if positions.is_empty() || !core.leadership.leads() {
+        return;
+    }
+    let (view, now_ms) = (core.local.state.view(), core.local.clock.now_ms());
+    let Some(history) = view.history() else { return };
+    core.backups.update(|memory| {
+        for position in positions.iter().take(memory::DESTINATIONS_MAX) {
+            memory.advance(position, history.timeline.id, own::is_current(), now_ms);
+        }
+    });
+}
+
+/// Returns this server's verdict.
+pub(crate) fn status(core: &Core) -> Status {
+    let (view, now_ms) = (core.local.state.view(), core.local.clock.now_ms());
+    let settings = view.backup().map(|it| (**it).clone()).unwrap_or_default();
+    core.backups.judge(settings, view.history(), now_ms)
+}
+
+/// Returns whether there is or was a backup. Without one, no timer runs and no message is sent.
+fn is_in_use(core: &Core) -> bool {
+    core.local.state.view().backup().is_some() || !core.backups.read(memory::Memory::is_empty)
+}
+
+/// Waits for the next tick, or for the first backup.
+async fn tick(core: &Core) {
+    loop {
+        let (changed, elected) = (core.backups.changed(), core.leadership.changed());
+        if is_in_use(core) {
+            return scheduler::grid::sleep(TICK).await;
+        }
+        tokio::select! {
+            biased;
+            () = changed => {}
+            () = elected => {}
+        }
+    }
+}
+
+/// Keeps this server's memory current, on its disk and at the other servers. Never returns.
+pub(crate) async fn run(core: &Core) {
+    let Core { local, backups, leadership, .. } = core;
+    let (mut saved, mut exchanged) = (Instant::now(), None::<Instant>);
+    let mut outline = backups.read(memory::Memory::outline);
+    loop {
+        tick(core).await;
+        let (leads, now_ms) = (leadership.leads(), local.clock.now_ms());
+        {
+            let view = local.state.view();
+            backups.sample(view.history());
+            if let Some(settings) = view.backup().filter(|_| leads) {
+                backups.update(|memory| memory.follow(&settings.stores, now_ms));
+            }
+        }
+        let current = backups.read(memory::Memory::outline);
+        let has_news = current != outline;
+        outline = current;
+        if has_news || saved.elapsed() >= SAVE_INTERVAL {
+            // A stuck disk must not stop the exchange.
+            let _ = timeout(EXCHANGE_INTERVAL, backups.save()).await;
+            saved = Instant::now();
+        }
+        let is_due = exchanged.is_none_or(|at| at.elapsed() >= EXCHANGE_INTERVAL);
+        // A new leader may know of no backup, and then asks nobody.
+        let is_unheard = is_due && backups.unheard_for() >= 2 * EXCHANGE_INTERVAL;
+        if has_news || (leads && is_due) || is_unheard {
+            exchange::with_all(core).await;
+            exchanged = Some(Instant::now());
+        }
+    }
+}

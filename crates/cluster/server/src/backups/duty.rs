@@ -1,0 +1,118 @@
+//! The leader's duty: it logs the verdict, shows it as a check, and keeps the copy of the settings current.
+//!
+//! The check belongs to a service of its own on the leader's node, since a failing check of the node would take that server out of
+//! discovery. A cluster whose servers don't save has the service only while its backup fails.
+
+use std::time::Duration;
+
+use model::backup::{SERVICE, State, Status};
+use model::{
+    CRITICAL, CatalogNode, Check, Command, DeregisterTarget, Deregistration, Error, HealthService,
+    PASSING, Registration, RegistrationMode, Service, Text,
+};
+use store::{Read as _, View, WatchSet};
+use tokio::time::Instant;
+
+use super::carrier;
+use crate::core::Core;
+
+/// How long a new leader waits for reports before it shows a failure. After an outage, nobody has reported for a while.
+const GRACE: Duration = Duration::from_secs(12);
+
+/// Runs while this server leads. Never returns.
+pub(crate) async fn run(core: &Core) {
+    let (started, mut logged, mut last_error) = (Instant::now(), Vec::new(), None);
+    loop {
+        let status = super::status(core);
+        let is_settled = status.state != State::Failing || started.elapsed() >= GRACE;
+        let problems = status.all_problems();
+        if is_settled && problems != logged {
+            for problem in problems.iter().filter(|it| !logged.contains(*it)) {
+                tracing::warn!("backup: {problem}");
+            }
+            if problems.is_empty() {
+                tracing::info!("backup: no problem remains");
+            }
+            logged = problems;
+        }
+        let error = Box::pin(step(core, is_settled.then_some(&status))).await.err();
+        if let Some(error) = error.as_ref().filter(|_| error != last_error) {
+            tracing::warn!("cannot publish the state of backups: {error}");
+        }
+        last_error = error;
+        super::tick(core).await;
+    }
+}
+
+async fn step(core: &Core, status: Option<&Status>) -> Result<(), Error> {
+    let config = &core.local.config;
+    let commands = {
+        let view = core.local.state.view();
+        let shown = status.filter(|_| config.backup.has_check);
+        let checks = shown.map(|it| plan(&view, &config.node_name.as_str().into(), it));
+        Vec::from_iter(carrier::plan(&view).into_iter().chain(checks.into_iter().flatten()))
+    };
+    for command in commands {
+        core.proposer.propose(command).await?;
+    }
+    Ok(())
+}
+
+/// Returns the status and the output of the check; `None` if there is to be none.
+fn wanted(status: &Status) -> Option<(&'static str, String)> {
+    match status.state {
+        State::Failing => Some((CRITICAL, status.all_problems().join("\n"))),
+        _ if status.settings.stores.is_empty() => None,
+        State::Ok => Some((PASSING, "Every destination is up to date.".to_owned())),
+        State::None | State::Starting => Some(("warning", "The backup is starting.".to_owned())),
+    }
+}
+
+/// Returns the commands that leave the catalog with the wanted check, on this node only.
+fn plan(view: &View, node: &Text, status: &Status) -> Vec<Command> {
+    let mut wanted = wanted(status);
+    let (is_wanted, mut commands) = (wanted.is_some(), Vec::new());
+    let request = HealthService { service: SERVICE.into(), tag: None, passing_only: false };
+    let instances = request.read(view, &mut WatchSet::disabled()).response;
+    for instance in instances.iter().filter(|it| it.service.id == SERVICE) {
+        if is_wanted && instance.node.name.to_lowercase() == node.to_lowercase() {
+            let check = instance.checks.iter().find(|it| it.check_id == SERVICE);
+            wanted.take_if(|(status, output)| {
+                check.is_some_and(|it| it.status == *status && it.output == output.as_str())
+            });
+        } else {
+            let target = DeregisterTarget::Service(SERVICE.into());
+            commands.push(Command::Deregister(Deregistration {
+                node: instance.node.name.clone(),
+                target,
+            }));
+        }
+    }
+    let row = CatalogNode { node: node.clone() }.read(view, &mut WatchSet::disabled()).response;
+    if let Some(((status, output), row)) = wanted.zip(row) {
+        let check = Check {
+            node: row.node.name.clone(),
+            check_id: SERVICE.into(),
+            name: "Consul Backup".into(),
+            status: status.into(),
+            notes: "Whether a disaster would be survived; see 'consul snapshot status'.".into(),
+            output: output.into(),
+            service_id: SERVICE.into(),
+            ..Check::default()
+        };
+        let registration = Registration {
+            node: (*row.node).clone(),
+            service: Some(Service {
+                id: SERVICE.into(),
+                name: SERVICE.into(),
+                ..Service::default()
+            }),
+            checks: vec![check],
+            mode: RegistrationMode::KeepNode,
+            ..Registration::default()
+        };
+        // First, so that monitors never see no check at all.
+        commands.insert(0, Command::Register(Box::new(registration)));
+    }
+    commands
+}

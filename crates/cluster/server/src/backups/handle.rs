@@ -1,0 +1,134 @@
+//! What the process and its server tell each other about backups. The process runs the engine, and has the credentials.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use model::backup::Settings;
+use rpc::Cluster;
+use serde::{Deserialize, Serialize};
+
+use super::{exchange, memory};
+use crate::access::own::OwnBackend;
+use crate::core::Core;
+use crate::handlers::LocalBackend;
+
+/// Why this server can't use a store or a recipient.
+pub type InvalidSetting = Box<dyn std::error::Error + Send + Sync>;
+
+/// Checks an operator's settings before the leader accepts them. It sends no request.
+pub trait CheckSetting: Send + Sync {
+    /// Checks that this server may use a store.
+    ///
+    /// # Errors
+    /// If it is malformed, or not allowed here.
+    fn store(&self, store: &str) -> Result<(), InvalidSetting>;
+
+    /// Checks a recipient.
+    ///
+    /// # Errors
+    /// If it is no public key.
+    fn recipient(&self, recipient: &str) -> Result<(), InvalidSetting>;
+}
+
+/// One server's own part of the settings of backups.
+#[derive(Clone, Default)]
+pub struct BackupConfig {
+    /// The backup that the cluster begins with, if this server founds it.
+    pub founding: Option<BackupFounding>,
+    /// Checks new settings. Without it, all are accepted.
+    pub check: Option<Arc<dyn CheckSetting>>,
+    /// Where `-init` has written the key of the backup. It is a problem while that file exists.
+    pub recovery_key: Option<PathBuf>,
+    /// Whether this server, as the leader, shows the verdict as a check in the catalog.
+    pub has_check: bool,
+}
+
+impl fmt::Debug for BackupConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BackupConfig").field("founding", &self.founding).finish_non_exhaustive()
+    }
+}
+
+/// What the command line of `-init` says about backups.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupFounding {
+    /// The stores that the operator has given.
+    pub stores: Vec<String>,
+    /// The recipients that the operator has given.
+    pub recipients: Vec<String>,
+    /// The recipients for `stores` if none are given or inherited.
+    pub default_recipients: Vec<String>,
+    /// Whether the cluster takes the place of a lost one, and inherits its settings.
+    pub is_rebuild: bool,
+    /// The store that it was rebuilt from, unless that was a single snapshot.
+    pub restored_from: Option<String>,
+}
+
+/// The order to run the engine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BackupAssignment {
+    /// The term in which this server leads.
+    pub term: u64,
+    /// The settings, with at least one store.
+    pub settings: Arc<Settings>,
+}
+
+/// A server's handle for the work on backups.
+#[derive(Clone)]
+pub struct Backups(pub(crate) Arc<Core>);
+
+impl fmt::Debug for Backups {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Backups")
+    }
+}
+
+impl Backups {
+    /// Returns the handle for the engine's requests, which need no token.
+    pub fn cluster(&self) -> Cluster {
+        Cluster::new(OwnBackend(LocalBackend(Arc::clone(&self.0))))
+    }
+
+    /// Returns the replicated settings; `None` while this server knows no leader, and so may not have the current ones.
+    pub fn settings(&self) -> Option<Arc<Settings>> {
+        let Core { local, leadership, .. } = &*self.0;
+        let is_current = leadership.leads()
+            || (!leadership.is_elected() && local.has_state() && leadership.knows_leader());
+        is_current.then(|| local.state.view().backup().cloned().unwrap_or_default())
+    }
+
+    /// Returns what the engine is to do, as soon as that differs from `known`.
+    pub async fn assignment(&self, known: Option<&BackupAssignment>) -> Option<BackupAssignment> {
+        let Core { local, leadership, backups, .. } = &*self.0;
+        loop {
+            let (changed, elected) = (backups.changed(), leadership.changed());
+            let settings = local.state.view().backup().cloned();
+            let settings = settings.filter(|it| leadership.leads() && !it.stores.is_empty());
+            let now = settings.map(|it| BackupAssignment { term: leadership.term(), settings: it });
+            if now.as_ref() != known {
+                return now;
+            }
+            tokio::select! {
+                biased;
+                () = changed => {}
+                () = elected => {}
+            }
+        }
+    }
+
+    /// Returns the id of the newest snapshot that a leader has saved to a store.
+    pub fn newest_snapshot(&self, store: &str) -> Option<u64> {
+        let newest = |memory: &memory::Memory| Some(memory.of_store(store)?.snapshot);
+        self.0.backups.read(newest).filter(|id| *id > 0)
+    }
+
+    /// Records why this server can't use each of these stores. It can use the others.
+    pub fn set_failures(&self, failures: &BTreeMap<String, String>) {
+        let failures = failures.iter().map(|(store, why)| (store.clone(), memory::sentence(why)));
+        let failures = failures.collect();
+        exchange::update_own(&self.0, |own| own.failures = failures);
+    }
+}

@@ -1,0 +1,355 @@
+//! What the servers remember of each destination, and of each other's tests.
+//!
+//! Each entry has a version, and of two copies the higher one wins. Only the leader changes a destination, and each server its own
+//! entry. A version is the wall clock, but always above the one that it replaces, so a wrong clock can't hold an entry back.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use consensus::NodeId;
+use model::backup::{DestinationReport, Newest, Rehearsal, Report, Role};
+use model::history::ArchivePosition;
+use model::{Error, Index, Uuid};
+use serde::{Deserialize, Serialize};
+
+/// The most destinations, with the removed ones. With the other limits, the memory fits into a [`consensus::SideFile`].
+pub(super) const DESTINATIONS_MAX: usize = 32;
+
+/// The longest name of a destination, and the longest sentence, in bytes.
+pub(super) const NAME_MAX: usize = 400;
+const SENTENCE_MAX: usize = 400;
+
+/// The most alarms of a destination.
+const ALARMS_MAX: usize = 2;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Memory {
+    /// By the store in the settings, or else by the name that a snapshot agent gives.
+    pub(super) destinations: BTreeMap<String, Destination>,
+    pub(super) servers: BTreeMap<NodeId, ServerEntry>,
+    pub(super) rehearsal: Option<Rehearsal>,
+    rehearsal_version: u64,
+}
+
+/// Times are those of the leader's wall clock, in milliseconds since 1970.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Destination {
+    version: u64,
+    /// A removed entry stays, so that an older copy doesn't bring it back.
+    pub(super) is_removed: bool,
+    /// The description that the leader's engine gives its store; `None` for the destination of a snapshot agent.
+    pub(super) own_name: Option<String>,
+    /// Zero until a daemon has reported it. Agents before 0.5.0 report only positions.
+    pub(super) interval_ms: u64,
+    pub(super) flush_ms: u64,
+    /// Since when its first snapshot is expected.
+    pub(super) since_ms: u64,
+    pub(super) heard_ms: u64,
+    pub(super) snapshot: u64,
+    pub(super) snapshot_ms: u64,
+    /// The time between its last two snapshots.
+    pub(super) gap_ms: u64,
+    /// The timeline and the index of the newest change that it has.
+    pub(super) position: Option<(Uuid, Index)>,
+    pub(super) alarms: Vec<String>,
+}
+
+/// What a server has found out by itself.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ServerEntry {
+    pub(super) version: u64,
+    pub(super) name: String,
+    /// The path of the recovery key, while that is in its data directory.
+    pub(super) recovery_key: Option<String>,
+    /// Why it can't use a store, by the store.
+    pub(super) failures: BTreeMap<String, String>,
+}
+
+/// Shortens the name of a destination.
+pub(super) fn name(text: &str) -> String {
+    text[..text.floor_char_boundary(NAME_MAX)].to_owned()
+}
+
+/// Shortens a sentence.
+pub(super) fn sentence(text: &str) -> String {
+    text[..text.floor_char_boundary(SENTENCE_MAX)].to_owned()
+}
+
+/// Returns the short id of the destination with this key.
+pub(super) fn id(key: &str) -> String {
+    let hash = authority::hash(key.as_bytes());
+    format!("{:08x}", hash.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes)))
+}
+
+pub(super) fn next_version(version: u64, now_ms: u64) -> u64 {
+    version.saturating_add(1).max(now_ms)
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl Destination {
+    /// Returns the entry of a store that was just configured.
+    pub(super) fn configured(store: &str, now_ms: u64) -> Self {
+        let own_name = Some(store.to_owned());
+        Self { own_name, since_ms: now_ms, heard_ms: now_ms, ..Self::default() }
+    }
+
+    pub(super) fn is_continuous(&self) -> bool {
+        self.own_name.is_some() || self.flush_ms > 0 || self.position.is_some()
+    }
+
+    fn take_report(&mut self, report: &Report, part: &DestinationReport, now_ms: u64) {
+        let is_single = report.interval.is_zero();
+        // A single snapshot says nothing about the daemon that uses the same destination.
+        if is_single && (self.interval_ms > 0 || self.is_continuous()) {
+            return;
+        }
+        (self.interval_ms, self.flush_ms) =
+            (millis(report.interval), millis(report.flush_interval));
+        self.position.take_if(|_| report.flush_interval.is_zero());
+        self.heard_ms = now_ms;
+        self.since_ms = self.since_ms.min(now_ms);
+        if report.role == Role::Saving || !part.alarms.is_empty() {
+            self.alarms = part.alarms.iter().take(ALARMS_MAX).map(|it| sentence(it)).collect();
+        }
+        match part.newest {
+            Newest::Absent if self.snapshot > 0 => {
+                (self.snapshot, self.snapshot_ms, self.since_ms) = (0, 0, now_ms);
+            }
+            Newest::Snapshot { id, age } if id != self.snapshot || self.snapshot_ms > now_ms => {
+                let time_ms = now_ms.saturating_sub(millis(age));
+                let previous_ms = if self.snapshot > 0 { self.snapshot_ms } else { time_ms };
+                self.gap_ms = time_ms.saturating_sub(previous_ms);
+                (self.snapshot, self.snapshot_ms) = (id, time_ms);
+            }
+            Newest::Unknown | Newest::Absent | Newest::Snapshot { .. } => {}
+        }
+    }
+}
+
+impl Memory {
+    pub(super) fn is_empty(&self) -> bool {
+        self.destinations.is_empty() && self.rehearsal.is_none()
+    }
+
+    /// Returns the destinations that were not removed, with their keys.
+    pub(super) fn live(&self) -> impl Iterator<Item = (&String, &Destination)> {
+        self.destinations.iter().filter(|(_, it)| !it.is_removed)
+    }
+
+    /// Returns the entry of one of the servers' stores.
+    pub(super) fn of_store(&self, store: &str) -> Option<&Destination> {
+        self.destinations.get(store).filter(|it| !it.is_removed && it.own_name.is_some())
+    }
+
+    /// Returns the key of the servers' store with this name.
+    fn store_named(&self, name: &str) -> Option<String> {
+        let is_named = |key: &str, it: &Destination| {
+            it.own_name.as_ref().is_some_and(|it| it == name || key == name)
+        };
+        self.live().find(|(key, it)| is_named(key, it)).map(|(key, _)| key.clone())
+    }
+
+    /// Returns it without what changes with each report and upload.
+    pub(super) fn outline(&self) -> Self {
+        let mut outline = self.clone();
+        for it in outline.destinations.values_mut() {
+            (it.version, it.heard_ms) = (0, 0);
+            it.position = it.position.map(|(timeline, _)| (timeline, 0));
+        }
+        outline
+    }
+
+    /// Replaces an entry. Returns false if there is no room for another.
+    fn put(&mut self, key: &str, entry: Destination) -> bool {
+        if !self.destinations.contains_key(key) && self.destinations.len() >= DESTINATIONS_MAX {
+            let removed = self.destinations.iter().filter(|(_, it)| it.is_removed);
+            let oldest = removed.min_by_key(|(_, it)| it.version).map(|(key, _)| key.clone());
+            let Some(oldest) = oldest.filter(|_| !entry.is_removed) else { return false };
+            self.destinations.remove(&oldest);
+        }
+        self.destinations.insert(key.to_owned(), entry);
+        true
+    }
+
+    /// Like [`Self::put`], with the next version.
+    fn write(&mut self, key: &str, entry: Destination, now_ms: u64) -> bool {
+        let version = self.destinations.get(key).map_or(0, |it| it.version);
+        self.put(key, Destination { version: next_version(version, now_ms), ..entry })
+    }
+
+    /// Returns a copy of an entry to change; a new one in the place of a removed one.
+    fn draft(&self, key: &str, now_ms: u64) -> Destination {
+        let known = self.destinations.get(key).filter(|it| !it.is_removed).cloned();
+        known.unwrap_or_else(|| Destination { since_ms: now_ms, ..Destination::default() })
+    }
+
+    /// Forgets a destination. Its position stays, because servers repeat that of a stopped agent for some minutes.
+    pub(super) fn remove(&mut self, key: &str, now_ms: u64) {
+        if let Some(known) = self.destinations.get(key).filter(|it| !it.is_removed) {
+            let position = known.position;
+            let removed = Destination { is_removed: true, position, ..Destination::default() };
+            self.write(key, removed, now_ms);
+        }
+    }
+
+    /// Makes the entries of the servers' stores those of the settings.
+    pub(super) fn follow(&mut self, stores: &[String], now_ms: u64) {
+        let former = self.live().filter(|(key, it)| it.own_name.is_some() && !stores.contains(key));
+        for key in Vec::from_iter(former.map(|(key, _)| key.clone())) {
+            self.remove(&key, now_ms);
+        }
+        for store in stores {
+            if self.of_store(store).is_none() {
+                self.write(store, Destination::configured(store, now_ms), now_ms);
+            }
+        }
+    }
+
+    /// Takes the report of a snapshot agent, or of this server's own engine.
+    pub(super) fn report(
+        &mut self,
+        report: &Report,
+        is_own: bool,
+        now_ms: u64,
+    ) -> Result<(), Error> {
+        if report.role == Role::Standby {
+            return Ok(());
+        }
+        for part in report.destinations.iter().take(DESTINATIONS_MAX) {
+            let name = name(&part.name);
+            let is_relevant = if is_own {
+                self.of_store(&part.store).is_some()
+            } else {
+                !name.is_empty() && self.store_named(&name).is_none()
+            };
+            if !is_relevant {
+                continue;
+            }
+            let key = if is_own { &part.store } else { &name };
+            let mut entry = self.draft(key, now_ms);
+            entry.take_report(report, part, now_ms);
+            if is_own {
+                entry.own_name = Some(name.clone());
+                // The servers have taken the place of a snapshot agent.
+                if self.of_store(&name).is_none() {
+                    self.remove(&name, now_ms);
+                }
+            }
+            if !self.write(key, entry, now_ms) {
+                return Err(too_many());
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the position of a destination, unless a later one is known. `timeline` is the current one.
+    pub(super) fn advance(
+        &mut self,
+        position: &ArchivePosition,
+        timeline: Uuid,
+        is_own: bool,
+        now_ms: u64,
+    ) {
+        let name = name(&position.destination.to_str_lossy());
+        let Some(key) = self.store_named(&name).or((!is_own).then_some(name)) else { return };
+        let new = (position.timeline, position.last.index);
+        let rank = |(id, index): (Uuid, Index)| (id == timeline, index);
+        let known = self.destinations.get(&key).and_then(|it| it.position);
+        let mut entry = self.draft(&key, now_ms);
+        let has_only_snapshots = entry.interval_ms > 0 && entry.flush_ms == 0;
+        if !has_only_snapshots && known.is_none_or(|known| rank(known) < rank(new)) {
+            entry.position = Some(new);
+            self.write(&key, entry, now_ms);
+        }
+    }
+
+    pub(super) fn rehearse(&mut self, rehearsal: Rehearsal) {
+        self.rehearsal_version = next_version(self.rehearsal_version, rehearsal.time_ms);
+        self.rehearsal = Some(rehearsal);
+    }
+
+    /// Takes the newer entries of another server's memory.
+    pub(super) fn merge(&mut self, other: Self) {
+        for (key, entry) in other.destinations {
+            if self.destinations.get(&key).is_none_or(|own| own.version < entry.version) {
+                self.put(&key, entry);
+            }
+        }
+        for (id, entry) in other.servers {
+            if self.servers.get(&id).is_none_or(|own| own.version < entry.version) {
+                self.servers.insert(id, entry);
+            }
+        }
+        if self.rehearsal_version < other.rehearsal_version {
+            (self.rehearsal, self.rehearsal_version) = (other.rehearsal, other.rehearsal_version);
+        }
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        wire::compact::write_tagged(out, self).expect("the memory has only plain fields");
+    }
+}
+
+/// Returns the error for a destination that there is no room for.
+pub(super) fn too_many() -> Error {
+    Error::Invalid(format!(
+        "the servers remember at most {DESTINATIONS_MAX} destinations; remove one with 'consul snapshot configure -remove'"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(name: &str, alarms: &[&str]) -> Report {
+        let part = DestinationReport {
+            name: name.to_owned(),
+            alarms: alarms.iter().map(|it| (*it).to_owned()).collect(),
+            ..DestinationReport::default()
+        };
+        let (interval, flush_interval) = (Duration::from_secs(3600), Duration::from_secs(2));
+        let destinations = vec![part];
+        Report { role: Role::Saving, interval, flush_interval, destinations, ..Report::default() }
+    }
+
+    #[test]
+    fn a_removal_outweighs_older_copies_in_spite_of_a_clock_that_went_back() {
+        let mut old = Memory::default();
+        old.report(&report("a", &[]), false, 9000).unwrap();
+        let mut new = old.clone();
+        new.remove("a", 5);
+        new.merge(old.clone());
+        old.merge(new.clone());
+        assert_eq!((old.live().count(), &old), (0, &new));
+    }
+
+    #[test]
+    fn a_repeated_position_does_not_bring_a_destination_back() {
+        let mut position = ArchivePosition { destination: "a".into(), ..Default::default() };
+        let mut memory = Memory::default();
+        memory.advance(&position, Uuid::nil(), false, 1);
+        memory.remove("a", 2);
+        memory.advance(&position, Uuid::nil(), false, 3);
+        assert_eq!(memory.live().count(), 0);
+        position.last.index += 1;
+        memory.advance(&position, Uuid::nil(), false, 4);
+        assert_eq!(memory.live().count(), 1);
+    }
+
+    #[test]
+    fn a_full_memory_fits_into_its_file() {
+        let (long, mut memory) = ("ü".repeat(5000), Memory::default());
+        memory.follow(&Vec::from_iter((0..8).map(|it| name(&format!("s{it}{long}")))), u64::MAX);
+        let mut add = |it| memory.report(&report(&format!("{it}{long}"), &[&*long; 9]), false, 1);
+        assert_eq!((0..40).filter(|it| add(*it).is_ok()).count(), DESTINATIONS_MAX - 8);
+        let mut bytes = Vec::new();
+        memory.encode(&mut bytes);
+        assert!(bytes.len() < 48 << 10, "{}", bytes.len());
+    }
+}

@@ -1,0 +1,201 @@
+//! Changes the replicated settings: for an operator, and when a cluster is founded.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use model::backup::{Change, Rules, Settings};
+use model::history::{Configure, HistoryOp};
+use model::{Command, Error};
+use rpc::Consistency;
+
+use super::memory::{self, DESTINATIONS_MAX, NAME_MAX};
+use super::{BackupFounding, carrier};
+use crate::core::Core;
+use crate::history::Author;
+use crate::read::ensure_consistency;
+
+/// The most stores, and the most recipients.
+const STORES_MAX: usize = 8;
+const RECIPIENTS_MAX: usize = 32;
+
+/// Applies an operator's change. One that leaves the settings as they are writes no entry, which would prevent a downgrade.
+pub(super) async fn configure(core: &Core, change: &Change, author: &Author) -> Result<(), Error> {
+    let _only = core.backups.configuring.lock().await;
+    ensure_consistency(core, Consistency::Consistent).await?;
+    let status = super::status(core);
+    let (mut settings, mut forgotten) = (status.settings.clone(), Vec::new());
+    for wanted in &change.remove {
+        let mut known = status.destinations.iter();
+        let found = known
+            .find(|it| [Some(&it.id), Some(&it.name), it.store.as_ref()].contains(&Some(wanted)));
+        let found = found.ok_or_else(|| {
+            let wanted = memory::name(wanted);
+            Error::Invalid(format!(
+                "there is no destination {wanted:?}; 'consul snapshot status' lists them"
+            ))
+        })?;
+        settings.stores.retain(|store| Some(store) != found.store.as_ref());
+        forgotten.push(found.store.as_ref().unwrap_or(&found.name));
+    }
+    for store in change.add.iter().take(STORES_MAX + 1) {
+        if !settings.stores.contains(store) {
+            check_store(core, store)?;
+            settings.stores.push(store.clone());
+        }
+    }
+    if let Some(recipients) = &change.recipients {
+        check_recipients(core, recipients)?;
+        settings.recipients.clone_from(recipients);
+    }
+    settings.rules = change.rules.or(settings.rules);
+    check_limits(&settings)?;
+    let agents = status
+        .destinations
+        .iter()
+        .filter(|it| it.store.is_none() && !forgotten.contains(&&it.name));
+    if agents.count() + settings.stores.len() > DESTINATIONS_MAX {
+        return Err(memory::too_many());
+    }
+    if settings != status.settings {
+        write(core, settings, author).await?;
+    }
+    let now_ms = core.local.clock.now_ms();
+    let stores = core.local.state.view().backup().map(|it| it.stores.clone()).unwrap_or_default();
+    core.backups.update(|memory| {
+        forgotten.iter().for_each(|key| memory.remove(key, now_ms));
+        memory.follow(&stores, now_ms);
+    });
+    Ok(())
+}
+
+fn check_store(core: &Core, store: &str) -> Result<(), Error> {
+    if !(1..=NAME_MAX).contains(&store.len()) || store.contains(char::is_control) {
+        return Err(Error::Invalid(format!("a store must have 1 to {NAME_MAX} bytes of text")));
+    }
+    let config = &core.local.config;
+    let checked = config.backup.check.as_ref().map_or(Ok(()), |check| check.store(store));
+    checked.map_err(|why| Error::Invalid(format!("{} cannot use {store}: {why}", config.node_name)))
+}
+
+fn check_recipients(core: &Core, recipients: &[String]) -> Result<(), Error> {
+    if recipients.len() > RECIPIENTS_MAX {
+        return Err(Error::Invalid(format!("there may be at most {RECIPIENTS_MAX} recipients")));
+    }
+    let Some(check) = &core.local.config.backup.check else { return Ok(()) };
+    // The error omits the value, which could be a secret key in the wrong place.
+    let checked = recipients.iter().try_for_each(|it| check.recipient(it));
+    checked.map_err(|why| Error::Invalid(why.to_string()))
+}
+
+fn check_limits(Settings { stores, rules, .. }: &Settings) -> Result<(), Error> {
+    if stores.len() > STORES_MAX {
+        return Err(Error::Invalid(format!("the servers can save to at most {STORES_MAX} stores")));
+    }
+    if rules.interval.is_some_and(|it| !Rules::INTERVALS.contains(&it)) {
+        return Err(Error::invalid("the interval must be between a second and a year"));
+    }
+    Ok(())
+}
+
+/// Writes the settings, after it has enabled the history that a continuous backup is made of.
+async fn write(core: &Core, settings: Settings, author: &Author) -> Result<(), Error> {
+    let Core { local, proposer, .. } = core;
+    if !settings.stores.is_empty() && local.state.view().history().is_none() {
+        let timeline = local.ids.generate();
+        let enable = Configure { enabled: Some(true), timeline, ..Configure::default() };
+        let command = Command::History(Box::new(HistoryOp::Configure(enable)));
+        proposer.propose_for(author, command).await?;
+    }
+    let stores = settings.stores.join(", ");
+    let written = proposer.propose_for(author, Command::BackupSet(Box::new(settings))).await;
+    core.backups.notify();
+    written?;
+    tracing::info!("the servers' backup has new settings; its stores are [{stores}]");
+    Ok(())
+}
+
+/// Gives a cluster that this server founds its first settings. The leader calls it before it serves requests.
+pub(crate) async fn found(core: &Core) {
+    let config = &core.local.config;
+    let founding = config.backup.founding.as_ref().filter(|_| config.trust.founding.is_some());
+    let Some(founding) = founding.filter(|_| !core.backups.has_founded.load(Relaxed)) else {
+        return;
+    };
+    while core.local.state.view().backup().is_none() {
+        let inherited = carrier::read(&core.local.state.view()).filter(|_| founding.is_rebuild);
+        let Some(settings) = first_settings(founding, inherited) else {
+            tracing::warn!(
+                "the servers don't back up this rebuilt cluster; start its snapshot agent, or run 'consul snapshot configure'"
+            );
+            break;
+        };
+        if let Err(error) = write(core, settings, &Author::Leader).await {
+            tracing::error!("cannot configure the backup: {error}");
+            if !matches!(error, Error::NoLeader | Error::OutcomeUnknown) {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+    core.backups.has_founded.store(true, Relaxed);
+}
+
+/// Combines the command line with the settings of the lost cluster.
+fn first_settings(founding: &BackupFounding, inherited: Option<Settings>) -> Option<Settings> {
+    let mut settings = inherited.clone().unwrap_or_default();
+    if !founding.recipients.is_empty() {
+        settings.recipients.clone_from(&founding.recipients);
+    }
+    if founding.stores.is_empty() {
+        let source = inherited.and(founding.restored_from.as_ref())?;
+        // An only store that was read under another name has moved.
+        if settings.stores.len() == 1 {
+            settings.stores.clear();
+        }
+        settings.stores.retain(|store| store != source);
+        settings.stores.insert(0, source.clone());
+    } else {
+        settings.stores.clone_from(&founding.stores);
+        if settings.recipients.is_empty() {
+            settings.recipients.clone_from(&founding.default_recipients);
+        }
+    }
+    Some(settings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn list(text: &str) -> Vec<String> {
+        text.split_whitespace().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn a_rebuilt_cluster_inherits_what_its_command_line_does_not_say() {
+        // The given stores, the store that was read, those of the lost cluster, and the result.
+        for (given, source, lost, expected) in [
+            ("a", None, None, Some(("a", "default"))),
+            ("", Some("a"), None, None),
+            ("", None, Some("a"), None),
+            ("", Some("a"), Some("a"), Some(("a", "old"))),
+            ("", Some("moved"), Some("a"), Some(("moved", "old"))),
+            ("", Some("b"), Some("a b"), Some(("b a", "old"))),
+            ("c", Some("a"), Some("a b"), Some(("c", "old"))),
+        ] {
+            let founding = BackupFounding {
+                stores: list(given),
+                default_recipients: list("default"),
+                restored_from: source.map(str::to_owned),
+                ..BackupFounding::default()
+            };
+            let settings = |(stores, recipients)| Settings {
+                stores: list(stores),
+                recipients: list(recipients),
+                ..Settings::default()
+            };
+            let inherited = lost.map(|stores| settings((stores, "old")));
+            assert_eq!(first_settings(&founding, inherited), expected.map(settings));
+        }
+    }
+}

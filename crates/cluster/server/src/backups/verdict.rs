@@ -1,0 +1,214 @@
+//! The one verdict on backups, from which the status, the doctor, the console, the check and the gauges are made.
+//!
+//! Its sentences have no age and no position, since each new output of the check is a write.
+
+use std::time::Duration;
+
+use model::backup::{DestinationStatus, Settings, State, Status};
+use model::history::{HistoryState, RecordId};
+
+use super::memory::{self, Destination, Memory};
+
+const SECOND: u64 = 1000;
+const MINUTE: u64 = 60 * SECOND;
+const DAY: u64 = 24 * 60 * MINUTE;
+
+/// How long a continuous backup may go without a report. They come every 10 s, and take up to 5 s to the other servers.
+const SILENCE_MAX: u64 = 45 * SECOND;
+
+/// How long a change may be missing, apart from the flush interval. Those of sessions and checks wait for a minute on purpose;
+/// the engine raises its own alarm about the others sooner.
+const LAG_MAX: u64 = 90 * SECOND;
+
+/// How long the first snapshot may take, and the most by which a later one may be late.
+const SNAPSHOT_MARGIN: u64 = 10 * MINUTE;
+
+/// What a verdict is made from.
+pub(super) struct Facts<'a> {
+    pub(super) memory: &'a Memory,
+    pub(super) history: Option<&'a HistoryState>,
+    /// Earlier ends of history, oldest first.
+    pub(super) samples: &'a [RecordId],
+    pub(super) now_ms: u64,
+}
+
+impl Facts<'_> {
+    pub(super) fn judge(&self, settings: Settings) -> Status {
+        let own = settings.stores.iter().map(|store| match self.memory.of_store(store) {
+            Some(entry) => self.destination(store, entry),
+            None => self.destination(store, &Destination::configured(store, self.now_ms)),
+        });
+        let agents = self.memory.live().filter(|(_, it)| it.own_name.is_none());
+        let agents = agents.filter(|(key, _)| !settings.stores.contains(key));
+        let destinations =
+            Vec::from_iter(own.chain(agents.map(|(key, it)| self.destination(key, it))));
+        let problems = self.server_problems(&settings);
+        let has = |state| destinations.iter().any(|it| it.state == state);
+        let state = if destinations.is_empty() {
+            State::None
+        } else if has(State::Failing) || !problems.is_empty() {
+            State::Failing
+        } else if has(State::Starting) {
+            State::Starting
+        } else {
+            State::Ok
+        };
+        Status { state, problems, destinations, settings, rehearsal: self.memory.rehearsal.clone() }
+    }
+
+    fn server_problems(&self, settings: &Settings) -> Vec<String> {
+        let mut problems = Vec::new();
+        for server in self.memory.servers.values().filter(|_| !settings.stores.is_empty()) {
+            let name = &server.name;
+            problems.extend(server.recovery_key.iter().map(|path| {
+                format!(
+                    "the key of the backup is still in {path} on {name}, and would be lost with it; move it to a safe place"
+                )
+            }));
+            let failures = server.failures.iter().filter(|it| settings.stores.contains(it.0));
+            problems
+                .extend(failures.map(|(store, why)| format!("{name} cannot use {store}: {why}")));
+        }
+        problems
+    }
+
+    fn age(&self, time_ms: u64) -> u64 {
+        self.now_ms.saturating_sub(time_ms)
+    }
+
+    fn destination(&self, key: &str, entry: &Destination) -> DestinationStatus {
+        let mut problems = entry.alarms.clone();
+        let mut fail = |text: &str| problems.push(text.to_owned());
+        let is_own = entry.own_name.is_some();
+        let is_daemon = is_own || entry.interval_ms > 0;
+        let mut is_starting = false;
+        if entry.heard_ms.max(entry.snapshot_ms) > self.now_ms.saturating_add(MINUTE) {
+            fail("its last report lies in the future; correct the clocks of the servers");
+        }
+        if is_daemon && entry.is_continuous() && self.age(entry.heard_ms) > SILENCE_MAX {
+            fail(if is_own {
+                "the backup has stopped: no leader saves to it"
+            } else {
+                "the backup has stopped: no snapshot agent saves to it"
+            });
+        }
+        let due_ms = due_ms(entry);
+        if entry.snapshot == 0 && (is_daemon || !entry.is_continuous()) {
+            is_starting = true;
+            if self.age(entry.since_ms) > SNAPSHOT_MARGIN {
+                fail("it has no snapshot of this cluster");
+            }
+        } else if due_ms > 0 && self.age(due_ms) > margin_ms(entry) {
+            fail("its next snapshot is overdue");
+        }
+        let lag_ms = self.lag_ms(entry);
+        match (self.history, entry.position) {
+            _ if !entry.is_continuous() => {}
+            (None, _) => {
+                fail("it gets no changes, because history is disabled; run 'consul history enable'")
+            }
+            (Some(_), None) => {
+                is_starting = true;
+                if entry.snapshot > 0 && self.age(entry.since_ms) > SNAPSHOT_MARGIN {
+                    fail("uploads of changes have not begun");
+                }
+            }
+            (Some(history), Some((timeline, _))) => {
+                is_starting |= timeline != history.timeline.id;
+                if lag_ms > LAG_MAX.saturating_add(entry.flush_ms.saturating_mul(4)) {
+                    fail("it lacks changes that are overdue");
+                }
+            }
+        }
+        DestinationStatus {
+            id: memory::id(key),
+            name: entry.own_name.clone().unwrap_or_else(|| key.to_owned()),
+            store: is_own.then(|| key.to_owned()),
+            is_continuous: entry.is_continuous(),
+            state: match (problems.is_empty(), is_starting) {
+                (false, _) => State::Failing,
+                (true, true) => State::Starting,
+                (true, false) => State::Ok,
+            },
+            problems,
+            snapshot: entry.snapshot,
+            snapshot_ms: entry.snapshot_ms,
+            due_ms,
+            index: entry.position.map_or(0, |(_, index)| index),
+            lag: Duration::from_millis(lag_ms),
+        }
+    }
+
+    /// Returns the age of the oldest change that a destination is known to lack.
+    fn lag_ms(&self, entry: &Destination) -> u64 {
+        let (Some(history), Some((timeline, mut index))) = (self.history, entry.position) else {
+            return 0;
+        };
+        if timeline != history.timeline.id {
+            index = index.min(history.timeline.first_index.saturating_sub(1));
+        }
+        let lacking = self.samples.iter().chain([&history.last]).find(|it| it.index > index);
+        lacking.map_or(0, |record| self.age(record.time_ms))
+    }
+}
+
+/// Returns when the next snapshot is due; 0 if that is unknown.
+///
+/// An agent that saves one snapshot and ends has its schedule elsewhere. It is expected daily, or as rarely as it has last run.
+fn due_ms(entry: &Destination) -> u64 {
+    let interval_ms = match entry.interval_ms {
+        _ if entry.snapshot == 0 => return 0,
+        0 if entry.is_continuous() => return 0,
+        0 => entry.gap_ms.clamp(DAY, 31 * DAY),
+        interval_ms => interval_ms,
+    };
+    entry.snapshot_ms.saturating_add(interval_ms)
+}
+
+/// Returns how late a snapshot may be. A job of a scheduler may follow daylight saving time.
+fn margin_ms(entry: &Destination) -> u64 {
+    match entry.interval_ms {
+        0 => 60 * MINUTE + SNAPSHOT_MARGIN,
+        interval_ms => interval_ms.clamp(MINUTE, SNAPSHOT_MARGIN),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::backup::{DestinationReport, Newest, Report, Role};
+
+    use super::*;
+
+    fn save(memory: &mut Memory, interval_ms: u64, now_ms: u64) {
+        let newest = Newest::Snapshot { id: now_ms, age: Duration::ZERO };
+        let part = DestinationReport { name: "dir".to_owned(), newest, ..Default::default() };
+        let (role, interval) = (Role::Saving, Duration::from_millis(interval_ms));
+        let report = Report { role, interval, destinations: vec![part], ..Report::default() };
+        memory.report(&report, false, now_ms).unwrap();
+    }
+
+    fn state(memory: &Memory, now_ms: u64) -> State {
+        Facts { memory, history: None, samples: &[], now_ms }.judge(Settings::default()).state
+    }
+
+    #[test]
+    fn a_snapshot_that_is_overdue_or_in_the_future_fails() {
+        let mut memory = Memory::default();
+        assert_eq!(state(&memory, DAY), State::None);
+        save(&mut memory, 60 * MINUTE, DAY);
+        // A single snapshot into the same store doesn't replace the daemon's schedule.
+        save(&mut memory, 0, DAY + MINUTE);
+        let states = [DAY - 2 * MINUTE, DAY, DAY + 69 * MINUTE, DAY + 71 * MINUTE];
+        let expected = [State::Failing, State::Ok, State::Ok, State::Failing];
+        assert_eq!(states.map(|now_ms| state(&memory, now_ms)), expected);
+    }
+
+    #[test]
+    fn single_snapshots_are_expected_daily_or_as_rarely_as_they_came() {
+        let mut memory = Memory::default();
+        save(&mut memory, 0, DAY);
+        assert_eq!([2, 3].map(|day| state(&memory, day * DAY)), [State::Ok, State::Failing]);
+        save(&mut memory, 0, 8 * DAY);
+        assert_eq!([15, 16].map(|day| state(&memory, day * DAY)), [State::Ok, State::Failing]);
+    }
+}

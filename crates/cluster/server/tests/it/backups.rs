@@ -1,0 +1,234 @@
+//! The servers' memory of backups, their verdict, and the settings of their own backup.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus::NodeId;
+use model::backup::{
+    AGENT_ALIVE_CHECK, Change, DestinationReport, Newest, Report, Request, Response, Role, SERVICE,
+    State, Status,
+};
+use model::history::{ArchivePosition, HistoryStatus};
+use model::{
+    Check, Command, CommandResponse, DefaultPolicy, Error, HealthChecks, KvOp, KvVerb, Node,
+    Operation, Registration, Session, operation,
+};
+use rpc::{Cluster, OperateOptions, ReadOptions, WriteOptions};
+use server::{Acl, BootstrapMode, Config};
+use tokio::time::{Instant, sleep};
+
+use crate::servers::{TestServers, server_config};
+use crate::setup::{SingleServer, config, set};
+use crate::summary::PausedClock;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn watching(mut config: Config) -> Config {
+    (config.history.bootstrap, config.backup.has_check) = (true, true);
+    config
+}
+
+async fn run(env: &mut TestServers, id: NodeId) {
+    Box::pin(env.run_with_config(watching(server_config(id)), id, BootstrapMode::Expect(3))).await;
+    env.join(id).await;
+}
+
+async fn three_servers() -> TestServers {
+    let mut env = TestServers::pool(1);
+    env.clock = Arc::new(PausedClock(Instant::now()));
+    for id in 1..=3 {
+        run(&mut env, id).await;
+    }
+    env.voters(3).await;
+    env
+}
+
+async fn ask(cluster: &Cluster, request: Request) -> Result<Response, Error> {
+    let asked = cluster.operate(operation::Backup(Box::new(request)), OperateOptions::default());
+    asked.await.map(|response| *response)
+}
+
+async fn status(cluster: &Cluster) -> Status {
+    let Ok(Response::Status(status)) = ask(cluster, Request::Status).await else { panic!() };
+    *status
+}
+
+fn add(store: &str) -> Request {
+    Request::Configure(Change { add: vec![store.to_owned()], ..Change::default() })
+}
+
+/// Does what an engine does while `shelf` has all changes.
+async fn report(cluster: &Cluster) {
+    let (name, newest) = ("shelf".to_owned(), Newest::Snapshot { id: 1, age: Duration::ZERO });
+    let part = DestinationReport { name, store: "/shelf".to_owned(), newest, alarms: Vec::new() };
+    let report = Report {
+        role: Role::Saving,
+        interval: 3600 * SECOND,
+        flush_interval: 2 * SECOND,
+        destinations: vec![part],
+        ..Report::default()
+    };
+    ask(cluster, Request::Report(report)).await.unwrap();
+    let history = cluster.read(HistoryStatus, ReadOptions::default()).await.unwrap().response;
+    let (timeline, last) = (history.timeline.unwrap().id, history.last);
+    let position = ArchivePosition { destination: "shelf".into(), timeline, first: last, last };
+    let stored = Operation::ReportArchives(vec![position]);
+    cluster.operate(stored, OperateOptions::default()).await.unwrap();
+}
+
+/// Returns the statuses of the checks that show the verdict.
+async fn checks(cluster: &Cluster) -> Vec<String> {
+    let read = cluster.read(HealthChecks { service: SERVICE.into() }, ReadOptions::default());
+    read.await.unwrap().response.iter().map(|it| it.status.to_string()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopped_backup_is_an_alarm_until_an_operator_removes_it() {
+    let mut env = three_servers().await;
+    let cluster = env.cluster(env.follower().await);
+    assert_eq!(status(&cluster).await.state, State::None);
+    report(&cluster).await;
+    let log_index = |env: &TestServers| env.servers[&1].state_digest().0;
+    sleep(5 * SECOND).await;
+    let before = log_index(&env);
+    report(&cluster).await;
+    sleep(20 * SECOND).await;
+    assert_eq!((status(&cluster).await.state, log_index(&env)), (State::Ok, before));
+
+    sleep(30 * SECOND).await;
+    let problems = status(&cluster).await.all_problems();
+    assert_eq!(problems, ["shelf: the backup has stopped: no snapshot agent saves to it"]);
+    assert_eq!(checks(&cluster).await, ["critical"]);
+
+    for id in 1..=3 {
+        env.kill(id).await;
+    }
+    for id in 1..=3 {
+        run(&mut env, id).await;
+    }
+    sleep(30 * SECOND).await;
+    let leader = env.leader().await;
+    let cluster = env.cluster(env.follower().await);
+    let after = status(&cluster).await;
+    assert_eq!((after.all_problems(), checks(&cluster).await.len()), (problems, 1));
+
+    let remove = Change { remove: vec![after.destinations[0].id.clone()], ..Change::default() };
+    ask(&cluster, Request::Configure(remove)).await.unwrap();
+    env.kill(leader).await;
+    sleep(30 * SECOND).await;
+    assert_eq!((status(&cluster).await.state, checks(&cluster).await.len()), (State::None, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sync_waits_for_the_store_and_wakes_the_engine() {
+    let env = three_servers().await;
+    let (id, sync) = (env.follower().await, Request::Sync(10 * SECOND));
+    let cluster = env.cluster(id);
+    let refusal = ask(&cluster, sync.clone()).await.unwrap_err();
+    assert!(refusal.to_string().contains("there is no continuous backup"), "{refusal}");
+    report(&cluster).await;
+    env.write(id, set("a", "1")).await.unwrap();
+    let late = ask(&cluster, sync.clone()).await.unwrap_err();
+    assert!(late.to_string().ends_with("are still missing in shelf"), "{late}");
+
+    let Ok(Response::Wanted(known)) = ask(&cluster, Request::AwaitSync(0)).await else { panic!() };
+    env.write(id, set("a", "2")).await.unwrap();
+    let engine = async {
+        let wanted = ask(&cluster, Request::AwaitSync(known)).await.unwrap();
+        report(&cluster).await;
+        wanted
+    };
+    let (wanted, synced) = tokio::join!(engine, ask(&cluster, sync));
+    let Ok(Response::Synced(synced)) = synced else { panic!("{synced:?}") };
+    assert!(synced.index > known && wanted == Response::Wanted(synced.index));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_is_assigned_the_backup_and_every_server_can_raise_an_alarm() {
+    let mut env = three_servers().await;
+    let (leader, follower) = (env.leader().await, env.follower().await);
+    let (cluster, own) = (env.cluster(follower), env.servers[&leader].backups());
+    ask(&cluster, add("/shelf")).await.unwrap();
+    assert_eq!(own.assignment(None).await.unwrap().settings.stores, ["/shelf"]);
+    assert_eq!(status(&cluster).await.state, State::Starting);
+    report(&own.cluster()).await;
+    sleep(2 * SECOND).await;
+    let verdict = status(&cluster).await;
+    assert_eq!((verdict.state, verdict.destinations.len()), (State::Ok, 1));
+    assert_eq!(checks(&cluster).await, ["passing"]);
+
+    let failures = BTreeMap::from([("/shelf".to_owned(), "it is not mounted".to_owned())]);
+    env.servers[&follower].backups().set_failures(&failures);
+    let verdict = status(&cluster).await;
+    assert_eq!(verdict.state, State::Failing);
+    assert!(verdict.problems[0].ends_with("cannot use /shelf: it is not mounted"), "{verdict:?}");
+
+    // It is repaired, and restarted.
+    sleep(2 * SECOND).await;
+    env.kill(follower).await;
+    run(&mut env, follower).await;
+    sleep(10 * SECOND).await;
+    assert_eq!(status(&env.cluster(leader)).await.problems, [""; 0]);
+
+    env.kill(leader).await;
+    let next = env.servers[&env.leader().await].backups();
+    assert_eq!(next.assignment(None).await.unwrap().settings.stores, ["/shelf"]);
+    assert_eq!(next.newest_snapshot("/shelf"), Some(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_servers_own_engine_needs_no_token() {
+    let acl =
+        Acl { datacenter: "dc1".to_owned(), default_policy: DefaultPolicy::Deny, ..Acl::default() };
+    let single = SingleServer::start(Config { acl, ..config("one") }).await;
+    let own = single.server.backups().cluster();
+    own.write(set("a", "1"), WriteOptions::default()).await.unwrap();
+    single.write(set("a", "2")).await.unwrap_err();
+    ask(&single.cluster, add("/shelf")).await.unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_neither_imports_nor_removes_the_settings() {
+    let (one, other) =
+        (SingleServer::start(config("a")).await, SingleServer::start(config("b")).await);
+    ask(&one.cluster, add("/shelf")).await.unwrap();
+    let (with, without) = (one.save().await.1, other.save().await.1);
+    other.restore(&with).await.unwrap();
+    one.restore(&without).await.unwrap();
+    assert_eq!(status(&one.cluster).await.settings.stores, ["/shelf"]);
+    assert_eq!(status(&other.cluster).await.state, State::None);
+}
+
+/// Registers the node of a snapshot agent, and returns whether that gets the lock.
+async fn lock(cluster: &Cluster, node: &str) -> bool {
+    let write = async |command| cluster.write(command, WriteOptions::default()).await.unwrap();
+    let check = |id: &str, name: &str| Check {
+        check_id: id.into(),
+        name: name.into(),
+        status: model::PASSING.into(),
+        ..Check::default()
+    };
+    write(Command::Register(Box::new(Registration {
+        node: Node { name: node.into(), address: "10.1.0.1".into(), ..Node::default() },
+        checks: vec![check(model::SERF_HEALTH, "serf"), check("agent:alive", AGENT_ALIVE_CHECK)],
+        ..Registration::default()
+    })))
+    .await;
+    let session = Session { node: node.into(), lock_delay: 15_000_000_000, ..Session::default() };
+    let created = write(Command::SessionCreate(Box::new(session))).await;
+    let CommandResponse::Id(id) = created else { panic!("{created:?}") };
+    let op = KvOp { verb: KvVerb::Lock(id), key: "lock".into(), value: "agent".into(), flags: 0 };
+    write(Command::Kv(op)).await == CommandResponse::Applied(true)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_restored_lock_of_a_lost_machine_has_no_lock_delay() {
+    let lost = SingleServer::start(config("lost")).await;
+    assert!(lock(&lost.cluster, "old").await);
+    let env = three_servers().await;
+    let leader = env.leader().await;
+    env.restore(leader, lost.save().await.1).await.unwrap();
+    sleep(2 * SECOND).await;
+    assert!(lock(&env.cluster(leader), "new").await);
+}

@@ -1,0 +1,120 @@
+//! `consul snapshot configure`.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use backup::seal::Recipient;
+use client::{BackupChange, BackupRules};
+use daemon::run::normalize_store;
+
+use super::status;
+use crate::command::http;
+use crate::command::outcome::{Failure, Status};
+use crate::console::Console;
+use crate::flags::fields::GoTime;
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `snapshot configure`.
+    struct ConfigureFlags {
+        /// Stop saving to this destination, or forget that of a snapshot agent: its id, name or store. Its files stay.
+        remove: Vec<String> as "destination",
+        /// Encrypt to this public key from 'consul keygen -snapshot'. The given keys replace the current ones.
+        encrypt_to: Vec<String> as "recipient",
+        /// Save without encryption.
+        unencrypted: bool,
+        /// Time between snapshots; at first 1h.
+        interval: Option<GoTime> as "time",
+        /// Number of newest snapshots to keep; at first 30. With 0 and no other rule, all are kept.
+        retain: Option<u64> as "number",
+        /// Number of hourly snapshots to keep as well.
+        retain_hourly: Option<u64> as "number",
+        /// Number of daily snapshots to keep as well.
+        retain_daily: Option<u64> as "number",
+        /// Number of weekly snapshots to keep as well.
+        retain_weekly: Option<u64> as "number",
+        /// Number of monthly snapshots to keep as well.
+        retain_monthly: Option<u64> as "number",
+        /// Time for which every point can be restored; at first 168h.
+        continuous_retain: Option<GoTime> as "time",
+    }
+}
+
+pub(in crate::command) const CONFIGURE: Syntax = Syntax {
+    name: "snapshot configure",
+    arguments: "[STORE...]",
+    summary: "Have the servers back themselves up",
+    about: "Add stores to which the leader saves snapshots and every change, or change the rules of that backup. What the \
+            command doesn't name stays as it is. It enables history, and needs a management token.\n\n\
+            A STORE is s3://bucket/prefix, gs://bucket/prefix, az://container/prefix, or a directory that all servers \
+            share. Each server takes the credentials from its own environment, and uses a directory only if its -backup \
+            or backup.allow names it.",
+    example: "consul snapshot configure -encrypt-to=age1... s3://bucket/prod\n\
+              consul snapshot configure -retain-daily=30",
+    flags: &[ConfigureFlags::TABLE, http::DATACENTER, http::AGENT],
+};
+
+fn duration(flag: &str, time: Option<GoTime>) -> Result<Option<Duration>> {
+    time.map(|it| it.to_std().with_context(|| format!("-{flag} must not be negative"))).transpose()
+}
+
+fn change(parsed: &Parsed) -> Result<BackupChange> {
+    let flags = ConfigureFlags::read(parsed);
+    ensure!(!flags.unencrypted || flags.encrypt_to.is_empty(), "-unencrypted excludes -encrypt-to");
+    if let Some(word) = parsed.arguments.iter().find(|it| it.is_empty() || it.starts_with('-')) {
+        anyhow::bail!("{word:?} is no store; write flags before the stores");
+    }
+    // A secret key that is given by mistake must not leave this machine.
+    for recipient in &flags.encrypt_to {
+        recipient.parse::<Recipient>().context("Invalid -encrypt-to")?;
+    }
+    let has_recipients = flags.unencrypted || !flags.encrypt_to.is_empty();
+    Ok(BackupChange {
+        add: parsed.arguments.iter().map(|it| normalize_store(it)).collect(),
+        remove: flags.remove,
+        recipients: has_recipients.then_some(flags.encrypt_to),
+        rules: BackupRules {
+            interval: duration("interval", flags.interval)?,
+            retain: flags.retain,
+            retain_hourly: flags.retain_hourly,
+            retain_daily: flags.retain_daily,
+            retain_weekly: flags.retain_weekly,
+            retain_monthly: flags.retain_monthly,
+            continuous_retain: duration("continuous-retain", flags.continuous_retain)?,
+        },
+    })
+}
+
+pub(in crate::command) fn configure(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
+    let mut change = change(parsed)?;
+    http::with_client(parsed, console, async |client, console| {
+        let options = http::write_options(parsed);
+        // An empty change needs the same token as the real one.
+        let before = client.backup_configure(&BackupChange::default(), &options).await;
+        let before = before.context("Error configuring the backup")?.settings;
+        let is_first = before.stores.is_empty() && !change.add.is_empty();
+        ensure!(
+            !is_first || change.recipients.is_some() || !before.recipients.is_empty(),
+            "A backup contains every secret of the cluster. Add -encrypt-to with a key from 'consul keygen -snapshot', or -unencrypted"
+        );
+        for wanted in &mut change.remove {
+            let store = normalize_store(wanted);
+            if before.stores.contains(&store) {
+                *wanted = store;
+            }
+        }
+        let after = client.backup_configure(&change, &options).await;
+        let after = after.context("Error configuring the backup")?;
+        for wanted in &change.remove {
+            console.println(format_args!("Removed {wanted}"));
+        }
+        status::print_settings(&after.settings, console);
+        if !change.add.is_empty() {
+            console.println("'consul snapshot status' shows when the first snapshot is saved.");
+        }
+        Ok(())
+    })
+}

@@ -1,0 +1,128 @@
+//! `consul snapshot status`.
+
+use anyhow::Context as _;
+use client::{BackupDestination, BackupSettings, BackupStatus};
+
+use crate::command::outcome::{Failure, OK, Status};
+use crate::command::table::Table;
+use crate::command::{http, output};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax};
+
+/// The exit status if a disaster would not be survived.
+const NOT_SAFE: Status = Status(2);
+
+pub(in crate::command) const STATUS: Syntax = Syntax {
+    name: "snapshot status",
+    arguments: "",
+    summary: "Show whether a disaster would be survived",
+    about: "Show the servers' verdict on each destination of their own backup and of snapshot agents.\n\n\
+            The exit status is 0 if every destination is up to date and nothing is wrong, 2 if not, and 1 if the servers \
+            can't be asked.",
+    example: "consul snapshot status",
+    flags: &[output::FORMAT, http::STALE, http::DATACENTER, http::AGENT],
+};
+
+pub(in crate::command) fn status(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
+    let mut is_ok = false;
+    http::flags_only(parsed, console, async |client, parsed, console| {
+        let wants_json = output::wants_json(parsed)?;
+        let status = client.backup_status(&http::query_options(parsed)).await;
+        let status = status.context("Error querying the status of backups")?;
+        is_ok = status.is_ok();
+        if wants_json {
+            output::print_json(console, &status);
+        } else {
+            print(&status, console);
+        }
+        Ok(())
+    })?;
+    Ok(if is_ok { OK } else { NOT_SAFE })
+}
+
+/// Prints a line with texts of the servers, which may hold anything.
+fn say(console: &mut Console<'_>, line: &str) {
+    let line = console.escape(line);
+    console.println(line);
+}
+
+/// Drops the fraction of a time.
+fn time(text: &str) -> String {
+    text.split_once('.').map_or_else(|| "-".to_owned(), |(whole, _)| format!("{whole}Z"))
+}
+
+fn changes(destination: &BackupDestination) -> String {
+    match destination.lag_seconds {
+        _ if !destination.continuous || destination.index == 0 => "-".to_owned(),
+        0 => format!("up to index {}", destination.index),
+        lag => format!("up to index {}, {lag}s behind", destination.index),
+    }
+}
+
+fn print(status: &BackupStatus, console: &mut Console<'_>) {
+    console.println(match &*status.state {
+        "ok" => "OK: a disaster now would be survived.",
+        "none" => {
+            "NONE: the servers know of no backup. Start one with 'consul snapshot configure'."
+        }
+        "starting" => "STARTING: a destination doesn't have the current state yet.",
+        _ => "FAILING: don't count on the backup.",
+    });
+    for destination in &status.destinations {
+        for problem in &destination.problems {
+            say(console, &format!("  - {}: {problem}", destination.name));
+        }
+    }
+    for problem in &status.problems {
+        say(console, &format!("  - {problem}"));
+    }
+    if status.destinations.is_empty() {
+        return;
+    }
+    let mut table =
+        Table::new(["ID", "Destination", "SavedBy", "State", "Snapshot", "Next", "Changes"]);
+    for it in &status.destinations {
+        let name = if it.store.is_empty() { &it.name } else { &it.store };
+        let (last, next) = (time(&it.snapshot_time), time(&it.due_time));
+        table.row([&it.id, name, &it.saved_by, &it.state, &last, &next, &changes(it)]);
+    }
+    console.println("");
+    table.print(console);
+    console.println("");
+    if !status.settings.stores.is_empty() {
+        print_settings(&status.settings, console);
+    }
+    let rehearsal = status.rehearsal.as_ref().map(|it| {
+        let (at, point) = (time(&it.time), time(&it.point_time));
+        format!("{at}, index {} of {point} from {}, in {}", it.point_index, it.store, it.duration)
+    });
+    say(console, &format!("Last rehearsal: {}", rehearsal.as_deref().unwrap_or("never")));
+}
+
+/// Prints the settings of the servers' own backup.
+pub(super) fn print_settings(settings: &BackupSettings, console: &mut Console<'_>) {
+    let counts = [
+        ("retain", settings.retain),
+        ("retain-hourly", settings.retain_hourly),
+        ("retain-daily", settings.retain_daily),
+        ("retain-weekly", settings.retain_weekly),
+        ("retain-monthly", settings.retain_monthly),
+    ];
+    let counts = counts.map(|(flag, count)| (flag, count.map(|it| it.to_string())));
+    let times =
+        [("interval", &settings.interval), ("continuous-retain", &settings.continuous_retain)];
+    let rules = counts.into_iter().chain(times.map(|(flag, time)| (flag, time.clone())));
+    let rules =
+        Vec::from_iter(rules.filter_map(|(flag, value)| Some(format!("-{flag}={}", value?))));
+    for (label, values, otherwise) in [
+        ("Stores:        ", &settings.stores, "none"),
+        ("Encrypted to:  ", &settings.recipients, "not encrypted"),
+        ("Rules:         ", &rules, "the defaults"),
+    ] {
+        let text = if values.is_empty() { otherwise.to_owned() } else { values.join(" ") };
+        say(console, &format!("{label} {text}"));
+    }
+}

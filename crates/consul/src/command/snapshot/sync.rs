@@ -1,0 +1,46 @@
+//! `consul snapshot sync`.
+
+use anyhow::{Context as _, Result};
+use client::Client;
+use model::backup::Request;
+
+use crate::command::http;
+use crate::console::Console;
+use crate::flags::fields::GoTime;
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `snapshot sync`.
+    struct SyncFlags {
+        /// Time after which to fail; at most 10m.
+        timeout: GoTime as "time" = "1m",
+    }
+}
+
+pub(in crate::command) const SYNC: Syntax = Syntax {
+    name: "snapshot sync",
+    arguments: "",
+    summary: "Wait until all earlier writes are in the backup",
+    about: "Have the changes uploaded now, and wait until every destination of a continuous backup has all writes that \
+            were complete before. It fails if there is no such backup, and needs a management token.",
+    example: "consul kv import @release.json && consul snapshot sync",
+    flags: &[SyncFlags::TABLE, http::DATACENTER, http::AGENT],
+};
+
+pub(in crate::command) async fn sync(
+    client: &Client,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<()> {
+    let timeout = SyncFlags::read(parsed).timeout.to_std();
+    let timeout = timeout.filter(|it| !it.is_zero() && *it <= Request::SYNC_TIMEOUT_MAX);
+    let timeout = timeout.context("-timeout must be more than 0, and at most 10m")?;
+    let synced = client.backup_sync(timeout, &http::write_options(parsed)).await;
+    let synced = synced.context("Error waiting for the backup")?;
+    for warning in &synced.warnings {
+        let warning = console.escape(warning);
+        console.eprintln(format_args!("Warning: {warning}"));
+    }
+    console.println(format_args!("All writes up to index {} are in the backup", synced.index));
+    Ok(())
+}

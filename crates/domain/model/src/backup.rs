@@ -1,0 +1,291 @@
+//! Backups: the settings with which the servers back themselves up, what they are told about each destination, and their verdict.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Index;
+
+/// The id and the name of the service under which the leader shows the verdict, and the id of its check.
+pub const SERVICE: &str = "consul-backup";
+
+/// The name of the check that every running snapshot agent has.
+pub const AGENT_ALIVE_CHECK: &str = "Consul Snapshot Agent Alive";
+
+/// The name of the check that only the snapshot agent with the lock has.
+pub const AGENT_SAVING_CHECK: &str = "Consul Snapshot Agent Saving Snapshots";
+
+/// The replicated settings. They have no secret: each server has its own credentials.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settings {
+    /// The stores, each a URL or an absolute path. Without one, the servers save nothing.
+    pub stores: Vec<String>,
+    /// The public keys to encrypt to; empty for no encryption.
+    pub recipients: Vec<String>,
+    /// How often snapshots are saved, and how long they are kept.
+    pub rules: Rules,
+}
+
+/// The rules that an operator has given. `None` leaves a rule to the store's records and the defaults.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rules {
+    /// The time between two snapshots, within [`Self::INTERVALS`].
+    pub interval: Option<Duration>,
+    /// How many of the newest snapshots are kept.
+    pub retain: Option<u64>,
+    /// For how many hours the newest snapshot is kept.
+    pub retain_hourly: Option<u64>,
+    /// For how many days the newest snapshot is kept.
+    pub retain_daily: Option<u64>,
+    /// For how many weeks the newest snapshot is kept.
+    pub retain_weekly: Option<u64>,
+    /// For how many months the newest snapshot is kept.
+    pub retain_monthly: Option<u64>,
+    /// For how long every point can be restored.
+    pub continuous_retain: Option<Duration>,
+}
+
+impl Rules {
+    /// The valid intervals.
+    pub const INTERVALS: RangeInclusive<Duration> =
+        Duration::from_secs(1)..=Duration::from_secs(366 * 24 * 3600);
+
+    /// Returns these rules, with those of `older` where it has none.
+    #[must_use]
+    pub fn or(self, older: Self) -> Self {
+        Self {
+            interval: self.interval.or(older.interval),
+            retain: self.retain.or(older.retain),
+            retain_hourly: self.retain_hourly.or(older.retain_hourly),
+            retain_daily: self.retain_daily.or(older.retain_daily),
+            retain_weekly: self.retain_weekly.or(older.retain_weekly),
+            retain_monthly: self.retain_monthly.or(older.retain_monthly),
+            continuous_retain: self.continuous_retain.or(older.continuous_retain),
+        }
+    }
+}
+
+/// A change of the [`Settings`]. What it doesn't name stays.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Change {
+    /// The stores to add.
+    pub add: Vec<String>,
+    /// The destinations to remove, also those of snapshot agents, each by its id, name or store.
+    pub remove: Vec<String>,
+    /// The recipients that replace the current ones.
+    pub recipients: Option<Vec<String>>,
+    /// The rules to replace.
+    pub rules: Rules,
+}
+
+/// What an instance of the backup's engine is doing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Role {
+    /// It waits for the lock.
+    #[default]
+    Standby,
+    /// It is in charge, and examines its destinations.
+    Starting,
+    /// It is in charge.
+    Saving,
+}
+
+/// What an instance of the backup's engine tells the leader.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// The instance, as the value of its lock names it.
+    pub instance: String,
+    /// What it is doing.
+    pub role: Role,
+    /// The time between its snapshots; zero if it saves one and ends.
+    pub interval: Duration,
+    /// The least time between its uploads of changes; zero if it uploads none.
+    pub flush_interval: Duration,
+    /// Its destinations.
+    pub destinations: Vec<DestinationReport>,
+}
+
+/// The part of a [`Report`] about one destination.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DestinationReport {
+    /// The destination's description, without credentials.
+    pub name: String,
+    /// The entry of [`Settings::stores`] that it was opened from. It counts only in the leader's own reports.
+    pub store: String,
+    /// Its newest snapshot.
+    pub newest: Newest,
+    /// What is wrong with it, in sentences.
+    pub alarms: Vec<String>,
+}
+
+/// The newest snapshot of a cluster at a destination.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Newest {
+    /// The instance can't tell.
+    #[default]
+    Unknown,
+    /// There is none.
+    Absent,
+    /// There is one.
+    Snapshot {
+        /// Its id.
+        id: u64,
+        /// How long ago it was started. An age needs no agreement between clocks.
+        age: Duration,
+    },
+}
+
+/// The leader's answer to a [`Report`], from which a standby can tell that the lock's holder is gone.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Receipt {
+    /// The index of the last restore; 0 if there was none.
+    pub restore_index: Index,
+    /// The instances that have recently reported to be in charge.
+    pub holders: Vec<String>,
+}
+
+/// A rebuild from a store that has succeeded as a test.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rehearsal {
+    /// The store's description.
+    pub store: String,
+    /// The index of the point that was rebuilt.
+    pub point_index: Index,
+    /// The time of that point, in milliseconds since 1970.
+    pub point_time_ms: u64,
+    /// How long the rebuild took.
+    pub duration: Duration,
+    /// When it was reported; set by the leader.
+    pub time_ms: u64,
+}
+
+/// Whether a disaster would be survived.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum State {
+    /// No: the servers know of no backup.
+    #[default]
+    None,
+    /// Not yet, but nothing has failed.
+    Starting,
+    /// Yes.
+    Ok,
+    /// There is a problem.
+    Failing,
+}
+
+impl State {
+    /// Returns the name in the API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Starting => "starting",
+            Self::Ok => "ok",
+            Self::Failing => "failing",
+        }
+    }
+}
+
+/// The verdict on all backups of a datacenter.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Status {
+    /// The verdict.
+    pub state: State,
+    /// The problems of single servers, in sentences. The destinations have their own.
+    pub problems: Vec<String>,
+    /// The destinations.
+    pub destinations: Vec<DestinationStatus>,
+    /// The replicated settings.
+    pub settings: Settings,
+    /// The last rehearsal.
+    pub rehearsal: Option<Rehearsal>,
+}
+
+impl Status {
+    /// Returns the problems of the destinations, each with its name, and then those of the servers.
+    pub fn all_problems(&self) -> Vec<String> {
+        let named = self.destinations.iter().flat_map(DestinationStatus::named_problems);
+        named.chain(self.problems.iter().cloned()).collect()
+    }
+}
+
+/// The verdict on one destination.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DestinationStatus {
+    /// A short id, by which it can be removed.
+    pub id: String,
+    /// Its description.
+    pub name: String,
+    /// Its entry of [`Settings::stores`]; `None` if a snapshot agent saves to it.
+    pub store: Option<String>,
+    /// Whether it gets the changes between snapshots.
+    pub is_continuous: bool,
+    /// The verdict.
+    pub state: State,
+    /// Its problems, in sentences that don't change while the problem lasts.
+    pub problems: Vec<String>,
+    /// The id of its newest snapshot; 0 if none is known.
+    pub snapshot: u64,
+    /// When that was started, in milliseconds since 1970.
+    pub snapshot_ms: u64,
+    /// When the next one is due; 0 if that is unknown.
+    pub due_ms: u64,
+    /// The index of the newest change that it has; 0 if none is known.
+    pub index: Index,
+    /// The age of the oldest change that it lacks.
+    pub lag: Duration,
+}
+
+impl DestinationStatus {
+    /// Returns its problems, each with its name.
+    pub fn named_problems(&self) -> impl Iterator<Item = String> {
+        self.problems.iter().map(|problem| format!("{}: {problem}", self.name))
+    }
+}
+
+/// The result of [`Request::Sync`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Synced {
+    /// The index up to which every continuous destination has the changes.
+    pub index: Index,
+    /// What may still keep a write from being restored, in sentences.
+    pub warnings: Vec<String>,
+}
+
+/// A request about backups.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// Returns [`Response::Status`].
+    Status,
+    /// Changes the settings, and returns [`Response::Status`].
+    Configure(Change),
+    /// Returns [`Response::Receipt`].
+    Report(Report),
+    /// Records a rehearsal, and returns [`Response::Status`].
+    Rehearsal(Rehearsal),
+    /// Waits at most this long until the stores have all earlier writes, and returns [`Response::Synced`].
+    Sync(Duration),
+    /// Waits some seconds for a sync above this index, and returns [`Response::Wanted`].
+    AwaitSync(Index),
+}
+
+impl Request {
+    /// How long a sync waits by default.
+    pub const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
+
+    /// The longest wait of a sync.
+    pub const SYNC_TIMEOUT_MAX: Duration = Duration::from_secs(600);
+}
+
+/// The response to a [`Request`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Response {
+    /// The verdict.
+    Status(Box<Status>),
+    /// The answer to a report.
+    Receipt(Receipt),
+    /// The stores have the writes.
+    Synced(Synced),
+    /// The highest index that a sync has asked this leader for.
+    Wanted(Index),
+}

@@ -1,0 +1,165 @@
+//! `/v1/operator/backup`: the verdict on backups, the settings of the servers' own, and the wait for the stores.
+
+mod body;
+
+use std::time::Duration;
+
+use gocompat::GoDuration;
+use http_server::Response;
+use model::backup::{self, DestinationStatus, Rehearsal, Request, Settings, Status};
+use model::operation;
+use rpc::OperateOptions;
+
+use crate::call::{Call, ResponseFuture, collect_json, json};
+use crate::endpoints::history::rows::known_time;
+use crate::error::{bad_request, history_error};
+use crate::json::{DecodeError, Encode, Reader, decode, object};
+use crate::state::Api;
+
+type Decoder = fn(&mut Reader<'_>) -> Result<Request, DecodeError>;
+
+/// Returns the verdict.
+pub(crate) fn status(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let options = OperateOptions { stale: call.query.has("stale"), ..call.leader_options() };
+    Ok(ask(&call, Request::Status, options))
+}
+
+/// Changes the settings, and returns the verdict.
+pub(crate) fn configure(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    Ok(ask_with_body(call, body::change))
+}
+
+/// Returns when the stores have all earlier writes, or after `?wait`.
+pub(crate) fn sync(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let wait = call.index_and_wait()?.1.unwrap_or(Request::SYNC_TIMEOUT);
+    Ok(ask(&call, Request::Sync(wait), call.leader_options()))
+}
+
+/// Waits for a sync above `?index`.
+pub(crate) fn syncs(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let request = Request::AwaitSync(call.index_and_wait()?.0);
+    Ok(ask(&call, request, call.leader_options()))
+}
+
+/// Takes the report of a snapshot agent.
+pub(crate) fn report(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    Ok(ask_with_body(call, body::report))
+}
+
+/// Records a rehearsal, and returns the verdict.
+pub(crate) fn rehearsal(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    Ok(ask_with_body(call, body::rehearsal))
+}
+
+pub(crate) fn fuzz(bytes: &[u8]) {
+    for decoder in [body::change as Decoder, body::report, body::rehearsal] {
+        let _ = decode(bytes, decoder);
+    }
+}
+
+fn ask(call: &Call<'_>, request: Request, options: OperateOptions) -> ResponseFuture {
+    let (api, pretty) = (call.api.clone(), call.pretty());
+    ResponseFuture::new(async move { send(&api, request, options, pretty).await })
+}
+
+fn ask_with_body(call: Call<'_>, decoder: Decoder) -> ResponseFuture {
+    let (api, options, pretty) = (call.api.clone(), call.leader_options(), call.pretty());
+    ResponseFuture::new(async move {
+        let request = decode(&collect_json(&api, call.body).await?, decoder)
+            .map_err(|cause| bad_request(format!("Request decode failed: {cause}")))?;
+        send(&api, request, options, pretty).await
+    })
+}
+
+async fn send(
+    api: &Api,
+    request: Request,
+    options: OperateOptions,
+    pretty: bool,
+) -> Result<Response, Response> {
+    let result = api.cluster.operate(operation::Backup(Box::new(request)), options).await;
+    Ok(json(&*result.map_err(|error| history_error(&error))?, pretty))
+}
+
+fn duration(time: Duration) -> String {
+    GoDuration::from(time).to_string()
+}
+
+impl Encode for backup::Response {
+    fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Status(status) => status.encode(out),
+            Self::Receipt(receipt) => object(out, |o| {
+                o.field("RestoreIndex", &receipt.restore_index).field("Holders", &receipt.holders);
+            }),
+            Self::Synced(synced) => object(out, |o| {
+                o.field("Index", &synced.index).field("Warnings", &synced.warnings);
+            }),
+            Self::Wanted(index) => object(out, |o| {
+                o.field("Index", index);
+            }),
+        }
+    }
+}
+
+impl Encode for Status {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("State", self.state.name())
+                .field("Problems", &self.problems)
+                .field("Destinations", &self.destinations)
+                .field("Settings", &self.settings)
+                .field("Rehearsal", &self.rehearsal);
+        });
+    }
+}
+
+impl Encode for DestinationStatus {
+    fn encode(&self, out: &mut Vec<u8>) {
+        // A string, since many JSON parsers can't represent such large numbers.
+        let snapshot = if self.snapshot == 0 { String::new() } else { self.snapshot.to_string() };
+        object(out, |o| {
+            o.field("ID", &self.id)
+                .field("Name", &self.name)
+                .field("SavedBy", if self.store.is_some() { "servers" } else { "agent" })
+                .field("Store", self.store.as_deref().unwrap_or_default())
+                .field("Continuous", &self.is_continuous)
+                .field("State", self.state.name())
+                .field("Problems", &self.problems)
+                .field("Snapshot", &snapshot)
+                .field("SnapshotTime", &known_time(self.snapshot_ms))
+                .field("DueTime", &known_time(self.due_ms))
+                .field("Index", &self.index)
+                .field("LagSeconds", &self.lag.as_secs());
+        });
+    }
+}
+
+impl Encode for Settings {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let rules = &self.rules;
+        object(out, |o| {
+            o.field("Stores", &self.stores)
+                .field("Recipients", &self.recipients)
+                .field("Interval", &rules.interval.map(duration))
+                .field("Retain", &rules.retain)
+                .field("RetainHourly", &rules.retain_hourly)
+                .field("RetainDaily", &rules.retain_daily)
+                .field("RetainWeekly", &rules.retain_weekly)
+                .field("RetainMonthly", &rules.retain_monthly)
+                .field("ContinuousRetain", &rules.continuous_retain.map(duration));
+        });
+    }
+}
+
+impl Encode for Rehearsal {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Store", &self.store)
+                .field("PointIndex", &self.point_index)
+                .field("PointTime", &known_time(self.point_time_ms))
+                .field("Duration", &duration(self.duration))
+                .field("Time", &known_time(self.time_ms));
+        });
+    }
+}

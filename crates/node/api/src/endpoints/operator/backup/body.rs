@@ -1,0 +1,130 @@
+//! The bodies of the requests about backups.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use model::backup::{Change, DestinationReport, Newest, Rehearsal, Report, Request, Role};
+
+use crate::json::{DecodeError, Reader};
+
+/// The longest list. The servers' own limits are lower.
+const LIST_MAX: usize = 256;
+
+fn invalid(expected: &str) -> DecodeError {
+    DecodeError::Value(format!("expected {expected}"))
+}
+
+fn string(reader: &mut Reader<'_>) -> Result<String, DecodeError> {
+    Ok(reader.string()?.unwrap_or_default().into_owned())
+}
+
+fn list<T>(
+    reader: &mut Reader<'_>,
+    element: fn(&mut Reader<'_>) -> Result<T, DecodeError>,
+) -> Result<Option<Vec<T>>, DecodeError> {
+    let mut all = Vec::new();
+    let is_list = reader.list(|reader| {
+        all.push(element(reader)?);
+        if all.len() > LIST_MAX { Err(invalid("a shorter list")) } else { Ok(()) }
+    })?;
+    Ok(is_list.then_some(all))
+}
+
+fn duration(reader: &mut Reader<'_>) -> Result<Option<Duration>, DecodeError> {
+    match reader.duration()? {
+        Some(time) if time.0 < 0 => Err(invalid("a duration that isn't negative")),
+        time => Ok(time.map(gocompat::GoDuration::to_std)),
+    }
+}
+
+/// An unknown field is an error, because a misspelled rule would silently keep its default.
+pub(super) fn change(reader: &mut Reader<'_>) -> Result<Request, DecodeError> {
+    let mut change = Change::default();
+    reader.object(|reader, name| {
+        let rules = &mut change.rules;
+        match name {
+            b"add" => change.add = list(reader, string)?.unwrap_or_default(),
+            b"remove" => change.remove = list(reader, string)?.unwrap_or_default(),
+            b"recipients" => change.recipients = list(reader, string)?,
+            b"interval" => rules.interval = duration(reader)?,
+            b"retain" => rules.retain = reader.limit()?,
+            b"retainhourly" => rules.retain_hourly = reader.limit()?,
+            b"retaindaily" => rules.retain_daily = reader.limit()?,
+            b"retainweekly" => rules.retain_weekly = reader.limit()?,
+            b"retainmonthly" => rules.retain_monthly = reader.limit()?,
+            b"continuousretain" => rules.continuous_retain = duration(reader)?,
+            _ => return Err(invalid("Add, Remove, Recipients, Interval, or a rule of retention")),
+        }
+        Ok(())
+    })?;
+    Ok(Request::Configure(change))
+}
+
+pub(super) fn report(reader: &mut Reader<'_>) -> Result<Request, DecodeError> {
+    let mut report = Report::default();
+    reader.object(|reader, name| {
+        match name {
+            b"instance" => report.instance = string(reader)?,
+            b"role" => {
+                report.role = match &*string(reader)? {
+                    "standby" => Role::Standby,
+                    "starting" => Role::Starting,
+                    "saving" => Role::Saving,
+                    _ => return Err(invalid("standby, starting or saving")),
+                };
+            }
+            b"interval" => report.interval = duration(reader)?.unwrap_or_default(),
+            b"flushinterval" => report.flush_interval = duration(reader)?.unwrap_or_default(),
+            b"destinations" => report.destinations = list(reader, destination)?.unwrap_or_default(),
+            _ => reader.skip()?,
+        }
+        Ok(())
+    })?;
+    Ok(Request::Report(report))
+}
+
+fn destination(reader: &mut Reader<'_>) -> Result<DestinationReport, DecodeError> {
+    let (mut part, mut snapshot, mut age) = (DestinationReport::default(), None, None);
+    reader.object(|reader, name| {
+        match name {
+            b"name" => part.name = string(reader)?,
+            b"store" => part.store = string(reader)?,
+            b"snapshot" => snapshot = reader.string()?,
+            b"snapshotage" => age = duration(reader)?,
+            b"alarms" => part.alarms = list(reader, string)?.unwrap_or_default(),
+            _ => reader.skip()?,
+        }
+        Ok(())
+    })?;
+    part.newest = match snapshot.as_deref() {
+        None => Newest::Unknown,
+        Some("") => Newest::Absent,
+        Some(id) => Newest::Snapshot {
+            id: id.parse().map_err(|_| invalid("the id of a snapshot"))?,
+            age: age.ok_or_else(|| invalid("SnapshotAge with Snapshot"))?,
+        },
+    };
+    Ok(part)
+}
+
+pub(super) fn rehearsal(reader: &mut Reader<'_>) -> Result<Request, DecodeError> {
+    let mut rehearsal = Rehearsal::default();
+    reader.object(|reader, name| {
+        match name {
+            b"store" => rehearsal.store = string(reader)?,
+            b"pointindex" => rehearsal.point_index = reader.u64()?.unwrap_or_default(),
+            b"pointtime" => {
+                let time = string(reader)?.parse::<Timestamp>().ok();
+                let time_ms = time.and_then(|it| u64::try_from(it.as_millisecond()).ok());
+                rehearsal.point_time_ms = time_ms.ok_or_else(|| invalid("a time in RFC 3339"))?;
+            }
+            b"duration" => rehearsal.duration = duration(reader)?.unwrap_or_default(),
+            _ => reader.skip()?,
+        }
+        Ok(())
+    })?;
+    if rehearsal.store.is_empty() {
+        return Err(invalid("a Store"));
+    }
+    Ok(Request::Rehearsal(rehearsal))
+}

@@ -1,0 +1,190 @@
+//! Tells the servers about each destination, so that they notice when it stops, and learns from them what they want.
+//!
+//! Servers before 0.5.0 refuse these requests. The backup works without them.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use client::{Client, Consistency, DeleteCondition, Error, QueryOptions, WriteOptions};
+use model::backup::{DestinationReport, Receipt, Report, Role};
+use tokio::time::{sleep, timeout};
+
+use super::continuous::Backup;
+use super::findings::{Findings, Known};
+use super::{Clock, Destination, Host, Settings, heartbeat};
+
+/// The time between two reports while nothing changes. The servers' patience is several times as long.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// The timeout of a report, and that of a wait for a sync, which the servers end after 30 s.
+const TIMEOUT: Duration = Duration::from_secs(10);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// The least time between two waits for a sync that end without one.
+const SYNC_PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) struct Reporter<'a> {
+    pub(super) client: &'a Client,
+    pub(super) settings: &'a Settings,
+    pub(super) clock: &'a Clock,
+    pub(super) findings: &'a Findings,
+    pub(super) instance: &'a str,
+    pub(super) host: Option<&'a Host>,
+}
+
+/// Returns the delay after a failed request.
+fn retry_delay(error: &Error) -> Duration {
+    Duration::from_secs(match error {
+        // The local agent is of an earlier release.
+        Error::Unexpected { code: 404 | 405, .. } => 60,
+        Error::Unexpected { .. } => 3,
+        _ => 1,
+    })
+}
+
+async fn within<T>(
+    time: Duration,
+    call: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    timeout(time, call).await.unwrap_or_else(|_| Err(Error::Body("i/o timeout".to_owned())))
+}
+
+impl Reporter<'_> {
+    /// Runs until the future is dropped.
+    pub(super) async fn run(&self, backup: Option<&Backup<'_>>) -> Infallible {
+        let syncs = async {
+            match backup {
+                Some(backup) => self.follow_syncs(backup).await,
+                None => std::future::pending().await,
+            }
+        };
+        let beats = async {
+            let Some(url) = &self.settings.heartbeat else { return std::future::pending().await };
+            heartbeat::run(self.findings, backup.is_some(), || url.call()).await
+        };
+        tokio::select! {
+            biased;
+            never = Box::pin(self.keep_reporting()) => never,
+            never = Box::pin(syncs) => never,
+            never = Box::pin(beats) => never,
+        }
+    }
+
+    /// Reports a single snapshot, and calls the heartbeat if it was verified.
+    pub(super) async fn finish_single(&self) {
+        let (known, _) = self.findings.watch();
+        let report = Report {
+            interval: Duration::ZERO,
+            flush_interval: Duration::ZERO,
+            ..self.report(&known)
+        };
+        if let Err(error) = self.send(&report).await {
+            tracing::debug!("cannot report to the servers: {error}");
+        }
+        if let Some(url) = self.settings.heartbeat.as_ref().filter(|_| known.is_healthy()) {
+            url.call().await;
+        }
+    }
+
+    fn options(&self) -> WriteOptions {
+        WriteOptions { datacenter: self.settings.datacenter.clone(), ..WriteOptions::default() }
+    }
+
+    fn report(&self, known: &Known) -> Report {
+        let now = self.clock.now();
+        let part = |(position, place): (usize, &Destination)| DestinationReport {
+            name: place.store.describe(),
+            store: self.host.and_then(|it| it.stores.get(position)).cloned().unwrap_or_default(),
+            newest: known.newest(position, now),
+            alarms: known.alarms(position),
+        };
+        Report {
+            instance: self.instance.to_owned(),
+            role: known.role,
+            interval: self.settings.interval,
+            flush_interval: self.settings.continuous.map_or(Duration::ZERO, |it| it.flush_interval),
+            destinations: self.settings.destinations.iter().enumerate().map(part).collect(),
+        }
+    }
+
+    async fn send(&self, report: &Report) -> Result<Receipt, Error> {
+        within(TIMEOUT, self.client.backup_report(report, &self.options())).await
+    }
+
+    async fn keep_reporting(&self) -> Infallible {
+        let mut has_failed = false;
+        loop {
+            let (known, changed) = self.findings.watch();
+            let sent = async {
+                let receipt = self.send(&self.report(&known)).await?;
+                if known.role == Role::Standby && self.host.is_none() {
+                    within(TIMEOUT, self.break_restored_lock(&receipt)).await?;
+                }
+                Ok(())
+            };
+            match sent.await {
+                Ok(()) => {
+                    if std::mem::take(&mut has_failed) {
+                        self.findings.recovered.notify_waiters();
+                    }
+                    let _ = timeout(INTERVAL, changed).await;
+                }
+                Err(error) => {
+                    let is_new = !std::mem::replace(&mut has_failed, true);
+                    if is_new && matches!(error, Error::Unexpected { code: 400, .. }) {
+                        tracing::warn!("The servers don't watch over this backup: {error}");
+                    }
+                    tracing::debug!("cannot report to the servers: {error}");
+                    sleep(retry_delay(&error)).await;
+                }
+            }
+        }
+    }
+
+    /// Deletes a lock that a restore has brought back, unless its holder still runs. Its session would last for half a minute.
+    async fn break_restored_lock(&self, receipt: &Receipt) -> Result<(), Error> {
+        if receipt.restore_index == 0 {
+            return Ok(());
+        }
+        let key = &self.settings.lock_key;
+        let options =
+            QueryOptions { consistency: Consistency::Consistent, ..QueryOptions::default() };
+        let Some(lock) = self.client.kv_get(key, &options).await?.value else { return Ok(()) };
+        let is_restored = lock.flags == client::LOCK_FLAGS
+            && !lock.session.is_empty()
+            && lock.modify_index < receipt.restore_index;
+        if !is_restored || receipt.holders.iter().any(|it| it.as_bytes() == lock.value) {
+            return Ok(());
+        }
+        let unchanged = DeleteCondition::Unchanged(lock.modify_index);
+        if self.client.kv_delete(key, unchanged, &WriteOptions::default()).await? {
+            tracing::info!(
+                "Deleted the lock {key}, which a restore has brought back without its holder"
+            );
+            self.findings.recovered.notify_waiters();
+        }
+        Ok(())
+    }
+
+    /// Passes the index that `consul snapshot sync` waits for to the uploads, while this instance is in charge.
+    async fn follow_syncs(&self, backup: &Backup<'_>) -> Infallible {
+        let mut wanted = 0;
+        loop {
+            let (known, changed) = self.findings.watch();
+            if known.role == Role::Standby {
+                changed.await;
+                continue;
+            }
+            match within(SYNC_TIMEOUT, self.client.backup_await_sync(wanted, &self.options())).await
+            {
+                // A new leader begins with 0, and a recovered cluster may have lower indexes.
+                Ok(index) if index != wanted => {
+                    wanted = index;
+                    backup.board.set_wanted(index);
+                }
+                Ok(_) => sleep(SYNC_PAUSE).await,
+                Err(error) => sleep(retry_delay(&error)).await,
+            }
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Asks the leader for its verdict on backups, with the caller's token.
+
+use doctor::facts::{Backup, Observed};
+use model::backup::{Request, Response, State};
+use model::{Error, Text, operation};
+use rpc::{Cluster, OperateOptions};
+
+use super::timeout::bounded;
+
+pub(super) async fn collect(cluster: &Cluster, token: Text) -> Observed<Backup> {
+    bounded(ask(cluster, token)).await
+}
+
+async fn ask(cluster: &Cluster, token: Text) -> Result<Backup, Error> {
+    let options = OperateOptions { token, ..OperateOptions::default() };
+    let response = cluster.operate(operation::Backup(Box::new(Request::Status)), options).await?;
+    let Response::Status(status) = *response else {
+        return Err(Error::Internal("the leader has sent no verdict".to_owned()));
+    };
+    let destinations = status.destinations.iter();
+    let problems =
+        destinations.flat_map(|it| it.named_problems().map(|text| (it.id.clone(), text)));
+    Ok(match status.state {
+        State::None => Backup::None,
+        State::Starting => Backup::Starting,
+        State::Ok => Backup::Ok,
+        State::Failing => {
+            Backup::Failing { destinations: problems.collect(), servers: status.problems }
+        }
+    })
+}

@@ -1,0 +1,84 @@
+//! A server's own backup: it runs the snapshot agent's engine while it leads, and tests the stores at all times.
+//!
+//! Neither touches a store on the event loop, so one that hangs delays no write and no election.
+
+mod engine;
+mod founding;
+mod loopback;
+mod places;
+mod probe;
+
+use std::sync::Arc;
+
+use agent::Agent;
+use anyhow::{Context as _, Result};
+use backup::agent::Heartbeat;
+use config::Settings;
+use tokio::sync::oneshot;
+
+pub use self::founding::{Rebuild, plan_backup};
+use self::places::Places;
+pub use self::places::normalize_store;
+use super::node::{Node, Role};
+use super::tasks::{spawn_until, until};
+
+/// Returns a server's own part of the settings of backups.
+pub(super) fn server_config(settings: &Settings) -> Result<server::BackupConfig> {
+    heartbeat(settings)?;
+    let dir = settings.node.data_dir.as_deref();
+    Ok(server::BackupConfig {
+        founding: founding::read(settings)?,
+        check: Some(Arc::new(Places::new(settings))),
+        recovery_key: dir.map(founding::recovery_key),
+        has_check: true,
+    })
+}
+
+fn heartbeat(settings: &Settings) -> Result<Option<Heartbeat>> {
+    Heartbeat::parse(&settings.backup.heartbeat_url.0.to_string()).context("backup.heartbeat_url")
+}
+
+/// Starts an agent's work on backups, which ends with its node.
+pub(super) fn start(settings: &Settings, node: &Node, agent: &Agent) {
+    let Role::Server(server) = &node.role else { return };
+    let (backups, places) = (server.backups(), Arc::new(Places::new(settings)));
+    let wanted = settings.backup.stores.iter().map(|it| normalize_store(it)).collect();
+    node.add_task(|stop| {
+        spawn_until(stop, probe::run(backups.clone(), Arc::clone(&places), wanted))
+    });
+    let host = engine::Host {
+        node: settings.node.name.clone(),
+        agent: agent.clone(),
+        // The server has not started with an invalid one.
+        heartbeat: heartbeat(settings).unwrap_or_default(),
+        backups,
+        places,
+    };
+    node.add_task(|stop| tokio::spawn(engine::supervise(Arc::new(host), Box::pin(until(stop)))));
+}
+
+/// Runs work on a new thread of low priority, with a runtime of its own. Nothing waits for a thread that a dead mount holds.
+///
+/// The result is missing if the thread can't be started.
+fn on_thread<T: Send + 'static>(
+    work: impl AsyncFnOnce() -> T + Send + 'static,
+) -> oneshot::Receiver<T> {
+    let (sender, result) = oneshot::channel();
+    let run = move || {
+        // Elsewhere, it would affect the whole process.
+        if cfg!(target_os = "linux") {
+            let _ = rustix::process::nice(10);
+        }
+        match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => {
+                let _ = sender.send(runtime.block_on(Box::pin(work())));
+                runtime.shutdown_background();
+            }
+            Err(error) => tracing::error!("cannot start a runtime for the backup: {error}"),
+        }
+    };
+    if let Err(error) = std::thread::Builder::new().name("backup".to_owned()).spawn(run) {
+        tracing::error!("cannot start a thread for the backup: {error}");
+    }
+    result
+}

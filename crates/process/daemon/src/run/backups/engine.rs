@@ -1,0 +1,154 @@
+//! Runs the snapshot agent's engine on a thread of its own, for as long as this server leads with the same settings.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use agent::Agent;
+use anyhow::Result;
+use backup::agent::{self as engine, Continuous, Destination, Environment, Heartbeat, VerifyMode};
+use backup::{Defaulted, Retention};
+use client::Client;
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, OptionFuture};
+use model::backup::{Rules, Settings};
+use server::Backups;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::{sleep, timeout};
+
+use super::loopback::Loopback;
+use super::places::{PlaceError, Places};
+use crate::snapshot_agent::store_arguments;
+
+/// How many snapshots are kept by default, as by the snapshot agent.
+const RETAIN: u64 = 30;
+
+/// How long an engine has for its last uploads.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The delay before a store that can't be opened, or an engine that has ended, is tried again.
+const RETRY: Duration = Duration::from_secs(15);
+
+/// Limits the threads that a dead mount can hold.
+static THREADS: Semaphore = Semaphore::const_new(3);
+
+/// What the engine needs of its server.
+pub(super) struct Host {
+    pub(super) node: String,
+    pub(super) agent: Agent,
+    pub(super) backups: Backups,
+    pub(super) places: Arc<Places>,
+    pub(super) heartbeat: Option<Heartbeat>,
+}
+
+/// Starts and stops the engine until `stopped` completes, and then lets it upload the last changes.
+pub(super) async fn supervise(host: Arc<Host>, mut stopped: BoxFuture<'static, ()>) {
+    let mut assignment = None::<server::BackupAssignment>;
+    loop {
+        let (stop, stopping) = oneshot::channel::<()>();
+        let start = |settings| {
+            let host = Arc::clone(&host);
+            super::on_thread(async move || run(&host, settings, stopping).await).map(drop).shared()
+        };
+        let running = assignment.as_ref().map(|it| start(Arc::clone(&it.settings)));
+        let ended = OptionFuture::from(running.clone().map(|it| it.then(|()| sleep(RETRY))));
+        let next = tokio::select! {
+            biased;
+            () = &mut stopped => None,
+            next = host.backups.assignment(assignment.as_ref()) => Some(next),
+            Some(()) = ended => Some(assignment.clone()),
+        };
+        drop(stop);
+        if timeout(STOP_TIMEOUT, OptionFuture::from(running)).await.is_err() {
+            tracing::warn!("the backup has not stopped within {STOP_TIMEOUT:?}; a store hangs");
+        }
+        let Some(next) = next else { return };
+        assignment = next;
+    }
+}
+
+/// Runs the engine with the stores that can be opened, and again when there are more.
+async fn run(host: &Host, settings: Arc<Settings>, stopping: oneshot::Receiver<()>) {
+    let Ok(_permit) = THREADS.try_acquire() else {
+        return tracing::error!("the backup cannot start, because earlier ones hang in a store");
+    };
+    let stopping = stopping.map(drop).shared();
+    let open = |store: &String| destination(&host.places, store, settings.rules);
+    while stopping.clone().now_or_never().is_none() {
+        let (mut opened, mut failed) = (Vec::new(), Vec::new());
+        for store in &settings.stores {
+            match open(store) {
+                Ok(destination) => opened.push((store.clone(), destination)),
+                // The tests of this server put the cause into the verdict.
+                Err(_) => failed.push(store),
+            }
+        }
+        let is_whole = failed.is_empty();
+        let has_more = async {
+            while !failed.iter().any(|store| open(store).is_ok()) {
+                sleep(RETRY).await;
+            }
+        };
+        let stop = futures::future::select(stopping.clone(), Box::pin(has_more)).map(drop).boxed();
+        if opened.is_empty() {
+            stop.await;
+        } else if let Err(error) = save(host, &settings, opened, is_whole, stop).await {
+            return tracing::error!("the backup cannot start: {error:#}");
+        }
+    }
+}
+
+fn destination(places: &Places, store: &str, rules: Rules) -> Result<Destination, PlaceError> {
+    let (store, settings) = places.open(store)?;
+    let count = |rule: Option<u64>| usize::try_from(rule.unwrap_or(0)).unwrap_or(usize::MAX);
+    let retention = Retention {
+        newest: count(rules.retain.or(Some(RETAIN))),
+        hourly: count(rules.retain_hourly),
+        daily: count(rules.retain_daily),
+        weekly: count(rules.retain_weekly),
+        monthly: count(rules.retain_monthly),
+    };
+    let defaulted = Defaulted {
+        newest: rules.retain.is_none(),
+        hourly: rules.retain_hourly.is_none(),
+        daily: rules.retain_daily.is_none(),
+        weekly: rules.retain_weekly.is_none(),
+        monthly: rules.retain_monthly.is_none(),
+        continuous: rules.continuous_retain.is_none(),
+    };
+    Ok(Destination {
+        store: store.into(),
+        retention,
+        defaulted,
+        arguments: store_arguments(&settings),
+    })
+}
+
+async fn save(
+    host: &Host,
+    Settings { recipients, rules, .. }: &Settings,
+    opened: Vec<(String, Destination)>,
+    is_whole: bool,
+    stop: BoxFuture<'_, ()>,
+) -> Result<()> {
+    let api = api::service(host.backups.cluster(), host.agent.clone(), api::Config::default());
+    let client = Client::with_transport(Loopback(api), client::Config::default())?;
+    let (stores, destinations): (Vec<_>, _) = opened.into_iter().unzip();
+    let (defaults, continuous) = (engine::Settings::default(), Continuous::default());
+    let retain = rules.continuous_retain.unwrap_or(continuous.retain);
+    let agent = host.agent.clone();
+    let generation = move || agent.stats().remove("consul")?.remove("generation");
+    let settings = engine::Settings {
+        generation: Some(engine::LocalGeneration::new(generation)),
+        interval: rules.interval.unwrap_or(defaults.interval),
+        recipients: recipients.iter().map(|it| it.parse()).collect::<Result<_, _>>()?,
+        destinations,
+        continuous: Some(Continuous { retain, ..continuous }),
+        heartbeat: host.heartbeat.clone().filter(|_| is_whole),
+        ..defaults
+    };
+    let environment =
+        Environment { verify_mode: VerifyMode::Streamed, ..Environment::system(rand::random()) };
+    tracing::info!("backing up to {}", stores.join(", "));
+    let host = engine::Host { node: host.node.clone(), stores };
+    Ok(engine::run_in_server(client, settings, environment, host, stop).await?)
+}

@@ -1,0 +1,140 @@
+//! What `-init` does for the backup before it makes the cluster: it checks the stores, makes a key, and records the plan.
+//!
+//! The plan is a file, so that a server that is killed before its first write still carries it out, with or without the flags.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use authority::directory::Directory;
+use backup::seal::{ExposeSecret as _, Identities, Recipient};
+use backup::stores::StoreSettings;
+use config::Settings;
+use platform::file::{Readers, create_parents, replace};
+use server::BackupFounding;
+
+use super::places::{Places, normalize_store};
+use crate::run::{data_dir, identity, say};
+
+/// The lost cluster that `-init -restore` brings back.
+#[derive(Debug, Clone, Copy)]
+pub struct Rebuild<'a> {
+    /// The store or the snapshot to read.
+    pub source: &'a str,
+    /// The files with the keys that decrypt it.
+    pub identities: &'a [String],
+    /// Whether it becomes another cluster, which continues no backup.
+    pub is_clone: bool,
+}
+
+pub(super) fn recovery_key(dir: &Path) -> PathBuf {
+    let path = dir.join("recovery.key");
+    std::path::absolute(&path).unwrap_or(path)
+}
+
+fn plan_file(dir: &Path) -> PathBuf {
+    Directory::of(dir).path().join("backup.json")
+}
+
+/// Reads the plan, if this server has made its cluster with one.
+pub(super) fn read(settings: &Settings) -> Result<Option<BackupFounding>> {
+    let Some(path) = settings.node.data_dir.as_deref().map(plan_file) else { return Ok(None) };
+    let plan = match fs::read(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+    };
+    plan.with_context(|| format!("reading {}", path.display()))
+}
+
+/// Plans the backup of the cluster that `-init` is about to make. It does nothing if the data directory has a cluster.
+///
+/// # Errors
+/// If a store or a recipient is invalid, a clone would write to the store of its original, or a file can't be written.
+pub fn plan_backup(settings: &Settings, rebuild: Option<Rebuild<'_>>) -> Result<()> {
+    let dir = settings.node.data_dir.as_deref().filter(|_| settings.identity.init);
+    let Some(dir) = dir.filter(|dir| matches!(Directory::of(dir).load(), Ok(None))) else {
+        return Ok(());
+    };
+    if identity::has_foreign_log(dir) {
+        return Ok(());
+    }
+    let (given, path) = (&settings.backup, plan_file(dir));
+    let stores = Vec::from_iter(given.stores.iter().map(|it| normalize_store(it)));
+    if let Some(clone) = rebuild.filter(|it| it.is_clone) {
+        ensure!(
+            !stores.contains(&normalize_store(clone.source)),
+            "a clone can't back up to {}, the store of its original; remove it from -backup and backup.stores",
+            clone.source
+        );
+    }
+    let rebuild = rebuild.filter(|it| !it.is_clone);
+    if stores.is_empty() && rebuild.is_none() && !path.exists() {
+        ensure!(given.recipients.is_empty(), "backup.encrypt_to needs -backup");
+        return Ok(());
+    }
+    let _lock = data_dir::open(settings)?;
+    // It is left from an attempt that has failed.
+    if path.exists() {
+        fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
+    }
+    if stores.is_empty() && rebuild.is_none() {
+        return Ok(());
+    }
+    let places = Places::new(settings);
+    for store in &stores {
+        if let (_, StoreSettings::Local(dir)) = places.open(store).context("-backup")? {
+            let writable = fs::create_dir_all(&dir).and_then(|()| tempfile::tempfile_in(&dir));
+            writable.with_context(|| format!("-backup: cannot write to {store}"))?;
+        }
+    }
+    let recipients = given.recipients.iter().map(|it| it.0.to_string().parse::<Recipient>());
+    let recipients: Result<Vec<_>, _> = recipients.collect();
+    let recipients = recipients.map_err(|why| anyhow!("backup.encrypt_to: {why}"))?;
+    let default_recipients = match rebuild.map_or(&[][..], |it| it.identities) {
+        _ if stores.is_empty() || !recipients.is_empty() => Vec::new(),
+        [] => make_key(&recovery_key(dir))?,
+        files => {
+            files.iter().map(|it| public_keys(it.as_ref())).collect::<Result<Vec<_>>>()?.concat()
+        }
+    };
+    let texts = |keys: Vec<Recipient>| keys.iter().map(Recipient::to_string).collect();
+    let plan = BackupFounding {
+        stores,
+        recipients: texts(recipients),
+        default_recipients: texts(default_recipients),
+        is_rebuild: rebuild.is_some(),
+        restored_from: rebuild.map(|it| it.source).filter(|it| is_store(it)).map(normalize_store),
+    };
+    let bytes = serde_json::to_vec(&plan)?;
+    let written = create_parents(&path).and_then(|()| replace(&path, &bytes, Readers::Owner));
+    written.with_context(|| format!("writing {}", path.display()))
+}
+
+/// Returns whether the source of a rebuild is a store, and not one snapshot.
+fn is_store(source: &str) -> bool {
+    if source.contains("://") {
+        ![".snap", ".age", ".tgz", ".gz"].iter().any(|ending| source.ends_with(ending))
+    } else {
+        Path::new(source).is_dir()
+    }
+}
+
+fn public_keys(file: &Path) -> Result<Vec<Recipient>> {
+    let keys =
+        Identities::from_file(file).with_context(|| format!("reading {}", file.display()))?;
+    Ok(keys.recipients())
+}
+
+/// Makes the key of the backup. An existing one is kept, since it may be the only copy.
+fn make_key(path: &Path) -> Result<Vec<Recipient>> {
+    if !path.exists() {
+        let text = Identities::generate().to_file(jiff::Timestamp::now());
+        replace(path, text.expose_secret().as_bytes(), Readers::Owner)
+            .with_context(|| format!("writing {}", path.display()))?;
+    }
+    say(&format!(
+        "==> The backup can only be read with {}. Move that file to a safe place.",
+        path.display()
+    ));
+    public_keys(path)
+}

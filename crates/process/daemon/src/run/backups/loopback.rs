@@ -1,0 +1,54 @@
+//! The engine's way to the HTTP API of its own server, without a socket.
+
+use std::{fmt, io};
+
+use client::{Body, Pieces, Request, Response, Transport};
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, TryStreamExt as _, stream};
+use http::{HeaderName, HeaderValue};
+use http_server::{ResponseBody, Service as _, ServiceResponse};
+
+/// Calls the handlers on the caller's thread.
+pub(super) struct Loopback(pub(super) api::Router);
+
+impl fmt::Debug for Loopback {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Loopback")
+    }
+}
+
+impl Transport for Loopback {
+    fn send(&self, request: Request) -> BoxFuture<'_, io::Result<Response>> {
+        self.call(request).boxed()
+    }
+}
+
+impl Loopback {
+    async fn call(&self, request: Request) -> io::Result<Response> {
+        let (head, Body::Whole(body)) = request.into_parts() else {
+            return Err(io::Error::other("a backup sends no stream to its server"));
+        };
+        let target = head.uri.path_and_query().map_or("/", |it| it.as_str());
+        let headers =
+            head.headers.iter().filter_map(|(name, it)| Some((name.as_str(), it.to_str().ok()?)));
+        let request =
+            http_server::Request::new(&head.method, target, &Vec::from_iter(headers), body);
+        let answer = match self.0.call(request.ok_or(io::ErrorKind::InvalidInput)?) {
+            ServiceResponse::Ready(answer) => answer,
+            ServiceResponse::LongPoll(answer) => answer.await,
+            // Such a request must complete even if its caller is gone.
+            ServiceResponse::Deferred(answer) => tokio::spawn(answer).await?,
+        };
+        let mut response = http::Response::builder().status(answer.status);
+        for (name, value) in answer.headers() {
+            let name = HeaderName::try_from(name).map_err(io::Error::other)?;
+            response = response
+                .header(name, HeaderValue::try_from(value.to_string()).map_err(io::Error::other)?);
+        }
+        let body = match answer.body {
+            ResponseBody::Full(bytes) => Pieces::new(stream::iter([Ok(bytes)])),
+            ResponseBody::Stream(chunks) => Pieces::new(chunks.map_err(io::Error::other)),
+        };
+        response.body(body).map_err(io::Error::other)
+    }
+}

@@ -1,0 +1,147 @@
+//! The stores that this server may use.
+//!
+//! A management token chooses the stores, but must not be able to write to any directory of a server, or to send a server's
+//! credentials to any host. The endpoints of S3 and Google come from the server's environment in any case.
+
+use std::path::{Component, Path, PathBuf};
+
+use backup::location::{InvalidLocation, parse_store};
+use backup::seal::Recipient;
+use backup::stores::{self, Store, StoreError, StoreSettings};
+use config::Settings;
+use server::{CheckSetting, InvalidSetting};
+
+/// The domains of Azure's own storage accounts; see "Endpoints" in Microsoft's guides to its national clouds.
+const AZURE_DOMAINS: [&str; 3] =
+    ["blob.core.windows.net", "blob.core.chinacloudapi.cn", "blob.core.usgovcloudapi.net"];
+
+/// Why this server can't use a store.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PlaceError {
+    #[error(transparent)]
+    Invalid(#[from] InvalidLocation),
+    #[error("credentials belong in each server's environment, not in the URL")]
+    Credentials,
+    #[error("a directory needs an absolute path")]
+    Relative,
+    #[error(
+        "its own configuration doesn't allow it; start the server with -backup or backup.allow for it"
+    )]
+    NotAllowed,
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+fn env(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Returns a store as the settings have it: a directory with its absolute path, and neither with a slash at the end.
+pub fn normalize_store(store: &str) -> String {
+    match parse_store(store, &env) {
+        Ok(StoreSettings::Local(dir)) => {
+            let dir = std::path::absolute(&dir).unwrap_or(dir);
+            PathBuf::from_iter(dir.components()).display().to_string()
+        }
+        _ => store.trim_end_matches('/').to_owned(),
+    }
+}
+
+/// The places that this server's operator has allowed.
+#[derive(Debug)]
+pub(super) struct Places(Vec<String>);
+
+impl Places {
+    pub(super) fn new(settings: &Settings) -> Self {
+        // The command line of a rebuild has named them, and needs not be repeated.
+        let founding = super::founding::read(settings).ok().flatten().unwrap_or_default();
+        let named = founding.stores.iter().chain(&founding.restored_from);
+        let given = settings.backup.stores.iter().chain(&settings.backup.allowed);
+        Self(given.chain(named).map(|it| normalize_store(it)).collect())
+    }
+
+    fn allows(&self, store: &str) -> bool {
+        let is_below = |place: &String| {
+            let rest = Path::new(store).strip_prefix(place);
+            rest.is_ok_and(|rest| rest.components().all(|it| matches!(it, Component::Normal(_))))
+        };
+        self.0.iter().any(is_below)
+    }
+
+    /// Returns the settings of a store, if this server may use it.
+    pub(super) fn parse(&self, store: &str) -> Result<StoreSettings, PlaceError> {
+        let authority = store.split_once("://").and_then(|(_, rest)| rest.split('/').next());
+        if authority.is_some_and(|it| it.contains('@')) {
+            return Err(PlaceError::Credentials);
+        }
+        let settings = parse_store(store, &env)?;
+        let is_azures = |(account, domain): (&str, &str)| {
+            account.bytes().all(|it| it.is_ascii_alphanumeric()) && AZURE_DOMAINS.contains(&domain)
+        };
+        let needs_consent = match &settings {
+            StoreSettings::Local(dir) if dir.is_relative() => return Err(PlaceError::Relative),
+            StoreSettings::Local(_) => true,
+            // The name of a bucket or a container may become part of a host name or a URL.
+            _ if authority.is_some_and(|it| it.contains(['?', '#', ':', '\\', '%'])) => true,
+            StoreSettings::Azure(_) => {
+                authority.and_then(|it| it.split_once('.')).is_some_and(|it| !is_azures(it))
+            }
+            StoreSettings::S3(_) | StoreSettings::Gcs(_) => false,
+        };
+        if needs_consent && !self.allows(store) {
+            return Err(PlaceError::NotAllowed);
+        }
+        Ok(settings)
+    }
+
+    /// Opens a store with this server's credentials. It sends no request.
+    pub(super) fn open(&self, store: &str) -> Result<(Box<dyn Store>, StoreSettings), PlaceError> {
+        let settings = self.parse(store)?;
+        Ok((stores::open(&settings)?, settings))
+    }
+}
+
+impl CheckSetting for Places {
+    fn store(&self, store: &str) -> Result<(), InvalidSetting> {
+        Ok(self.open(store).map(drop)?)
+    }
+
+    fn recipient(&self, recipient: &str) -> Result<(), InvalidSetting> {
+        Ok(recipient.parse::<Recipient>().map(drop)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directories_and_foreign_hosts_need_the_consent_of_the_server() {
+        let places = Places(vec!["/mnt/backups".to_owned(), "az://a.example.org/box".to_owned()]);
+        for (store, is_allowed) in [
+            ("s3://bucket/prod", true),
+            ("gs://bucket", true),
+            ("/mnt/backups", true),
+            ("/mnt/backups/prod", true),
+            ("az://acme.blob.core.windows.net/box", true),
+            ("az://a.example.org/box/prod", true),
+            ("/mnt/backups2", false),
+            ("/mnt/backups/../other", false),
+            ("backups", false),
+            ("az://b.example.org/box", false),
+            ("az://acme.blob.core.windows.net.example.org/box", false),
+            ("s3://example.org#/prod", false),
+            ("s3://key:secret@bucket", false),
+            ("http://example.org/x", false),
+        ] {
+            assert_eq!(places.parse(store).is_ok(), is_allowed, "{store}");
+        }
+    }
+
+    #[test]
+    fn one_store_has_one_spelling() {
+        assert_eq!(normalize_store("/mnt//backups/./"), "/mnt/backups");
+        assert_eq!(normalize_store("s3://bucket/prod/"), "s3://bucket/prod");
+        assert!(Path::new(&normalize_store("backups")).is_absolute());
+    }
+}
