@@ -29,6 +29,7 @@ mod mock_servers;
 mod rejections;
 mod results;
 mod state;
+mod superseded;
 mod sync;
 mod task;
 

@@ -40,8 +40,12 @@ fn heartbeat(settings: &Settings) -> Result<Option<Heartbeat>> {
 
 /// Starts an agent's work on backups, which ends with its node.
 pub(super) fn start(settings: &Settings, node: &Node, agent: &Agent) {
-    let Role::Server(server) = &node.role else { return };
+    let tidy = |cluster| {
+        node.add_task(|stop| spawn_until(stop, agent.local().clone().remove_superseded(cluster)));
+    };
+    let Role::Server(server) = &node.role else { return tidy(node.cluster.clone()) };
     let (backups, places) = (server.backups(), Arc::new(Places::new(settings)));
+    tidy(backups.cluster());
     let wanted = settings.backup.stores.iter().map(|it| normalize_store(it)).collect();
     node.add_task(|stop| {
         spawn_until(stop, probe::run(backups.clone(), Arc::clone(&places), wanted))
