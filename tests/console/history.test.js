@@ -291,3 +291,13 @@ test("the page of snapshots shows the restorable range and the lag", async (t) =
   await agent.setKeys({ unsaved: "1" });
   await user.sees(/\d+ seconds? behind/);
 });
+
+test("the page of snapshots and the overview show the servers' verdict on a failing backup", async (t) => {
+  const user = await open(t, "snapshots");
+  const Destinations = [{ Name: "shelf", Alarms: ["the disk is <b>full</b>"] }];
+  await agent.put("operator/backup/report", { Role: "saving", Interval: "1h", Destinations });
+  await user.sees("Don't count on the backup", "The disk is <b>full</b>.", "consul snapshot configure -remove=");
+  await user.go("dc1/overview");
+  await until(async () => /Backup\s*Failing/.test(await user.text(".summaries")));
+  await agent.put("operator/backup", { Remove: ["shelf"] });
+});

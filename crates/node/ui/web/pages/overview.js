@@ -13,6 +13,7 @@ import { tokenNeeded } from "../components/sign-in.js";
 import { StableList } from "../components/stable-list.js";
 import { checkOutput, rowBadge, since, statusCard } from "../components/status.js";
 import { currentToken, hasStatus } from "../lib/api.js";
+import { describeState, pollVerdict } from "../lib/backup.js";
 import { h } from "../lib/dom.js";
 import { abridge, ago, number, plural } from "../lib/format.js";
 import { failsNode, healthyShare, isDown, isUnreachable, statusOf } from "../lib/health.js";
@@ -49,6 +50,7 @@ export function open(page) {
     leaderSummary(data.Servers, health.Checks),
   );
   const snapshot = pollSummary(page, statusPath(), "key:read", (data) => snapshotSummary(page, parseStatus(data)));
+  const backup = pollVerdict(page);
   const doctor = new Doctor(page);
   const diagnosis = () => doctor.view(health.Checks.filter(isUnreachable).length);
   page.advice = diagnosis;
@@ -74,7 +76,9 @@ export function open(page) {
         summaryCard("Leader", page.href("servers"), page.hasLeader ? leader() : ["None", "Writes fail", "critical"]),
         summaryCard("Nodes", page.href("nodes"), nodeSummary(page, health)),
         summaryCard("Services", page.href("services"), serviceSummary(page, [...services.values()])),
-        summaryCard("Last snapshot", page.href("snapshots"), snapshot()),
+        backup.verdict?.Destinations.length
+          ? summaryCard("Backup", page.href("snapshots"), backupSummary(backup.verdict))
+          : summaryCard("Last snapshot", page.href("snapshots"), snapshot()),
       ),
       doctor.isUrgent && diagnosis(),
       h(
@@ -169,9 +173,18 @@ function serviceSummary(page, services) {
 
 /** @param {Page} page @param {SnapshotStatus | null} snapshot @returns {Summary} */
 function snapshotSummary(page, snapshot) {
-  if (!snapshot) return page.isFiltered ? ["Not visible", "Missing or hidden"] : ["None", "No snapshot agent"];
+  if (!snapshot) return page.isFiltered ? ["Not visible", "Missing or hidden"] : ["None", "No backup"];
   const [status, label] = assess(snapshot);
   return [snapshot.savedAt ? ago(snapshot.savedAt) : "None", label, status];
+}
+
+/** @param {import("../lib/backup.js").Verdict} verdict @returns {Summary} */
+function backupSummary({ State, Problems, Destinations }) {
+  const [status, label] = describeState(State);
+  const count = Problems.length + Destinations.flatMap((it) => it.Problems).length;
+  const oldest = Destinations.map((it) => it.SnapshotTime).sort()[0];
+  const detail = oldest ? `Last snapshot ${ago(oldest)}` : "No snapshot yet";
+  return [label, count ? plural(count, "problem") : detail, status];
 }
 
 /** @param {string} title @param {string} href @param {Summary} summary */

@@ -1,5 +1,5 @@
 /**
- * Snapshots: the status of the snapshot agent, save and restore.
+ * Snapshots: the verdict on the backup, the last snapshot, save and restore.
  *
  * @import { Check } from "../lib/health.js"
  * @import { Page } from "../lib/page.js"
@@ -9,6 +9,7 @@
 import { button, codeBlock, command, emptyState, field, fileButton, heading } from "../components/controls.js";
 import { openForm } from "../components/dialog.js";
 import { badge, checkDetails } from "../components/status.js";
+import { pollVerdict } from "../lib/backup.js";
 import { h } from "../lib/dom.js";
 import { ago, duration, size } from "../lib/format.js";
 import { requires } from "../lib/permissions.js";
@@ -18,6 +19,7 @@ import { browserStorage } from "../lib/storage.js";
 import { saveSnapshot } from "./snapshots/archive.js";
 import { openContinuous } from "./snapshots/continuous.js";
 import { Restore, undoNotice } from "./snapshots/restore.js";
+import { verdictCard } from "./snapshots/verdict.js";
 
 /** @param {Page} page */
 export function open(page) {
@@ -29,7 +31,9 @@ export function open(page) {
   let restore = null;
   page.watch(statusPath(), (entries) => (status = parseStatus(entries)), undefined, true);
   page.poll(async () => (checks = await page.get("health/checks/consul-snapshot")));
-  const continuous = openContinuous(page);
+  const known = pollVerdict(page);
+  const failing = () => (known.verdict?.Destinations ?? []).filter((it) => it.State === "failing").map((it) => it.Name);
+  const continuous = openContinuous(page, failing);
   const choose = (/** @type {File} */ file) => {
     restore = new Restore(page, file, () => (restore = null));
     return restore.preview();
@@ -42,6 +46,7 @@ export function open(page) {
       !restore?.progress && fileButton("Restore from file…", choose, requires(page, "acl")),
     ),
     !restore && undoNotice(page),
+    !restore && verdictCard(known),
     restore?.view() ?? (status ? agentCard(page, status, checks) : noAgent()),
     !restore && continuous(),
   ];
@@ -50,7 +55,7 @@ export function open(page) {
 const noAgent = () =>
   emptyState(
     "No snapshot agent is running in this datacenter.",
-    "It saves a snapshot every hour, and verifies each one by loading it. Start it with:",
+    "It is the alternative to the servers' own backup, for machines of its own. Start it with:",
     command("consul snapshot agent -local-path=backups"),
     h(
       "small",

@@ -17,8 +17,12 @@ import { enableCommand, explain } from "../history/refusal.js";
 /** Changes of sessions and checks alone wait up to a minute, and the snapshot agent's check fails 30 s later. */
 const LAG_CRITICAL_SECONDS = 90;
 
-/** @param {import("../../lib/page.js").Page} page @returns {import("../../lib/dom.js").View} */
-export function openContinuous(page) {
+/**
+ * @param {import("../../lib/page.js").Page} page
+ * @param {() => string[]} failing the destinations that fail in the servers' verdict
+ * @returns {import("../../lib/dom.js").View}
+ */
+export function openContinuous(page, failing) {
   /** @type {HistoryStatus | null} */
   let status = null;
   /** @type {unknown} */
@@ -39,9 +43,9 @@ export function openContinuous(page) {
     if (!status) return advice(explain(error).join(". "));
     const { Enabled, Archives, Timeline } = status;
     if (!Enabled) return advice("It needs history, which is disabled. Enable it with:", enableCommand(page));
-    if (Archives.length) return Archives.map((archive) => archiveLine(archive, Timeline));
+    if (Archives.length) return Archives.map((it) => archiveLine(it, Timeline, failing().includes(it.Destination)));
     return advice(
-      "No snapshot agent reports one, so a disaster loses all writes since the last snapshot. Start one with:",
+      "None is running, so a disaster loses all writes since the last snapshot. A snapshot agent makes one with:",
       command("consul snapshot agent -continuous -local-path=backups"),
     );
   };
@@ -50,16 +54,16 @@ export function openContinuous(page) {
     h("section", "card continuous", h("header", null, h("h2", null, "Continuous backup")), content());
 }
 
-/** @param {Archive} archive @param {string} timeline the current one */
-function archiveLine({ Destination, Timeline, Index, Time, FirstIndex, FirstTime, LagSeconds }, timeline) {
-  const lag = LagSeconds > 0 ? `${duration(LagSeconds * 1000)} behind` : "Up to date";
+/** @param {Archive} archive @param {string} timeline the current one @param {boolean} isFailing */
+function archiveLine({ Destination, Timeline, Index, Time, FirstIndex, FirstTime, LagSeconds }, timeline, isFailing) {
+  const lag = LagSeconds > 0 ? `${duration(LagSeconds * 1000)} behind` : isFailing ? "Failing" : "Up to date";
   /** @param {string} time @param {number} index */
   const point = (time, index) => [Date.parse(time) > 0 && [h("b", null, moment(time)), " "], `(index ${index})`];
   return h(
     "div",
     "line",
     Timeline === timeline
-      ? badge(LagSeconds < LAG_CRITICAL_SECONDS ? "passing" : "critical", lag)
+      ? badge(LagSeconds < LAG_CRITICAL_SECONDS && !isFailing ? "passing" : "critical", lag)
       : badge("critical", "Lacks the current timeline"),
     h("code", null, Destination),
     h(
@@ -69,6 +73,6 @@ function archiveLine({ Destination, Timeline, Index, Time, FirstIndex, FirstTime
         ? ["Restorable from ", point(FirstTime, FirstIndex), " to ", point(Time, Index)]
         : "Nothing to restore yet",
     ),
-    LagSeconds > 0 && h("small", null, "Changes of sessions and checks alone wait up to a minute."),
+    LagSeconds > 0 && !isFailing && h("small", null, "Changes of sessions and checks alone wait up to a minute."),
   );
 }
