@@ -83,6 +83,7 @@ fn whatever_is_printed_selects_the_same_point() {
 
 #[test]
 fn a_rehearsal_rebuilds_the_point_and_leaves_the_store_alone() {
+    const NO_AGENT: &str = "-http-addr=unix:///nonexistent/consul.sock";
     let dir = tempfile::tempdir().unwrap();
     copy_with_gap(dir.path());
     let store = dir.path().to_str().unwrap();
@@ -90,7 +91,7 @@ fn a_rehearsal_rebuilds_the_point_and_leaves_the_store_alone() {
     let before = names();
     let refused = snapshot(&["rehearse", store]);
     assert!(refused.status == 1 && refused.error().contains("a gap from index 13"), "{refused:?}");
-    let report = json_of(&snapshot(&["rehearse", "-format=json", "-at=12", store]));
+    let report = json_of(&snapshot(&["rehearse", "-format=json", "-at=12", NO_AGENT, store]));
     assert_eq!((&report["Index"], &report["Counts"]), (&json!(12), &json!({"keys": 3})));
     assert_eq!(report["Time"], "2023-11-14T22:13:22Z");
     assert!(report["AgeSeconds"].as_u64() > Some(0) && report["Datacenter"].is_null());
