@@ -1,7 +1,9 @@
 //! Reads the changes of a range, and skips what a filter excludes as early as possible.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::iter::once;
+use std::mem::{replace, take};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -57,9 +59,10 @@ impl<'a> Scan<'a> {
         order: Order,
         filter: &ChangeFilter,
     ) -> Self {
-        let (patterns, filter, bytes) = (patterns(filter), filter.clone(), AtomicU64::new(0));
+        let (patterns, filter) = (patterns(filter), filter.clone());
+        let (bytes, selected) = Default::default();
         let selection =
-            Arc::new(Selection { reader, after, before, order, filter, patterns, bytes });
+            Arc::new(Selection { reader, after, before, order, filter, patterns, bytes, selected });
         let (low, high) = (after.passed_index(), before.reached_index());
         let holes = reader.holes(low, high).into_iter().map(|hole| (hole.range.to, Err(hole)));
         let pieces = reader.pieces().filter(|it| low < it.upto && it.span.first().index <= high);
@@ -114,6 +117,8 @@ struct Selection<'a> {
     filter: ChangeFilter,
     patterns: Vec<Pattern>,
     bytes: AtomicU64,
+    /// The number of changes so far whose kind and name match.
+    selected: AtomicU64,
 }
 
 /// The scan of one segment or chunk.
@@ -166,26 +171,46 @@ impl<'a> PieceScan<'a> {
             let hole = reader.damaged(segment, segment.span().after() + 1, self.piece.upto);
             return Box::new(once(Item::Hole(hole)));
         };
-        let (blocks, passed) = (self.blocks(&file), self.passed(segment.span()));
-        let blocks = self.selection.order.arrange(blocks.into_iter());
+        let (blocks, passed) = (self.clone().blocks(file.clone()), self.passed(segment.span()));
         Box::new(blocks.flat_map(move |block| self.clone().block(&file, block)).chain(passed))
     }
 
-    /// Returns the blocks that may have a selected change.
-    fn blocks(&self, file: &SegmentFile<'a>) -> Vec<&'a Block> {
-        let Selection { reader, after, filter, patterns, .. } = &*self.selection;
-        let (segment, mut named) = (file.segment, None);
-        let numbers = segment.blocks_between(*after, self.before());
-        if !patterns.is_empty() && numbers.len() > 1 {
-            named = file.search(patterns, |bytes| self.count(bytes)).unwrap_or_else(|_| {
-                // The records may be intact, and are read without the index.
-                reader.damaged(segment, 0, 0);
-                None
-            });
-        }
+    /// Returns the blocks that may have a selected change, in the order of the scan. Each must be read before the next.
+    ///
+    /// The segment's index takes time for each matching name, also for those outside of the range. Searching it for each page
+    /// of a large record would be quadratic. So a scan that continues within a segment reads on while its blocks have matches.
+    fn blocks(self, file: SegmentFile<'a>) -> impl Iterator<Item = &'a Block> + Send + use<'a> {
+        let Selection { after, order, filter, patterns, .. } = &*self.selection;
+        let blocks = &file.segment.summary.blocks[..];
+        let numbers = file.segment.blocks_between(*after, self.before());
         let kinds = kinds(filter).iter().fold(0, |bits, kind| bits | kind_bit(*kind));
-        let numbers = numbers.filter(|it| named.as_ref().is_none_or(|named| named.contains(it)));
-        numbers.map(|it| &segment.summary.blocks[it]).filter(|it| it.kinds & kinds != 0).collect()
+        let needs_index = !patterns.is_empty() && numbers.len() > 1;
+        let span = file.segment.span();
+        let mut is_continuing = match order {
+            Order::Ascending => Place::from(span.start) < *after,
+            Order::Descending => self.selection.before < Place::from(span.end),
+        };
+        let (mut named, mut selected) = (None, self.selection.selected.load(Ordering::Relaxed));
+        let numbers = order.arrange(numbers).filter(move |it| blocks[*it].kinds & kinds != 0);
+        let may_match = move |number: &usize| {
+            let earlier = replace(&mut selected, self.selection.selected.load(Ordering::Relaxed));
+            let reads_on = take(&mut is_continuing) || (named.is_none() && selected > earlier);
+            if !needs_index || reads_on {
+                return true;
+            }
+            let named: &Option<BTreeSet<usize>> = named.get_or_insert_with(|| self.search(&file));
+            named.as_ref().is_none_or(|named| named.contains(number))
+        };
+        numbers.filter(may_match).map(move |number| &blocks[number])
+    }
+
+    /// Returns the numbers of the blocks with a matching name; `None` if the segment has no usable index.
+    fn search(&self, file: &SegmentFile<'a>) -> Option<BTreeSet<usize>> {
+        file.search(&self.selection.patterns, |bytes| self.count(bytes)).unwrap_or_else(|_| {
+            // The records may be intact, and are read without the index.
+            self.selection.reader.damaged(file.segment, 0, 0);
+            None
+        })
     }
 
     fn block(self, file: &SegmentFile<'a>, block: &Block) -> Items<'a> {
@@ -212,7 +237,11 @@ impl<'a> PieceScan<'a> {
     }
 
     fn is_selected(&self, kind: Kind, name: &[u8]) -> bool {
-        self.selection.filter.matches_name(kind, name)
+        let is_selected = self.selection.filter.matches_name(kind, name);
+        if is_selected {
+            self.selection.selected.fetch_add(1, Ordering::Relaxed);
+        }
+        is_selected
     }
 
     /// Returns the items for some positions of a record. `load` returns the change at a position if it is selected.

@@ -130,3 +130,28 @@ async fn a_reader_keeps_its_version_while_segments_are_removed() {
     let scan = reader.scan(Place::START, Place::END, Order::Ascending, &ChangeFilter::default());
     assert!(collect(scan, Order::Ascending) == expected);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_page_of_a_large_record_reads_only_its_own_blocks() {
+    let mut node = Node::start(1, Limits::default()).await;
+    for number in 0..45_000 {
+        node.put(&format!("key/{number}"), "");
+    }
+    node.delete_tree("key/");
+    settle().await;
+    let (reader, index) = (node.reader(), node.expected.last().unwrap().0.index);
+    let filter = ChangeFilter { prefix: "key/".into(), ..ChangeFilter::default() };
+    let middle = Place { index, position: 20_000 };
+    for (after, before, order) in
+        [(Place::START, middle, Order::Descending), (middle, Place::END, Order::Ascending)]
+    {
+        let (mut scan, mut count) = (reader.scan(after, before, order, &filter), 0);
+        while count < 1000 {
+            if let Item::Part(part) = scan.next().unwrap() {
+                count += part.changes.len();
+            }
+        }
+        // The index alone has more than 600 kB of these names.
+        assert!(scan.bytes_scanned() < 400 << 10, "{order:?}: {scan:?}");
+    }
+}
