@@ -194,12 +194,7 @@ impl Checkpointer {
         if end == 0 {
             return Ok(());
         }
-        let first = self.log.bounds().0.map_or(0, |dropped| dropped.index + 1);
-        for step in purge_steps(first, end, |end| self.log.first_within(end, PURGE_BYTES)) {
-            self.raft.trigger().purge_log(step).await.map_err(io::Error::other)?;
-            tokio::time::sleep(PURGE_PAUSE).await;
-        }
-        self.raft.trigger().purge_log(end).await.map_err(io::Error::other)
+        drop_in_steps(&self.raft, &self.log, end).await
     }
 
     /// Returns the last entry that no slow follower is likely to need.
@@ -226,6 +221,16 @@ pub(crate) async fn announce(
     let wait = raft.wait(Some(NOTICE_TIMEOUT));
     let noticed = wait.metrics(|metrics| metrics.snapshot >= last, "checkpoint").await;
     noticed.map(drop).map_err(io::Error::other)
+}
+
+/// Drops the log up to the entry `end`, which a checkpoint must have.
+pub(crate) async fn drop_in_steps(raft: &Raft, log: &Log, end: u64) -> io::Result<()> {
+    let first = log.bounds().0.map_or(0, |dropped| dropped.index + 1);
+    for step in purge_steps(first, end, |end| log.first_within(end, PURGE_BYTES)) {
+        raft.trigger().purge_log(step).await.map_err(io::Error::other)?;
+        tokio::time::sleep(PURGE_PAUSE).await;
+    }
+    raft.trigger().purge_log(end).await.map_err(io::Error::other)
 }
 
 /// Divides the entries from `first` to `last` into steps, and returns the last index of each step but the final one.

@@ -33,6 +33,7 @@ use crate::checkpointer::{Checkpointer, Checkpoints};
 use crate::config::{Config, ConfigError};
 use crate::disk::Disk;
 use crate::election_pause::ElectionPause;
+use crate::eraser::Eraser;
 use crate::failover::{Failover, LEASE_STEPS};
 use crate::fence::Fence;
 use crate::known_state::KnownState;
@@ -720,6 +721,15 @@ impl Consensus {
     /// Writes a checkpoint, and returns when it is on disk. Returns at once if the state machine declines to provide one.
     pub async fn checkpoint(&self) -> io::Result<()> {
         self.member.checkpoints.make().await
+    }
+
+    /// Takes the next step to remove the entries up to an applied index from the disk, with all older checkpoints.
+    /// Returns `true` if they are gone.
+    ///
+    /// One step closes their segment, and the next drops it. A follower that lacks an entry of it by then needs a checkpoint.
+    pub async fn erase_step(&self, index: u64) -> io::Result<bool> {
+        let Member { raft, log, tracker, checkpoints, .. } = &*self.member;
+        Box::pin(Eraser { raft, log, tracker, checkpoints }.step(index)).await
     }
 
     /// Replaces the state of this follower by a new checkpoint of its leader. It keeps its vote and its entries after the

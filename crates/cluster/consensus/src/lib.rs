@@ -32,6 +32,7 @@ mod checkpoint_policy;
 mod checkpointer;
 mod durable;
 mod election_pause;
+mod eraser;
 mod failover;
 mod fence;
 mod format;

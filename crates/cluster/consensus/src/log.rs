@@ -394,6 +394,13 @@ impl Log {
         start
     }
 
+    /// Returns the last entry of the newest segment that begins at or before an index, and whether that is the open one.
+    pub(crate) fn end_of_segment(&self, index: u64) -> Option<(u64, bool)> {
+        let segments = &self.state().segments;
+        let position = segments.iter().rposition(|it| it.header.first_index <= index)?;
+        Some((segments[position].next_index().saturating_sub(1), position + 1 == segments.len()))
+    }
+
     /// Returns the id of the entry at an index; `None` if it is not in the log.
     pub(crate) fn id_at(&self, index: u64) -> io::Result<Option<EntryId>> {
         {

@@ -7,6 +7,7 @@ mod access;
 mod archives;
 mod authors;
 mod changes;
+mod erase;
 mod export;
 mod feed;
 mod lookup;
@@ -47,12 +48,14 @@ impl History {
     }
 }
 
-/// Wakes the waiting reads, tells the leader the positions of backups, and aborts interrupted reverts. Never returns.
+/// Wakes the waiting reads, tells the leader the positions of backups, aborts interrupted reverts, and erases purged values
+/// from the log. Never returns.
 pub(crate) async fn run(core: &Core) {
     tokio::select! {
         biased;
         () = core.history.feed.run(&core.local) => {}
         () = core.history.archives.run(&core.leadership) => {}
         () = core.history.reverts.abort_abandoned(core) => {}
+        () = erase::run(&core.local) => {}
     }
 }

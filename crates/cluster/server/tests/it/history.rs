@@ -1,6 +1,7 @@
 //! History: stamps, settings, reads, access, undo and revert.
 
 mod access;
+mod erasure;
 mod reads;
 mod reverts;
 mod settings;
