@@ -61,7 +61,10 @@ test("the list continues across a restore, whose past can't be undone", async (t
   await agent.request("PUT", "snapshot", await agent.snapshot());
   await agent.setKeys({ restored: "1" });
   await user.sees("created key restored");
-  assert.match(await user.text(".records"), /restored .* started a timeline .* app\/a/);
+  assert.match(await user.text(".records"), /key restored .* restored a snapshot .* app\/a/);
+  await user.go("dc1/history?filter=app/&kind=kv");
+  await user.click(user.record("restored a snapshot"));
+  await user.sees("The restore replaced all objects");
   await user.click(user.record("app/a"));
   await user.sees("+ 1");
   await user.click("Undo…");

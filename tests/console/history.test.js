@@ -99,6 +99,17 @@ test("an undo names later changes, overwrites them only on request, and never mo
   assert.deepEqual(await values("clash/a", "clash/b"), ["1", "1"]);
 });
 
+test("a revert leaves a locked key alone until it is asked to write it", async (t) => {
+  await agent.setKeys({ "held/config": "good" });
+  const index = await agent.lastChange("held/config");
+  await lock(agent, "held/leader", "holder");
+  const user = await open(t, `kv?key=held/&at=${index}`);
+  await user.click("Revert folder to this state…", user.page.getByLabel("Keep keys that were created since"));
+  await user.sees("Nothing would change", /because sessions hold .* held\/leader/);
+  await user.click(user.page.getByLabel("Also write the keys of sessions"));
+  await user.sees("- held/leader");
+});
+
 test("a key's tab shows its versions, and reverts that key alone", async (t) => {
   await agent.setKeys({ "tab/a": "one", "tab/b": "one" });
   await agent.setKeys({ "tab/a": "two", "tab/b": "two" });

@@ -37,11 +37,11 @@ use crate::kv::key_path_below;
 use crate::request::ApiRequest;
 use crate::{Client, Error, KvPair, QueryOptions, Response, WriteOptions};
 
-pub use json::{Author, Change, Changes, Reverted, RevertedObject};
+pub use json::{Author, Change, Changes, KeyCount, LeftObject, Reverted, RevertedObject};
 pub use model::history::{
     Archive, ArchivePosition, ChangeFilter, Configure, Cursor, Export, Gap, HistoryChanges,
     HistoryExport, HistoryKv, Kind, Missing, MissingReason, Origin, Point, Position, RecordId,
-    Refusal, RevertRequest, RevertTarget, Status, Timeline,
+    Refusal, RevertRequest, RevertTarget, Status, Timeline, UndoRequest, UndoScope,
 };
 
 /// The servers' answer to a valid and permitted request: its result, or why history can't serve it (409 and 410).
@@ -95,6 +95,20 @@ impl Client {
         self.history_json(request).await
     }
 
+    /// Counts the keys with a prefix that the record at `index` has changed, without listing them.
+    ///
+    /// # Errors
+    /// As [`Client::history_changes`]. The agent and all servers need release 0.5.0.
+    pub async fn history_key_count(
+        &self,
+        index: u64,
+        prefix: &str,
+        options: &QueryOptions,
+    ) -> Result<Outcome<KeyCount>, Error> {
+        let request = read_request(&format!("/v1/history/count/{index}"), options);
+        self.history_json(request.parameter("prefix", prefix.to_owned())).await
+    }
+
     /// Returns a key, or the keys with a prefix, as they were at a point. The list is empty if none existed.
     ///
     /// # Errors
@@ -126,18 +140,36 @@ impl Client {
         revert: &RevertRequest,
         options: &WriteOptions,
     ) -> Result<Outcome<Reverted>, Error> {
-        let request = match &revert.target {
-            RevertTarget::Record { index, force } => {
+        self.history_undo(&revert.into(), options).await
+    }
+
+    /// Like [`Client::history_revert`], also for all changes of one token, and with all options.
+    ///
+    /// # Errors
+    /// As [`Client::history_changes`]. An agent before release 0.5.0 refuses what a [`RevertRequest`] can't express.
+    pub async fn history_undo(
+        &self,
+        undo: &UndoRequest,
+        options: &WriteOptions,
+    ) -> Result<Outcome<Reverted>, Error> {
+        let request = match &undo.scope {
+            UndoScope::Record(index) => {
                 write_request(&format!("/v1/history/undo/{index}"), options)
-                    .parameters(given([("force", flag(*force))]))
             }
-            RevertTarget::Keys { key, recurse, at, merge } => {
-                write_request(&past_path(key)?, options)
-                    .parameter("at", point_text(*at))
-                    .parameters(given([("recurse", flag(*recurse)), ("merge", flag(*merge))]))
-            }
+            UndoScope::Author { accessor, since } => write_request("/v1/history/undo", options)
+                .parameter("author", accessor.to_string())
+                .parameter("since", point_text(*since)),
+            UndoScope::Keys { key, recurse, at, merge } => write_request(&past_path(key)?, options)
+                .parameter("at", point_text(*at))
+                .parameters(given([("recurse", flag(*recurse)), ("merge", flag(*merge))])),
         };
-        self.history_json(request.parameters(given([("dry-run", flag(revert.dry_run))]))).await
+        let skips = undo.skip_changed && !matches!(undo.scope, UndoScope::Keys { .. });
+        let switches = [
+            ("force", flag(undo.force)),
+            ("skip-changed", flag(skips)),
+            ("dry-run", flag(undo.dry_run)),
+        ];
+        self.history_json(request.parameters(given(switches))).await
     }
 
     /// Removes the earlier versions of an object from history, or of all objects whose names begin with `name`.

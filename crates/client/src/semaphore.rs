@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// The flags of the keys that make up a semaphore.
-pub const SEMAPHORE_FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
+pub const SEMAPHORE_FLAGS: u64 = model::KvEntry::SEMAPHORE_FLAGS;
 
 /// The key below the prefix that lists the holders.
 const COORDINATION: &str = ".lock";

@@ -42,6 +42,13 @@ pub struct Change {
     pub withheld: String,
 }
 
+impl Change {
+    /// Returns whether it stands for the restore of a whole snapshot, which has replaced all objects.
+    pub fn is_full_restore(&self) -> bool {
+        self.operation == "restore" && self.kind == Kind::History.name()
+    }
+}
+
 /// The author of a change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -70,6 +77,24 @@ pub struct Changes {
     /// The holes in the range that was read.
     #[serde(deserialize_with = "gaps")]
     pub gaps: Vec<Gap>,
+    /// The restores of whole snapshots in that range, whatever the filter. Releases before 0.5.0 name none.
+    #[serde(default)]
+    pub restores: Vec<Change>,
+}
+
+/// The keys that one record has changed, as far as a list would show them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct KeyCount {
+    /// The number of created keys.
+    pub created: u64,
+    /// The number of overwritten keys.
+    pub changed: u64,
+    /// The number of deleted keys.
+    pub deleted: u64,
+    /// The key that sorts first; empty if there is none.
+    pub first: String,
 }
 
 /// What an undo or a revert has changed, or would change.
@@ -85,12 +110,28 @@ pub struct Reverted {
     pub changed: u64,
     /// The number of objects that it deletes.
     pub deleted: u64,
-    /// The number of changes of the undone record that stay, because of their kind.
+    /// The number of objects that don't return to their earlier version.
     #[serde(default)]
     pub skipped: u64,
     /// For a dry run, the first 100 objects.
     #[serde(default)]
     pub objects: Vec<RevertedObject>,
+    /// The skipped objects, up to 1 MiB of them. Releases before 0.5.0 name none.
+    #[serde(default)]
+    pub left: Vec<LeftObject>,
+}
+
+/// An object that an undo or a revert has skipped.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+#[non_exhaustive]
+pub struct LeftObject {
+    /// `changed`, `session`, `dependency`, `agent` or `unsupported`.
+    pub reason: String,
+    /// The [name of its kind](Kind::name).
+    pub kind: String,
+    /// Its name.
+    pub name: String,
 }
 
 /// An object that an undo or a revert would write.

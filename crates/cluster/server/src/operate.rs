@@ -111,9 +111,10 @@ async fn operate_local(
             Ok(OperationResponse::AutopilotConfig(core.duties.autopilot.config()))
         }
         Operation::Revert(request) => {
-            let outcome =
-                Box::pin(history::revert(core, request, &options.token, permissions)).await?;
-            Ok(OperationResponse::Reverted(Box::new(outcome)))
+            Box::pin(history::revert(core, (&**request).into(), &options.token, permissions)).await
+        }
+        Operation::Undo(request) => {
+            Box::pin(history::revert(core, (**request).clone(), &options.token, permissions)).await
         }
         Operation::ReportArchives(positions) => {
             core.history.archives.report(positions, None);

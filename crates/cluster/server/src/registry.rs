@@ -61,6 +61,7 @@ pub(crate) fn read(
         ReadRequest::FailingChecks(request) => read_for(request, view, cx),
         ReadRequest::KeySummaries(request) => read_for(request, view, cx),
         ReadRequest::HistoryChanges(_)
+        | ReadRequest::HistoryKeyCount(_)
         | ReadRequest::HistoryKv(_)
         | ReadRequest::HistoryStatus(_)
         | ReadRequest::HistoryExport(_) => unreachable!("`history::read` answers from the journal"),

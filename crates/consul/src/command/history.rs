@@ -1,6 +1,8 @@
 //! `consul history`: list, follow, undo, purge, status, enable, disable.
 
+mod author;
 mod diff;
+mod expiry;
 pub(super) mod explain;
 mod filter;
 pub(super) mod follow;

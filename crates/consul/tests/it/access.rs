@@ -285,11 +285,15 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             get("/v1/history/changes?kind=kv&name=app/x"),
             send("GET", "/v1/history/changes?accessor={token}", ""),
         ],
+        ("GET", "/v1/history/count/") => vec![get("/v1/history/count/{index}")],
         ("GET", "/v1/history/kv/") => {
             vec![get("/v1/history/kv/app/x?at={index}"), get("/v1/history/kv/?recurse&at={index}")]
         }
         ("PUT", "/v1/history/kv/") => vec![put("/v1/history/kv/app/x?at={index}", "")],
         ("PUT", "/v1/history/undo/") => vec![put("/v1/history/undo/{index}", "")],
+        ("PUT", "/v1/history/undo") => {
+            vec![put("/v1/history/undo?author={token}&since={index}", "")]
+        }
         ("PUT", "/v1/history/purge") => vec![put(path, r#"{"Kind":"kv","Name":"app/z"}"#)],
         ("PUT", "/v1/history/config") => vec![put(path, r#"{"Enabled":true}"#)],
         ("GET", "/v1/history/export") => vec![send("GET", "/v1/history/export?after={index}", "")],

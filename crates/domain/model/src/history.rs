@@ -7,6 +7,7 @@ mod command;
 mod read;
 mod record;
 mod shown;
+mod undo;
 
 use std::sync::Arc;
 
@@ -21,11 +22,12 @@ pub use command::{
 };
 pub use read::{
     Archive, ArchivePosition, Author, Change, ChangeFilter, Changes, Cursor, Export, Gap,
-    HistoryChanges, HistoryExport, HistoryKv, HistoryStatus, Missing, MissingReason, Point,
-    Position, Refusal, Status, Withheld,
+    HistoryChanges, HistoryExport, HistoryKeyCount, HistoryKv, HistoryStatus, KeyCount, Missing,
+    MissingReason, Point, Position, Refusal, Status, Withheld,
 };
 pub use record::{Action, Image, Kind, Record, RecordId, RowChange, Slot, Stamp};
 pub use shown::ShownImage;
+pub use undo::{Left, LeftReason, UndoRequest, UndoScope};
 
 /// The number of purges that the state remembers for servers that were absent.
 pub const PURGES_KEPT: usize = 1000;

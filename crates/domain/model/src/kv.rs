@@ -54,6 +54,9 @@ pub struct KvParts<'a> {
 }
 
 impl KvEntry {
+    /// The flags by which all clients mark the keys of a semaphore, including its list of holders.
+    pub const SEMAPHORE_FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
+
     /// Creates an entry.
     ///
     /// # Panics

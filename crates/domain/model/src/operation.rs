@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::history::{ArchivePosition, Refusal, RevertRequest, Reverted};
+use crate::history::{ArchivePosition, Refusal, RevertRequest, Reverted, UndoRequest};
 use crate::trust::{TrustRequest, TrustResponse};
 use crate::{
     AclReplicationStatus, ClusterHealth, DigestReport, DigestRequest, KeyringPool, KeyringVerb,
@@ -200,6 +200,9 @@ operations! {
         token Skip, leader false, idempotent false;
     /// Undoes a record, or returns keys to a point.
     Revert(request: Box<RevertRequest>) => Reverted(Box<Result<Reverted, Refusal>>),
+        token Exists, leader true, idempotent false;
+    /// Like [`Operation::Revert`], for the requests that it can't express.
+    Undo(request: Box<UndoRequest>) => Reverted(Box<Result<Reverted, Refusal>>),
         token Exists, leader true, idempotent false;
     /// Tells the leader what the snapshot agent has stored.
     ReportArchives(positions: Vec<ArchivePosition>) => Nothing,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::history::{
-    Changes, Export, HistoryChanges, HistoryExport, HistoryKv, HistoryStatus, Refusal, Status,
+    Changes, Export, HistoryChanges, HistoryExport, HistoryKeyCount, HistoryKv, HistoryStatus,
+    KeyCount, Refusal, Status,
 };
 use crate::pages::{ListPage, Page};
 use crate::subscription::{ListChanges, ListOutcome};
@@ -148,6 +149,7 @@ read_requests! {
     KeySummaries => Summary<KeySummary>, token Exists;
     HistoryChanges => Result<Changes, Refusal>, token Exists;
     HistoryKv => Result<Vec<KvEntry>, Refusal>, token Exists;
+    HistoryKeyCount => Result<KeyCount, Refusal>, token Exists;
     HistoryStatus => Status, token Exists;
     HistoryExport => Result<Export, Refusal>, token Management;
     ListChanges => ListOutcome, token Exists; // servers apply the check of its query

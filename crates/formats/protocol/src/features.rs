@@ -3,6 +3,7 @@
 //! A new variant belongs to a new level. So does a variant with a new field, for values in which the field is set.
 //! Rows are taken apart without `..`, so that a new field doesn't compile before it has its level here.
 
+use model::history::HistoryOp;
 use model::{
     AclChange, AclObject, AclOp, AclPolicy, CatalogRow, Check, Command, DetailGroup, KvOp, KvVerb,
     Node, Operation, QueryService, ReadRequest, Registration, RegistrationMode, Service, TxnOp,
@@ -191,7 +192,12 @@ impl Leveled for Command {
                 Feature::newest([own].into_iter().chain(ops.iter().map(row_feature)))
             }
             Self::Acl(op) => op.feature(),
-            Self::History(_) => FeatureLevel::Five.has("records of history"),
+            Self::History(op) => match &**op {
+                HistoryOp::Revert(part) if part.writes_catalog => {
+                    FeatureLevel::Six.has("undos of the catalog")
+                }
+                _ => FeatureLevel::Five.has("records of history"),
+            },
             Self::Trust(_) => FeatureLevel::Five.has("certificates from the cluster's authority"),
             Self::AutopilotSet(_) => FeatureLevel::Three.has("changes of autopilot"),
             _ => None,
@@ -271,6 +277,7 @@ impl Leveled for ReadRequest {
             | Self::TokenLinks(_)
             | Self::ListChanges(_)
             | Self::ListPage(_) => FeatureLevel::Five,
+            Self::HistoryKeyCount(_) => FeatureLevel::Six,
             Self::QueryExecuteRemote(read) if read.service.details.is_some() => FeatureLevel::Four,
             Self::KvGet(_)
             | Self::KvList(_)
@@ -346,6 +353,7 @@ impl Leveled for Operation {
             | Self::AclReplication
             | Self::AclReplicationAcceptLoss => FeatureLevel::Three,
             Self::Limits => FeatureLevel::Four,
+            Self::Undo(_) => FeatureLevel::Six,
             Self::CompareStates
             | Self::RequestDigests(_)
             | Self::ReportDigests(_)

@@ -127,6 +127,7 @@ pub(crate) fn list_of_read(response: &mut ReadResponse) -> Option<&mut dyn List>
         // The list of services is shared, so taking its rows would copy more than their encoding.
         R::CatalogServices(_)
         | R::CatalogUsage(_)
+        | R::HistoryKeyCount(_)
         | R::HistoryStatus(_)
         | R::HistoryExport(_)
         | R::ListChanges(ListOutcome::Declined)

@@ -80,7 +80,10 @@ impl Request {
 
     /// Whether it writes on behalf of a client, and so carries that client's [`Source`].
     pub fn has_source(&self) -> bool {
-        matches!(self, Self::Write(..) | Self::Operate(Operation::Revert(_), _))
+        matches!(
+            self,
+            Self::Write(..) | Self::Operate(Operation::Revert(_) | Operation::Undo(_), _)
+        )
     }
 
     /// Whether it keeps a session or a lock, or lets an operator end an overload. It must not wait behind bulk.

@@ -915,7 +915,7 @@ fn messages_match_their_recordings() {
             AddressLookup, ServiceLookup, KvChanges, CatalogTxnRead, CatalogUsage,
             ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
             MatchingServices, MatchingChecks, ReverseLookup,
-            HistoryChanges, HistoryKv, HistoryStatus, HistoryExport, ListChanges, ListPage,
+            HistoryChanges, HistoryKeyCount, HistoryKv, HistoryStatus, HistoryExport, ListChanges, ListPage,
             AuthMethodGet, AuthMethodList, BindingRuleGet, BindingRuleList, TokenLinks,
         } of acl::requests(read_requests()).into_iter().chain(history::requests()).chain([subscription::request(), pages::request()]).chain(identity::requests()))),
         encoded(each_variant!(ReadResponse {
@@ -927,7 +927,7 @@ fn messages_match_their_recordings() {
             AddressLookup, ServiceLookup, KvChanges, CatalogTxnRead, CatalogUsage,
             ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
             MatchingServices, MatchingChecks, ReverseLookup,
-            HistoryChanges, HistoryKv, HistoryStatus, HistoryExport, ListChanges, ListPage,
+            HistoryChanges, HistoryKeyCount, HistoryKv, HistoryStatus, HistoryExport, ListChanges, ListPage,
             AuthMethodGet, AuthMethodList, BindingRuleGet, BindingRuleList, TokenLinks,
         } of acl::responses(answers()).into_iter().chain(history::responses()).chain([subscription::response(), pages::response()]).chain(identity::responses()))),
         encoded(each_variant!(Operation {
@@ -936,7 +936,7 @@ fn messages_match_their_recordings() {
             Datacenters, DatacenterCoordinates, Probe, KvReplication,
             AutopilotConfig, AutopilotHealth, Limits,
             AclVersion, AclReplication, AclReplicationAcceptLoss, ResolveRules,
-            CompareStates, RequestDigests, ReportDigests, Revert, ReportArchives,
+            CompareStates, RequestDigests, ReportDigests, Revert, Undo, ReportArchives,
             Trust, Login, Logout, Backup,
         } of [operations(), history::operations(), identity::operations(), vec![backup::operation()]].concat())),
         encoded(each_variant!(OperationResponse {

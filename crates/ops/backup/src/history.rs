@@ -19,7 +19,7 @@ mod walk;
 pub use build::{Built, Event, INDEX_MARGIN, Source, build};
 pub use error::{BuildError, Obstacle, ShownPoint, ShownTimeline, Unrestorable};
 pub use format::{ChangeReader, ChangeWriter, ObjectError};
-pub use list::{Query, list};
+pub use list::{Entry, Query, list};
 pub use name::{ChangeName, FOLDER, ParseChangeNameError};
 pub use point::{At, ShownTime};
 pub use scan::Changes;

@@ -162,9 +162,12 @@ impl SimStore {
 
     /// Returns a store without faults that has what this one has at the moment.
     pub(crate) fn copy(&self) -> Arc<dyn Store> {
-        let state = self.state();
-        let copy = Arc::new(Self::new(self.number, state.rng.clone(), self.recorder.clone()));
-        copy.state().objects.clone_from(&state.objects);
+        let (rng, objects) = {
+            let state = self.state();
+            (state.rng.clone(), state.objects.clone())
+        };
+        let copy = Arc::new(Self::new(self.number, rng, self.recorder.clone()));
+        copy.state().objects = objects;
         copy.open_outside()
     }
 

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use model::history::{
-    Author, Change, ChangeFilter, Image, Kind, Record, RowChange, ShownImage, Slot, Withheld,
+    Author, Change, ChangeFilter, Image, Kind, Origin, Record, RowChange, ShownImage, Slot,
+    Withheld,
 };
 use model::{Access, Check, Permissions, Resource, Row as _, Text, Uuid};
 use store::View;
@@ -49,6 +50,23 @@ impl<'a> Viewer<'a> {
             }
             name = Uuid::nil().to_string().into();
         }
+        Some(self.present(record, &change, name))
+    }
+
+    /// Returns the change of a record that has restored a whole snapshot. It has replaced the objects of every caller, so
+    /// each one sees it, but perhaps without its image.
+    pub(super) fn show_restore(&self, record: &Record) -> Option<Change> {
+        let change = record.changes.first()?;
+        let is_restore = matches!(change.after.image(), Some(Image::Timeline(it)) if it.origin == Origin::Restore);
+        let shown = is_restore.then(|| self.present(record, change, change.name.clone()))?;
+        Some(if self.unobserved.allows(Resource::Operator, b"", Access::Read) {
+            shown
+        } else {
+            Change { after: None, withheld: Some(Withheld::Acl), ..shown }
+        })
+    }
+
+    fn present(&self, record: &Record, change: &RowChange, name: Text) -> Change {
         let (before, withheld_before) = self.show_slot(&change.name, &change.before);
         let (after, withheld_after) = self.show_slot(&change.name, &change.after);
         let author = self.unobserved.allows(Resource::Acl, b"", Access::Read).then(|| Author {
@@ -56,7 +74,7 @@ impl<'a> Viewer<'a> {
             description: Text::default(),
             address: record.stamp.address.clone(),
         });
-        Some(Change {
+        Change {
             index: record.index,
             time_ms: record.stamp.time_ms,
             timeline: record.timeline,
@@ -68,7 +86,7 @@ impl<'a> Viewer<'a> {
             before,
             after,
             withheld: withheld_before.or(withheld_after),
-        })
+        }
     }
 
     /// Returns a change without the versions that the caller may not read; `None` if nothing remains.
@@ -91,7 +109,7 @@ impl<'a> Viewer<'a> {
         Some(RowChange { kind: *kind, name: name.clone(), before, after })
     }
 
-    fn sees_key(&self, key: &[u8]) -> bool {
+    pub(super) fn sees_key(&self, key: &[u8]) -> bool {
         let may_list = |prefix: &[u8]| self.unobserved.allows(Resource::Key, prefix, Access::List);
         self.listed_prefix.is_none_or(|prefix| may_list(prefix) || may_list(key))
             && self.permissions.allows(Resource::Key, key, Access::Read)

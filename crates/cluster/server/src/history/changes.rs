@@ -1,8 +1,11 @@
 //! Lists changes: one page of the feed.
 
+use std::ops::Range;
+
 use journal::{Hole, Item, Order, Place};
 use model::history::{
-    Change, Changes, Cursor, Gap, HistoryChanges, Kind, MissingReason, Position, Record,
+    Action, Change, ChangeFilter, Changes, Cursor, Gap, HistoryChanges, HistoryKeyCount, KeyCount,
+    Kind, MissingReason, Position, Record, Refusal,
 };
 use model::{Access, Error, Permissions, Resource};
 
@@ -39,7 +42,14 @@ pub(super) fn list(
     }
     let is_open = upper >= Place::from(end);
     let Page { mut changes, cursor, gaps, viewer, .. } = page;
+    let read = match cursor.filter(|_| more).map(Place::from) {
+        None => start.place..upper,
+        Some(reached) if request.is_descending => reached..upper,
+        Some(reached) => start.place..reached,
+    };
+    let mut restores = restores(lookup, request, &viewer, read)?;
     tokens.describe(lookup, &mut changes, viewer.is_management())?;
+    tokens.describe(lookup, &mut restores, viewer.is_management())?;
     let cursor = match cursor {
         _ if is_open && !more && !request.is_descending => end,
         Some(cursor) => cursor,
@@ -47,7 +57,73 @@ pub(super) fn list(
     };
     // The cursor is valid until another timeline starts, even if a list is in an earlier one.
     let cursor = Cursor { timeline: end.timeline, ..cursor };
-    Ok((Changes { changes, cursor, more, gaps }, upper > Place::from(end)))
+    Ok((Changes { changes, cursor, more, gaps, restores }, upper > Place::from(end)))
+}
+
+/// Returns the restores of whole snapshots in the range that a page has read.
+fn restores(
+    lookup: &Lookup,
+    request: &HistoryChanges,
+    viewer: &Viewer<'_>,
+    read: Range<Place>,
+) -> Result<Vec<Change>, Stop> {
+    let before = read.end.min(Place::after(lookup.reader.view().restore_index()));
+    if before <= read.start {
+        return Ok(Vec::new());
+    }
+    lookup.require_background()?;
+    let filter = ChangeFilter { kinds: vec![Kind::History], ..ChangeFilter::default() };
+    let show = |item| match item {
+        Item::Part(part) => viewer.show_restore(&part),
+        // The page has named the holes.
+        Item::Hole(_) | Item::Passed(_) => None,
+    };
+    let newest = lookup.reader.scan(read.start, before, Order::Descending, &filter);
+    let mut found =
+        Vec::from_iter(newest.filter_map(show).take(HistoryChanges::LIMIT_MAX as usize));
+    if !request.is_descending {
+        found.reverse();
+    }
+    for restore in found.iter_mut().filter(|_| request.omits_values) {
+        restore.after = None;
+    }
+    Ok(found)
+}
+
+/// Counts the keys of one record that a list would show.
+pub(super) fn count_keys(
+    lookup: &Lookup,
+    HistoryKeyCount { index, prefix }: &HistoryKeyCount,
+    permissions: &Permissions,
+    needs_list_access: bool,
+) -> Result<KeyCount, Stop> {
+    if !lookup.has_reached(*index)? {
+        return Err(Stop::Refused(Refusal::NoRecord(*index)));
+    }
+    let viewer =
+        Viewer::new(lookup.reader.view(), permissions, needs_list_access.then_some(prefix));
+    let (kinds, prefix) = (vec![Kind::Kv], prefix.clone());
+    let filter = ChangeFilter { kinds, prefix, ..ChangeFilter::default() };
+    let (after, before) = (Place::before(*index), Place::after(*index));
+    let mut count = KeyCount::default();
+    for item in lookup.reader.scan(after, before, Order::Ascending, &filter) {
+        let part = match item {
+            Item::Part(part) => part,
+            Item::Passed(_) => continue,
+            Item::Hole(hole) => return Err(lookup.hole(hole)),
+        };
+        for change in part.changes.into_iter().filter(|it| viewer.sees_key(&it.name)) {
+            match change.action() {
+                Action::Create => count.created += 1,
+                Action::Update => count.changed += 1,
+                Action::Delete => count.deleted += 1,
+            }
+            if count.first.is_empty() {
+                count.first = change.name;
+            }
+        }
+    }
+    Ok(count)
 }
 
 /// Checks what needs no record.

@@ -79,15 +79,21 @@ fn index_of(lookup: &Lookup, point: Point) -> Result<Index, Stop> {
     lookup.require_current_timeline(index).map(|()| index)
 }
 
-fn index_of_time(lookup: &Lookup, point: Point) -> Result<Index, Stop> {
+/// Fails for a time that is ahead of the servers' clocks.
+pub(super) fn require_past(lookup: &Lookup, point: Point) -> Result<(), Error> {
     let now_ms = lookup.now_ms.max(lookup.reader.state().last.time_ms);
     if let Point::Time(time_ms) = point
         && time_ms > now_ms.saturating_add(CLOCK_SKEW_MAX_MS)
     {
         let minutes = (time_ms - now_ms).div_ceil(60_000);
         let text = format!("the time is {minutes} minutes in the future; check its time zone");
-        return Err(Error::Invalid(text).into());
+        return Err(Error::Invalid(text));
     }
+    Ok(())
+}
+
+fn index_of_time(lookup: &Lookup, point: Point) -> Result<Index, Stop> {
+    require_past(lookup, point)?;
     let index = lookup.start_after(point)?.place.index;
     lookup.require_current_timeline(index)?;
     // A clock may have gone back across the time within a later hole.

@@ -22,8 +22,11 @@ const SHORT_SCAN_MAX: u64 = 4096;
 
 /// Returns whether [`read`] serves this request.
 pub(crate) fn is_read(request: &ReadRequest) -> bool {
-    use ReadRequest::{HistoryChanges, HistoryExport, HistoryKv, HistoryStatus};
-    matches!(request, HistoryChanges(_) | HistoryKv(_) | HistoryStatus(_) | HistoryExport(_))
+    use ReadRequest::{HistoryChanges, HistoryExport, HistoryKeyCount, HistoryKv, HistoryStatus};
+    matches!(
+        request,
+        HistoryChanges(_) | HistoryKeyCount(_) | HistoryKv(_) | HistoryStatus(_) | HistoryExport(_)
+    )
 }
 
 /// Returns whether the response tells what the answering server retains, so that no other can answer in its place.
@@ -117,6 +120,7 @@ fn refuse(core: &Core, request: &ReadRequest, refusal: Refusal) -> Result<ReadRe
     );
     let response = match request {
         ReadRequest::HistoryChanges(_) => ReadResponse::HistoryChanges(Err(refusal)),
+        ReadRequest::HistoryKeyCount(_) => ReadResponse::HistoryKeyCount(Err(refusal)),
         ReadRequest::HistoryKv(_) => ReadResponse::HistoryKv(Err(refusal)),
         ReadRequest::HistoryExport(_) => ReadResponse::HistoryExport(Err(refusal)),
         _ => return Ok(ReadResponse::HistoryStatus(Status::default())),
@@ -159,7 +163,7 @@ async fn execute(core: &Core, lookup: Lookup, job: Job) -> Result<Answer, Stop> 
     let (after, before, is_short) = match &job.request {
         ReadRequest::HistoryChanges(list) => (list.after, list.before, false),
         ReadRequest::HistoryExport(export) => (Some(export.after), None, true),
-        ReadRequest::HistoryKv(_) => (None, None, false),
+        ReadRequest::HistoryKeyCount(_) | ReadRequest::HistoryKv(_) => (None, None, false),
         _ => (None, None, true),
     };
     let cursor = if let Some(Position::Cursor(cursor)) = after { Some(cursor) } else { None };
@@ -214,13 +218,18 @@ impl Job {
             ReadRequest::HistoryChanges(request) => {
                 let (list, is_open) =
                     changes::list(lookup, request, permissions, *needs_list_access, tokens)?;
-                let is_empty = is_open && list.changes.is_empty() && !list.more;
+                let is_empty =
+                    is_open && list.changes.is_empty() && list.restores.is_empty() && !list.more;
                 (ReadResponse::HistoryChanges(Ok(list)), is_empty)
             }
             ReadRequest::HistoryExport(request) => {
                 let (export, is_open) = export::export(lookup, request)?;
                 let is_empty = is_open && export.records.is_empty();
                 (ReadResponse::HistoryExport(Ok(export)), is_empty)
+            }
+            ReadRequest::HistoryKeyCount(request) => {
+                let count = changes::count_keys(lookup, request, permissions, *needs_list_access)?;
+                (ReadResponse::HistoryKeyCount(Ok(count)), false)
             }
             ReadRequest::HistoryKv(request) => {
                 (ReadResponse::HistoryKv(Ok(past::read(lookup, request, permissions)?)), false)

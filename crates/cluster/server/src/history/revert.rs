@@ -1,25 +1,29 @@
 //! Undo and revert: the leader computes the rows, and proposes them with the index that it expects of each.
 
+mod catalog;
 pub(super) mod parts;
 mod plan;
+mod reversal;
+mod rules;
 mod undo;
 
 use std::sync::Arc;
 
-use model::history::{HistoryKv, Refusal, RevertCause, RevertRequest, RevertTarget, Reverted};
-use model::{Error, Permissions, Text};
+use model::history::{HistoryKv, Refusal, RevertCause, Reverted, UndoRequest, UndoScope};
+use model::{Access, Error, OperationResponse, Permissions, Resource, Text};
 use protocol::FeatureLevel;
 use rpc::Consistency;
 
 use self::plan::Plan;
-use self::undo::Caller;
+use self::rules::Caller;
 use super::Author;
+use super::authors::DeletedTokens;
 use super::lookup::{Lookup, Stop};
 use crate::core::Core;
 use crate::read::ensure_consistency;
 use crate::{access, directory};
 
-/// How often a request that overwrites later changes is computed, while other writes come between.
+/// How often a request is computed, while other writes come between.
 const ATTEMPTS_MAX: usize = 5;
 
 /// The most bytes that a token without management may write at once.
@@ -32,22 +36,36 @@ type Outcome = Result<Reverted, Refusal>;
 /// [`Error::NoLeader`] means that nothing was changed.
 pub(crate) async fn revert(
     core: &Core,
-    request: &RevertRequest,
+    request: UndoRequest,
     token: &Text,
     permissions: Permissions,
+) -> Result<OperationResponse, Error> {
+    let older_server = directory::require_level(&core.local, FeatureLevel::Six).err();
+    match (request.to_revert(), &older_server) {
+        (None, Some(error)) => return Err(error.clone()),
+        _ => directory::require_level(&core.local, FeatureLevel::Five)?,
+    }
+    let accessor = core.resolver.accessor(&core.local.state.view(), token);
+    let (acl, is_secondary) = (core.local.config.acl.clone(), core.local.config.is_acl_secondary());
+    let token = token.clone();
+    let caller = Caller { permissions, token, accessor, acl, is_secondary, older_server };
+    let outcome = execute(core, &request, &Arc::new(caller)).await;
+    Ok(OperationResponse::Reverted(Box::new(outcome?)))
+}
+
+async fn execute(
+    core: &Core,
+    request: &UndoRequest,
+    caller: &Arc<Caller>,
 ) -> Result<Outcome, Error> {
-    directory::require_level(&core.local, FeatureLevel::Five)?;
-    let author = Author::current(core.resolver.accessor(&core.local.state.view(), token));
-    let (acl, now_ms) = (core.local.config.acl.clone(), core.local.clock.now_ms());
-    let is_secondary = core.local.config.is_acl_secondary();
-    let caller = Arc::new(Caller { permissions, token: token.clone(), acl, is_secondary });
-    let (cause, overwrites) = match request.target {
-        RevertTarget::Record { force, .. } => (RevertCause::Undo, force),
-        RevertTarget::Keys { .. } => (RevertCause::Revert, true),
+    let (author, now_ms) = (Author::current(caller.accessor), core.local.clock.now_ms());
+    let cause = match request.scope {
+        UndoScope::Record(_) | UndoScope::Author { .. } => RevertCause::Undo,
+        UndoScope::Keys { .. } => RevertCause::Revert,
     };
     let mut attempts = 0;
     loop {
-        let plan = match compute(core, &request.target, &caller, now_ms).await {
+        let plan = match compute(core, request, caller, now_ms).await {
             Ok(plan) => plan,
             Err(Stop::Refused(refusal)) => return Ok(Err(refusal)),
             Err(Stop::Failed(error)) => return access::log_denial(Err(error), "Revert"),
@@ -58,7 +76,8 @@ pub(crate) async fn revert(
         }
         attempts += 1;
         match core.history.reverts.propose(core, plan, cause, &author).await? {
-            Err(Refusal::Changed(..)) if overwrites && attempts < ATTEMPTS_MAX => {}
+            // The next plan decides whether that write is a conflict.
+            Err(Refusal::Changed(..)) if attempts < ATTEMPTS_MAX => {}
             outcome => return Ok(outcome),
         }
     }
@@ -67,7 +86,7 @@ pub(crate) async fn revert(
 /// Computes the rows from the newest view.
 async fn compute(
     core: &Core,
-    target: &RevertTarget,
+    request: &UndoRequest,
     caller: &Arc<Caller>,
     now_ms: u64,
 ) -> Result<Plan, Stop> {
@@ -75,15 +94,11 @@ async fn compute(
     let reader = core.local.journal.reader(&core.local.state.view());
     let mut lookup = Lookup::new(reader.ok_or(Stop::Refused(Refusal::Disabled))?, now_ms);
     lookup.is_confirmed = true;
-    let (target, caller) = (target.clone(), Arc::clone(caller));
+    let (request, caller) = (request.clone(), Arc::clone(caller));
+    let tokens = Arc::clone(&core.history.deleted_tokens);
     let work = move |lookup: &Lookup| {
         let _scope = scheduler::profile::enter("server;revert");
-        let plan = match target {
-            RevertTarget::Record { index, force } => undo::plan(lookup, index, force, &caller)?,
-            RevertTarget::Keys { key, recurse, at, merge } => {
-                plan::for_keys(lookup, &HistoryKv { key, recurse, at }, merge, &caller.permissions)?
-            }
-        };
+        let plan = plan_for(lookup, &request, &caller, &tokens)?;
         if plan.size() > UNMANAGED_MAX && !caller.permissions.is_management() {
             let reason =
                 format!("more than {} MiB require a management token", UNMANAGED_MAX >> 20);
@@ -92,4 +107,31 @@ async fn compute(
         Ok(plan)
     };
     lookup.offload(Some(&core.history.long_scans), work).await
+}
+
+fn plan_for(
+    lookup: &Lookup,
+    request: &UndoRequest,
+    caller: &Caller,
+    tokens: &DeletedTokens,
+) -> Result<Plan, Stop> {
+    let permissions = &caller.permissions;
+    let reversals = match request.scope.clone() {
+        UndoScope::Keys { key, recurse, at, merge } => {
+            let keys = HistoryKv { key, recurse, at };
+            return plan::for_keys(lookup, &keys, merge, request.force, permissions);
+        }
+        UndoScope::Record(index) => reversal::of_record(lookup, index, caller)?,
+        UndoScope::Author { accessor, since } => {
+            // As in lists, except that each token knows what it has done itself.
+            if caller.accessor != Some(accessor) && !permissions.unobserved().is_management() {
+                permissions.require(Resource::Acl, b"", Access::Read)?;
+                if !tokens.is_public(lookup, accessor)? {
+                    return Err(reversal::no_changes(accessor).into());
+                }
+            }
+            reversal::of_author(lookup, accessor, since, caller)?
+        }
+    };
+    undo::plan(lookup, reversals, request, caller)
 }

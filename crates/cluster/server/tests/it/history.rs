@@ -5,6 +5,7 @@ mod erasure;
 mod reads;
 mod reverts;
 mod settings;
+mod undos;
 
 use std::sync::Arc;
 use std::time::Duration;

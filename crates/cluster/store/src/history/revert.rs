@@ -82,12 +82,17 @@ impl Applier<'_> {
     /// so it has to be a copy.
     pub(crate) fn revert(&mut self, rows: &[RowWrite]) -> Result<Reverted, Error> {
         let mut done = Reverted { index: self.index, ..Reverted::default() };
+        let (mut written, mut removed) = (Vec::new(), Vec::new());
         // Rows may have exchanged names, so deletions come first and names are checked last.
         for row in rows {
             match (&row.image, self.state.named_row(row.kind, &row.name)) {
                 (None, None) => {}
                 (None, Some(current)) => {
-                    self.delete_reverted(&current)?;
+                    if row.kind.is_catalog() {
+                        removed.push(current);
+                    } else {
+                        self.delete_reverted(&current)?;
+                    }
                     done.deleted += 1;
                 }
                 (Some(_), None) => done.created += 1,
@@ -109,10 +114,12 @@ impl Applier<'_> {
                     let create_index = before.map_or(self.index, |it| it.create_index);
                     queries.push(PreparedQuery { create_index, ..PreparedQuery::clone(row) });
                 }
+                Image::Node(_) | Image::Service(..) | Image::Check(_) => written.push(image),
                 other => return Err(cannot_undo(other.kind())),
             }
         }
         self.replace_queries(queries)?;
+        self.revert_catalog(&written, &removed)?;
         let definitions = &self.state.acl_definitions;
         images().try_for_each(|image| match image {
             Image::Policy(row) => definitions.policies.check_name(row),

@@ -17,6 +17,7 @@ mod ids;
 mod instances;
 mod names;
 mod part;
+mod revert;
 mod rows;
 mod sums;
 mod txn;

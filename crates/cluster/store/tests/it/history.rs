@@ -174,7 +174,8 @@ fn reverse(record: &Record) -> Vec<RowWrite> {
 
 fn revert(sequence: u32, is_last: bool, rows: &[RowWrite]) -> Command {
     let (id, cause, rows) = (Uuid::from_u128(1), RevertCause::Undo, rows.to_vec());
-    let revert = Revert { id, sequence, is_last, cause, timeline: TIMELINE, rows };
+    let writes_catalog = rows.iter().any(|row| row.kind.is_catalog());
+    let revert = Revert { id, sequence, is_last, cause, timeline: TIMELINE, rows, writes_catalog };
     Command::History(Box::new(HistoryOp::Revert(revert)))
 }
 

@@ -730,6 +730,7 @@ impl Naive {
             | ReadRequest::MatchingServices(_)
             | ReadRequest::MatchingChecks(_)
             | ReadRequest::HistoryChanges(_)
+            | ReadRequest::HistoryKeyCount(_)
             | ReadRequest::HistoryKv(_)
             | ReadRequest::HistoryStatus(_)
             | ReadRequest::HistoryExport(_)

@@ -60,7 +60,8 @@ pub(super) fn refusal(refusal: &Refusal) -> anyhow::Error {
             let names = objects.iter().map(|(kind, name)| (kind.name(), name.as_bytes()));
             format!(
                 "Nothing was written, because {count} {} changed since:\n{}\
-                 'consul history list -name=NAME -diff' shows the later changes; 'consul history undo -force' overwrites them.",
+                 'consul history list -name=NAME -diff' shows the later changes; 'consul history undo -skip-changed' leaves them, and \
+                 -force overwrites them.",
                 if *count == 1 { "object has" } else { "objects have" },
                 lines(names, *count),
             )

@@ -15,6 +15,7 @@ use platform::file::Readers;
 use tokio::time::{sleep, timeout};
 
 use super::filter::{self, Filter};
+use super::row::Restore;
 use super::{explain, point};
 use crate::command::http;
 use crate::command::outcome::{Failure, OK, Status};
@@ -111,6 +112,12 @@ impl<'a> Follower<'a> {
                 Err(refusal) => return Ok(Some(refusal)),
             };
             let lines = self.lines(&page)?;
+            for restore in &page.restores {
+                let is_line = page.changes.contains(restore) && self.filter.keeps(restore)?;
+                if !is_line {
+                    console.eprintln(Restore::Recorded(Box::new(restore.clone())).warning());
+                }
+            }
             match console.write(&lines).and_then(|()| console.stdout.flush()) {
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(None),
                 Err(error) => bail!("Error writing to standard output: {error}"),

@@ -9,7 +9,7 @@ use client::history::{Change, Gap, HistoryChanges, Kind, Point, Position};
 use client::{Client, QueryOptions};
 
 use super::filter::{self, Filter};
-use super::row::{self, Row};
+use super::row::{self, Restore, Row};
 use super::{explain, point, stored};
 use crate::command::outcome::{Failure, OK, Status};
 use crate::command::{http, output, snapshot};
@@ -37,7 +37,8 @@ pub(in crate::command) const SYNTAX: Syntax = Syntax {
     summary: "List changes, newest first",
     about: "List who changed what, and when. All changes of one write are one row, whose index 'consul history undo' \
             takes. The list has the objects that the token may read; earlier values need write access, and authors \
-            acl = \"read\". With -format=json, print an array with an element for each changed object.",
+            acl = \"read\". The restore of a whole snapshot is listed under every filter, because it has replaced all \
+            objects. With -format=json, print an array with an element for each changed object.",
     example: "consul history list -prefix=app/\n\
               consul history list -kind=policy,role,token -since=-24h\n\
               consul history list -name=config/db -diff\n\
@@ -89,13 +90,42 @@ pub(super) struct Listing<'a> {
     /// Empty except for JSON.
     changes: Vec<Change>,
     gaps: Vec<Gap>,
+    /// The restores of whole snapshots that the filter has dropped, newest first, each with the number of rows above it.
+    restores: Vec<(usize, Restore)>,
     /// The index of the newest change that is beyond the limit.
     cut_at: Option<u64>,
 }
 
 impl<'a> Listing<'a> {
     fn new(selection: &'a Selection) -> Self {
-        Self { selection, rows: Vec::new(), changes: Vec::new(), gaps: Vec::new(), cut_at: None }
+        let (rows, changes, gaps, restores) = Default::default();
+        Self { selection, rows, changes, gaps, restores, cut_at: None }
+    }
+
+    /// Adds a restore below the changes so far. Like a gap, it doesn't count for the limit.
+    pub(super) fn add_restore(&mut self, restore: Restore) {
+        self.restores.push((self.rows.len(), restore));
+    }
+
+    /// Adds the changes of a page, and its restores in their places.
+    fn extend_page(
+        &mut self,
+        changes: Vec<Change>,
+        restores: Vec<Change>,
+    ) -> Result<ControlFlow<()>> {
+        let mut changes = changes.into_iter().peekable();
+        for restore in restores {
+            let newer = std::iter::from_fn(|| changes.next_if(|it| it.index >= restore.index));
+            if self.extend(newer)?.is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+            let is_listed = self.rows.last().is_some_and(|row| row.is_record_of(&restore))
+                || self.changes.last().is_some_and(|it| it.index == restore.index);
+            if !is_listed {
+                self.add_restore(Restore::Recorded(Box::new(restore)));
+            }
+        }
+        self.extend(changes)
     }
 
     /// Adds the next older changes. Breaks at the first one beyond the limit, so the last row has its whole record.
@@ -132,10 +162,13 @@ impl<'a> Listing<'a> {
                 let range = explain::indexes(*gap);
                 console.eprintln(format_args!("Warning: history has a gap at {range}."));
             }
-        } else if self.rows.is_empty() && self.gaps.is_empty() {
+            for (_, restore) in &self.restores {
+                console.eprintln(restore.warning());
+            }
+        } else if self.rows.is_empty() && self.gaps.is_empty() && self.restores.is_empty() {
             console.eprintln("No changes found.");
         } else {
-            row::print(&self.rows, &self.gaps, console);
+            row::print(&self.rows, &self.gaps, &self.restores, console);
         }
         if self.cut_at.is_some() {
             console.eprintln(
@@ -193,15 +226,35 @@ async fn read_servers(
         omits_values: !is_json && !shows_diff && filter.conditions.kinds == [Kind::Kv],
         limit: u32::try_from(limit.saturating_add(1)).unwrap_or(u32::MAX),
     };
+    let mut can_count = !is_json && !shows_diff;
     loop {
         request.limit = request.limit.min(HistoryChanges::LIMIT_MAX);
         let page =
             explain::outcome(client.history_changes(&request, options).await, filter::NEEDS)?;
+        let large = large_record_of_keys(&page.changes)
+            .filter(|_| can_count && request.limit == HistoryChanges::LIMIT_MAX);
         listing.gaps.extend(page.gaps);
-        if listing.extend(page.changes)?.is_break() || !page.more {
+        if listing.extend_page(page.changes, page.restores)?.is_break() || !page.more {
             return Ok(());
         }
         request.before = Some(Position::Cursor(page.cursor));
         request.limit = request.limit.saturating_mul(10);
+        let Some(index) = large else { continue };
+        // A row needs only the number of the other keys. If older servers can't tell it, the pages go on.
+        let prefix = filter.conditions.prefix.to_str_lossy();
+        if let Ok(Ok(count)) = client.history_key_count(index, &prefix, options).await {
+            if let Some(row) = listing.rows.last_mut().filter(|row| row.index() == index) {
+                row.complete_keys(&count);
+            }
+            request.before = Some(Position::Point(Point::Index(index)));
+        } else {
+            can_count = false;
+        }
     }
+}
+
+/// Returns the index of the record that fills a page alone, if it ends with a key. Keys come last in descending order.
+fn large_record_of_keys(changes: &[Change]) -> Option<u64> {
+    let [first, .., last] = changes else { return None };
+    (first.index == last.index && last.kind == Kind::Kv.name()).then_some(last.index)
 }

@@ -2,8 +2,10 @@
 
 use client::Client;
 use client::history::{ChangeFilter, HistoryChanges, Kind};
+use jiff::Timestamp;
 use telemetry::escape;
 
+use super::expiry::Rules;
 use super::explain::{self, NEEDS_MANAGEMENT};
 use crate::command::outcome::{Failure, Status};
 use crate::command::{http, kv};
@@ -11,8 +13,11 @@ use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
 const REMAINS: &str = "Warning: the current version stays. If it has leaked, replace it and purge again.\n\
-    Copies remain in the servers' Raft log and checkpoints until these are replaced, and in snapshots and backups until \
-    they expire.";
+    Running servers remove the purged versions from their Raft log and checkpoints within a minute; servers before release \
+    0.5.0 keep them until these are replaced.";
+
+const OTHER_COPIES: &str = "Other rules, held snapshots, a backup that stops and a bucket that keeps deleted objects change \
+    that date. Snapshots that were saved by hand keep the versions for good.";
 
 flags! {
     /// Flags of `history purge`.
@@ -30,7 +35,8 @@ pub(in crate::command) const SYNTAX: Syntax = Syntax {
     summary: "Remove the earlier versions of an object for good",
     about: "Remove the earlier versions of an object from the history of all servers, such as a leaked password. The \
             current version stays, so replace the value first. Index, time and author of each change stay too. A purge \
-            can't be undone, and needs a management token.",
+            can't be undone, and needs a management token. The versions also leave the servers' Raft log; the command \
+            says until when backups keep them.",
     example: "consul history purge db/password\n\
               consul history purge -recurse secrets/",
     flags: &[PurgeFlags::TABLE, http::AGENT, http::DATACENTER],
@@ -66,8 +72,33 @@ pub(in crate::command) fn run(
             ));
         }
         console.eprintln(REMAINS);
+        for line in backups(client, parsed).await {
+            console.eprintln(line);
+        }
+        console.eprintln(OTHER_COPIES);
         Ok(())
     })
+}
+
+/// Says for each backup until when it keeps what was purged.
+async fn backups(client: &Client, parsed: &Parsed) -> Vec<String> {
+    let now = Timestamp::now();
+    let by_default = |subject: &str, is_continuous| {
+        let until = Rules::defaults(is_continuous).until(now);
+        format!("{subject} keeps them {until}, with the default retention.")
+    };
+    match client.history_status(&http::query_options(parsed)).await {
+        Ok(status) if status.archives.is_empty() => {
+            vec![by_default("No continuous backup is reported. A snapshot agent", false)]
+        }
+        Ok(status) => {
+            let names = status.archives.iter().map(|it| escape::bytes(&it.position.destination));
+            names.map(|name| by_default(&format!("The backup {name}"), true)).collect()
+        }
+        Err(error) => {
+            vec![by_default(&format!("The backups are unknown ({error}). A continuous one"), true)]
+        }
+    }
 }
 
 /// Returns whether history certainly has no such change. A misspelled name would leave the leaked value in place.

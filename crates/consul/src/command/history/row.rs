@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use client::history::{Change, Gap, Kind};
+use backup::history::ShownPoint;
+use client::history::{Change, Gap, KeyCount, Kind, RecordId};
 use serde_json::Value;
 use telemetry::escape;
 
@@ -12,6 +13,43 @@ use crate::console::Console;
 
 /// The number of objects of one record whose differences are printed.
 const DIFFS_MAX: usize = 20;
+
+/// What a row says about the restore of a whole snapshot, which records no object.
+const REPLACED_ALL: &str = "all objects were replaced by a snapshot";
+
+/// The restore of a whole snapshot.
+#[derive(Debug)]
+pub(super) enum Restore {
+    /// Its change, from the servers.
+    Recorded(Box<Change>),
+    /// A store knows only that it is not after this record.
+    Stored(RecordId),
+}
+
+impl Restore {
+    /// Returns the line for output that has no place for it.
+    pub(super) fn warning(&self) -> String {
+        let when = match self {
+            Self::Recorded(change) => {
+                format!("at {} ({})", change.index, escape::field(&change.time))
+            }
+            Self::Stored(by) => format!("at or before {}", ShownPoint(*by)),
+        };
+        format!(
+            "Warning: a restore {when} has replaced all objects; history has no changes of them for it."
+        )
+    }
+
+    fn cells(&self) -> [String; 6] {
+        match self {
+            Self::Recorded(change) => Row::new(Change::clone(change), false).cells(),
+            Self::Stored(by) => {
+                let object = format!("{REPLACED_ALL}, at or before {}", ShownPoint(*by));
+                ["-", "-", "-", "-", "restore", &object].map(str::to_owned)
+            }
+        }
+    }
+}
 
 /// The changes of one record. Its size doesn't grow with their number.
 #[derive(Debug)]
@@ -49,15 +87,32 @@ impl Row {
         self.head.index == change.index && self.head.timeline == change.timeline
     }
 
+    pub(super) fn index(&self) -> u64 {
+        self.head.index
+    }
+
+    /// Takes the count of all its keys in place of those that it lacks. It must have the key that sorts last.
+    pub(super) fn complete_keys(&mut self, count: &KeyCount) {
+        let counts =
+            [("create", count.created), ("update", count.changed), ("delete", count.deleted)];
+        let actions = counts.iter().filter(|(_, count)| *count > 0);
+        self.actions.extend(actions.map(|(action, _)| (*action).to_owned()));
+        if let Some(keys) = self.objects.get_mut(&(Some(Kind::Kv), Kind::Kv.name().to_owned())) {
+            let total = count.created + count.changed + count.deleted;
+            keys.count = usize::try_from(total).unwrap_or(usize::MAX);
+            keys.share_prefix_with(&count.first);
+        }
+    }
+
     /// Adds a change of its record. They arrive in descending order.
     pub(super) fn add(&mut self, change: Change) {
-        self.actions.insert(change.action.clone());
+        if !self.actions.contains(&change.action) {
+            self.actions.insert(change.action.clone());
+        }
         let first = || Objects { count: 0, prefix: change.name.clone(), label: label(&change) };
         let kind = (Kind::from_name(&change.kind), change.kind.clone());
         let objects = self.objects.entry(kind).or_insert_with(first);
-        let shared = objects.prefix.chars().zip(change.name.chars()).take_while(|(a, b)| a == b);
-        let length = shared.map(|(c, _)| c.len_utf8()).sum();
-        objects.prefix.truncate(length);
+        objects.share_prefix_with(&change.name);
         objects.count += 1;
         if let Some(shown) = &mut self.shown {
             shown.push_front(change);
@@ -73,12 +128,21 @@ impl Row {
             "" => accessor.to_owned(),
             description => format!("{description} ({accessor})"),
         };
-        let actions = Vec::from_iter(self.actions.iter().map(String::as_str)).join(",");
-        let objects = self.objects.iter().map(|((_, kind), objects)| objects.describe(kind));
-        let objects = Vec::from_iter(objects).join(", ");
+        let (actions, objects) = self.effect();
         // Also in a file or a pipe, a name must not forge a row.
         [index.to_string(), time.clone(), name, author.address, actions, objects]
             .map(|cell| if cell.is_empty() { "-".into() } else { escape::field(&cell).into() })
+    }
+
+    /// Returns the cells of the columns Action and Object.
+    fn effect(&self) -> (String, String) {
+        if self.head.is_full_restore() {
+            return ("restore".to_owned(), REPLACED_ALL.to_owned());
+        }
+        let actions = Vec::from_iter(self.actions.iter().map(String::as_str)).join(",");
+        let objects = self.objects.iter().map(|((_, kind), objects)| objects.describe(kind));
+        let cause = (self.head.operation == "restore").then(|| "by a partial restore".to_owned());
+        (actions, Vec::from_iter(objects.chain(cause)).join(", "))
     }
 
     fn print_differences(&self, console: &mut Console<'_>) {
@@ -101,6 +165,12 @@ impl Row {
 }
 
 impl Objects {
+    fn share_prefix_with(&mut self, name: &str) {
+        let shared = self.prefix.chars().zip(name.chars()).take_while(|(a, b)| a == b);
+        let length = shared.map(|(c, _)| c.len_utf8()).sum();
+        self.prefix.truncate(length);
+    }
+
     /// Returns `kv app/color`, `policy ID (deploy)`, or `kv app/ (214 keys)`.
     fn describe(&self, kind: &str) -> String {
         let Self { count, prefix, label } = self;
@@ -136,13 +206,24 @@ fn label(change: &Change) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-/// Prints the table. Both lists are sorted from the newest, and each gap is a row in its place.
-pub(super) fn print(rows: &[Row], gaps: &[Gap], console: &mut Console<'_>) {
+/// Prints the table. All lists are sorted from the newest. Each gap is a row in its place, and so is each restore, which
+/// comes with the number of rows above it.
+pub(super) fn print(
+    rows: &[Row],
+    gaps: &[Gap],
+    restores: &[(usize, Restore)],
+    console: &mut Console<'_>,
+) {
     let mut table = Table::new(["Index", "Time", "Author", "Address", "Action", "Object"]);
     // The row that each line of the table shows.
     let mut lines = vec![None];
     let mut gaps = gaps.iter().peekable();
-    for row in rows.iter().map(Some).chain([None]) {
+    let mut restores = restores.iter().peekable();
+    for (number, row) in rows.iter().map(Some).chain([None]).enumerate() {
+        while let Some((_, restore)) = restores.next_if(|(above, _)| *above == number) {
+            table.row(restore.cells().each_ref().map(String::as_str));
+            lines.push(None);
+        }
         while let Some(gap) = gaps.next_if(|gap| row.is_none_or(|row| gap.to > row.head.index)) {
             let range = format!("{}-{}", gap.from, gap.to);
             table.row([&range, "-", "-", "-", "gap", "the server lacks these records"]);

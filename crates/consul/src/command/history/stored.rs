@@ -3,9 +3,10 @@
 use std::ops::ControlFlow;
 
 use anyhow::{Context as _, Result};
-use backup::history::{self, Query};
+use backup::history::{self, Entry, Query};
 
 use super::list::{Listing, Selection};
+use super::row::Restore;
 use crate::command::snapshot::point;
 use crate::console::Console;
 use crate::flags::Parsed;
@@ -21,7 +22,14 @@ pub(super) fn read(
     let (filter, since) = (selection.filter.conditions.clone(), selection.since);
     let query = Query { filter, since: since.map(point::resolve) };
     let mut flow: Result<_> = Ok(ControlFlow::Continue(()));
-    let each = |change| {
+    let each = |entry| {
+        let change = match entry {
+            Entry::Change(change) => change,
+            Entry::Restore(by) => {
+                listing.add_restore(Restore::Stored(by));
+                return ControlFlow::Continue(());
+            }
+        };
         // As JSON, the change is what a server would have sent.
         let change = serde_json::from_slice(&api::render_change(&change));
         let change = change.context("Error showing a change");

@@ -195,6 +195,99 @@ fn undo_and_revert_report_what_they_write() {
 }
 
 #[test]
+fn a_job_is_undone_by_the_short_accessor_and_what_stays_is_listed() {
+    let left = json!([
+        {"Reason": "changed", "Kind": "kv", "Name": "a\nb"},
+        {"Reason": "session", "Kind": "kv", "Name": "lock"},
+    ]);
+    let done =
+        json!({"Index": 9, "Created": 0, "Changed": 0, "Deleted": 7, "Skipped": 3, "Left": left});
+    let own = change(8, "create", "kv", "a");
+    let mock = agent([page([own.clone()], 8, false), (200, done)]);
+    let line = "history undo -author=6F1C20AA -since=5 -skip-changed";
+    let accessor = "6f1c20aa-0000-0000-0000-000000000000";
+    assert_eq!(
+        run(&mock, line).stdout,
+        format!(
+            "Undid the changes of token {accessor}: 0 created, 0 changed, 7 deleted\n\
+             Left 1, because others have written them since:\n  kv a\\nb\n\
+             Left 1, because sessions hold or held them, or would end; -force writes them:\n  kv lock\n\
+             Left 1 more\n"
+        )
+    );
+    let request = format!("PUT /v1/history/undo?author={accessor}&since=5&skip-changed=");
+    assert_eq!(mock.request_lines()[1], request);
+
+    let mut twin = own.clone();
+    twin["Author"]["Accessor"] = json!("6f1c20aa-1111-0000-0000-000000000000");
+    for (changes, expected) in [(vec![own, twin], "is ambiguous"), (vec![], "no change by")] {
+        let printed = run(&agent([page(changes, 8, false)]), line);
+        assert!(printed.status == 1 && printed.stderr.contains(expected), "{printed:?}");
+    }
+}
+
+#[test]
+fn a_restore_is_one_row_in_its_place_under_every_filter() {
+    let mut restore = change(8, "create", "history", "timeline");
+    restore["Operation"] = json!("restore");
+    let (newer, older) = (change(9, "create", "kv", "b"), change(4, "create", "kv", "a"));
+    let listing = |changes: Vec<Value>| {
+        let mut response = page(changes, 4, false);
+        response.1["Restores"] = json!([restore]);
+        agent([response])
+    };
+    let filtered = vec![newer.clone(), older.clone()];
+    for changes in [filtered.clone(), vec![newer, restore.clone(), older]] {
+        let printed = run(&listing(changes), "history list");
+        let rows = Vec::from_iter(printed.stdout.lines().skip(1));
+        assert!(rows.len() == 3 && rows[1].starts_with("8 "), "{printed:?}");
+        assert!(
+            rows[1].ends_with("restore  all objects were replaced by a snapshot"),
+            "{printed:?}"
+        );
+    }
+    let printed = run(&listing(filtered.clone()), "history list -format=json");
+    assert_eq!(serde_json::from_str::<Value>(&printed.stdout).unwrap(), json!(filtered));
+    assert!(printed.stderr.starts_with("Warning: a restore at 8 "), "{printed:?}");
+}
+
+#[test]
+fn the_keys_of_a_large_record_are_counted_unless_the_agent_is_older() {
+    let deleted = |n| change(9, "delete", "kv", &format!("app/z/{n}"));
+    let older = || change(4, "create", "kv", "app/x");
+    let count = json!({"Created": 0, "Changed": 1, "Deleted": 199_999, "First": "app/a"});
+    for (response, rest, before, expected) in [
+        ((200, count), vec![older()], "9".to_owned(), "delete,update  kv app/ (200000 keys)"),
+        (
+            (404, json!("")),
+            vec![deleted(1000), older()],
+            cursor(9),
+            "delete  kv app/z/ (1001 keys)",
+        ),
+    ] {
+        let mock = agent([page((0..1000).map(deleted), 9, true), response, page(rest, 4, false)]);
+        let printed = run(&mock, "history list -prefix=app/ -limit=0").stdout;
+        let rows = Vec::from_iter(printed.lines().skip(1));
+        assert!(rows.len() == 2 && rows[0].ends_with(expected), "{printed}");
+        let requests = mock.request_lines();
+        assert_eq!(requests[1], "GET /v1/history/count/9?prefix=app%2F");
+        assert!(requests[2].contains(&format!("before={before}&")), "{requests:?}");
+    }
+}
+
+#[test]
+fn a_purge_says_until_when_each_backup_keeps_the_value() {
+    let (code, mut body) = status(Some(1));
+    body["Archives"] = json!([{
+        "Destination": "s3://b/prod", "Timeline": body["Timeline"], "LagSeconds": 0,
+        "Index": 9, "Time": "", "FirstIndex": 4, "FirstTime": "",
+    }]);
+    let known = page([change(9, "update", "kv", "a")], 9, false);
+    let printed = run(&agent([(200, json!(true)), known, (code, body)]), "history purge a");
+    assert!(printed.stderr.contains("The backup s3://b/prod keeps them until 2"), "{printed:?}");
+}
+
+#[test]
 fn warns_of_what_exclusions_and_a_missing_recurse_leave_out() {
     let excluding = |timeline, prefix: &str| {
         let (code, mut body) = status(Some(timeline));
@@ -283,6 +376,9 @@ fn invalid_command_lines_send_no_request() {
         ("history list -accessor=deploy", "Invalid -accessor"),
         ("history list app/", "Unexpected argument"),
         ("history undo", "Error! Missing INDEX"),
+        ("history undo -author=6f1c20aa", "Error! -author and -since need each other"),
+        ("history undo -author=6f1c20aa -since=5 7", "Error! Give either"),
+        ("history undo -author=6f -since=5", "Invalid -author"),
         ("history undo 7 -dry-run", "Too many arguments"),
         ("history purge -recurse", "Error! Missing NAME"),
         ("kv get -at= a", "Invalid -at"),

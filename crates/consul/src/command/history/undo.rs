@@ -2,10 +2,10 @@
 
 use anyhow::{Context as _, Result, bail};
 use client::Client;
-use client::history::{RevertRequest, RevertTarget, Reverted};
+use client::history::{Reverted, UndoRequest, UndoScope};
 use telemetry::escape;
 
-use super::{explain, point, settings};
+use super::{author, explain, point, settings};
 use crate::command::outcome::{Failure, OK, Status};
 use crate::command::{http, kv};
 use crate::console::Console;
@@ -23,14 +23,22 @@ flags! {
 
     /// Flags of `history undo`.
     struct UndoFlags {
-        /// Overwrite objects that have changed since, and revive deleted tokens.
+        /// Undo all changes by the token with this accessor ID, in place of one INDEX; its first 8 characters suffice.
+        author: Option<String> as "id",
+        /// Overwrite objects that have changed since, write the keys of sessions, and revive deleted tokens.
         force: bool,
+        /// With -author, undo the changes after this point: an index, a time with its zone, or an age such as -10m.
+        since: Option<String> as "point",
+        /// Leave what others have written since, list it, and undo the rest.
+        skip_changed: bool,
     }
 
     /// Flags of `kv revert`.
     struct RevertFlags {
         /// Point to return to: an index, a time with its zone, or an age such as -10m. Required.
         at: Option<String> as "point",
+        /// Also write the keys of sessions: those that are locked now, or were at the point.
+        force: bool,
         /// Keep the keys that were created after the point.
         merge: bool,
         /// Revert all keys that start with KEY_OR_PREFIX.
@@ -40,13 +48,16 @@ flags! {
 
 pub(in crate::command) const UNDO: Syntax = Syntax {
     name: "history undo",
-    arguments: "INDEX",
-    summary: "Reverse the changes of one write",
-    about: "Reverse the changes of the write with this index, which 'consul history list' shows. Keys, policies, roles, \
-            tokens and prepared queries are written together or not at all; the catalog and sessions stay as they are. \
-            Nothing is written if an object has changed since. An undo is a new write, which can be undone too.",
+    arguments: "[INDEX]",
+    summary: "Reverse the changes of one write, or of one token",
+    about: "Reverse the changes of the write with this index, which 'consul history list' shows, or with -author and \
+            -since all that one token has written. Keys, access control, prepared queries, and nodes without an agent with \
+            their services and checks are written together or not at all. The keys of sessions and the rows of agents \
+            are listed and left alone. Nothing is written if an object has changed since. An undo is a new write, which \
+            can be undone too.",
     example: "consul history undo -dry-run 4711\n\
-              consul history undo 4711",
+              consul history undo 4711\n\
+              consul history undo -author=6f1c20aa -since=-10m -skip-changed",
     flags: &[DryRunFlag::TABLE, UndoFlags::TABLE, http::AGENT, http::DATACENTER],
 };
 
@@ -56,7 +67,8 @@ pub(in crate::command) const REVERT: Syntax = Syntax {
     summary: "Return keys to an earlier state",
     about: "Return a key, or with -recurse all keys that start with a prefix, to their values and flags at a point in \
             history. Keys that were created since are deleted, unless -merge is given. All keys are written together or \
-            not at all. Locks are not acquired again.",
+            not at all. The keys of sessions are listed and left alone, unless -force is given; locks are never acquired \
+            again.",
     example: "consul kv revert -at=4710 config/db\n\
               consul kv revert -at=-10m -recurse -dry-run config/",
     flags: &[RevertFlags::TABLE, DryRunFlag::TABLE, http::AGENT, http::DATACENTER],
@@ -66,25 +78,40 @@ pub(in crate::command) fn undo(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
-    let index = match &parsed.arguments[..] {
-        [] => return Err(Failure::usage("Error! Missing INDEX argument")),
-        [text] => text
-            .parse()
-            .map_err(|_| Failure::usage(format!("Invalid INDEX {text:?}: expected a number")))?,
-        more => return Err(Failure::usage(kv::too_many("1", more.len()))),
+    let UndoFlags { author, force, since, skip_changed } = UndoFlags::read(parsed);
+    let scope = match (&parsed.arguments[..], author, since) {
+        ([text], None, None) => {
+            UndoScope::Record(text.parse().map_err(|_| {
+                Failure::usage(format!("Invalid INDEX {text:?}: expected a number"))
+            })?)
+        }
+        ([], Some(text), Some(since)) => {
+            author::check(&text).map_err(Failure::usage)?;
+            let since = point("since", &since).map_err(Failure::usage)?;
+            let (client, options) = (http::client(parsed, console)?, http::query_options(parsed));
+            let accessor = http::block_on(author::resolve(&client, &options, &text, since))?;
+            UndoScope::Author { accessor, since }
+        }
+        ([], None, None) => {
+            return Err(Failure::usage("Error! Missing INDEX argument, or -author and -since"));
+        }
+        ([], ..) => return Err(Failure::usage("Error! -author and -since need each other")),
+        ([_], ..) => return Err(Failure::usage("Error! Give either INDEX, or -author and -since")),
+        (more, ..) => return Err(Failure::usage(kv::too_many("1", more.len()))),
     };
-    reverse(parsed, console, RevertTarget::Record { index, force: UndoFlags::read(parsed).force })
+    reverse(parsed, console, UndoRequest { force, skip_changed, ..UndoRequest::new(scope) })
 }
 
 pub(in crate::command) fn revert(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
-    reverse(parsed, console, keys(parsed).map_err(Failure::usage)?)
+    let (scope, force) = (keys(parsed).map_err(Failure::usage)?, RevertFlags::read(parsed).force);
+    reverse(parsed, console, UndoRequest { force, ..UndoRequest::new(scope) })
 }
 
-fn keys(parsed: &Parsed) -> Result<RevertTarget> {
-    let RevertFlags { at, merge, recurse } = RevertFlags::read(parsed);
+fn keys(parsed: &Parsed) -> Result<UndoScope> {
+    let RevertFlags { at, merge, recurse, .. } = RevertFlags::read(parsed);
     let key = match &parsed.arguments[..] {
         [key] if recurse || !kv::strip_slash(key).is_empty() => key.as_str().into(),
         // An unset variable in a script must not revert everything.
@@ -96,37 +123,46 @@ fn keys(parsed: &Parsed) -> Result<RevertTarget> {
         more => bail!(kv::too_many("1", more.len())),
     };
     let at = at.context("Error! Missing -at; 'consul history list' shows indexes and times")?;
-    Ok(RevertTarget::Keys { key, recurse, at: point("at", &at)?, merge })
+    Ok(UndoScope::Keys { key, recurse, at: point("at", &at)?, merge })
 }
 
 /// Sends the request, prints its result, and returns the exit status.
 fn reverse(
     parsed: &Parsed,
     console: &mut Console<'_>,
-    mut target: RevertTarget,
+    mut request: UndoRequest,
 ) -> Result<Status, Failure> {
-    let dry_run = DryRunFlag::read(parsed).dry_run;
+    request.dry_run = DryRunFlag::read(parsed).dry_run;
     let client = &http::client(parsed, console)?;
     let is_changed = http::block_on(async {
-        let needs = match &mut target {
-            RevertTarget::Record { .. } => {
+        let needs = match &mut request.scope {
+            UndoScope::Record(_) => {
                 "an undo needs a token with write access to all objects of the record"
             }
-            RevertTarget::Keys { key, recurse, .. } => {
+            UndoScope::Author { .. } => {
+                "an undo needs a token with write access to all objects, and acl = \"read\" for another author"
+            }
+            UndoScope::Keys { key, recurse, .. } => {
                 *key = kv::resolve_key(client, parsed, *recurse).await?.into();
                 explain::NEEDS_KEYS
             }
         };
-        let request = RevertRequest { target, dry_run };
-        let result = client.history_revert(&request, &http::write_options(parsed)).await;
+        let result = client.history_undo(&request, &http::write_options(parsed)).await;
+        if matches!(
+            (&result, &request.scope),
+            (Err(client::Error::NoHistory), UndoScope::Author { .. })
+        ) {
+            bail!("Error! -author needs release 0.5.0 or later on the agent and on all servers.");
+        }
         let reverted = explain::outcome(result, needs)?;
         print(&request, &reverted, console);
-        if matches!(request.target, RevertTarget::Record { .. }) {
+        print_left(&reverted, console);
+        if !matches!(request.scope, UndoScope::Keys { .. }) {
             warn_of_exclusions(client, parsed, console).await;
         }
         Ok(count(&reverted) > 0)
     })?;
-    Ok(if dry_run && is_changed { WOULD_CHANGE } else { OK })
+    Ok(if request.dry_run && is_changed { WOULD_CHANGE } else { OK })
 }
 
 /// A record doesn't tell whether its write has also changed excluded keys. A token may be unable to read the exclusions.
@@ -145,18 +181,20 @@ fn count(reverted: &Reverted) -> u64 {
     reverted.created + reverted.changed + reverted.deleted
 }
 
-fn print(request: &RevertRequest, reverted: &Reverted, console: &mut Console<'_>) {
-    let Reverted { created, changed, deleted, skipped, objects, .. } = reverted;
-    let (verb, done, subject) = match &request.target {
-        RevertTarget::Record { index, .. } => ("undo", "Undid", format!("index {index}")),
-        RevertTarget::Keys { key, .. } if key.is_empty() => {
-            ("revert", "Reverted", "all keys".into())
+fn print(request: &UndoRequest, reverted: &Reverted, console: &mut Console<'_>) {
+    let Reverted { created, changed, deleted, objects, .. } = reverted;
+    let (verb, done, subject) = match &request.scope {
+        UndoScope::Record(index) => ("undo", "Undid", format!("index {index}")),
+        UndoScope::Author { accessor, .. } => {
+            ("undo", "Undid", format!("the changes of token {accessor}"))
         }
-        RevertTarget::Keys { key, .. } => ("revert", "Reverted", escape::bytes(key)),
+        UndoScope::Keys { key, .. } if key.is_empty() => ("revert", "Reverted", "all keys".into()),
+        UndoScope::Keys { key, .. } => ("revert", "Reverted", escape::bytes(key)),
     };
     if count(reverted) == 0 {
         console.println(format_args!("Nothing to {verb} for {subject}: no object would change"));
-        if matches!(request.target, RevertTarget::Keys { recurse: false, .. }) {
+        if reverted.skipped == 0 && matches!(request.scope, UndoScope::Keys { recurse: false, .. })
+        {
             console.eprintln("Only this one key was compared; add -recurse for the keys below it.");
         }
         return;
@@ -173,7 +211,28 @@ fn print(request: &RevertRequest, reverted: &Reverted, console: &mut Console<'_>
     console.println(format_args!(
         "{lead} {subject}: {created} created, {changed} changed, {deleted} deleted"
     ));
-    if *skipped > 0 {
-        console.eprintln(format_args!("Skipped {skipped} of its changes: an undo doesn't write the catalog, sessions or settings."));
+}
+
+/// Lists the objects that stay, below their reasons.
+fn print_left(Reverted { skipped, left, .. }: &Reverted, console: &mut Console<'_>) {
+    for group in left.chunk_by(|one, other| one.reason == other.reason) {
+        let why = match group[0].reason.as_str() {
+            "changed" => "others have written them since",
+            "session" => "sessions hold or held them, or would end; -force writes them",
+            "dependency" => "their node or service is gone, or has other rows",
+            "agent" => "their node has an agent, which would overwrite them",
+            _ => "the servers don't undo objects of their kind",
+        };
+        console.println(format_args!("Left {}, because {why}:", group.len()));
+        for object in group {
+            console.println(escape::field(&format!("  {} {}", object.kind, object.name)));
+        }
+    }
+    match skipped.saturating_sub(left.len() as u64) {
+        0 => {}
+        rest if left.is_empty() => console.eprintln(format_args!(
+            "Skipped {rest} objects; an agent or a server before release 0.5.0 doesn't name them."
+        )),
+        rest => console.println(format_args!("Left {rest} more")),
     }
 }

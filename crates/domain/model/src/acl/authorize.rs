@@ -7,7 +7,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::acl::permissions::denied_by_id;
-use crate::history::RevertTarget;
+use crate::history::{UndoRequest, UndoScope};
 use crate::{
     Access, CONSUL, Check, Command, CommandResponse, DeregisterTarget, Deregistration, Error,
     Filter, KeyringVerb, KvOp, KvVerb, Node, NodeAccess, Operation, Permissions, PreparedQuery,
@@ -216,6 +216,7 @@ impl ReadRequest {
             | Self::MatchingChecks(_)
             | Self::KeySummaries(_)
             | Self::HistoryChanges(_)
+            | Self::HistoryKeyCount(_)
             | Self::CoordinateLookup(_)
             | Self::NodeLookup(_)
             | Self::AddressLookup(_)
@@ -264,13 +265,10 @@ impl Operation {
             | Self::Backup(_)
             | Self::AclReplicationAcceptLoss
             | Self::ReportArchives(_) => permissions.require_management(),
-            Self::Revert(request) => match &request.target {
-                RevertTarget::Keys { key, recurse, .. } => {
-                    authorize_past(key, *recurse, permissions)
-                }
-                // The leader authorizes each object when it has read the record.
-                RevertTarget::Record { .. } => permissions.unresolved_denial().map_or(Ok(()), Err),
-            },
+            Self::Revert(request) => {
+                authorize_undo(&UndoRequest::from(&**request).scope, permissions)
+            }
+            Self::Undo(request) => authorize_undo(&request.scope, permissions),
             Self::FireEvent(event) => {
                 permissions.require(Resource::Event, &event.name, Access::Write)
             }
@@ -306,6 +304,16 @@ fn authorize_past(key: &Text, is_prefix: bool, permissions: &Permissions) -> Res
         permissions.require_prefix(Resource::Key, key, Access::Write)
     } else {
         permissions.require(Resource::Key, key, Access::Write)
+    }
+}
+
+fn authorize_undo(scope: &UndoScope, permissions: &Permissions) -> Result<(), Error> {
+    match scope {
+        UndoScope::Keys { key, recurse, .. } => authorize_past(key, *recurse, permissions),
+        // The leader authorizes each object when it has read the records.
+        UndoScope::Record(_) | UndoScope::Author { .. } => {
+            permissions.unresolved_denial().map_or(Ok(()), Err)
+        }
     }
 }
 

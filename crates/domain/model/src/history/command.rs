@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Image, Kind, Point, Purge};
+use super::{Image, Kind, Left, Point, Purge};
 use crate::{Index, Text};
 
 /// The maximum number of excluded prefixes.
@@ -43,7 +43,7 @@ pub struct Configure {
 /// Why earlier versions are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RevertCause {
-    /// One record is reversed.
+    /// One record is reversed, or those of one author.
     Undo,
     /// Keys return to a point.
     Revert,
@@ -64,8 +64,12 @@ pub struct Revert {
     pub cause: RevertCause,
     /// The timeline in which the leader has computed the rows. In another one nothing is written.
     pub timeline: Uuid,
-    /// The rows.
+    /// The rows, sorted by kind over all parts.
     pub rows: Vec<RowWrite>,
+    /// Whether any part has a row of the catalog. A server of level 5 would refuse that row and diverge; this field makes
+    /// it stop at the entry instead.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub writes_catalog: bool,
 }
 
 /// The write or deletion of one object of a kind that [can be undone](Kind::can_undo).
@@ -87,7 +91,7 @@ pub struct RowWrite {
     pub image: Option<Image>,
 }
 
-/// A client's request for an undo or a revert.
+/// A client's request for an undo or a revert, in the form of level 5. [`UndoRequest`](super::UndoRequest) has more.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevertRequest {
     /// What to reverse.
@@ -103,7 +107,7 @@ pub enum RevertTarget {
     Record {
         /// The record's index.
         index: Index,
-        /// Whether later changes are overwritten, and deleted tokens revived.
+        /// Whether the keys of sessions are written, deleted tokens revived, and later changes overwritten.
         force: bool,
     },
     /// All changes of keys after a point.
@@ -130,13 +134,18 @@ pub struct Reverted {
     pub changed: u64,
     /// The number of objects that it deletes.
     pub deleted: u64,
-    /// The number of changes of the undone record that stay, because of their kind.
+    /// The number of objects that don't return to their earlier version.
     pub skipped: u64,
     /// For a dry run, the first [`Reverted::OBJECTS_MAX`] objects.
     pub objects: Vec<(super::Action, Kind, Text)>,
+    /// The skipped objects, as far as they fit into [`Reverted::LEFT_BYTES_MAX`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left: Vec<Left>,
 }
 
 impl Reverted {
     /// The number of objects that a dry run or a conflict names.
     pub const OBJECTS_MAX: usize = 100;
+    /// The size of the list of skipped objects. Each counts for its name and 64 bytes.
+    pub const LEFT_BYTES_MAX: usize = 1 << 20;
 }

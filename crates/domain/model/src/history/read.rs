@@ -281,6 +281,31 @@ pub struct Changes {
     pub more: bool,
     /// The holes in the range that was read.
     pub gaps: Vec<Gap>,
+    /// The restores of whole snapshots in that range, whatever the filter: they replace all objects, and record none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restores: Vec<Change>,
+}
+
+/// Counts the keys that one record has changed, so that a list needs no page for each thousand of them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryKeyCount {
+    /// The record's index.
+    pub index: Index,
+    /// A prefix of the keys.
+    pub prefix: Text,
+}
+
+/// The response to [`HistoryKeyCount`]. It covers the keys that a list would show to the caller.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct KeyCount {
+    /// The number of created keys.
+    pub created: u64,
+    /// The number of overwritten keys.
+    pub changed: u64,
+    /// The number of deleted keys.
+    pub deleted: u64,
+    /// The key that sorts first; empty if there is none.
+    pub first: Text,
 }
 
 /// Reads keys as they were at a point.

@@ -119,24 +119,26 @@ impl Kind {
         }
     }
 
-    /// Returns whether an undo can write objects of this kind. Agents would overwrite the catalog.
+    /// Returns whether an undo can write objects of this kind.
     pub fn can_undo(self) -> bool {
         match self {
             Self::Kv
+            | Self::Node
+            | Self::Service
+            | Self::Check
             | Self::Policy
             | Self::Role
             | Self::Token
             | Self::Query
             | Self::AuthMethod
             | Self::BindingRule => true,
-            Self::Node
-            | Self::Service
-            | Self::Check
-            | Self::Session
-            | Self::Operator
-            | Self::Trust
-            | Self::History => false,
+            Self::Session | Self::Operator | Self::Trust | Self::History => false,
         }
+    }
+
+    /// Returns whether its objects are rows of the catalog.
+    pub fn is_catalog(self) -> bool {
+        matches!(self, Self::Node | Self::Service | Self::Check)
     }
 }
 

@@ -55,6 +55,7 @@ fn ops() -> [HistoryOp; 3] {
             cause: RevertCause::Undo,
             timeline: id(1),
             rows: vec![row],
+            writes_catalog: false,
         }),
     ]
 }
@@ -84,14 +85,15 @@ pub(super) fn requests() -> Vec<ReadRequest> {
         }
         .into(),
         HistoryKv { key: "a/".into(), recurse: true, at: Point::Age(600) }.into(),
+        HistoryKeyCount { index: 7, prefix: "a/".into() }.into(),
         HistoryStatus.into(),
         HistoryExport { after, upto: Some(9), stored: vec![archive()] }.into(),
     ]
 }
 
-pub(super) fn responses() -> Vec<ReadResponse> {
+fn change() -> Change {
     let author = Author { accessor: Some(id(3)), description: "job".into(), address: "::1".into() };
-    let change = Change {
+    Change {
         index: 7,
         time_ms: RECORD.time_ms,
         timeline: id(1),
@@ -103,7 +105,10 @@ pub(super) fn responses() -> Vec<ReadResponse> {
         before: None,
         after: Some(ShownImage::Row(Image::Kv(entry()))),
         withheld: Some(Withheld::Acl),
-    };
+    }
+}
+
+pub(super) fn responses() -> Vec<ReadResponse> {
     let status = Status {
         timeline: Some(timeline()),
         first: RecordId::default(),
@@ -115,13 +120,20 @@ pub(super) fn responses() -> Vec<ReadResponse> {
     let cursor = cursor();
     vec![
         ReadResponse::HistoryChanges(Ok(Changes {
-            changes: vec![change],
+            changes: vec![change()],
             cursor,
             more: true,
             gaps: vec![GAP],
+            restores: Vec::new(),
         })),
         ReadResponse::HistoryKv(Ok(vec![entry()])),
         ReadResponse::HistoryKv(Err(Refusal::Disabled)),
+        ReadResponse::HistoryKeyCount(Ok(KeyCount {
+            created: 1,
+            changed: 2,
+            deleted: 3,
+            first: "a".into(),
+        })),
         ReadResponse::HistoryStatus(status),
         ReadResponse::HistoryExport(Ok(Export { records: vec![1, 2], cursor, more: false })),
     ]
@@ -130,12 +142,26 @@ pub(super) fn responses() -> Vec<ReadResponse> {
 pub(super) fn operations() -> Vec<Operation> {
     let target = RevertTarget::Record { index: 7, force: false };
     let revert = RevertRequest { target, dry_run: true };
-    vec![Operation::Revert(Box::new(revert)), Operation::ReportArchives(vec![archive()])]
+    let undo = UndoRequest { skip_changed: true, ..UndoRequest::new(UndoScope::Record(7)) };
+    vec![
+        Operation::Revert(Box::new(revert)),
+        Operation::Undo(Box::new(undo)),
+        Operation::ReportArchives(vec![archive()]),
+    ]
 }
 
 pub(super) fn reverted() -> Box<Result<Reverted, Refusal>> {
     let objects = vec![(Action::Create, Kind::Kv, "a".into())];
-    Box::new(Ok(Reverted { index: 1, created: 2, changed: 3, deleted: 4, skipped: 5, objects }))
+    let left = Vec::new();
+    Box::new(Ok(Reverted {
+        index: 1,
+        created: 2,
+        changed: 3,
+        deleted: 4,
+        skipped: 5,
+        objects,
+        left,
+    }))
 }
 
 /// The messages that only members with format 2 exchange.
@@ -154,7 +180,7 @@ pub(super) fn parts() -> Messages {
     let history = SnapshotHistory { cursor: cursor(), origin: Origin::Restore };
     let saved = Saved::new(Meta::default(), Some(history));
     let saved = replies(|| vec![("Saved.History".to_owned(), Ok(saved))]);
-    [only(Format::Two, [stamped, restore, enums(), images()].concat()), saved].concat()
+    [only(Format::Two, [stamped, restore, enums(), images(), undos()].concat()), saved].concat()
 }
 
 fn enums() -> Messages {
@@ -194,6 +220,30 @@ fn enums() -> Messages {
         encoded(each_variant!(Action { Create, Update, Delete } of [Action::Create, Action::Update, Action::Delete])),
         encoded(each_variant!(Withheld { Acl, Purged } of [Withheld::Acl, Withheld::Purged])),
         encoded(each_variant!(ShownImage { Row, Token } of shown)),
+    ]
+    .concat()
+}
+
+/// The enums of an undo, and the fields that level 6 has added.
+fn undos() -> Messages {
+    let scopes = [
+        UndoScope::Record(1),
+        UndoScope::Author { accessor: id(3), since: Point::Age(2) },
+        UndoScope::Keys { key: "a/".into(), recurse: true, at: Point::Index(1), merge: false },
+    ];
+    let [.., HistoryOp::Revert(part)] = ops() else { panic!("the last one is a revert") };
+    let part = Revert { rows: Vec::new(), writes_catalog: true, ..part };
+    let left = vec![Left { reason: LeftReason::Session, kind: Kind::Kv, name: "a".into() }];
+    let (changes, gaps, restores) = (Vec::new(), Vec::new(), vec![change()]);
+    let page = Changes { changes, cursor: cursor(), more: false, gaps, restores };
+    [
+        encoded(each_variant!(UndoScope { Record, Author, Keys } of scopes)),
+        encoded(each_variant!(LeftReason {
+            Changed, Session, Dependency, Agent, Unsupported,
+        } of LeftReason::ALL)),
+        encoded(vec![("Revert.writes_catalog".to_owned(), part)]),
+        encoded(vec![("Reverted.left".to_owned(), Reverted { left, ..Reverted::default() })]),
+        encoded(vec![("Changes.restores".to_owned(), page)]),
     ]
     .concat()
 }

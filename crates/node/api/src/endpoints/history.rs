@@ -9,7 +9,9 @@ pub(crate) mod rows;
 use std::time::Duration;
 
 use http_server::{Response, StatusCode};
-use model::history::{HistoryKv, HistoryOp, HistoryStatus, Refusal, RevertRequest, RevertTarget};
+use model::history::{
+    HistoryKeyCount, HistoryKv, HistoryOp, HistoryStatus, Refusal, UndoRequest, UndoScope,
+};
 use model::{Command, CommandResponse, Text, TypedRead, operation};
 use rpc::{ReadOptions, WithMeta};
 
@@ -35,6 +37,16 @@ pub(crate) fn changes(call: Call<'_>) -> Result<ResponseFuture, Response> {
     read(&call, request, move |changes| rows::changes(changes, format, pretty))
 }
 
+/// Counts the keys with `?prefix` that one record has changed.
+pub(crate) fn count(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    Parameters::check(&call.query, &["prefix"])?;
+    let index = parse_u64(call.path_param)
+        .ok_or_else(|| bad_request("Invalid index: expected /v1/history/count/INDEX"))?;
+    let prefix = call.query.get("prefix").map(Text::from).unwrap_or_default();
+    let pretty = call.pretty();
+    read(&call, HistoryKeyCount { index, prefix }, move |count| json(&count, pretty))
+}
+
 /// Returns a key as it was at `?at`, or with `?recurse` all keys with a prefix.
 pub(crate) fn past(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let given = Parameters::check(&call.query, &["at", "recurse", "raw"])?;
@@ -52,19 +64,27 @@ pub(crate) fn past(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Returns a key, or with `?recurse` all keys with a prefix, to their state at `?at`.
 pub(crate) fn revert(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let given = Parameters::check(&call.query, &["at", "recurse", "merge", "dry-run"])?;
+    let given = Parameters::check(&call.query, &["at", "recurse", "merge", "force", "dry-run"])?;
     let (key, recurse) = keys(&call, &given)?;
-    let target = RevertTarget::Keys { key, recurse, at: given.at()?, merge: given.flag("merge")? };
-    Ok(reverse(&call, RevertRequest { target, dry_run: given.flag("dry-run")? }))
+    let scope = UndoScope::Keys { key, recurse, at: given.at()?, merge: given.flag("merge")? };
+    reverse(&call, scope, &given)
 }
 
 /// Reverses the changes of one record.
 pub(crate) fn undo(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let given = Parameters::check(&call.query, &["force", "dry-run"])?;
+    let given = Parameters::check(&call.query, &["force", "skip-changed", "dry-run"])?;
     let index = parse_u64(call.path_param)
         .ok_or_else(|| bad_request("Invalid index: expected /v1/history/undo/INDEX"))?;
-    let target = RevertTarget::Record { index, force: given.flag("force")? };
-    Ok(reverse(&call, RevertRequest { target, dry_run: given.flag("dry-run")? }))
+    reverse(&call, UndoScope::Record(index), &given)
+}
+
+/// Reverses all changes that the token `?author` has made after `?since`.
+pub(crate) fn undo_author(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let known = ["author", "since", "force", "skip-changed", "dry-run"];
+    let given = Parameters::check(&call.query, &known)?;
+    let missing = || bad_request("Missing ?author: expected the accessor of a token");
+    let accessor = given.accessor("author")?.ok_or_else(missing)?;
+    reverse(&call, UndoScope::Author { accessor, since: given.since()? }, &given)
 }
 
 /// Removes the earlier versions of the objects that the body names.
@@ -147,16 +167,26 @@ fn read<T: Send, Q: TypedRead<Response = Result<T, Refusal>> + 'static>(
 }
 
 /// Asks the leader for an undo or a revert.
-fn reverse(call: &Call<'_>, request: RevertRequest) -> ResponseFuture {
+fn reverse(
+    call: &Call<'_>,
+    scope: UndoScope,
+    given: &Parameters<'_>,
+) -> Result<ResponseFuture, Response> {
+    let (force, skip_changed) = (given.flag("force")?, given.flag("skip-changed")?);
+    let request = UndoRequest { scope, force, skip_changed, dry_run: given.flag("dry-run")? };
     let (cluster, options, pretty) =
         (call.api.cluster.clone(), call.leader_options(), call.pretty());
-    ResponseFuture::new(async move {
-        let result = cluster.operate(operation::Revert(Box::new(request)), options).await;
+    Ok(ResponseFuture::new(async move {
+        // Older servers know only the first of these.
+        let result = match request.to_revert() {
+            Some(revert) => cluster.operate(operation::Revert(Box::new(revert)), options).await,
+            None => cluster.operate(operation::Undo(Box::new(request)), options).await,
+        };
         Ok(match *result.map_err(|error| history_error(&error))? {
             Ok(reverted) => json(&reverted, pretty),
             Err(refused) => refusal::response(&refused, pretty),
         })
-    })
+    }))
 }
 
 /// Decodes the bytes as each body, and as the query string of each read.

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use model::history::{
-    Action, Archive, ArchivePosition, Author, Change, Changes, Cursor, Export, Gap, Image, Kind,
-    Missing, MissingReason, Origin, Purge, RecordId, Refusal, Reverted, ShownImage, Status,
-    Timeline, Withheld,
+    Action, Archive, ArchivePosition, Author, Change, Changes, Cursor, Export, Gap, Image,
+    KeyCount, Kind, Left, LeftReason, Missing, MissingReason, Origin, Purge, RecordId, Refusal,
+    Reverted, ShownImage, Status, Timeline, Withheld,
 };
 use model::{AutopilotConfig, BehaviorVersion, Lane, OperationResponse, ReadResponse, Uuid};
 use rpc::Meta;
@@ -22,10 +22,28 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
     let (request, variant) = name.split_once(' ').unwrap_or((name, ""));
     let cursor = Cursor::after(TIMELINE, LAST);
     let response = match request {
+        "restored" => {
+            let (changes, gaps) = (Vec::new(), Vec::new());
+            let (operation, name) = ("restore".into(), "timeline".into());
+            let restores = vec![Change { operation, name, after: None, ..change("start") }];
+            ReadResponse::HistoryChanges(Ok(Changes {
+                changes,
+                cursor,
+                more: false,
+                gaps,
+                restores,
+            }))
+        }
         "changes" => ReadResponse::HistoryChanges(unless_refused(variant, || {
             let changes: Vec<_> = variant.split_whitespace().map(change).collect();
             let gaps = Vec::from_iter((changes.len() > 1).then_some(GAP));
-            Changes { more: !gaps.is_empty(), changes, cursor, gaps }
+            Changes { more: !gaps.is_empty(), changes, cursor, gaps, restores: Vec::new() }
+        })),
+        "count" => ReadResponse::HistoryKeyCount(unless_refused(variant, || KeyCount {
+            created: 1,
+            changed: 2,
+            deleted: 214,
+            first: "app/a".into(),
         })),
         "kv" => ReadResponse::HistoryKv(unless_refused(variant, || {
             variant.split_whitespace().filter_map(fixtures::key).collect()
@@ -77,7 +95,8 @@ fn status() -> Status {
 fn reverted(is_dry_run: bool) -> Reverted {
     let objects = Vec::from_iter(is_dry_run.then(|| (Action::Create, Kind::Kv, "app/a".into())));
     let index = if is_dry_run { 0 } else { 13 };
-    Reverted { index, created: 214, changed: 2, deleted: 1, skipped: 3, objects }
+    let left = vec![Left { reason: LeftReason::Session, kind: Kind::Kv, name: "app/lock".into() }];
+    Reverted { index, created: 214, changed: 2, deleted: 1, skipped: 3, objects, left }
 }
 
 /// Returns the creation of an image, or an update whose images are withheld.

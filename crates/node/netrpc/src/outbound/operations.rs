@@ -86,7 +86,7 @@ pub(super) async fn operate(
         Operation::CompareStates => return Err(server.unsupported("comparisons of states")),
         Operation::AclReplicationAcceptLoss => return Err(server.unsupported("retained tokens")),
         Operation::Trust(_) => return Err(server.unsupported("certificates and join tokens")),
-        Operation::Revert(_) | Operation::ReportArchives(_) => {
+        Operation::Revert(_) | Operation::Undo(_) | Operation::ReportArchives(_) => {
             return Err(server.unsupported("changes of history"));
         }
         Operation::ResolveToken

@@ -126,7 +126,11 @@ pub(super) async fn read(
         Q::ServiceSummaries(_) | Q::NodeSummaries(_) | Q::FailingChecks(_) | Q::KeySummaries(_) => {
             return Err(server.unsupported("the lists of the web console"));
         }
-        Q::HistoryChanges(_) | Q::HistoryKv(_) | Q::HistoryStatus(_) | Q::HistoryExport(_) => {
+        Q::HistoryChanges(_)
+        | Q::HistoryKeyCount(_)
+        | Q::HistoryKv(_)
+        | Q::HistoryStatus(_)
+        | Q::HistoryExport(_) => {
             return Err(server.unsupported("reads of history"));
         }
         Q::ListChanges(_) | Q::ListPage(_) => return Err(server.unsupported("subscriptions")),

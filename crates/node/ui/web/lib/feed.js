@@ -133,8 +133,13 @@ export class Feed {
     const all = { order: "desc", values: "false", limit: CHANGES_MAX, ...this.query, ...query };
     const method = this.options.isMain && !query.after ? "readList" : "read";
     const { data, index } = await this.page[method]("history/changes", all, { signal, timeout: WAIT_SECONDS * 1500 });
-    const answer = /** @type {{ Changes: Change[], Cursor: string, More: boolean, Gaps: Gap[] }} */ (data);
-    return { ...answer, index, isFull: answer.More && answer.Changes.length >= FULL_CHANGES_MIN };
+    const answer =
+      /** @type {{ Changes: Change[], Cursor: string, More: boolean, Gaps: Gap[], Restores?: Change[] }} */ (data);
+    // A restore has replaced the objects of every filter, so it is a record of every list.
+    const restores = (answer.Restores ?? []).filter(({ Index }) => !answer.Changes.some((it) => it.Index === Index));
+    const Changes = [...answer.Changes, ...restores];
+    if (restores.length) Changes.sort((a, b) => b.Index - a.Index);
+    return { ...answer, Changes, index, isFull: answer.More && answer.Changes.length >= FULL_CHANGES_MIN };
   }
 
   /** Returns nothing if history has lost this index. @param {number} index @param {AbortSignal} signal @param {boolean} [waits] */

@@ -47,7 +47,10 @@ export const nounsOf = (kind) => KINDS[kind] ?? [kind, kind];
 export const hasId = ({ Kind }) => ["session", "policy", "role", "token", "query"].includes(Kind);
 
 /** @param {{ Kind: string }} object */
-export const canUndo = ({ Kind }) => ["kv", "policy", "role", "token", "query"].includes(Kind);
+export const canUndo = ({ Kind }) => !["session", "authority", "operator", "history"].includes(Kind);
+
+/** Returns whether a record is the restore of a whole snapshot. @param {HistoryRecord} record */
+export const isFullRestore = ({ Operation, changes }) => Operation === "restore" && changes[0].Kind === "history";
 
 /** @param {{ Kind: string, Name: string }} object @param {Map<string, string>} [names] by id */
 export const nameOf = (object, names) =>
@@ -82,7 +85,10 @@ export function summarize(record, names) {
   const main = ofKind(kind);
   const action = main.every((it) => it.Action === main[0].Action) ? main[0].Action : "update";
   const others = changes.length - main.length;
-  const rest = others ? `and ${number(others)}${first ? "+" : ""} more` : "";
+  if (isFullRestore(record))
+    return { action: "update", verb: "restored", what: "a snapshot", name: "", rest: "in place of all objects" };
+  const more = others ? `and ${number(others)}${first ? "+" : ""} more` : "";
+  const rest = record.Operation === "restore" ? `${more} by a partial restore`.trim() : more;
   if (kind === "history") {
     const [verb, what] = main[0].Name === "purge" ? ["purged", "old versions"] : ["started", "a timeline"];
     return { action: "update", verb, what, name: "", rest };

@@ -90,6 +90,6 @@ function controls({ page, names }, record) {
     past && h("a", { class: "button", href: past }, "Folder before this"),
     keys.length > 0 || record.changes.some(canUndo)
       ? writeButton(page, "Undo…", () => openUndo(page, record.Index, names))
-      : h("small", null, "Undo covers keys, queries and access control."),
+      : h("small", null, "Undo covers keys, queries, access control and nodes without an agent."),
   ];
 }

@@ -5,7 +5,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use model::history::{
-    Author, Change, ChangeFilter, Image, Kind, Record, RowChange, ShownImage, Slot, Withheld,
+    Author, Change, ChangeFilter, Image, Kind, Origin, Record, RecordId, RowChange, ShownImage,
+    Slot, Withheld,
 };
 use model::{AclLink, AclToken, Index, Text, Token, TokenKind};
 use store::View;
@@ -30,6 +31,17 @@ pub struct Query {
     pub since: Option<At>,
 }
 
+/// An entry of a list.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Entry {
+    /// A change that the filter selects.
+    Change(Box<Change>),
+    /// The restore of a whole snapshot, which has replaced all objects and is listed under every filter.
+    ///
+    /// It precedes the oldest base of its timeline, so the store knows only that it is not after this record.
+    Restore(RecordId),
+}
+
 /// Passes on the changes of the chosen timeline, or else of all, until `each` breaks. Each gap on the way is a warning.
 ///
 /// # Errors
@@ -38,7 +50,7 @@ pub async fn list(
     source: Source<'_>,
     query: &Query,
     mut report: impl FnMut(Event),
-    mut each: impl FnMut(Change) -> ControlFlow<()>,
+    mut each: impl FnMut(Entry) -> ControlFlow<()>,
 ) -> Result<(), BuildError> {
     let timelines = match source.timeline {
         Some(prefix) => std::slice::from_ref(source.timelines.find(prefix)?),
@@ -54,13 +66,29 @@ pub async fn list(
             search.load_names(&records, &mut report).await;
             for record in records.iter().rev() {
                 let changes = record.changes.iter().rev().map(|it| search.names.show(record, it));
-                if changes.map(&mut each).any(|flow| flow.is_break()) {
+                let entries = changes.map(|change| Entry::Change(Box::new(change)));
+                if entries.map(&mut each).any(|flow| flow.is_break()) {
                     return Ok(());
                 }
             }
         }
+        if restore_of(timeline, query.since).is_some_and(|by| each(Entry::Restore(by)).is_break()) {
+            return Ok(());
+        }
     }
     Ok(())
+}
+
+/// Returns the oldest known record of a timeline that a restore has begun, unless that was certainly not after `since`.
+fn restore_of(timeline: &StoredTimeline, since: Option<At>) -> Option<RecordId> {
+    let oldest = timeline.all_bases().map(|base| base.record).min_by_key(|record| record.index)?;
+    let is_listed = match since {
+        None => true,
+        Some(At::Index(index)) => oldest.index > index,
+        Some(At::Time(time_ms)) => oldest.time_ms > time_ms,
+        Some(At::Latest) => false,
+    };
+    (is_listed && timeline.origin == Some(Origin::Restore)).then_some(oldest)
 }
 
 /// Divides a timeline into ranges of one batch each, oldest first: the index above which each begins, and its last one.

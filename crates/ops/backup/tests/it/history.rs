@@ -273,7 +273,8 @@ async fn changes_are_listed_newest_first_with_their_gaps() {
     ] {
         let query = Query { filter: filter.clone(), since };
         let mut indexes = Vec::new();
-        let each = |change: model::history::Change| {
+        let each = |entry| {
+            let history::Entry::Change(change) = entry else { panic!("{entry:?}") };
             indexes.push(change.index);
             if indexes.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
@@ -287,6 +288,31 @@ async fn changes_are_listed_newest_first_with_their_gaps() {
         let expected: Vec<_> = expected.map(|record| record.index).take(limit).collect();
         assert_eq!(indexes, expected);
         assert_eq!(warnings.len(), gaps, "{warnings:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_restore_is_listed_under_every_filter() {
+    let (mut history, backup) = (History::new(1, 10, 3), Backup::new());
+    history.origin = model::history::Origin::Restore;
+    backup.base(&history, 0);
+    backup.object(&history, 1..3);
+    let timelines = backup.timelines().await;
+    let filter = ChangeFilter { prefix: "other/".into(), ..ChangeFilter::default() };
+    let restore = [history::Entry::Restore(history.records[0].id())];
+    for (since, expected) in
+        [(None, &restore[..]), (Some(At::Index(9)), &restore), (Some(At::Index(10)), &[])]
+    {
+        let (query, mut entries) = (Query { filter: filter.clone(), since }, Vec::new());
+        let each = |entry| {
+            entries.push(entry);
+            ControlFlow::Continue(())
+        };
+        let listed = backup.read(&timelines, None, async |source, report| {
+            history::list(source, &query, report, each).await
+        });
+        listed.await.0.unwrap();
+        assert_eq!(entries, expected, "{since:?}");
     }
 }
 
@@ -307,7 +333,8 @@ async fn a_listed_token_has_its_links_and_no_secret() {
     backup.object(&history, 1..2);
     let (timelines, mut changes) = (backup.timelines().await, Vec::new());
     let query = Query { filter: ChangeFilter::default(), since: None };
-    let each = |change| {
+    let each = |entry| {
+        let history::Entry::Change(change) = entry else { panic!("{entry:?}") };
         changes.push(change);
         ControlFlow::Continue(())
     };

@@ -1,7 +1,9 @@
 //! The rows that an undo or a revert writes, in parts that fit into log entries.
 
-use model::history::{Action, HistoryKv, Image, Kind, Reverted, RowChange, RowWrite, Slot};
-use model::{Permissions, Text, Uuid};
+use model::history::{
+    Action, HistoryKv, Image, Kind, Left, LeftReason, Reverted, RowChange, RowWrite, Slot,
+};
+use model::{KvEntry, Permissions, Text, Uuid};
 
 use crate::history::lookup::{Lookup, Stop};
 use crate::history::past;
@@ -16,6 +18,7 @@ pub(super) struct Plan {
     pub(super) parts: Vec<Vec<RowWrite>>,
     /// The response to a dry run.
     pub(super) summary: Reverted,
+    pub(super) writes_catalog: bool,
     size: usize,
     /// The size of the parts before the last.
     closed_size: usize,
@@ -24,7 +27,8 @@ pub(super) struct Plan {
 impl Plan {
     pub(super) fn new(lookup: &Lookup) -> Self {
         let timeline = lookup.reader.state().timeline.id;
-        Self { timeline, parts: Vec::new(), summary: Reverted::default(), size: 0, closed_size: 0 }
+        let (parts, summary) = Default::default();
+        Self { timeline, parts, summary, writes_catalog: false, size: 0, closed_size: 0 }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -43,6 +47,18 @@ impl Plan {
         self.summary
     }
 
+    /// Sets the objects that stay. Those whose reason needs a decision of the operator come first.
+    pub(super) fn leave(&mut self, mut left: Vec<Left>) {
+        self.summary.skipped = left.len() as u64;
+        left.sort_by_key(|it| it.reason);
+        let mut size = 0;
+        let fits = |it: &Left| {
+            size += past::VERSION_OVERHEAD + it.name.len();
+            size <= Reverted::LEFT_BYTES_MAX
+        };
+        self.summary.left = left.into_iter().take_while(fits).collect();
+    }
+
     /// Adds the write that turns the `live` object into the `wanted` one, unless they are alike.
     pub(super) fn add(
         &mut self,
@@ -54,6 +70,7 @@ impl Plan {
         if is_alike(live, wanted.as_ref()) {
             return;
         }
+        self.writes_catalog |= kind.is_catalog();
         let summary = &mut self.summary;
         let (action, count) = match (live, &wanted) {
             (None, _) => (Action::Create, &mut summary.created),
@@ -108,22 +125,38 @@ pub(super) fn is_alike(one: Option<&Image>, other: Option<&Image>) -> bool {
         (Image::Query(one), Image::Query(other)) => {
             without_indexes!(one) == without_indexes!(other)
         }
-        _ => false,
+        _ => one.kind().is_catalog() && one.is_same_version(other),
     }
 }
 
-/// Plans the return of keys to a point. With `merge`, keys that were created since are kept.
+/// Returns whether a version is a key of a session: one that is locked, or a semaphore's list of the sessions that hold it.
+///
+/// Writing over such a version misleads its holder. Writing it back gives a key that no session's end removes.
+pub(super) fn belongs_to_session(version: Option<&Image>) -> bool {
+    let Some(Image::Kv(entry)) = version else { return false };
+    entry.session().is_some() || entry.flags() == KvEntry::SEMAPHORE_FLAGS
+}
+
+/// Plans the return of keys to a point. With `merge`, keys that were created since are kept. With `force`, the keys of
+/// sessions are written, too.
 pub(super) fn for_keys(
     lookup: &Lookup,
     keys: &HistoryKv,
     merge: bool,
+    force: bool,
     permissions: &Permissions,
 ) -> Result<Plan, Stop> {
     let (_, versions) = past::changed_since(lookup, keys, permissions)?;
-    let mut plan = Plan::new(lookup);
+    let (mut plan, mut left) = (Plan::new(lookup), Vec::new());
     for (key, version) in versions.into_iter().filter(|(_, version)| version.is_some() || !merge) {
         let live = lookup.reader.view().row(Kind::Kv, &key);
-        plan.add(Kind::Kv, key, live.as_ref(), version.map(Image::Kv));
+        let (live, wanted) = (live.as_ref(), version.map(Image::Kv));
+        if force || !(belongs_to_session(live) || belongs_to_session(wanted.as_ref())) {
+            plan.add(Kind::Kv, key, live, wanted);
+        } else if !is_alike(live, wanted.as_ref()) {
+            left.push(Left { reason: LeftReason::Session, kind: Kind::Kv, name: key });
+        }
     }
+    plan.leave(left);
     Ok(plan)
 }

@@ -26,7 +26,7 @@ impl Client {
         self.with(|it| it.token = token.secret.0.clone())
     }
 
-    async fn accessor(&self) -> Uuid {
+    pub(super) async fn accessor(&self) -> Uuid {
         let own = self.read(TokenSelf(TokenId(self.options.token.clone()))).await;
         own.unwrap().unwrap().0.details.accessor
     }

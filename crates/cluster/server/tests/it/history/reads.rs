@@ -207,3 +207,73 @@ async fn the_leader_learns_what_a_backup_has_and_shows_its_lag() {
     assert_eq!(report(root.end().await).await, [(newest, false)]);
     assert_eq!(report(first).await, [(newest, false)], "a standby that knows less");
 }
+
+#[tokio::test(start_paused = true)]
+async fn each_restore_is_named_once_under_every_filter_and_to_every_token() {
+    let (_server, root) = start(acl()).await;
+    let reader = root.token("reader", r#"key "app/" { policy = "read" }"#).await;
+    let options = rpc::SaveOptions { token: "root".into(), ..Default::default() };
+    let mut saved = root.cluster.save(options).await.unwrap();
+    let mut archive = Vec::new();
+    while let Some(piece) = saved.archive.next().await {
+        archive.extend_from_slice(&piece.unwrap());
+    }
+    let mut restores = Vec::new();
+    for _ in 0..2 {
+        root.put("app/a", "1").await;
+        let options = rpc::RestoreOptions { token: "root".into(), ..Default::default() };
+        root.cluster.restore(options, crate::setup::stream(archive.clone())).await.unwrap();
+        restores.push(root.status().await.timeline.unwrap().first_index);
+    }
+    root.apply(configure(None, Some(&["hot/"]))).await;
+    let mut by_author = of_keys("");
+    by_author.filter.accessor = Some(model::Uuid::from_u128(1));
+    for (client, request) in [
+        (&root, of_keys("app/")),
+        (&reader, of_keys("app/")),
+        (&root, of_kind(Kind::Role)),
+        (&root, by_author),
+    ] {
+        for is_descending in [false, true] {
+            let mut request = HistoryChanges { is_descending, limit: 1, ..request.clone() };
+            let mut found = Vec::new();
+            loop {
+                let page = client.page(request.clone()).await;
+                found.extend(page.restores);
+                let bound = if is_descending { &mut request.before } else { &mut request.after };
+                *bound = Some(Position::Cursor(page.cursor));
+                if !page.more {
+                    break;
+                }
+            }
+            if is_descending {
+                found.reverse();
+            }
+            assert_eq!(Vec::from_iter(found.iter().map(|it| it.index)), restores, "{request:?}");
+            let is_root = client.options.token == "root";
+            assert!(found.iter().all(|it| it.operation == "restore"));
+            assert!(
+                found.iter().all(|it| [it.author.is_some(), it.after.is_some()] == [is_root; 2])
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_keys_of_a_record_are_counted_as_far_as_the_token_sees_them() {
+    let (_server, root) = start(acl()).await;
+    let reader = root.token("reader", r#"key "a/2" { policy = "read" }"#).await;
+    root.put("a/1", "1").await;
+    root.put("a/2", "1").await;
+    let ops =
+        [(KvVerb::Delete, "a/1"), (KvVerb::Set, "a/2"), (KvVerb::Set, "a/3"), (KvVerb::Set, "b")];
+    let index = root.apply(Command::Txn(ops.map(|(verb, key)| kv(verb, key)).into())).await;
+    for (client, counts, first) in [(&root, [1, 1, 1], "a/1"), (&reader, [0, 1, 0], "a/2")] {
+        let request = model::history::HistoryKeyCount { index, prefix: "a/".into() };
+        let count = client.read(request).await.unwrap().unwrap();
+        assert_eq!(
+            ([count.created, count.changed, count.deleted], count.first),
+            (counts, first.into())
+        );
+    }
+}

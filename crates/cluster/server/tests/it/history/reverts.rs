@@ -13,7 +13,7 @@ fn keys(prefix: &str, index: Index, merge: bool) -> RevertTarget {
     RevertTarget::Keys { key: prefix.into(), recurse: true, at: Point::Index(index), merge }
 }
 
-fn counts(outcome: Result<Result<Reverted, Refusal>, Error>) -> [u64; 3] {
+pub(super) fn counts(outcome: Result<Result<Reverted, Refusal>, Error>) -> [u64; 3] {
     let done = outcome.unwrap().unwrap();
     [done.created, done.changed, done.deleted]
 }
@@ -33,8 +33,9 @@ async fn an_undo_overwrites_later_changes_only_with_force() {
     assert_eq!(root.undo(deletion, true).await, Ok(Ok(Reverted::default())));
 
     assert_eq!(root.undo(999, true).await, Ok(Err(Refusal::NoRecord(999))));
-    let catalog = root.undo(root.apply(register(node("n"))).await, true).await;
-    assert!(catalog.unwrap_err().to_string().contains("cannot be undone"));
+    let setting =
+        root.undo(root.apply(Command::LimitsSet(vec![(Lane::Health, 9)])).await, true).await;
+    assert!(setting.unwrap_err().to_string().contains("cannot be undone"));
     root.apply(purge(Kind::Kv, "t/a")).await;
     assert_eq!(reason(root.undo(deletion, true).await.unwrap()), MissingReason::Purged);
     root.apply(configure(None, Some(&["hot/"]))).await;

@@ -99,6 +99,21 @@ impl<'a> Parameters<'a> {
         }
     }
 
+    /// Returns the required point `?since`.
+    pub(super) fn since(&self) -> Result<Point, Response> {
+        match self.position("since")? {
+            Some(Position::Point(point)) => Ok(point),
+            Some(Position::Cursor(_)) | None => {
+                Err(bad_request("Missing ?since: expected an index, a time or an age"))
+            }
+        }
+    }
+
+    /// Returns the accessor of a token.
+    pub(super) fn accessor(&self, name: &str) -> Result<Option<Uuid>, Response> {
+        self.parse(name, "expected a UUID", |it| Uuid::try_parse(it).ok())
+    }
+
     /// Returns a name, which may have any bytes.
     fn name(&self, name: &str) -> Result<Option<Text>, Response> {
         match self.0.get(name) {
@@ -135,7 +150,7 @@ pub(super) fn changes(query: &QueryString<'_>) -> Result<HistoryChanges, Respons
         name: given.name("name")?,
         prefix: query.get("prefix").map(Text::from).unwrap_or_default(),
         service: given.name("service")?,
-        accessor: given.parse("accessor", "expected a UUID", |it| Uuid::try_parse(it).ok())?,
+        accessor: given.accessor("accessor")?,
     };
     let is_descending = given.parse("order", "expected asc or desc", |text| {
         ["asc", "desc"].contains(&text).then_some(text == "desc")

@@ -3,8 +3,8 @@
 use http_server::Response;
 use jiff::Timestamp;
 use model::history::{
-    Action, Archive, Author, Change, Changes, Cursor, Gap, Image, Kind, Reverted, ShownImage,
-    Status, Withheld,
+    Action, Archive, Author, Change, Changes, Cursor, Gap, Image, KeyCount, Kind, Left, Reverted,
+    ShownImage, Status, Withheld,
 };
 use model::{BehaviorVersion, Lane, Text};
 
@@ -33,12 +33,14 @@ pub fn render_change(change: &Change) -> Vec<u8> {
 
 /// Returns the response with a page of changes. A long one is encoded in the background.
 pub(super) fn changes(page: Changes, format: ImageFormat, pretty: bool) -> Response {
+    let restores = Vec::from_iter(page.restores.iter().map(|restore| Shown(restore, &format)));
     let envelope = Envelope::nested(b"[]", |out, changes| {
         object(out, |o| {
             o.field("Changes", changes)
                 .field("Cursor", &page.cursor.to_string())
                 .field("More", &page.more)
-                .field("Gaps", &page.gaps);
+                .field("Gaps", &page.gaps)
+                .field("Restores", &restores);
         });
     });
     json_rows(
@@ -150,6 +152,13 @@ table!(Encode for Gap {
     to = "To",
 });
 
+table!(Encode for KeyCount {
+    created = "Created",
+    changed = "Changed",
+    deleted = "Deleted",
+    first = "First",
+});
+
 impl Encode for Reverted {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
@@ -158,7 +167,17 @@ impl Encode for Reverted {
                 .field("Changed", &self.changed)
                 .field("Deleted", &self.deleted)
                 .field("Skipped", &self.skipped)
-                .field("Objects", &self.objects.iter().map(Written).collect::<Vec<_>>());
+                .field("Objects", &self.objects.iter().map(Written).collect::<Vec<_>>())
+                .field("Left", &self.left);
+        });
+    }
+}
+
+impl Encode for Left {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let Self { reason, kind, name } = self;
+        object(out, |o| {
+            o.field("Reason", reason.name()).field("Kind", kind.name()).field("Name", name);
         });
     }
 }

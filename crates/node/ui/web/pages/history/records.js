@@ -12,7 +12,7 @@ import { actions, button, loading, notice } from "../../components/controls.js";
 import { StableList } from "../../components/stable-list.js";
 import { badge } from "../../components/status.js";
 import { h, redraw } from "../../lib/dom.js";
-import { nameOf, nounsOf } from "../../lib/history.js";
+import { isFullRestore, nameOf, nounsOf } from "../../lib/history.js";
 import { difference } from "./difference.js";
 import { author, deed, moment } from "./line.js";
 import { explain, refusalView } from "./refusal.js";
@@ -60,6 +60,11 @@ class Details {
   view(controls) {
     const { record, items, error } = this;
     if (this.isLoading) return loading();
+    if (isFullRestore(record))
+      return [
+        h("div", "about", this.#origin()),
+        h("p", null, "The restore replaced all objects. Only a backup has their versions from before it."),
+      ];
     const changes = items.map((item) => item.change);
     return [
       h("div", "about", this.#origin(), actions(controls(record, changes))),

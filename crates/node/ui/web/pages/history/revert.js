@@ -6,7 +6,8 @@
  * @import { Refusal } from "../../lib/feed.js"
  * @import { Page } from "../../lib/page.js"
  * @typedef {{ Created: number, Changed: number, Deleted: number, Skipped: number,
- *   Objects: { Action: "create" | "update" | "delete", Kind: string, Name: string }[] | null }} Plan
+ *   Objects: { Action: "create" | "update" | "delete", Kind: string, Name: string }[] | null,
+ *   Left?: { Reason: string, Kind: string, Name: string }[] }} Plan
  */
 
 import { checkbox, codeBlock, loading, notice } from "../../components/controls.js";
@@ -22,6 +23,15 @@ import { difference } from "./difference.js";
 import { explain } from "./refusal.js";
 
 const LINES = { create: ["added", "+"], update: ["changed", "~"], delete: ["removed", "-"] };
+
+/** Why objects are left alone. @type {Record<string, string>} */
+const REASONS = {
+  changed: "others have written them since",
+  session: "sessions hold or held them, or would end",
+  dependency: "their node or service is gone, or has other rows",
+  agent: "their node has an agent, which would overwrite them",
+  unsupported: "the servers don't undo objects of their kind",
+};
 
 /** @param {Plan} plan */
 const total = (plan) => plan.Created + plan.Changed + plan.Deleted;
@@ -40,6 +50,10 @@ class DryRun {
   error = null;
   /** The later changes or deleted tokens that only `force` overrides. @type {Refusal | null} */
   conflict = null;
+  /** Whether a dry run has left objects of sessions. */
+  hasSessions = false;
+  /** Whether the current options have met a conflict. */
+  #isRefused = false;
 
   /** @param {Page} page @param {string} path @param {Query} query @param {Map<string, string>} [names] */
   constructor(page, path, query, names) {
@@ -59,7 +73,9 @@ class DryRun {
       );
     if (query !== this.query) return;
     const isConflict = ["changed", "revives-token"].includes(refusalOf(error).Reason ?? "");
+    this.#isRefused = isConflict;
     if (isConflict) this.conflict = refusalOf(error);
+    this.hasSessions ||= Boolean(/** @type {Plan | null} */ (plan)?.Left?.some((it) => it.Reason === "session"));
     [this.plan, this.error] = [plan, isConflict ? null : error];
     redraw();
   }
@@ -68,6 +84,7 @@ class DryRun {
   option(label, name) {
     return checkbox(label, this.query[name] === "", (isOn) => {
       [this.query, this.plan, this.error] = [{ ...this.query, [name]: isOn ? "" : undefined }, null, null];
+      this.#isRefused = false;
       this.load();
     });
   }
@@ -80,7 +97,7 @@ class DryRun {
       submit,
       isDestructive: true,
       isReady: () => this.plan !== null && total(this.plan) > 0,
-      body: () => [intro(), h("div", { class: "stack", "aria-live": "polite" }, this.#result())],
+      body: () => [intro(), this.#sessionOption(), h("div", { class: "stack", "aria-live": "polite" }, this.#result())],
       action: async () => {
         const seen = JSON.stringify(this.plan);
         await this.load();
@@ -99,11 +116,28 @@ class DryRun {
     return object.Kind === "kv" ? object.Name : `${nounsOf(object.Kind)[0]} ${nameOf(object, this.names)}`;
   }
 
+  /** A conflict has a checkbox for `force` of its own. */
+  #sessionOption() {
+    return this.hasSessions && !this.conflict && this.option("Also write the keys of sessions", "force");
+  }
+
+  /** @param {Plan} plan */
+  #left({ Skipped, Left = [] }) {
+    const groups = Array.from(
+      Map.groupBy(Left, (it) => it.Reason),
+      ([reason, objects]) => {
+        const names = abridge(objects.map((it) => this.label(it)));
+        return h("small", null, `Left alone, because ${REASONS[reason] ?? reason}: ${names}.`);
+      },
+    );
+    return [groups, Skipped > Left.length && h("small", null, `Left alone: ${plural(Skipped, "object")} in all.`)];
+  }
+
   #result() {
     const { plan, error } = this;
     if (error)
       return notice("critical", hasStatus(error, 404) ? "History has no record with this index." : sentence(error));
-    if (!plan) return (!this.conflict || this.query.force === "") && loading();
+    if (!plan) return !this.#isRefused && loading();
     const objects = plan.Objects ?? [];
     const lines = objects.map((it) => h("span", LINES[it.Action][0], `${LINES[it.Action][1]} ${this.label(it)}\n`));
     const unlisted = total(plan) - objects.length;
@@ -113,8 +147,7 @@ class DryRun {
       total(plan) > 0 &&
         codeBlock([lines, unlisted > 0 && h("span", "skipped", `and ${number(unlisted)} more`)], "diff"),
       tokens.length > 0 && notice("warning", `Whoever has the secret of ${abridge(tokens)} gets access again.`),
-      plan.Skipped > 0 &&
-        h("small", null, `Not undone: ${plural(plan.Skipped, "change")} of the catalog, of sessions or of settings.`),
+      this.#left(plan),
     ];
   }
 }
@@ -145,6 +178,7 @@ function conflictView(run, { Reason, Objects = [], Count = Objects.length }) {
   return [
     notice("warning", text),
     codeBlock([names.join("\n"), Count > names.length && `\nand ${number(Count - names.length)} more`]),
+    Reason === "changed" && run.option("Leave the later changes, and undo the rest", "skip-changed"),
     run.option(label, "force"),
   ];
 }

@@ -11,6 +11,7 @@ import { table } from "../../components/table.js";
 import { h } from "../../lib/dom.js";
 import { Feed } from "../../lib/feed.js";
 import { matcher, number, plural } from "../../lib/format.js";
+import { isFullRestore, keysOf } from "../../lib/history.js";
 import { childOf } from "../../lib/kv.js";
 import { requires } from "../../lib/permissions.js";
 import { author, moment } from "../history/line.js";
@@ -22,10 +23,7 @@ const BRING_BACK = "Bring back";
 /** Returns a row for each key and subfolder, the last deletion first. @param {HistoryRecord[]} records @param {string} folder @param {string} filter @returns {Row[]} */
 function findDeleted(records, folder, filter) {
   const matches = matcher(filter);
-  const versions = Map.groupBy(
-    records.flatMap((record) => record.changes),
-    (change) => change.Name,
-  );
+  const versions = Map.groupBy(records.flatMap(keysOf), (change) => change.Name);
   const deletions = Array.from(versions.values(), ([last]) => last)
     .filter(({ Action, Name }) => Action === "delete" && matches(Name.toLowerCase()))
     .sort((a, b) => b.Index - a.Index || (a.Name < b.Name ? -1 : 1));
@@ -66,6 +64,8 @@ export class DeletedKeys {
         h("h2", null, rows.length ? "Deleted" : "No deleted keys"),
         h("small", null, list.hasOlder ? "in the newest part of history" : "as far as history reaches back"),
         list.gaps.length > 0 && h("small", "warning", "History has gaps, so keys may be missing here."),
+        list.records.some(isFullRestore) &&
+          h("small", "warning", "A snapshot was restored. Keys that the restore has removed are not listed."),
         actions(
           list.hasOlder &&
             button("Look further back", () => feed.showOlder(), { "aria-busy": feed.wantsOlder && "true" }),

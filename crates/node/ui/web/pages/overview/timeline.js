@@ -40,7 +40,7 @@ function findEvents(records) {
   /** @type {HealthEvent[]} */
   const events = [];
   for (const change of records.flatMap((record) => record.changes)) {
-    const kind = transition(change);
+    const kind = change.Kind === "check" && transition(change);
     if (!kind) continue;
     const { ServiceName: service = "", Node = change.Name.split("/")[0] } = change.After ?? change.Before ?? {};
     const key = JSON.stringify([service, service ? "" : Node, kind]);

@@ -1,5 +1,5 @@
 /**
- * Returns an instance to an earlier definition. Servers don't undo the catalog, so the console registers it again.
+ * Returns an instance to an earlier definition. Servers don't undo the rows of agents, so the console registers it again.
  *
  * @import { CatalogNode, Instance } from "../../lib/health.js"
  * @import { Change } from "../../lib/history.js"

@@ -1,0 +1,130 @@
+//! Reads the changes that an undo takes back, and joins those of each object.
+
+use std::collections::BTreeMap;
+
+use journal::{Item, Order, Place};
+use model::history::{ChangeFilter, Image, Left, LeftReason, Point, Refusal, RowChange, Slot};
+use model::{Error, Index, Uuid};
+
+use super::plan::is_alike;
+use super::rules::{Caller, authorize};
+use crate::history::lookup::{Lookup, Stop};
+use crate::history::past::{VERSION_OVERHEAD, require_past, require_within_memory};
+
+/// What some records have done to one object, and the object as it is.
+pub(super) struct Reversal {
+    /// The version before the first of these records, and the one after the last.
+    pub(super) change: RowChange,
+    /// The index of the first.
+    pub(super) index: Index,
+    /// The last version that another write has put between two of them.
+    pub(super) overwritten: Option<Slot>,
+    pub(super) live: Option<Image>,
+}
+
+impl Reversal {
+    /// Returns the versions of the object that are known.
+    pub(super) fn versions(&self) -> impl Iterator<Item = &Image> {
+        let slots =
+            [Some(&self.change.before), Some(&self.change.after), self.overwritten.as_ref()];
+        slots.into_iter().flatten().filter_map(Slot::image).chain(&self.live)
+    }
+
+    /// Returns whether the object differs from what the last record has left. Indexes don't count, so undos stack.
+    pub(super) fn has_changed_since(&self) -> bool {
+        !holds(&self.change.after, self.live.as_ref())
+    }
+
+    pub(super) fn left(&self, reason: LeftReason) -> Left {
+        Left { reason, kind: self.change.kind, name: self.change.name.clone() }
+    }
+
+    fn size(&self) -> usize {
+        let copies = 1 + usize::from(self.overwritten.is_some());
+        VERSION_OVERHEAD + copies * store::history::weight(&self.change)
+    }
+
+    /// Continues with a later change of the object.
+    fn extend(&mut self, RowChange { before, after, .. }: RowChange) {
+        if before == Slot::Purged || !holds(&self.change.after, before.image()) {
+            self.overwritten = Some(before);
+        }
+        self.change.after = after;
+    }
+}
+
+/// Returns whether a slot is known to have this version, apart from indexes.
+pub(super) fn holds(slot: &Slot, version: Option<&Image>) -> bool {
+    *slot != Slot::Purged && is_alike(slot.image(), version)
+}
+
+/// Returns the changes of the record at `index`.
+pub(super) fn of_record(
+    lookup: &Lookup,
+    index: Index,
+    caller: &Caller,
+) -> Result<Vec<Reversal>, Stop> {
+    if index == 0 || !lookup.has_reached(index)? {
+        return Err(Stop::Refused(Refusal::NoRecord(index)));
+    }
+    lookup.require_current_timeline(index)?;
+    let reversals = read(lookup, (Place::before(index), Place::after(index)), None, caller)?;
+    if reversals.is_empty() { Err(Stop::Refused(Refusal::NoRecord(index))) } else { Ok(reversals) }
+}
+
+/// Returns the changes that a token has made after a point.
+pub(super) fn of_author(
+    lookup: &Lookup,
+    accessor: Uuid,
+    since: Point,
+    caller: &Caller,
+) -> Result<Vec<Reversal>, Stop> {
+    require_past(lookup, since)?;
+    let after = lookup.start_after(since)?.place;
+    let reversals = read(lookup, (after, Place::END), Some(accessor), caller)?;
+    if reversals.is_empty() { Err(no_changes(accessor).into()) } else { Ok(reversals) }
+}
+
+/// Returns the error for an author without changes. A mistyped accessor or point must not look like a success.
+pub(super) fn no_changes(accessor: Uuid) -> Error {
+    Error::Invalid(format!("history has no change by the token {accessor} after that point"))
+}
+
+/// Returns the changed objects, sorted by kind and name. It authorizes all that an undo writes, except for the catalog.
+fn read(
+    lookup: &Lookup,
+    (after, before): (Place, Place),
+    accessor: Option<Uuid>,
+    caller: &Caller,
+) -> Result<Vec<Reversal>, Stop> {
+    let (view, timeline) = (lookup.reader.view(), lookup.reader.state().timeline.id);
+    let filter = ChangeFilter { accessor, ..ChangeFilter::default() };
+    let (mut reversals, mut size) = (BTreeMap::<_, Reversal>::new(), 0);
+    for item in lookup.reader.scan(after, before, Order::Ascending, &filter) {
+        let part = match item {
+            Item::Part(part) if part.timeline == timeline => part,
+            Item::Part(part) => return Err(lookup.other_timeline(part.index)),
+            Item::Passed(_) => continue,
+            Item::Hole(hole) => return Err(lookup.hole(hole)),
+        };
+        for change in part.changes {
+            let object = (change.kind, change.name.clone());
+            let reversal = if let Some(mut earlier) = reversals.remove(&object) {
+                size -= earlier.size();
+                earlier.extend(change);
+                earlier
+            } else {
+                let live = view.row(change.kind, &change.name);
+                Reversal { change, index: part.index, overwritten: None, live }
+            };
+            // Only all changes together tell which rows of the catalog belong to agents.
+            if object.0.can_undo() && !object.0.is_catalog() {
+                authorize(&reversal, caller, view)?;
+            }
+            size += reversal.size();
+            require_within_memory(size)?;
+            reversals.insert(object, reversal);
+        }
+    }
+    Ok(reversals.into_values().collect())
+}
