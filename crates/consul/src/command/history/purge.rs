@@ -1,7 +1,10 @@
 //! `consul history purge`.
 
-use client::Client;
+use std::time::Duration;
+
 use client::history::{ChangeFilter, HistoryChanges, Kind};
+use client::{BackupDestination, BackupSettings, Client};
+use gocompat::GoDuration;
 use jiff::Timestamp;
 use telemetry::escape;
 
@@ -87,6 +90,19 @@ async fn backups(client: &Client, parsed: &Parsed) -> Vec<String> {
         let until = Rules::defaults(is_continuous).until(now);
         format!("{subject} keeps them {until}, with the default retention.")
     };
+    // Servers before release 0.5.0 know only continuous backups.
+    if let Ok(status) = client.backup_status(&http::query_options(parsed)).await
+        && !status.destinations.is_empty()
+    {
+        let line = |it: &BackupDestination| {
+            let subject = format!("The backup {}", escape::field(&it.name));
+            if it.store.is_empty() {
+                return by_default(&subject, it.continuous);
+            }
+            format!("{subject} keeps them {}.", rules_of_servers(&status.settings).until(now))
+        };
+        return status.destinations.iter().map(line).collect();
+    }
     match client.history_status(&http::query_options(parsed)).await {
         Ok(status) if status.archives.is_empty() => {
             vec![by_default("No continuous backup is reported. A snapshot agent", false)]
@@ -99,6 +115,28 @@ async fn backups(client: &Client, parsed: &Parsed) -> Vec<String> {
             vec![by_default(&format!("The backups are unknown ({error}). A continuous one"), true)]
         }
     }
+}
+
+/// Returns the rules of the servers' own backup.
+fn rules_of_servers(given: &BackupSettings) -> Rules {
+    let time = |text: &Option<String>| {
+        let nanos = GoDuration::parse(text.as_deref()?).ok()?.0;
+        Some(Duration::from_nanos(nanos.unsigned_abs()))
+    };
+    let mut rules = Rules::defaults(true);
+    rules.interval = time(&given.interval).unwrap_or(rules.interval);
+    rules.continuous = time(&given.continuous_retain).or(rules.continuous);
+    let kept = &mut rules.retention;
+    for (rule, count) in [
+        (&mut kept.newest, given.retain),
+        (&mut kept.hourly, given.retain_hourly),
+        (&mut kept.daily, given.retain_daily),
+        (&mut kept.weekly, given.retain_weekly),
+        (&mut kept.monthly, given.retain_monthly),
+    ] {
+        *rule = count.map_or(*rule, |it| usize::try_from(it).unwrap_or(usize::MAX));
+    }
+    rules
 }
 
 /// Returns whether history certainly has no such change. A misspelled name would leave the leaked value in place.
