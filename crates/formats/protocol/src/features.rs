@@ -353,7 +353,6 @@ impl Leveled for Operation {
             | Self::AclReplication
             | Self::AclReplicationAcceptLoss => FeatureLevel::Three,
             Self::Limits => FeatureLevel::Four,
-            Self::Undo(_) => FeatureLevel::Six,
             Self::CompareStates
             | Self::RequestDigests(_)
             | Self::ReportDigests(_)
@@ -362,7 +361,7 @@ impl Leveled for Operation {
             | Self::Login(_)
             | Self::Logout
             | Self::ReportArchives(_) => FeatureLevel::Five,
-            Self::Backup(_) => FeatureLevel::Six,
+            Self::Undo(_) | Self::Backup(_) => FeatureLevel::Six,
         }
     }
 }

@@ -289,14 +289,13 @@ impl<'a> Selection<'a> {
 
 /// Finds a snapshot in the first store that has it; without a name, the newest one of all.
 fn choose(listings: &[Listing], name: Option<Name>, console: &mut Console<'_>) -> Result<Location> {
-    let all =
+    let mut all =
         listings.iter().rev().flat_map(|it| it.survey.snapshots.iter().map(move |one| (it, one)));
     let mut wanted = name;
     for listing in listings.iter().filter(|_| name.is_none()) {
         wanted = wanted.max(listing.latest(console)?);
     }
-    let Some((listing, chosen)) = all.filter(|(_, one)| Some(one.stored.name) == wanted).last()
-    else {
+    let Some((listing, chosen)) = all.rfind(|(_, one)| Some(one.stored.name) == wanted) else {
         let only = listings.iter().find(|it| name.is_none() && it.has_static_name);
         return match (only, name) {
             (Some(it), _) => Ok(Location::stored(&it.settings, Name { id: 0, encrypted: false })),

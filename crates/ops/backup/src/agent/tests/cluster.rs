@@ -315,7 +315,7 @@ impl Cluster {
     async fn backups(&self, route: &str, call: &Call<'_>) -> Value {
         if route == "report" {
             let mut state = self.state();
-            state.report = serde_json::from_slice(call.body.as_ref()).unwrap();
+            state.report = serde_json::from_slice(call.body).unwrap();
             return json!({"RestoreIndex": state.restore_index, "Holders": state.holders});
         }
         let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
