@@ -280,7 +280,7 @@ mod tests {
         let cases: &[(&[&str], &[&str])] = &[
             (&["sn"], &["snapshot"]),
             (&["kv", ""], &["delete", "export", "get", "import", "put", "revert"]),
-            (&["snapshot", "re"], &["redact", "release", "restore"]),
+            (&["snapshot", "re"], &["redact", "rehearse", "release", "restore"]),
             (&["acl", "token", "c"], &["clone", "create"]),
             (&["acl", "token", "read", "-se"], &["-self"]),
             (&["kv", "get", "-det"], &["-detailed"]),

@@ -146,7 +146,8 @@ async fn older_objects_are_listed_only_for_the_points_that_need_them() {
         backup.object(&history, at..at + 1);
     }
     let listed = history::Timelines::read_recent(&backup.store()).await.unwrap();
-    assert!(listed.all[0].is_partial && listed.all[0].objects.len() < 1_100);
+    let has = |index| listed.all[0].objects.iter().any(|it| it.name.last == index);
+    assert!(listed.all[0].is_partial && has(13_000) && !has(11_000));
     flip(backup.path(newest), 0.5);
     for (at, index) in [(At::Latest, 13_000), (At::Index(11_000), 11_000)] {
         let build = backup
