@@ -50,6 +50,9 @@ eventually instances running
 # Both names are used again, and the server has no other place to write to than its data directory.
 crash s1 s2
 rm -r s1 s2
+# What an interrupted rebuild leaves doesn't become an empty cluster.
+(umask 077 && mkdir -p s1/identity && touch s1/identity/restoring)
+fails 'unfinished rebuild' consul agent -server -init -node=s1 -data-dir=s1 -bind=127.0.0.1
 TMPDIR=/nonexistent init s1 1 -restore=store -at="$point" -keep-deleted-tokens
 grep -q 'admin.env gets a new one' s1.log
 start s2 3 -server -join-token="$(consul join-token create -server)"
