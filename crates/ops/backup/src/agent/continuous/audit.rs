@@ -111,7 +111,8 @@ impl<'a> Auditor<'a> {
     }
 
     fn report_gap(&self) {
-        let gap = "a snapshot or changes that were uploaded are missing from it".to_owned();
+        let gap = "a snapshot or changes that were uploaded are missing from it. A new snapshot repairs the latest point, \
+            and this alarm ends after ten minutes; find out what has removed them".to_owned();
         tracing::error!(
             "The continuous backup in {} has a gap: {gap}",
             self.place.store.describe()
