@@ -170,8 +170,8 @@ const COMMANDS: &[Command] = &[
     #[cfg(target_os = "linux")]
     Command {
         name: "drill",
-        operands: "[--rounds N] [--seed S] [--uploader-first] [--binary PATH]",
-        about: "under constant writes, kill all servers and the snapshot agents, delete their disks, and rebuild from an S3 server (default 20 rounds); requires rclone; --uploader-first: a standby has to take over before",
+        operands: "[--disasters N] [--seed S] [--binary PATH]",
+        about: "set up a production cluster with the manual's commands, and under constant writes lose all its servers and rebuild them from an S3 server (default 20 times); requires rclone and curl",
         run: in_drills,
     },
 ];

@@ -9,6 +9,8 @@
 #[cfg(target_os = "linux")]
 mod bench;
 #[cfg(target_os = "linux")]
+mod disasters;
+#[cfg(target_os = "linux")]
 mod rolling;
 #[cfg(target_os = "linux")]
 mod takeover;
@@ -19,7 +21,7 @@ fn main() -> std::process::ExitCode {
     #[cfg(target_os = "linux")]
     let drills: [(_, xtask::Run); _] = [
         ("bench", bench::bench),
-        ("drill", bench::history::drill::drill),
+        ("drill", disasters::drill),
         ("mixed-pool", takeover::pool::mixed_pool),
         ("rolling", rolling::rolling),
         ("soak", bench::soak::soak),

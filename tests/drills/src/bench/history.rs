@@ -1,7 +1,7 @@
 //! History: its cost for writes, the speed of its reads, and what a continuous backup loses and takes to rebuild.
 
 mod backup;
-pub(crate) mod drill;
+mod loss;
 
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use self::backup::Store;
-use self::drill::Disaster;
+use self::loss::Disaster;
 use super::Setup;
 use super::checkpoints::bytes_per_put;
 use super::cluster::{Cluster, KEYS, cost, get_json};
@@ -238,8 +238,8 @@ fn loss(setup: &Setup) -> Result<Vec<Measure>> {
     let mut rng = Rng::new(33);
     let mut worst = |disaster| {
         (0..3).try_fold(0.0, |worst, _| {
-            let outcome = drill::round(setup, &Store::local(setup)?, disaster, &mut rng)?;
-            anyhow::Ok(f64::max(worst, outcome.loss.as_secs_f64()))
+            let lost = loss::round(setup, &Store::local(setup)?, disaster, &mut rng)?;
+            anyhow::Ok(f64::max(worst, lost.as_secs_f64()))
         })
     };
     Ok(vec![

@@ -1,6 +1,6 @@
-//! An encrypted continuous backup, in a directory or on an S3 server, and the processes that write and read it.
+//! An encrypted continuous backup, in a directory, and the processes that write and read it.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -10,19 +10,14 @@ use tempfile::TempDir;
 
 use crate::bench::Setup;
 use crate::bench::cluster::get_json;
-use harness::{Process, free_ports};
+use harness::Process;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-
-/// The access key and the secret of the S3 server.
-const CREDENTIAL: &str = "drill";
 
 /// An empty store with its key.
 pub(super) struct Store {
     program: PathBuf,
     recipient: String,
-    /// The S3 server and its address; `None` for a directory.
-    server: Option<(Process, SocketAddr)>,
     folder: TempDir,
 }
 
@@ -35,24 +30,7 @@ impl Store {
         let key = String::from_utf8(key)?;
         let recipient = key.lines().find_map(|line| line.strip_prefix("# public key: "));
         let recipient = recipient.context("the public key in the output of keygen")?.to_owned();
-        Ok(Self { program: setup.program.clone(), recipient, server: None, folder })
-    }
-
-    /// Starts `rclone serve s3`, which serves each directory below its root as a bucket.
-    pub(super) fn s3(setup: &Setup) -> Result<Self> {
-        let store = Self::local(setup)?;
-        let address =
-            SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports::<1>(Ipv4Addr::LOCALHOST)[0]));
-        let mut rclone = harness::command("rclone");
-        rclone
-            .args(["serve", "s3", "--log-level=ERROR", &format!("--addr={address}")])
-            .arg(format!("--auth-key={CREDENTIAL},{CREDENTIAL}"))
-            .arg(store.folder.path().join("root"));
-        let server = Process::try_start(&mut rclone, store.folder.path().join("rclone.log"));
-        let server = server.context("rclone 1.65 or later is required")?;
-        let store = Self { server: Some((server, address)), ..store };
-        poll("the S3 server", || Ok(TcpStream::connect(address).ok()))?;
-        Ok(store)
+        Ok(Self { program: setup.program.clone(), recipient, folder })
     }
 
     fn directory(&self) -> String {
@@ -62,12 +40,6 @@ impl Store {
     fn command(&self, subcommand: &str) -> Command {
         let mut command = harness::command(&self.program);
         command.args(["snapshot", subcommand]).stdin(Stdio::null());
-        if let Some((_, address)) = &self.server {
-            command
-                .env("AWS_S3_ENDPOINT", format!("http://{address}"))
-                .env("AWS_REGION", "us-east-1");
-            command.env("AWS_ACCESS_KEY_ID", CREDENTIAL).env("AWS_SECRET_ACCESS_KEY", CREDENTIAL);
-        }
         command
     }
 
@@ -76,12 +48,7 @@ impl Store {
         let mut command = self.command("agent");
         command.args(["-continuous", "-log-level=warn", &format!("-http-addr={consul}")]);
         command.arg(format!("-encrypt-to={}", self.recipient));
-        match &self.server {
-            Some((_, address)) => command
-                .args(["-aws-s3-bucket=backups", "-aws-s3-region=us-east-1"])
-                .args(["-aws-s3-force-path-style", &format!("-aws-s3-endpoint=http://{address}")]),
-            None => command.arg(format!("-local-path={}", self.directory())),
-        };
+        command.arg(format!("-local-path={}", self.directory()));
         Process::try_start(&mut command, self.folder.path().join("snapshot-agent.log"))
     }
 
@@ -93,12 +60,7 @@ impl Store {
     fn read_with(&self, subcommand: &str, flags: &[String]) -> Command {
         let mut command = self.command(subcommand);
         command.arg(format!("-identity={}", self.folder.path().join("key").display())).args(flags);
-        let is_local = self.server.is_none();
-        command.arg(if is_local {
-            self.directory()
-        } else {
-            "s3://backups/consul-snapshot".into()
-        });
+        command.arg(self.directory());
         command
     }
 

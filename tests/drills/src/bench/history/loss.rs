@@ -1,5 +1,5 @@
-//! A disaster with real processes: under constant writes, all servers and the uploading agent are killed, their disks are
-//! deleted, and a new cluster is restored from the store.
+//! What the backup of snapshot agents loses: under constant writes, all servers and the uploading agent are killed, their
+//! disks are deleted, and a new cluster is restored from the store.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -14,8 +14,6 @@ use crate::bench::connection::succeed;
 use crate::bench::kv::load_keys;
 use crate::bench::process::Agent;
 use crate::bench::random::Rng;
-use xtask::arguments::Arguments;
-use xtask::build_for_host;
 
 /// The keys that the cluster has before the backup starts.
 const BASE_KEYS: u64 = 10_048;
@@ -32,57 +30,18 @@ pub(super) enum Disaster {
     UploaderFirst,
 }
 
-/// What a disaster has cost.
-pub(super) struct Outcome {
-    /// The time from the last restored write to the last acknowledged one.
-    pub(super) loss: Duration,
-    /// The time from the start of the new servers to their first write after the restore.
-    recovery: Duration,
-    written: usize,
-    restored: usize,
-}
-
-pub(crate) fn drill(mut arguments: Arguments) -> Result<()> {
-    let rounds = arguments.number("--rounds")?.unwrap_or(20);
-    let mut rng = Rng::new(arguments.number("--seed")?.unwrap_or(1));
-    let (disaster, loss_max) = if arguments.switch("--uploader-first") {
-        (Disaster::UploaderFirst, Duration::from_secs(10))
-    } else {
-        (Disaster::AtOnce, Duration::from_secs(3))
-    };
-    let binary = arguments.path("--binary")?;
-    arguments.expect_no_operands()?;
-    let setup = Setup::new(binary.map_or_else(build_for_host, Ok)?, false)?;
-    let (mut worst_loss, mut worst_recovery) = (Duration::ZERO, Duration::ZERO);
-    for number in 1..=rounds {
-        let Outcome { loss, recovery, written, restored } =
-            round(&setup, &Store::s3(&setup)?, disaster, &mut rng)
-                .with_context(|| format!("round {number}"))?;
-        println!(
-            "round {number}: {restored} of {written} writes restored, {loss:.2?} lost; serving again after {recovery:.2?}"
-        );
-        (worst_loss, worst_recovery) = (worst_loss.max(loss), worst_recovery.max(recovery));
-    }
-    println!(
-        "worst loss: {worst_loss:.2?}; longest time until the cluster serves again: {worst_recovery:.2?}"
-    );
-    ensure!(worst_loss <= loss_max, "the loss exceeds {loss_max:?}");
-    Ok(())
-}
-
+/// Returns the time from the last restored write to the last acknowledged one.
 pub(super) fn round(
     setup: &Setup,
     store: &Store,
     disaster: Disaster,
     rng: &mut Rng,
-) -> Result<Outcome> {
+) -> Result<Duration> {
     let acknowledged = write_until_lost(setup, store, disaster, rng)?;
-    let start = Instant::now();
     let cluster = Cluster::start_with(setup, json!({}))?;
     let address = cluster.address(true)?;
     store.restore(address)?;
     succeed(address, "PUT", "/v1/kv/rebuilt", b"")?;
-    let recovery = start.elapsed();
 
     let count = |prefix: &str| -> Result<Vec<serde_json::Value>> {
         let keys = get_json(address, &format!("/v1/kv/{prefix}?keys"))?;
@@ -95,8 +54,7 @@ pub(super) fn round(
     // The write whose response the disaster has cut off may be restored too.
     let restored = keys.len().min(acknowledged.len());
     let kept = restored.checked_sub(1).context("no write was restored")?;
-    let loss = acknowledged[acknowledged.len() - 1] - acknowledged[kept];
-    Ok(Outcome { loss, recovery, written: acknowledged.len(), restored })
+    Ok(acknowledged[acknowledged.len() - 1] - acknowledged[kept])
 }
 
 fn key(number: usize) -> String {

@@ -1,0 +1,217 @@
+//! The command `drill`: a cluster from the manual's commands loses all its servers again and again, under constant writes,
+//! and the manual's commands rebuild it from an S3 server.
+
+mod servers;
+mod site;
+mod writes;
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use harness::{Rng, namespace};
+use xtask::arguments::Arguments;
+use xtask::build_for_host;
+
+use self::servers::Servers;
+use self::site::{Machine, Site};
+use self::writes::{Ledger, Writer};
+use crate::bench::table::{self, Measure};
+
+/// When a disaster strikes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Moment {
+    /// Some seconds after a sync.
+    Steady,
+    /// As soon as a sync has returned.
+    Sync,
+    /// Just after a change of the leader.
+    Election,
+    /// After the first step of a rebuild, without waiting for its backup.
+    FirstServer,
+}
+
+/// The disasters take turns. Those at even numbers follow a rebuild closely.
+const MOMENTS: [Moment; 6] = [
+    Moment::Steady,
+    Moment::Election,
+    Moment::Election,
+    Moment::FirstServer,
+    Moment::Sync,
+    Moment::Sync,
+];
+
+/// The measured times, in seconds.
+#[derive(Default)]
+struct Times {
+    losses: Vec<(Moment, f64)>,
+    until_backed_up: Vec<f64>,
+    syncs: Vec<f64>,
+    uploads: Vec<f64>,
+    /// From the end of a rebuild to a disaster that follows it closely.
+    gaps: Vec<f64>,
+}
+
+struct Drill<'site> {
+    site: &'site Site,
+    rng: Rng,
+    web: Machine,
+    servers: Servers<'site>,
+    /// The lost servers that have yet to return.
+    lost: Vec<Servers<'site>>,
+    ledger: Ledger,
+    times: Times,
+}
+
+pub(crate) fn drill(mut arguments: Arguments) -> Result<()> {
+    let disasters = usize::try_from(arguments.number("--disasters")?.unwrap_or(20))?;
+    let rng = Rng::new(arguments.number("--seed")?.unwrap_or(1));
+    let binary = arguments.path("--binary")?;
+    arguments.expect_no_operands()?;
+    ensure!((1..=250).contains(&disasters), "--disasters must be from 1 to 250");
+    let program = binary.map_or_else(build_for_host, Ok)?;
+    ensure!(program.is_file(), "{} is not a file", program.display());
+    if !namespace::enter()? {
+        return Ok(());
+    }
+    let site = Site::start(&program)?;
+    let outcome = Servers::set_up(&site).and_then(|(servers, web)| {
+        let (lost, ledger, times) = Default::default();
+        Drill { site: &site, rng, web, servers, lost, ledger, times }.run(disasters)
+    });
+    let rows =
+        outcome.with_context(|| format!("the logs are in {}", site.keep().display()))?.rows();
+    println!("\n{disasters} disasters, and no write before a sync was lost:\n");
+    print!("{}", table::render(&rows, &[]));
+    let missed = rows.iter().filter(|row| !row.is_met()).count();
+    ensure!(missed == 0, "{missed} of {} targets missed", rows.len());
+    Ok(())
+}
+
+impl Drill<'_> {
+    fn run(mut self, disasters: usize) -> Result<Times> {
+        // When the servers began to serve, unless they are the first ones.
+        let mut serving = None;
+        for (number, moment) in (1..=disasters).zip(MOMENTS.into_iter().cycle()) {
+            let rebuilt = self.disaster(number, moment, serving);
+            serving = Some(rebuilt.with_context(|| format!("disaster {number}, {moment:?}"))?);
+        }
+        let last = serving.map_or(Ok(()), |since| self.finish_rebuild(since));
+        last.and_then(|()| self.let_old_servers_return()).context("after the last disaster")?;
+        Ok(self.times)
+    }
+
+    /// Takes the servers from the first step of their rebuild to that of the next one. Returns when that one serves.
+    fn disaster(
+        &mut self,
+        number: usize,
+        moment: Moment,
+        serving: Option<Instant>,
+    ) -> Result<Instant> {
+        let is_close = number.is_multiple_of(2);
+        let writers = [&self.web, self.servers.first()]
+            .map(|machine| Writer::start(machine, self.servers.token(), number));
+        if let Some(since) = serving.filter(|_| moment != Moment::FirstServer) {
+            self.finish_rebuild(since)?;
+        }
+        let rebuilt = Instant::now();
+        if !is_close {
+            self.let_old_servers_return()?;
+        }
+        let synced = self.approach(moment, is_close)?;
+        let struck = Instant::now();
+        self.servers.kill()?;
+        let writes = writers.map(Writer::finish).into_iter().collect::<Result<Vec<_>>>()?;
+        if is_close {
+            self.times.gaps.push((struck - rebuilt).as_secs_f64());
+        }
+
+        let start = Instant::now();
+        let successors = self.servers.rebuild_first(number)?;
+        let serving = Instant::now();
+        self.lost.push(std::mem::replace(&mut self.servers, successors));
+        let loss = self.ledger.settle(&writes, &self.servers.keys()?, synced, struck)?;
+        println!("disaster {number}, {moment:?}: {loss}; serving after {:.2?}", serving - start);
+        self.times.losses.push((moment, loss.age.as_secs_f64()));
+        Ok(serving)
+    }
+
+    fn finish_rebuild(&mut self, serving: Instant) -> Result<()> {
+        self.servers.wait_until_backed_up()?;
+        println!("   backed up again after {:.2?}", serving.elapsed());
+        self.times.until_backed_up.push(serving.elapsed().as_secs_f64());
+        self.servers.rebuild_others()
+    }
+
+    /// Waits for the client agent first, because what old servers accept from it would be given up.
+    fn let_old_servers_return(&mut self) -> Result<()> {
+        self.servers.wait_for_client(&self.web)?;
+        while let Some(old) = self.lost.pop() {
+            old.boot_until_fenced()?;
+        }
+        self.servers.wait_for_voters()?;
+        self.servers.wait_until_backed_up()?;
+        self.ledger.compare(&self.servers.keys()?).context("after old servers have returned")
+    }
+
+    /// Does what precedes a disaster. Returns when the last sync was called.
+    fn approach(&mut self, moment: Moment, is_close: bool) -> Result<Option<Instant>> {
+        if moment == Moment::FirstServer {
+            self.pause(500, 6000);
+            return Ok(None);
+        }
+        if moment != Moment::Election {
+            self.change_leader(is_close)?;
+            self.pause(500, 2000);
+        }
+        self.times.uploads.push(self.site.time_upload()?);
+        let called = Instant::now();
+        let took = self.servers.time_sync()?;
+        self.times.syncs.push(took);
+        if moment == Moment::Steady {
+            self.pause(3000, 7000);
+        } else if moment == Moment::Election {
+            self.pause(500, 2500);
+            self.change_leader(is_close)?;
+            self.pause(0, 4000);
+        }
+        Ok(Some(called))
+    }
+
+    /// An election after a crash may take longer than a close disaster can wait.
+    fn change_leader(&mut self, is_close: bool) -> Result<()> {
+        if is_close { self.servers.hand_over() } else { self.servers.crash_leader() }
+    }
+
+    fn pause(&mut self, least_ms: u64, most_ms: u64) {
+        sleep(Duration::from_millis(self.rng.between(least_ms, most_ms)));
+    }
+}
+
+impl Times {
+    fn rows(self) -> Vec<Measure> {
+        // A short drill lacks some moments.
+        let worst = |name: &str, times: &[f64], limit| {
+            let worst = times.iter().copied().fold(f64::NAN, f64::max);
+            Measure::at_most(format!("{name}, worst of {}", times.len()), "s", worst, limit)
+                .optional()
+        };
+        let loss = |name: &str, moments: &[Moment], limit| {
+            let losses = self.losses.iter().filter(|(moment, _)| moments.contains(moment));
+            worst(name, &Vec::from_iter(losses.map(|(_, age)| *age)), limit)
+        };
+        let upload = table::median(self.uploads) * 1e3;
+        let slowest_sync = self.syncs.iter().copied().fold(0.0, f64::max) * 1e3;
+        let sync = table::median(self.syncs) * 1e3;
+        vec![
+            loss("age of the oldest lost write", &[Moment::Steady, Moment::Sync], 3.0),
+            loss("the same just after an election", &[Moment::Election], 3.0),
+            loss("the same after the first step of a rebuild", &[Moment::FirstServer], 5.0),
+            worst("from serving again to being backed up again", &self.until_backed_up, 5.0),
+            Measure::at_most("snapshot sync, median", "ms", sync, upload + 100.0)
+                .with_ceiling(upload),
+            Measure::info("snapshot sync, slowest", "ms", slowest_sync),
+            worst("from a rebuild to each second disaster", &self.gaps, 10.0),
+        ]
+    }
+}

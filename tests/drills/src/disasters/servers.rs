@@ -1,0 +1,214 @@
+//! The three servers between two disasters, which the blocks `sh on=MACHINE` of the manual set up and rebuild.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use harness::{Signal, TIMEOUT, retry};
+use manual::Item;
+
+use super::site::{Machine, Site, request};
+use super::writes::PREFIX;
+
+const PRODUCTION: &str = include_str!("../../../../docs/guides/production.md");
+const RECOVER: &str = include_str!("../../../../docs/guides/recover.md");
+
+/// Returns the machine and the commands of each block.
+fn blocks(page: &str) -> impl Iterator<Item = (&str, &str)> {
+    manual::items(page).into_iter().filter_map(|item| match item {
+        Item::Block { info, code } => Some((info.strip_prefix("sh on=")?, code)),
+        Item::Line(_) => None,
+    })
+}
+
+pub(super) struct Servers<'site> {
+    site: &'site Site,
+    /// The number of disasters before them.
+    disasters: usize,
+    /// In the order in which the manual has named them, so `s1` is the first.
+    machines: Vec<Machine>,
+    /// The management token, which outlasts all disasters.
+    token: String,
+}
+
+impl<'site> Servers<'site> {
+    /// Follows "Run in production". Also returns the machine of the client agent.
+    pub(super) fn set_up(site: &'site Site) -> Result<(Self, Machine)> {
+        let mut servers = Self { site, disasters: 0, machines: Vec::new(), token: String::new() };
+        blocks(PRODUCTION).try_for_each(|block| servers.follow(block))?;
+        let web = servers.machines.pop_if(|machine| machine.spec.name == "web");
+        Ok((servers, web.context("the manual's last machine is not web")?))
+    }
+
+    /// Brings the key to a new machine, does the first step of the rebuild, and waits until that serves.
+    pub(super) fn rebuild_first(&self, disasters: usize) -> Result<Self> {
+        let (name, code) = blocks(RECOVER).next().context("the manual has no rebuild")?;
+        let mut first = self.site.machine(name, disasters)?;
+        std::fs::copy(self.first().home.join("recovery.key"), first.home.join("recovery.key"))?;
+        first.install(code)?;
+        first.wait_until_writable(&self.token)?;
+        Ok(Self { site: self.site, disasters, machines: vec![first], token: self.token.clone() })
+    }
+
+    /// Does the other steps of the rebuild.
+    pub(super) fn rebuild_others(&mut self) -> Result<()> {
+        self.read_token()?;
+        blocks(RECOVER).skip(1).try_for_each(|block| self.follow(block))
+    }
+
+    /// Runs a block once. Like an operator, it lets agents start and join before it goes on.
+    fn follow(&mut self, (name, code): (&str, &str)) -> Result<()> {
+        if self.machines.iter().all(|machine| machine.spec.name != name) {
+            self.machines.push(self.site.machine(name, self.disasters)?);
+        }
+        let at = self.machines.iter().position(|it| it.spec.name == name).context("a machine")?;
+        if code.starts_with("consul agent") {
+            self.machines[at].install(code)?;
+            return if at == 0 { self.read_token() } else { Ok(()) };
+        }
+        if self.machines.len() > 1 {
+            self.wait_for_voters()?;
+            self.machines
+                .iter()
+                .try_for_each(|machine| machine.wait_until_writable(&self.token))?;
+        }
+        self.machines[at].run(code).map(drop)
+    }
+
+    fn read_token(&mut self) -> Result<()> {
+        let file = self.first().data_dir().join("admin.env");
+        retry(TIMEOUT, "admin.env", || file.metadata())?;
+        let print = r#"(. /var/lib/consul/admin.env; printf %s "$CONSUL_HTTP_TOKEN")"#;
+        self.token = self.first().run(print)?;
+        Ok(())
+    }
+
+    pub(super) fn first(&self) -> &Machine {
+        &self.machines[0]
+    }
+
+    pub(super) fn token(&self) -> &str {
+        &self.token
+    }
+
+    /// Returns the keys that the writers have left.
+    pub(super) fn keys(&self) -> Result<BTreeSet<String>> {
+        // Unlike the prefix, the root is never empty.
+        let list = || request(&self.first().spec, &self.token, "GET", "/v1/kv/?keys&consistent");
+        let keys: Vec<String> = serde_json::from_value(retry(TIMEOUT, "the keys", list)?.json())?;
+        Ok(keys.into_iter().filter(|key| key.starts_with(PREFIX)).collect())
+    }
+
+    /// Waits until these servers vote, and no others.
+    pub(super) fn wait_for_voters(&self) -> Result<()> {
+        let servers = self.machines.iter().filter(|machine| machine.spec.name != "web");
+        let expected = BTreeSet::from_iter(servers.map(|it| it.spec.server().to_string()));
+        retry(TIMEOUT, "three voters", || {
+            let path = "/v1/operator/raft/configuration";
+            let peers = request(&self.first().spec, &self.token, "GET", path)?.json();
+            let voters = peers["Servers"].as_array().into_iter().flatten();
+            let voters = voters.filter(|it| it["Voter"] == true);
+            let found = voters.filter_map(|it| it["Address"].as_str().map(str::to_owned));
+            ensure!(BTreeSet::from_iter(found) == expected, "{peers}");
+            Ok(())
+        })
+    }
+
+    /// Waits until a client agent has moved to this generation. A write doesn't show that, since `s1` keeps its address.
+    pub(super) fn wait_for_client(&self, client: &Machine) -> Result<()> {
+        let info = format!("consul info -token={} | grep -w generation", self.token);
+        let own = self.first().run(&info)?;
+        retry(TIMEOUT, "the client agent uses these servers", || {
+            let used = client.run(&info)?;
+            ensure!(used == own, "it has {used}, and they have {own}");
+            Ok(())
+        })?;
+        client.wait_until_writable(&self.token)
+    }
+
+    pub(super) fn wait_until_backed_up(&self) -> Result<()> {
+        let status = format!("consul snapshot status -token={}", self.token);
+        retry(TIMEOUT, "a good verdict", || {
+            // Each try starts a process, which competes with the server.
+            self.first()
+                .run(&status)
+                .inspect_err(|_| std::thread::sleep(Duration::from_millis(100)))
+        })
+        .map(drop)
+    }
+
+    /// Runs `consul snapshot sync`, and returns its seconds.
+    pub(super) fn time_sync(&self) -> Result<f64> {
+        let timed = self.first().run("TIMEFORMAT=%R; { time consul snapshot sync; } 2>&1")?;
+        Ok(timed.lines().last().unwrap_or_default().parse()?)
+    }
+
+    /// Waits until a server other than `former` says that it leads, and returns its position.
+    fn leader(&self, former: Option<usize>) -> Result<usize> {
+        let leads = |at: &usize| {
+            let spec = &self.machines[*at].spec;
+            let leader = request(spec, &self.token, "GET", "/v1/status/leader");
+            leader.is_ok_and(|leader| leader.json() == spec.server().to_string())
+        };
+        let others = (0..self.machines.len()).filter(|at| Some(*at) != former);
+        retry(TIMEOUT, "a leader", || others.clone().find(leads).context("there is none"))
+    }
+
+    pub(super) fn hand_over(&self) -> Result<()> {
+        let former = self.leader(None)?;
+        self.first().run("consul operator raft transfer-leader")?;
+        self.leader(Some(former)).map(drop)
+    }
+
+    /// Kills the leader, and boots it again once it has a successor.
+    pub(super) fn crash_leader(&mut self) -> Result<()> {
+        let former = self.leader(None)?;
+        self.machines[former].agent = None;
+        let start = Instant::now();
+        self.leader(Some(former))?;
+        println!("   the leader was killed, and replaced after {:.2?}", start.elapsed());
+        self.machines[former].boot()?;
+        // Commands run on the first server.
+        self.first().wait_until_writable(&self.token)
+    }
+
+    /// Kills all at the same moment, so that none uploads after the others.
+    pub(super) fn kill(&mut self) -> Result<()> {
+        for machine in &mut self.machines {
+            let agent = machine.agent.as_mut().context("a server without an agent")?;
+            ensure!(agent.status().is_none(), "{} has stopped by itself", machine.spec.name);
+            agent.signal(Signal::KILL)?;
+        }
+        self.machines.iter_mut().for_each(|machine| machine.agent = None);
+        Ok(())
+    }
+
+    /// Boots the lost servers with their disks, except the first, whose address is taken. They must stop as fenced.
+    pub(super) fn boot_until_fenced(mut self) -> Result<()> {
+        let booted = self.machines[1..].iter_mut().map(Machine::boot);
+        for agent in booted.collect::<Result<Vec<_>>>()? {
+            let which = format!("an old server of cluster {}", self.disasters);
+            agent.wait(TIMEOUT).with_context(|| format!("{which} is not fenced"))?;
+            let log = agent.log();
+            ensure!(log.contains("raft/*.superseded"), "{which} has stopped unfenced:\n{log}");
+            println!("   {which} has returned, and was fenced");
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_has_the_machines_and_steps_that_the_drill_expects() {
+        let agents = |page| {
+            let agents = blocks(page).filter(|(_, code)| code.starts_with("consul agent"));
+            Vec::from_iter(agents.map(|(name, _)| name))
+        };
+        assert_eq!(agents(PRODUCTION), ["s1", "s2", "s3", "web"]);
+        assert_eq!(agents(RECOVER), ["s1", "s2", "s3"]);
+        assert!(blocks(RECOVER).next().unwrap().1.contains("-restore=/mnt/backups"));
+    }
+}

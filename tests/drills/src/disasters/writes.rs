@@ -1,0 +1,133 @@
+//! The constant writes, and the account of which ones a disaster has cost.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+
+use super::site::{Machine, request};
+
+/// The prefix of all written keys.
+pub(super) const PREFIX: &str = "drill/";
+
+/// The pause between two writes.
+const PAUSE: Duration = Duration::from_millis(40);
+
+/// The keys of one writer in their order, and when each was acknowledged.
+pub(super) type Acknowledged = Vec<(String, Instant)>;
+
+/// Writes one key after another through an agent, and repeats each until it is acknowledged.
+pub(super) struct Writer {
+    /// The writer stops when this is dropped.
+    running: Sender<()>,
+    thread: JoinHandle<Acknowledged>,
+}
+
+impl Writer {
+    pub(super) fn start(machine: &Machine, token: &str, disaster: usize) -> Self {
+        let (agent, token) = (machine.spec.clone(), token.to_owned());
+        let (running, stopped) = channel();
+        let thread = std::thread::spawn(move || {
+            let mut written = Vec::new();
+            while stopped.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
+                let key = format!("{PREFIX}{disaster}/{}/{}", agent.name, written.len());
+                if request(&agent, &token, "PUT", &format!("/v1/kv/{key}")).is_ok() {
+                    written.push((key, Instant::now()));
+                }
+            }
+            written
+        });
+        Self { running, thread }
+    }
+
+    pub(super) fn finish(self) -> Result<Acknowledged> {
+        drop(self.running);
+        self.thread.join().ok().context("a writer has panicked")
+    }
+}
+
+/// The acknowledged writes of all disasters so far. Others may or may not be restored.
+#[derive(Default)]
+pub(super) struct Ledger {
+    restored: BTreeSet<String>,
+    lost: BTreeSet<String>,
+}
+
+/// What one disaster has cost.
+#[derive(Debug, Default)]
+pub(super) struct Loss {
+    written: usize,
+    lost: usize,
+    /// The age of the oldest lost write when the disaster struck.
+    pub(super) age: Duration,
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {} writes lost, of the last {:.2?}", self.lost, self.written, self.age)
+    }
+}
+
+impl Ledger {
+    /// Enters the writes before a disaster, given the keys after it and the time at which the last sync was called.
+    pub(super) fn settle(
+        &mut self,
+        writers: &[Acknowledged],
+        found: &BTreeSet<String>,
+        synced: Option<Instant>,
+        struck: Instant,
+    ) -> Result<Loss> {
+        let mut loss = Loss::default();
+        for writes in writers {
+            let kept = writes.iter().take_while(|(key, _)| found.contains(key)).count();
+            let (restored, lost) = writes.split_at(kept);
+            if let Some((key, at)) = lost.first() {
+                ensure!(synced.is_none_or(|synced| synced < *at), "{key} is lost despite a sync");
+                let is_hole = lost.iter().any(|(key, _)| found.contains(key));
+                ensure!(!is_hole, "the restored writes have a hole at {key}");
+                loss.age = loss.age.max(struck.saturating_duration_since(*at));
+            }
+            loss.written += writes.len();
+            loss.lost += lost.len();
+            self.restored.extend(restored.iter().map(|(key, _)| key.clone()));
+            self.lost.extend(lost.iter().map(|(key, _)| key.clone()));
+        }
+        self.compare(found).map(|()| loss)
+    }
+
+    /// Checks that what was restored has stayed, and that nothing lost has come back.
+    pub(super) fn compare(&self, found: &BTreeSet<String>) -> Result<()> {
+        let gone = self.restored.difference(found).next();
+        ensure!(gone.is_none(), "{gone:?} was restored before, and is gone");
+        let back = self.lost.intersection(found).next();
+        ensure!(back.is_none(), "{back:?} was lost before, and is back");
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_last_writes_after_a_sync_may_be_lost() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let keys = |keys: &str| BTreeSet::from_iter(keys.chars().map(String::from));
+        let writes = [vec![("a".into(), at(1)), ("b".into(), at(3)), ("c".into(), at(4))]];
+        let settle = |ledger: &mut Ledger, found, synced| {
+            ledger.settle(&writes, &keys(found), Some(at(synced)), at(5))
+        };
+        settle(&mut Ledger::default(), "ab", 5).unwrap_err();
+        settle(&mut Ledger::default(), "ac", 2).unwrap_err();
+        let mut ledger = Ledger::default();
+        let loss = settle(&mut ledger, "a", 2).unwrap();
+        assert_eq!((loss.written, loss.lost, loss.age), (3, 2, Duration::from_secs(2)));
+        ledger.compare(&keys("az")).unwrap();
+        ledger.compare(&keys("")).unwrap_err();
+        ledger.compare(&keys("ab")).unwrap_err();
+    }
+}
