@@ -30,7 +30,9 @@ use rustls_pki_types::{ServerName, UnixTime};
 use crate::{Authorities, Certificate, ClientVerifier, ExpectedName, ServerVerifier, provider};
 
 pub use config::{Config, MinVersion, UnknownVersion};
-pub use handshake::{Acceptor, Connector, HANDSHAKE_TIMEOUT, HandshakeError, connect_unverified};
+pub use handshake::{
+    Accepted, Acceptor, Connector, HANDSHAKE_TIMEOUT, HandshakeError, connect_unverified,
+};
 pub use identity::PeerIdentity;
 pub use material::{FileProblem, TlsError, Warning, WarningKind};
 pub use stream::Stream;

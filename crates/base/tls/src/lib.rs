@@ -21,9 +21,9 @@ use rustls::crypto::CryptoProvider;
 pub use authorities::{Authorities, NoSystemAuthorities};
 pub use certificate::{Certificate, Purpose};
 pub use connections::{
-    Acceptor, Config, Connector, FileProblem, HANDSHAKE_TIMEOUT, HandshakeError, MinVersion,
-    PeerIdentity, Prepared, Stream, Tls, TlsError, UnknownVersion, Warning, WarningKind,
-    connect_unverified,
+    Accepted, Acceptor, Config, Connector, FileProblem, HANDSHAKE_TIMEOUT, HandshakeError,
+    MinVersion, PeerIdentity, Prepared, Stream, Tls, TlsError, UnknownVersion, Warning,
+    WarningKind, connect_unverified,
 };
 pub use rejection::{explain, io_reason, reason};
 pub use verifier::{ClientVerifier, ExpectedName, InsecureServerVerifier, ServerVerifier};

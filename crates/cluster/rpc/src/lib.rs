@@ -20,6 +20,7 @@ mod stream;
 
 mod pages;
 mod remote;
+mod revoked;
 mod subscriptions;
 
 mod envelope;
@@ -85,6 +86,7 @@ pub use protocol::{
     WriteOptions,
 };
 pub use remote::{RPC_HOLD_TIMEOUT, RemoteBackend};
+pub use revoked::GENERATION_REQUEST;
 pub use selection::{RowFilter, Selection, Selector};
 pub use server_list::ServerList;
 pub use stream::{Bodies, ByteSender, ByteStream, CheckedSender, StreamError, byte_stream};

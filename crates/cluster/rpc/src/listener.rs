@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use locks::Mutex;
-use tls::{PeerIdentity, Tls};
+use tls::{Accepted, PeerIdentity, Tls};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::runtime::Handle;
@@ -23,7 +23,11 @@ use crate::handover::{Admission, HashicorpConnection, HashicorpHandler, Hashicor
 use crate::inbound::{self, Shared};
 use crate::limits::{Budgets, ConnectionPermit, LimitReached, SourceLimits};
 use crate::preface::{ENROLLMENT, Protocol, TLS};
+use crate::revoked::{self, OnlyGeneration};
 use crate::{FeatureLevel, RpcHandler, enrollment, snapshots};
+
+/// The reason why a connection is rejected or ended after its handshake.
+const REVOKED: &str = "its certificate belongs to a revoked node";
 
 /// The limits of a [`Listener`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -341,14 +345,26 @@ impl ConnectionHandler {
             let tls = self.tls.as_ref().and_then(|tls| Some((tls, tls.acceptor()?)));
             let (tls, incoming) =
                 tls.ok_or("TLS is not available: this server has no certificate")?;
-            let (mut stream, identity) = incoming.accept(stream).await?;
+            let (mut stream, identity) = match incoming.accept_even_revoked(stream).await? {
+                Accepted::Valid(stream, identity) => (stream, identity),
+                Accepted::Revoked(stream, identity) => {
+                    let config = tls.config();
+                    if identity.is_server_of(&config.datacenter, &config.domain) {
+                        let stream = MaybeTlsStream::Tls(Box::new(stream));
+                        let told = Box::pin(self.tell_generation(stream, permit));
+                        // It is rejected, however that ends.
+                        let _ = timeout(revoked::LIFETIME, told).await;
+                    }
+                    return Err(REVOKED.into());
+                }
+            };
             let Some(first) = self.read_byte(&mut stream).await? else {
                 return Ok("no data received".to_owned());
             };
             let stream = MaybeTlsStream::Tls(Box::new(stream));
             return tokio::select! {
                 biased;
-                () = tls.revoked(&identity) => Err("its certificate belongs to a revoked node".into()),
+                () = tls.revoked(&identity) => Err(REVOKED.into()),
                 ended = self.run(stream, first, Some(&identity), permit, is_crowded) => ended,
             };
         }
@@ -356,6 +372,20 @@ impl ConnectionHandler {
             return Err("TLS is required by verify_incoming".into());
         }
         self.run(MaybeTlsStream::Plain(stream), first, None, permit, is_crowded).await
+    }
+
+    /// Serves a [revoked] server, if it asks for the connection of the log.
+    async fn tell_generation(
+        &self,
+        mut stream: MaybeTlsStream,
+        permit: &ConnectionPermit,
+    ) -> Option<String> {
+        let protocol = Protocol::from_byte(stream.read_u8().await.ok()?);
+        let protocol = protocol.filter(|it| *it == Protocol::Raft)?;
+        protocol.format(stream.read_u8().await.ok()?)?;
+        let handler = Arc::new(OnlyGeneration(Arc::clone(&self.rpc_handler)));
+        let (shared, budgets) = (Arc::clone(&self.shared), permit.budgets.clone());
+        Some(inbound::run(stream, permit.address, protocol, handler, shared, budgets, false).await)
     }
 
     async fn read_byte(

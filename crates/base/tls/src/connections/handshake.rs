@@ -81,6 +81,30 @@ impl Acceptor {
     where
         T: AsyncRead + AsyncWrite + Unpin,
     {
+        admit(&self.tls, self.handshake(stream).await?)
+    }
+
+    /// Like [`accept`](Self::accept), but also returns the stream of a client whose key is revoked.
+    ///
+    /// # Errors
+    /// If the handshake fails. The connection is closed in that case.
+    pub async fn accept_even_revoked<T>(&self, stream: T) -> Result<Accepted<T>, HandshakeError>
+    where
+        T: AsyncRead + AsyncWrite + Unpin,
+    {
+        let mut stream = Stream::new(self.handshake(stream).await?, self.tls.0.revoked.subscribe());
+        let identity = stream.peer();
+        Ok(if stream.check().is_ok() {
+            Accepted::Valid(stream, identity)
+        } else {
+            Accepted::Revoked(stream.without_check(), identity)
+        })
+    }
+
+    async fn handshake<T>(&self, stream: T) -> Result<TlsStream<T>, HandshakeError>
+    where
+        T: AsyncRead + AsyncWrite + Unpin,
+    {
         let (config, handshakes) = self.parts();
         let config = config.ok_or(HandshakeError::NotConfigured)?;
         let permit = handshakes.acquire();
@@ -92,7 +116,7 @@ impl Acceptor {
                 .map_err(|_| HandshakeError::TimedOut)?
                 .map_err(HandshakeError::Failed)?,
         };
-        admit(&self.tls, stream.into())
+        Ok(stream.into())
     }
 
     fn parts(&self) -> (Option<Arc<ServerConfig>>, &Arc<Handshakes>) {
@@ -105,6 +129,15 @@ impl Acceptor {
             Endpoint::Https => (current.https_server.clone(), &self.tls.0.https_handshakes),
         }
     }
+}
+
+/// A client that has completed its handshake.
+#[derive(Debug)]
+pub enum Accepted<T> {
+    /// Its stream ends when its key is revoked.
+    Valid(Stream<T>, PeerIdentity),
+    /// Its key is revoked, so nothing that it sends can be trusted.
+    Revoked(Stream<T>, PeerIdentity),
 }
 
 /// Opens TLS connections to servers. The caller limits their number.

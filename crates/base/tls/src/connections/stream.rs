@@ -60,6 +60,11 @@ impl<T> Stream<T> {
         stream
     }
 
+    /// Returns this stream, which then outlasts the revocation of its peer.
+    pub(super) fn without_check(self) -> Self {
+        Self { revocation: None, ..self }
+    }
+
     /// Returns the underlying stream and the state of TLS.
     pub fn get_ref(&self) -> (&T, &CommonState) {
         self.inner.get_ref()

@@ -16,7 +16,7 @@ use crate::leadership::LeaderTracker;
 use crate::local::LocalServer;
 
 /// The beginning of a request and of its response. A message of the log begins with its version, which is never 0.
-const PREFIX: &[u8] = b"\0generation";
+const PREFIX: &[u8] = rpc::GENERATION_REQUEST;
 
 /// The largest statement that is decoded. A real one has less than 5 KiB.
 const SIZE_MAX: usize = 32 << 10;

@@ -12,7 +12,8 @@ crash s1
 refused 'is running' s1 -server -init -restore=backup.age -identity=backup.key
 refused 'encrypted' s1 -server -init -restore=backup.age
 crash s2
-rm -r s1 s2
+mv s1 lost
+rm -r s2
 before=$CONSUL_HTTP_TOKEN
 
 # The new server has the name and the address of the second one.
@@ -21,8 +22,12 @@ init s2 2 -restore=backup.age -identity=backup.key
 eventually prints 1 at 4 consul kv get a
 eventually resolves 4 c1.node.consul
 consul kv put a 2
-start s3 3 -server -join-token="$(consul join-token create -server)"
+start s1 3 -server -join-token="$(consul join-token create -server)"
 eventually voters 2
+
+# That name has revoked the key of the lost server, which still learns of the rebuild when it returns.
+start lost 1 -server -node=s1
+eventually grep -q 'raft/\*.superseded' lost.log
 
 # The flag may stay in a unit.
 crash s2
