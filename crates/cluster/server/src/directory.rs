@@ -118,6 +118,11 @@ pub(crate) fn server_members(gossip: &Gossip) -> Arc<Vec<Member>> {
     without_rivals(gossip, all_server_members(gossip))
 }
 
+/// Like [`server_members`], with the members that have not shown a certificate.
+pub(crate) fn claimed_server_members(gossip: &Gossip) -> Arc<Vec<Member>> {
+    without_rivals(gossip, gossip.members_tagged(ROLE, SERVER))
+}
+
 /// Like [`server_members`], with HashiCorp's. The list stays the same allocation until one changes.
 pub(crate) fn all_server_members(gossip: &Gossip) -> Arc<Vec<Member>> {
     gossip.members_proven(ROLE, SERVER)
@@ -138,7 +143,7 @@ pub(crate) fn servers(gossip: &Gossip, datacenter: &str) -> Vec<ServerInfo> {
 
 /// Like [`servers`], with the members that have not shown a certificate.
 pub(crate) fn claimed_servers(gossip: &Gossip, datacenter: &str) -> Vec<ServerInfo> {
-    of_datacenter(&without_rivals(gossip, gossip.members_tagged(ROLE, SERVER)), datacenter)
+    of_datacenter(&claimed_server_members(gossip), datacenter)
 }
 
 fn of_datacenter(members: &[Member], datacenter: &str) -> Vec<ServerInfo> {

@@ -135,7 +135,8 @@ impl Duty<'_> {
     /// Returns the alive servers whose tag differs from this one's, and the one that has refused it. Usually there is none.
     fn strangers(&self, refused_by: Option<NodeId>) -> Vec<Peer> {
         let (local, own) = (self.local, self.local.generations.tag());
-        let members = directory::server_members(self.gossip);
+        // A server that has revoked this one gives it no proof. The connection of the log verifies its certificate too.
+        let members = directory::claimed_server_members(self.gossip);
         let is_stranger = |member: &&Member| {
             let Some(server) = ServerInfo::<&str>::parse(member) else { return false };
             let differs = member.tags.get(GenerationTag::NAME).is_some_and(|tag| *tag != own);
