@@ -32,6 +32,9 @@ test("markup stays text on pages, in file names and in commands", async (t) => {
   }
   assert.equal((await user.download("Download")).name, "_img_src_x_onerror_alert_1_echo_x_2F_");
   await user.click(user.tab("History"), "Revert…");
+  await user.sees("Left alone");
+  await staysText();
+  await user.click(user.page.getByLabel("Also write the keys of sessions"));
   await user.sees("Dry run");
   await staysText();
   await user.click("Cancel", "History", user.record("created key"), user.record("created node"));
