@@ -42,7 +42,7 @@ pub struct LockOptions {
     pub wait_time: Duration,
     /// The pause between attempts while a lock-delay is in force. Default: 5 s.
     pub retry_time: Duration,
-    /// How many consecutive server errors the monitor tolerates. Default: 0, the first one means that the lock is lost.
+    /// How many consecutive server errors and broken connections the monitor tolerates. Default: 0, the first one means that the lock is lost.
     pub monitor_retries: u32,
     /// The pause before the monitor retries. Default: 2 s.
     pub monitor_retry_time: Duration,

@@ -51,7 +51,7 @@ pub struct SemaphoreOptions {
     pub session: Option<Arc<Session>>,
     /// The wait time of one blocking query for a free slot. Default: 15 s.
     pub wait_time: Duration,
-    /// How many consecutive server errors the monitor tolerates. Default: 0, the first one means that the slot is lost.
+    /// How many consecutive server errors and broken connections the monitor tolerates. Default: 0, the first one means that the slot is lost.
     pub monitor_retries: u32,
     /// The pause before the monitor retries. Default: 2 s.
     pub monitor_retry_time: Duration,

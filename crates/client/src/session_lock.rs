@@ -346,7 +346,8 @@ impl MonitoredSession {
     }
 }
 
-/// How often a monitor retries after server errors or the end of its token, and how long it pauses before.
+/// How often a monitor retries after server errors, broken connections or the end of its token, and how long it pauses
+/// before. Retries never prolong a lock: it is lost when its session can no longer be relied on.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Retries {
     pub(crate) count: u32,
@@ -366,8 +367,10 @@ where
     F: Future<Output = Result<Option<u64>, Error>>,
 {
     let may_pass = |error: &Error| {
-        matches!(error, Error::Unexpected { code: 500.., .. })
-            || client.may_pass_with_new_token(error)
+        matches!(
+            error,
+            Error::Unexpected { code: 500.., .. } | Error::Request { .. } | Error::Body(_)
+        ) || client.may_pass_with_new_token(error)
     };
     let mut failures = 0;
     loop {

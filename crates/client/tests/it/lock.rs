@@ -193,7 +193,7 @@ async fn a_lock_that_cannot_be_monitored_is_lost() {
         (0, 1, Fault::Status(500)),
         (2, 3, Fault::Status(500)),
         (3, 1, Fault::Status(403)),
-        (3, 1, Fault::LostAnswer),
+        (2, 3, Fault::LostAnswer),
     ] {
         let held = acquire(&monitored(retries)).await.unwrap();
         waited += 1;
@@ -211,6 +211,28 @@ async fn a_lock_that_cannot_be_monitored_is_lost() {
     fail(3, Fault::Status(500));
     servers.wait_for_requests(reads, waited + 2).await;
     assert!(held.is_held());
+}
+
+#[tokio::test(start_paused = true)]
+async fn broken_connections_are_retried_until_the_session_ends() {
+    let servers = Servers::start();
+    let mut options = LockOptions::new(KEY);
+    options.monitor_retries = 1000;
+    let held = acquire(&Lock::new(&servers.direct_client(), options)).await.unwrap();
+    let (reads, waiting) =
+        ("GET /v1/kv/p/.lock?consistent=", "GET /v1/kv/p/.lock?consistent=&index=");
+    servers.wait_for_requests(waiting, 1).await;
+    servers.fail(reads, 2, Fault::LostAnswer);
+    servers.set("wake", "", 0, "");
+    servers.wait_for_requests(waiting, 2).await;
+    assert!(held.is_held());
+
+    servers.fail(reads, 1000, Fault::LostAnswer);
+    servers.fail("PUT /v1/session/renew", 1000, Fault::Status(500));
+    servers.set("wake", "again", 0, "");
+    let began = tokio::time::Instant::now();
+    assert_eq!(held.lost().await, Loss::Session(client::SessionEnd::Expired));
+    assert!(began.elapsed() < Duration::from_secs(15));
 }
 
 #[tokio::test(start_paused = true)]
