@@ -33,7 +33,7 @@ pub mod fuzzing {
     /// # Panics
     /// If an encoded message doesn't decode to the same question.
     pub fn read_message(bytes: &[u8]) {
-        message::decode_answers(bytes, 5);
+        message::decode_answers(bytes);
         let Decoded::Request(request) = message::decode(bytes) else {
             return;
         };

@@ -248,8 +248,8 @@ fn convert_name(name: &HickoryName) -> Option<Name> {
     Name::from_labels(name.iter(), None)
 }
 
-/// Decodes the A, AAAA and CNAME records among the answers of a recursor, at most `limit` of them.
-pub(crate) fn decode_answers(bytes: &[u8], limit: usize) -> Vec<Record> {
+/// Decodes the A, AAAA and CNAME records among the answers of a recursor.
+pub(crate) fn decode_answers(bytes: &[u8]) -> Vec<Record> {
     let questions = bytes.get(4..6).and_then(|count| count.first_chunk());
     if questions.is_none_or(|count| u16::from_be_bytes(*count) > QUESTIONS_MAX) {
         return Vec::new();
@@ -266,7 +266,7 @@ pub(crate) fn decode_answers(bytes: &[u8], limit: usize) -> Vec<Record> {
         };
         Some(Record { name: convert_name(&record.name)?, ttl: record.ttl, data })
     });
-    records.take(limit).collect()
+    records.collect()
 }
 
 /// A resource record of an answer.
@@ -332,6 +332,10 @@ impl RecordData {
             Self::A(_) | Self::Aaaa(_) | Self::Cname(_) => true,
             Self::Ptr(_) | Self::Ns(_) | Self::Txt(_) | Self::Srv { .. } | Self::Soa(_) => false,
         }
+    }
+
+    pub(crate) fn is_cname(&self) -> bool {
+        matches!(self, Self::Cname(_))
     }
 
     fn record_type(&self) -> RecordType {

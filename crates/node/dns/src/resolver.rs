@@ -43,8 +43,11 @@ const NAME_SERVERS_MAX: usize = 3;
 /// Further host names are returned without their addresses.
 const HOSTS_MAX: usize = 16;
 
-/// The largest number of records that are returned for one host name, as in the original.
-const HOST_RECORDS_MAX: usize = 5;
+/// The largest number of addresses that are returned for one host name, as in the original.
+const HOST_ADDRESSES_MAX: usize = 5;
+
+/// The largest number of aliases on the way from a host name to its addresses.
+const HOST_ALIASES_MAX: usize = 16;
 
 /// The types of questions that ask for a zone transfer: IXFR and AXFR.
 const ZONE_TRANSFERS: [RecordType; 2] = [RecordType::Other(251), RecordType::Other(252)];
@@ -517,7 +520,7 @@ impl Resolver {
                 udp_limit: Some(UdpLimit {
                     size: message::UDP_PAYLOAD_DEFAULT,
                     overhead: message::HEADER_SIZE + host_name.wire().len() + 4,
-                    answers: HOST_RECORDS_MAX,
+                    answers: HOST_ADDRESSES_MAX,
                     counts_compression: false,
                 }),
                 now: now(),
@@ -527,8 +530,7 @@ impl Resolver {
             let mut answers = self.resolve(query, lookup, limits).await.answers;
             // The domain itself also has SOA and NS records, and nodes have TXT records.
             answers.retain(|record| record.data.is_address_or_cname());
-            answers.truncate(HOST_RECORDS_MAX);
-            return answers;
+            return limit_chain(answers);
         }
         if self.recursors.is_empty() {
             return Vec::new();
@@ -561,7 +563,7 @@ impl Resolver {
             edns: None,
         };
         match self.recursors.forward(&request, &question, Transport::Udp).await {
-            Some(answer) => message::decode_answers(&answer, HOST_RECORDS_MAX),
+            Some(answer) => limit_chain(message::decode_answers(&answer)),
             None => Vec::new(),
         }
     }
@@ -571,6 +573,14 @@ impl Resolver {
         const STEP: u64 = 0xd134_2543_de82_ef95;
         self.seed.fetch_add(STEP, Ordering::Relaxed)
     }
+}
+
+/// Bounds the records of a host name. Aliases count apart, so that they don't take the place of addresses.
+fn limit_chain(mut records: Vec<Record>) -> Vec<Record> {
+    let (mut aliases, mut addresses) = (0..HOST_ALIASES_MAX, 0..HOST_ADDRESSES_MAX);
+    records
+        .retain(|it| if it.data.is_cname() { aliases.next() } else { addresses.next() }.is_some());
+    records
 }
 
 impl RecursionLimits {

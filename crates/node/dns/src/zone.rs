@@ -30,7 +30,7 @@ pub(crate) struct UdpLimit {
     pub(crate) size: usize,
     /// How many bytes of the message aren't records.
     pub(crate) overhead: usize,
-    /// The largest number of records in the answer section.
+    /// The largest number of records in the answer section, not counting aliases.
     pub(crate) answers: usize,
     /// Whether owner names count with their compressed size. In the original they don't.
     pub(crate) counts_compression: bool,

@@ -274,10 +274,13 @@ fn size<'a>(records: impl IntoIterator<Item = &'a Record>, is_compressed: bool) 
 
 /// Removes entries from the end until the rest fits, and returns whether any were removed.
 ///
-/// Additional records that several entries share count once.
+/// Aliases don't count towards `count_max`, and additional records that several entries share count once. The first
+/// entry behind the aliases stays whatever its size, since the response is useless without it. If it doesn't fit
+/// when it is encoded, the response is marked as truncated.
 fn trim(entries: &mut Vec<Entry>, count_max: usize, available: usize, is_compressed: bool) -> bool {
     let count = entries.len();
-    entries.truncate(count_max);
+    let aliases = entries.iter().take_while(|it| it.record.data.is_cname()).count();
+    entries.truncate(count_max.saturating_add(aliases));
     let mut used = 0;
     let mut fitting = 0;
     for (index, entry) in entries.iter().enumerate() {
@@ -285,7 +288,7 @@ fn trim(entries: &mut Vec<Entry>, count_max: usize, available: usize, is_compres
         if !entry.extra.is_empty() && !entries[..index].iter().any(|it| it.shares_extra(entry)) {
             used += size(&entry.extra, is_compressed);
         }
-        if used > available {
+        if used > available && index > aliases {
             break;
         }
         fitting = index + 1;

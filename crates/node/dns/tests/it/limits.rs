@@ -200,7 +200,24 @@ async fn every_question_has_a_seed_of_its_own() {
 }
 
 #[tokio::test]
-async fn cname_records_count_towards_the_answer_limit() {
+async fn aliases_do_not_take_the_place_of_the_address() {
+    for length in [3, 8] {
+        let catalog = Catalog::default();
+        catalog.node("alias0", "10.0.0.1");
+        for n in 1..=length {
+            catalog.node(&format!("alias{n}"), &format!("alias{}.node.consul", n - 1));
+        }
+        catalog.service(&format!("alias{length}"), "db", "", 5432);
+        let server = TestServer::new(&catalog, Config::default());
+        let (answer, _) = server.answer("db.service.consul A").await;
+        let kinds: Vec<RecordType> = answer.answers.iter().map(|it| it.record_type()).collect();
+        assert_eq!(kinds, [vec![RecordType::CNAME; length], vec![RecordType::A]].concat());
+        server.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn instances_with_host_names_give_one_chain() {
     let catalog = Catalog::default();
     catalog.node("foo", "10.0.0.1");
     for n in 0..4 {

@@ -328,6 +328,7 @@ async fn external_cname_targets_are_resolved() {
         alias.example.com. 60 A 192.0.2.2
         alias.example.com. 60 A 192.0.2.3
         alias.example.com. 60 A 192.0.2.4
+        alias.example.com. 60 A 192.0.2.5
 
         ? out.service.consul A
         noerror qr aa rd ra
