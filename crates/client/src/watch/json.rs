@@ -65,6 +65,15 @@ impl JsonWatch {
         Self { fields: if is_legacy { LaterFields::None } else { LaterFields::All }, ..self }
     }
 
+    /// Continues after the last event that `predecessor` has returned, if both watch the same events.
+    ///
+    /// Other watches are about a state, and begin with its current value.
+    pub fn continue_after(&mut self, predecessor: &mut Self) {
+        if matches!(self.plan.kind, Kind::Event(_)) && self.plan.has_subject_of(&predecessor.plan) {
+            self.progress.take_position(&mut predecessor.progress);
+        }
+    }
+
     /// Waits for a new value: first for the current one, then for each that differs from the last.
     ///
     /// A node, service or check whose indexes alone have changed doesn't differ. The future can be dropped without losing

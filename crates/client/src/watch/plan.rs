@@ -145,6 +145,12 @@ impl Plan {
         }
     }
 
+    /// Returns whether both plans observe the same thing, whatever their tokens are.
+    pub fn has_subject_of(&self, other: &Self) -> bool {
+        (&self.kind, &self.datacenter, &self.filter)
+            == (&other.kind, &other.datacenter, &other.filter)
+    }
+
     /// Returns the request that waits for a change after `index`, or for a service of the agent after `hash`.
     pub(super) fn request(&self, index: u64, hash: &str) -> Result<ApiRequest, Error> {
         let mut options = QueryOptions {

@@ -38,6 +38,11 @@ impl<V: PartialEq> Progress<V> {
         Self { index: 0, hash: String::new(), last: None, failures: 0, not_before: None }
     }
 
+    /// Takes over what `other` has seen, without its failures.
+    pub(super) fn take_position(&mut self, other: &mut Self) {
+        (self.index, self.last) = (other.index, other.last.take());
+    }
+
     /// Waits until the next query may be sent, and returns that time.
     pub(super) async fn ready(&mut self) -> Instant {
         if let Some(instant) = self.not_before {

@@ -145,6 +145,32 @@ fn a_reload_restarts_the_watches() {
 }
 
 #[test]
+fn a_reload_repeats_no_event() {
+    let dir = tempfile::tempdir().unwrap();
+    let handled = dir.path().join("handled");
+    let handler = format!("cat >> {}", handled.display());
+    let watch =
+        |token| json!([{"type": "event", "name": "deploy", "token": token, "handler": handler}]);
+    let configuration = configure(dir.path(), &watch("first"));
+    let agent = Agent::start_as(dir.path(), "one", &["-config-file", &configuration]);
+    wait_for_content(&handled, "[]\n", &agent);
+    let payloads = [("1", "MQ==", "first"), ("2", "Mg==", "second"), ("3", "Mw==", "second")];
+    for (payload, encoded, token) in payloads {
+        agent.request_ok("PUT", "/v1/event/fire/deploy", payload.as_bytes());
+        wait_for_content(&handled, encoded, &agent);
+        configure(dir.path(), &watch(token));
+        agent.request_ok("PUT", "/v1/agent/reload", b"");
+    }
+    let handled = std::fs::read_to_string(&handled).unwrap();
+    assert_eq!(
+        payloads.map(|(_, encoded, _)| handled.matches(encoded).count()),
+        [1; 3],
+        "{handled}"
+    );
+    assert_eq!(handled.lines().count(), 4, "{handled}");
+}
+
+#[test]
 fn handlers_neither_overlap_nor_outlive_the_agent() {
     let dir = tempfile::tempdir().unwrap();
     let pipe = dir.path().join("pipe");

@@ -4,7 +4,8 @@
 //! handled as for every request, and a manual query sees what a watch sees.
 //!
 //! A reload restarts all watches. A running handler may finish, and the new watch with the same
-//! definition waits for it before its first query. Shutdown kills running handlers.
+//! subject and handler waits for it, and continues after its last event.
+//! Shutdown kills running handlers.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -50,7 +51,8 @@ pub(super) struct Watches {
 }
 
 /// A lock that a watch holds while it runs, so that its successor after a reload waits for it.
-type RunLock = Arc<Mutex<()>>;
+/// The successor finds the watch in it.
+type RunLock = Arc<Mutex<Option<JsonWatch>>>;
 
 /// Invokes a watch's handler.
 enum Invoker {
@@ -104,7 +106,7 @@ impl Prepared {
 }
 
 impl Watches {
-    /// Replaces the running watches. Each new one first invokes its handler with the current value.
+    /// Replaces the running watches. Each new one first invokes its handler with the current value, or with new events.
     pub(super) fn start(&mut self, prepared: Prepared) {
         self.retire.send_replace(true);
         let mut previous = std::mem::take(&mut self.run_locks);
@@ -112,7 +114,9 @@ impl Watches {
         let (retire, retired) = watch::channel(false);
         self.retire = retire;
         for PreparedWatch { definition, watch, invoker } in prepared.0 {
-            let predecessor = previous.iter().position(|(old, _)| *old == definition);
+            let predecessor = previous.iter().position(|(old, _)| {
+                old.handler == definition.handler && old.plan.has_subject_of(&definition.plan)
+            });
             let run_lock =
                 predecessor.map_or_else(RunLock::default, |at| previous.swap_remove(at).1);
             self.run_locks.push((definition, Arc::clone(&run_lock)));
@@ -139,11 +143,15 @@ async fn run_watch(
     run_lock: RunLock,
     mut retired: watch::Receiver<bool>,
 ) {
-    let _guard = tokio::select! {
+    let mut running = tokio::select! {
         biased;
         _ = retired.wait_for(|retired| *retired) => return,
         run_lock = run_lock.lock() => run_lock,
     };
+    if let Some(predecessor) = running.as_mut() {
+        watch.continue_after(predecessor);
+    }
+    let watch = running.insert(watch);
     loop {
         let next = tokio::select! {
             biased;
