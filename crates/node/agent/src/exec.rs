@@ -362,12 +362,16 @@ impl Job {
                     // Reports the failure to the requester if possible. The program runs on, since
                     // killing it halfway could do harm.
                     let _ = self.write("exit", EXIT_NOT_RUN.to_string().as_bytes()).await;
-                    drain(group, output).await;
+                    process::discard(output);
+                    group.wait().await;
                     return None;
                 }
                 last_written = Instant::now();
             }
             if is_over {
+                if is_open {
+                    process::discard(output);
+                }
                 return exit.map(|(code, _)| code);
             }
         }
@@ -446,23 +450,6 @@ fn is_transient(error: &Error) -> bool {
         | Error::AclsDisabled
         | Error::Internal(_)
         | Error::Remote(_) => false,
-    }
-}
-
-/// Waits until the program ends, and drops its output.
-async fn drain(mut group: ProcessGroup, mut output: pipe::Receiver) {
-    let mut rest = [0; CHUNK_SIZE];
-    let mut is_open = true;
-    loop {
-        tokio::select! {
-            biased;
-            _ = group.wait() => return,
-            read = output.read(&mut rest), if is_open => match read {
-                Ok(0) | Err(_) => is_open = false,
-                // Leaves the thread to other tasks while the program writes constantly.
-                Ok(_) => sleep(Duration::from_millis(1)).await,
-            },
-        }
     }
 }
 

@@ -20,11 +20,14 @@ use tokio::time::{Instant, sleep};
 
 use crate::checks::Tail;
 
-/// How long output is still read after a program has exited, if other processes hold the pipe open.
+/// How long output is still kept after a program has exited, if other processes hold the pipe open.
 pub const LINGER: Duration = Duration::from_secs(1);
 
 /// The number of bytes after which reading pauses, to leave the thread to other tasks.
 const YIELD_AFTER: u64 = 1 << 20;
+
+/// The largest number of pipes that are kept open for background processes. Each takes a descriptor.
+const DISCARDED_MAX: usize = 128;
 
 /// The size of the read buffer.
 const READ_SIZE: usize = 8 << 10;
@@ -33,6 +36,8 @@ thread_local! {
     /// Lets an event loop start one program at a time. A child holds copies of all descriptors until its `exec`, so a
     /// concurrent start of a script that was just written could fail with `ETXTBSY`.
     static START_PERMIT: Arc<Semaphore> = Arc::new(Semaphore::new(1));
+
+    static DISCARD_PERMITS: Arc<Semaphore> = Arc::new(Semaphore::new(DISCARDED_MAX));
 }
 
 /// How a program ended.
@@ -120,6 +125,27 @@ fn spawn(mut command: Command) -> io::Result<(ProcessGroup, pipe::Receiver)> {
     Ok((group, output))
 }
 
+/// Reads and drops the output of the processes that a program has left, until they close it. If we closed it, their
+/// next write would end them with SIGPIPE.
+pub(crate) fn discard(mut output: pipe::Receiver) {
+    let Ok(permit) = DISCARD_PERMITS.with(Arc::clone).try_acquire_owned() else {
+        tracing::warn!(
+            target: "agent",
+            "{DISCARDED_MAX} background processes of scripts still write to this agent, so the output of another one \
+             is closed, which may end it; redirect their output, as in `program >/dev/null 2>&1 &`"
+        );
+        return;
+    };
+    tokio::spawn(async move {
+        let mut buffer = vec![0; READ_SIZE];
+        while output.read(&mut buffer).await.is_ok_and(|size| size > 0) {
+            // Leaves the thread to other tasks while a process writes constantly.
+            sleep(Duration::from_millis(1)).await;
+        }
+        drop(permit);
+    });
+}
+
 /// A program and the children that stayed in its process group. Dropping it kills them unless the
 /// program has exited by itself.
 #[derive(Debug)]
@@ -133,7 +159,7 @@ impl ProcessGroup {
     }
 
     /// Waits until the program exits, and returns the last `output_max` bytes of its output. Kills
-    /// the group if `kill_after` completes first. Reading ends at most [`LINGER`] later.
+    /// the group if `kill_after` completes first. Output that comes more than [`LINGER`] later is dropped.
     pub async fn capture(
         mut self,
         mut output: pipe::Receiver,
@@ -171,6 +197,9 @@ impl ProcessGroup {
                     }
                 },
             }
+        }
+        if output_open {
+            discard(output);
         }
         (exit.unwrap_or(Exit::Killed), tail.into_text())
     }

@@ -134,6 +134,26 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_background_process_outlives_its_late_output() {
+        let dir = tempfile::tempdir().unwrap();
+        let (go, alive) = (dir.path().join("go"), dir.path().join("alive"));
+        // More than a pipe holds, so that it must be read.
+        let line = format!(
+            "(for i in $(seq 600); do [ -e {} ] || sleep 0.1; done; head -c 200000 /dev/zero && touch {}) &",
+            go.display(),
+            alive.display()
+        );
+        assert_eq!(run(&line, "").await, (String::new(), None));
+        std::fs::write(&go, "").unwrap();
+        let written = async {
+            while !alive.exists() {
+                tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(std::time::Duration::from_secs(30), written).await.unwrap();
+    }
+
+    #[tokio::test]
     async fn cancellation_kills_the_process_group() {
         let dir = tempfile::tempdir().unwrap();
         let fifo = dir.path().join("fifo");
