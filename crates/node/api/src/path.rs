@@ -41,6 +41,13 @@ pub(crate) fn clean_path(path: &[u8]) -> Option<Vec<u8>> {
     Some(out)
 }
 
+/// Whether a path, as it was sent, means what it says although its decoded form isn't clean: escaped slashes
+/// belong to a name, and so do the two slashes of a URL in it, which Go's client doesn't escape.
+pub(crate) fn is_literal(sent: &[u8]) -> bool {
+    let sent = String::from_utf8_lossy(sent).to_lowercase().replace("%2e", ".");
+    clean_path(sent.replace(":///", ":").replace("://", ":").as_bytes()).is_none()
+}
+
 /// A redirect to this path with the query string of the request.
 pub(crate) fn redirect(request: &Request, path: &[u8]) -> Response {
     let mut location = String::new();
@@ -80,6 +87,22 @@ pub(crate) fn redirect(request: &Request, path: &[u8]) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_keep_their_slashes() {
+        for (id, expected) in [
+            ("probe_https://shop.example/a", true),
+            ("probe_file:///run/a", true),
+            ("%2Fapp%2F%2Fweb", true),
+            ("a%2F..%2Fb", true),
+            ("/web", false),
+            ("%2E%2e/web", false),
+            ("a/../web", false),
+        ] {
+            let path = format!("/v1/agent/service/deregister/{id}");
+            assert_eq!(is_literal(path.as_bytes()), expected, "{id}");
+        }
+    }
 
     #[test]
     fn cleans_paths() {

@@ -15,7 +15,7 @@ use crate::call::query_string::QueryString;
 use crate::call::{Call, ResponseFuture, blocking, unsupported};
 use crate::config::Config;
 use crate::endpoints::{history, ui};
-use crate::path::{clean_path, redirect};
+use crate::path::{clean_path, is_literal, redirect};
 use crate::percent::{self, Part};
 use crate::state::Api;
 
@@ -100,6 +100,7 @@ impl Router {
         };
         if ![KV_PREFIX, history::KV_PREFIX].iter().any(|it| path.starts_with(it.as_bytes()))
             && let Some(clean) = clean_path(&path)
+            && !is_literal(request.path())
         {
             return redirect(&request, &clean).into();
         }
