@@ -32,6 +32,7 @@ fn watched_name(request: &ReadRequest) -> &[u8] {
         ReadRequest::KvGet(it) => &it.key,
         ReadRequest::KvList(it) => &it.prefix,
         ReadRequest::KvKeys(it) => &it.prefix,
+        ReadRequest::KvListPage(it) => &it.prefix,
         ReadRequest::HealthService(it) => &it.service,
         ReadRequest::HealthChecks(it) => &it.service,
         ReadRequest::CatalogService(it) => &it.service,

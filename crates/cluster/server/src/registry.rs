@@ -13,6 +13,7 @@ pub(crate) fn read(
         ReadRequest::KvGet(request) => read_for(request, view, cx),
         ReadRequest::KvList(request) => read_for(request, view, cx),
         ReadRequest::KvKeys(request) => read_for(request, view, cx),
+        ReadRequest::KvListPage(request) => read_for(request, view, cx),
         ReadRequest::KvChanges(request) => read_for(request, view, cx),
         ReadRequest::TxnRead(request) => read_for(request, view, cx),
         ReadRequest::CatalogTxnRead(request) => read_for(request, view, cx),

@@ -8,6 +8,7 @@ use crate::history::{
     Changes, Export, HistoryChanges, HistoryExport, HistoryKeyCount, HistoryKv, HistoryStatus,
     KeyCount, Refusal, Status,
 };
+use crate::kv::page::{KvListPage, KvListed};
 use crate::pages::{ListPage, Page};
 use crate::subscription::{ListChanges, ListOutcome};
 use crate::{
@@ -99,6 +100,7 @@ read_requests! {
     KvGet => Option<KvEntry>, token Exists;
     KvList => Vec<KvEntry>, token Exists;
     KvKeys => Vec<Text>, token Exists;
+    KvListPage => KvListed, token Exists;
     TxnRead => TxnOutcome, token Exists;
     CatalogTxnRead => CatalogTxnOutcome, token Exists;
     CatalogNodes => Vec<Arc<Node>>, token ExistsIfVersion8;

@@ -91,6 +91,10 @@ pub(crate) fn list_of_read(response: &mut ReadResponse) -> Option<&mut dyn List>
     match response {
         R::KvList(entries) => Some(entries),
         R::KvKeys(keys) => Some(keys),
+        R::KvListPage(page) => match &mut page.rows {
+            model::KvRows::Entries(entries) => Some(entries),
+            model::KvRows::Keys(keys) => Some(keys),
+        },
         R::ServiceSummaries(summary) => Some(&mut summary.rows),
         R::NodeSummaries(summary) => Some(&mut summary.rows),
         R::FailingChecks(summary) => Some(&mut summary.rows),

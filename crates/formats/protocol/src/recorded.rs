@@ -374,6 +374,8 @@ fn read_requests() -> Vec<ReadRequest> {
         KvGet { key: "a".into() }.into(),
         KvList { prefix: "a/".into() }.into(),
         KvKeys { prefix: "a/".into(), separator: "/".into() }.into(),
+        KvListPage { prefix: "a/".into(), form: KvRowForm::Entries, after: "a/b".into(), size: 9 }
+            .into(),
         CatalogTxnRead { ops: vec![TxnOp::Kv(op(KvVerb::Get))] }.into(),
         TxnRead { ops: vec![op(KvVerb::Get)] }.into(),
         CatalogNodes.into(),
@@ -473,6 +475,10 @@ pub(crate) fn answers() -> Vec<ReadResponse> {
         ReadResponse::CatalogUsage(Usage { nodes: 1, services: 2, instances: 4, servers: 3 }),
         ReadResponse::KvList(vec![entry()]),
         ReadResponse::KvKeys(vec!["a/b".into()]),
+        ReadResponse::KvListPage(KvListed {
+            rows: KvRows::Keys(vec!["a/b".into()]),
+            next: Some("a/b".into()),
+        }),
         ReadResponse::TxnRead(outcome()),
         ReadResponse::CatalogTxnRead(catalog::outcome()),
         ReadResponse::CatalogNodes(vec![Arc::new(node())]),
@@ -864,6 +870,12 @@ fn parts() -> Vec<Messages> {
         encoded(
             each_variant!(CommandResponse { Nothing, Applied, Acl, Id, Txn, CatalogTxn, Reverted } of replies),
         ),
+        encoded(
+            each_variant!(KvRowForm { Entries, Keys } of [KvRowForm::Entries, KvRowForm::Keys(text())]),
+        ),
+        encoded(
+            each_variant!(KvRows { Entries, Keys } of [KvRows::Entries(Vec::new()), KvRows::Keys(vec![text()])]),
+        ),
         encoded(each_variant!(DeregisterTarget { Node, Service, Check } of ends)),
         encoded(each_variant!(KeyringVerb { List, Install, Use, Remove } of keyring)),
         encoded(each_variant!(Grant { Disabled, Unknown, Everything, Rules, PartlyEnforced } of grants))
@@ -907,7 +919,7 @@ fn messages_match_their_recordings() {
             AclReplicate, Acl, AutopilotSet, LimitsSet, KeepUnchanged, History, Trust, BackupSet,
         } of commands().into_iter().chain([identity::command(), backup::command()]))),
         encoded(each_variant!(ReadRequest {
-            KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
+            KvGet, KvList, KvKeys, KvListPage, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,
             SessionList, SessionNode, AclInfo, AclList, QueryGet, QueryList, QueryExecute,
             TokenGet, TokenSelf, TokenList, PolicyGet, PolicyList, RoleGet, RoleList, AclObjects,
@@ -919,7 +931,7 @@ fn messages_match_their_recordings() {
             AuthMethodGet, AuthMethodList, BindingRuleGet, BindingRuleList, TokenLinks,
         } of acl::requests(read_requests()).into_iter().chain(history::requests()).chain([subscription::request(), pages::request()]).chain(identity::requests()))),
         encoded(each_variant!(ReadResponse {
-            KvGet, KvList, KvKeys, TxnRead, CatalogNodes, CatalogServices, CatalogService,
+            KvGet, KvList, KvKeys, KvListPage, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,
             SessionList, SessionNode, AclInfo, AclList, QueryGet, QueryList, QueryExecute,
             TokenGet, TokenSelf, TokenList, PolicyGet, PolicyList, RoleGet, RoleList, AclObjects,

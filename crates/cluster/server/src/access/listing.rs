@@ -22,6 +22,7 @@ pub(crate) fn authorize_read(
     let checked = match request {
         ReadRequest::KvList(read) => require(&view.resolve_prefix(&read.prefix, permissions)),
         ReadRequest::KvKeys(read) => require(&view.resolve_prefix(&read.prefix, permissions)),
+        ReadRequest::KvListPage(read) => require(&view.resolve_prefix(&read.prefix, permissions)),
         ReadRequest::KeySummaries(read) => require(&read.prefix),
         ReadRequest::KvChanges(read) => require(&read.source.prefix),
         ReadRequest::TxnRead(read) => require_trees(read.ops.iter(), permissions),

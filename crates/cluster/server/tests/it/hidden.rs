@@ -82,6 +82,21 @@ async fn a_folder_is_listed_if_it_leads_to_a_readable_key() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn hidden_keys_neither_fill_a_page_nor_announce_another() {
+    let server = start().await;
+    server.write("root", set("zoo", "1")).await.unwrap();
+    for form in [KvRowForm::Entries, KvRowForm::Keys("".into())] {
+        let request = KvListPage { prefix: "".into(), form, after: "".into(), size: 1 };
+        let (page, _, is_filtered, _) = observe(&server, "team", request, 0).await;
+        let names = match page.rows {
+            KvRows::Entries(rows) => Vec::from_iter(rows.iter().map(|it| Text::from(it.key()))),
+            KvRows::Keys(keys) => keys,
+        };
+        assert_eq!((names, page.next, is_filtered), (vec![Text::from("team/web/a")], None, true));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_narrow_token_wakes_for_its_own_keys_and_its_index_never_goes_back() {
     let server = start().await;
     let list = || KvList { prefix: "team/".into() };

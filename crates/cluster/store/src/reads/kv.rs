@@ -2,6 +2,8 @@
 //!
 //! Keys that the caller may not read have no part in a response, neither in its folders nor in its indexes.
 
+mod page;
+
 use std::borrow::Cow;
 
 use model::{Access, Index, KvEntry, KvGet, KvKeys, KvList, Permissions, Resource, Text};
@@ -110,7 +112,26 @@ pub(super) fn truncate_at_separator<'a>(
 pub(super) fn response_for_prefix<A>(
     view: &View,
     cx: ReadContext<'_>,
+    names: (&Text, &Text),
+    newest: Option<Index>,
+    response: A,
+) -> IndexedResponse<A> {
+    response_for_span(view, cx, names, Span { from: &[], upto: None }, newest, response)
+}
+
+/// The range of keys on which a response depends, with both ends.
+#[derive(Clone, Copy)]
+struct Span<'a> {
+    from: &'a [u8],
+    upto: Option<&'a [u8]>,
+}
+
+/// Like [`response_for_prefix`], for the keys with the prefix that are within a span.
+fn response_for_span<A>(
+    view: &View,
+    cx: ReadContext<'_>,
     (path, prefix): (&Text, &Text),
+    span: Span<'_>,
     newest: Option<Index>,
     response: A,
 ) -> IndexedResponse<A> {
@@ -125,7 +146,10 @@ pub(super) fn response_for_prefix<A>(
         return IndexedResponse::new(view, response, index, index);
     }
     let deleted = |prefix: &Text| {
-        let rows = view.state().tombstones.with_prefix(prefix);
+        let rows = view.state().tombstones.starting_at(span.from.max(&prefix[..]));
+        let rows = rows.take_while(|(key, _)| {
+            key.starts_with(prefix) && span.upto.is_none_or(|upto| &key[..] <= upto)
+        });
         let rows = readable(rows, |(key, _)| key, prefix, &permissions, cx.budget);
         rows.map(|(_, index)| index).max()
     };

@@ -46,14 +46,6 @@ impl Tombstones {
         self.rows.from(key).map(|(key, index)| (key, *index))
     }
 
-    /// Returns the tombstones of the keys with this prefix, sorted by key.
-    pub(crate) fn with_prefix<'a>(
-        &'a self,
-        prefix: &'a [u8],
-    ) -> impl Iterator<Item = (&'a Text, Index)> {
-        self.starting_at(prefix).take_while(move |(key, _)| key.starts_with(prefix))
-    }
-
     /// Removes the tombstones up to this index. Returns the newest removed index; 0 if there was none.
     ///
     /// This visits all tombstones. Reaping is rare, and an index by age would double the cost of every deletion.

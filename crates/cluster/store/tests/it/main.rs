@@ -10,6 +10,7 @@ mod checkpoint;
 mod decode;
 mod history;
 mod import;
+mod kv_pages;
 mod kv_replication;
 mod lookup;
 mod model;

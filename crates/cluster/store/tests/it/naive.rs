@@ -710,6 +710,7 @@ impl Naive {
             ReadRequest::TxnRead(_)
             | ReadRequest::CatalogTxnRead(_)
             | ReadRequest::KvChanges(_)
+            | ReadRequest::KvListPage(_)
             | ReadRequest::TokenGet(_)
             | ReadRequest::TokenSelf(_)
             | ReadRequest::TokenList(_)

@@ -189,6 +189,7 @@ impl ReadRequest {
             | Self::KvGet(_)
             | Self::KvList(_)
             | Self::KvKeys(_)
+            | Self::KvListPage(_)
             | Self::CatalogNodes(_)
             | Self::CatalogServices(_)
             | Self::CatalogService(_)

@@ -81,6 +81,7 @@ impl ReadResponse {
             // For keys the rules decide, not the rows. Otherwise a caller could spell out hidden names prefix by prefix.
             (ReadRequest::KvList(list), _) => hides_below(Resource::Key, &list.prefix),
             (ReadRequest::KvKeys(list), _) => hides_below(Resource::Key, &list.prefix),
+            (ReadRequest::KvListPage(list), _) => hides_below(Resource::Key, &list.prefix),
             (ReadRequest::TxnRead(txn), _) => txn.ops.iter().any(hides_keys),
             (ReadRequest::CatalogTxnRead(txn), _) => txn.ops.iter().any(|op| match op {
                 TxnOp::Kv(op) => hides_keys(op),

@@ -1,5 +1,7 @@
 //! `/v1/kv/`: keys and values.
 
+mod page;
+
 use std::future::ready;
 
 use http_server::{Body, Response, StatusCode};
@@ -20,13 +22,13 @@ pub(crate) const MISSING_KEY: &str = "Missing key name";
 /// Returns an entry, with `?recurse` all entries with a prefix, or with `?keys` their keys.
 pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
+    if page::is_requested(&call) {
+        return page::get(&call, options);
+    }
     let pretty = call.pretty();
     let key = Text::from(call.path_param);
     if call.query.has("keys") {
-        // The original has this misspelled parameter, and clients use it.
-        let separator = call.query.get("separator");
-        let separator = separator.or_else(|| call.query.get("seperator")).unwrap_or_default();
-        let request = KvKeys { prefix: key, separator: Text::from(separator) };
+        let request = KvKeys { prefix: key, separator: separator(&call) };
         let everything = request.prefix.is_empty();
         let show = move |keys| ready(Ok(list_or_not_found(keys, everything, pretty)));
         let read = call.list_read(&options).respond((request, options), cluster_error, show);
@@ -53,6 +55,12 @@ pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
             Some(entry) => with_meta(json(&[entry], pretty), &meta),
         })
     }))
+}
+
+fn separator(call: &Call<'_>) -> Text {
+    // The original has this misspelled parameter, and clients use it.
+    let separator = call.query.get("separator");
+    Text::from(separator.or_else(|| call.query.get("seperator")).unwrap_or_default())
 }
 
 fn list_or_not_found<T: Encode + Send + 'static>(

@@ -90,6 +90,17 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         "key" => ReadResponse::KvGet(key(rest)),
         "entries" => ReadResponse::KvList(rest.split_whitespace().filter_map(key).collect()),
         "keys" => ReadResponse::KvKeys(rest.split_whitespace().map(Text::from).collect()),
+        "entry-page" | "key-page" => {
+            let (names, next) =
+                rest.split_once(" next ").map_or((rest, None), |(names, next)| (names, Some(next)));
+            let names = names.split_whitespace();
+            let rows = if word == "key-page" {
+                model::KvRows::Keys(names.map(Text::from).collect())
+            } else {
+                model::KvRows::Entries(names.filter_map(key).collect())
+            };
+            ReadResponse::KvListPage(model::KvListed { rows, next: next.map(Text::from) })
+        }
         "summary" => testkit::summary::sample(rest),
         "catalog-txn" => ReadResponse::CatalogTxnRead(catalog_txn_outcome()),
         "txn" => ReadResponse::TxnRead(txn_outcome(rest)),

@@ -36,6 +36,7 @@ pub(super) async fn read(
             |options| KeyListRequest { prefix: it.prefix, separator: it.separator, options },
             |it: Keys| (ReadResponse::KvKeys(it.keys.unwrap_or_default()), it.meta),
         ),
+        Q::KvListPage(_) => return Err(server.unsupported("pages of keys")),
         Q::TxnRead(it) => {
             let ops = it.ops.into_iter().map(|op| Op::from(&TxnOp::Kv(op))).collect();
             read.call(

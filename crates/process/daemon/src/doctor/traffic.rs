@@ -19,7 +19,7 @@ const TOP: usize = 3;
 /// Returns what the name of a watch refers to. Other names, such as ids of tokens and sessions, are never shown.
 fn resource(kind: &str) -> Option<Resource> {
     match kind {
-        "/v1/kv/" | "KvGet" | "KvList" | "KvKeys" => Some(Resource::Key),
+        "/v1/kv/" | "KvGet" | "KvList" | "KvKeys" | "KvListPage" => Some(Resource::Key),
         "/v1/health/service/"
         | "/v1/health/checks/"
         | "/v1/catalog/service/"
