@@ -48,6 +48,7 @@ mod operator_recover;
 mod operator_usage;
 mod outcome;
 mod output;
+mod progress;
 mod reload;
 mod remote_session;
 mod rtt;

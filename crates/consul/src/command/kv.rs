@@ -14,6 +14,7 @@ use serde::Serialize;
 use self::reader::Reader;
 use super::http::{self, with_client};
 use super::outcome::{Failure, Status};
+use super::progress::Progress;
 use super::{cause, history, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
@@ -424,6 +425,7 @@ pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
         let client = client.clone().with_retry_timeout(std::time::Duration::from_secs(600));
         let mut rest = &puts[..];
         let mut count = 0;
+        let mut progress = Progress::of_keys("Importing", puts.len(), console);
         while !rest.is_empty() {
             let (batch, after) = rest.split_at(batch_len(rest));
             rest = after;
@@ -454,7 +456,8 @@ pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
                 }
                 count += 1;
                 let line = format!("Imported: {}", console.escape(key));
-                console.println(line);
+                progress.println(console, &line);
+                progress.advance(1);
             }
         }
         Ok(())

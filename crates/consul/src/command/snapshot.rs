@@ -10,7 +10,6 @@ mod download;
 mod inspect;
 mod list;
 pub(super) mod point;
-mod progress;
 mod rebuild;
 mod redact;
 mod rehearse;

@@ -11,12 +11,12 @@ use client::{Client, QueryOptions};
 use model::RestorePart;
 use serde_json::json;
 
-use super::progress::Progress;
 use super::source::{self, SnapshotCopy, Source};
 use super::stores::{self, Found, Wanted};
 use super::{FORMAT, agent, describe_with_file, point, printable, wants_json};
 use crate::command::kv::pretty_json;
 use crate::command::outcome::{Failure, OK, Status};
+use crate::command::progress::Progress;
 use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};

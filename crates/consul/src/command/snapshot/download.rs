@@ -11,7 +11,7 @@ use client::SnapshotDownload;
 use config::reason;
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::progress::Progress;
+use crate::command::progress::Progress;
 
 /// Downloads a snapshot into an unnamed temporary file.
 pub(super) async fn to_file(download: SnapshotDownload, progress: Progress) -> Result<File> {

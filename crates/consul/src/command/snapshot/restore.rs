@@ -9,12 +9,12 @@ use client::{Client, RestoreOptions, RestoreReport, Skipped, WriteOptions};
 use model::{PartError, PartParams, RestorePart};
 use tokio::sync::mpsc;
 
-use super::progress::Progress;
 use super::source::{self, Source};
 use super::stores::{self, Wanted};
 use super::{agent, compare, describe_with_file, point, printable};
 use crate::command::http;
 use crate::command::outcome::{Failure, OK, Status};
+use crate::command::progress::Progress;
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 use config::reason;

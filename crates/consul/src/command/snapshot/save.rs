@@ -17,9 +17,9 @@ use tempfile::NamedTempFile;
 use tokio::sync::oneshot;
 
 use super::download::{self, read_chunks, verified_content};
-use super::progress::Progress;
 use super::{convert, describe_with_file, file_argument, source};
 use crate::command::outcome::{Failure, OK, Status};
+use crate::command::progress::Progress;
 use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, flags};

@@ -10,8 +10,8 @@ use anyhow::{Result, anyhow};
 use backup::seal::{Identities, SnapshotReader};
 use backup::{ArchiveError, Location, SnapshotError};
 
-use super::progress::Progress;
 use super::stores::Found;
+use crate::command::progress::Progress;
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, flags};
 use config::reason;

@@ -1,4 +1,4 @@
-//! The progress bar for long transfers of snapshots.
+//! The progress bar for long transfers of snapshots and of keys.
 
 use std::time::{Duration, Instant};
 
@@ -6,10 +6,18 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::console::Console;
 
+/// What a progress bar counts.
+#[derive(Clone, Copy)]
+enum Unit {
+    Bytes,
+    Keys,
+}
+
 /// A progress bar on standard error, shown after a second if that is a terminal.
 pub(super) struct Progress {
     started: Instant,
     label: &'static str,
+    unit: Unit,
     total: Option<u64>,
     done: u64,
     enabled: bool,
@@ -21,10 +29,26 @@ impl Progress {
         Self {
             started: Instant::now(),
             label: what,
+            unit: Unit::Bytes,
             total,
             done: 0,
             enabled: console.stderr_is_terminal,
             bar: None,
+        }
+    }
+
+    /// Creates a bar that counts keys in place of bytes.
+    pub(super) fn of_keys(what: &'static str, total: usize, console: &Console<'_>) -> Self {
+        let mut progress = Self::new(what, Some(total as u64), console);
+        progress.unit = Unit::Keys;
+        progress
+    }
+
+    /// Prints a line to standard output. On a terminal, the bar makes way for it.
+    pub(super) fn println(&self, console: &mut Console<'_>, line: &str) {
+        match &self.bar {
+            Some(bar) if console.stdout_is_terminal => bar.suspend(|| console.println(line)),
+            _ => console.println(line),
         }
     }
 
@@ -45,9 +69,10 @@ impl Progress {
 
     fn start_bar(&self) -> ProgressBar {
         let bar = ProgressBar::with_draw_target(self.total, ProgressDrawTarget::stderr());
-        let template = match self.total {
-            Some(_) => "{msg} [{bar:40}] {bytes}/{total_bytes} {bytes_per_sec}",
-            None => "{msg} {bytes} {bytes_per_sec}",
+        let template = match (self.unit, self.total) {
+            (Unit::Bytes, Some(_)) => "{msg} [{bar:40}] {bytes}/{total_bytes} {bytes_per_sec}",
+            (Unit::Bytes, None) => "{msg} {bytes} {bytes_per_sec}",
+            (Unit::Keys, _) => "{msg} [{bar:30}] {pos}/{len} keys, {eta} left",
         };
         if let Ok(style) = ProgressStyle::with_template(template) {
             bar.set_style(style.progress_chars("=> "));
@@ -70,5 +95,22 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         self.finish();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_work_gets_a_bar_only_on_a_terminal() {
+        for (enabled, expected) in [(true, Some((64, Some(100)))), (false, None)] {
+            let started = Instant::now().checked_sub(Duration::from_secs(2)).unwrap();
+            let (label, unit, total) = ("Importing", Unit::Keys, Some(100));
+            let mut progress =
+                Progress { started, label, unit, total, done: 0, enabled, bar: None };
+            progress.advance(64);
+            assert_eq!(progress.bar.as_ref().map(|bar| (bar.position(), bar.length())), expected);
+        }
     }
 }
