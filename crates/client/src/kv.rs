@@ -71,6 +71,19 @@ pub enum DeleteCondition {
     Unchanged(u64),
 }
 
+/// A write or a deletion with check-and-set, for [`Client::kv_cas_all`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KvCas {
+    /// The key.
+    pub key: String,
+    /// The `modify_index` that the key must have; 0 if it must not exist.
+    pub index: u64,
+    /// Opaque flags for use by applications.
+    pub flags: u64,
+    /// The value; `None` deletes the key.
+    pub value: Option<Bytes>,
+}
+
 /// One operation of a transaction.
 #[derive(Debug, Serialize)]
 struct TxnOp<'a> {
@@ -85,6 +98,23 @@ struct KvTxnOp<'a> {
     key: &'a str,
     value: String,
     flags: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    index: Option<u64>,
+}
+
+/// The response to a transaction that has failed.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct TxnFailure {
+    #[serde(default, deserialize_with = "crate::null_is_default")]
+    errors: Vec<TxnError>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct TxnError {
+    op_index: usize,
+    what: String,
 }
 
 impl Client {
@@ -171,19 +201,58 @@ impl Client {
                     key: &put.key,
                     value: base64_simd::STANDARD.encode_to_string(&put.value),
                     flags: put.flags,
+                    index: None,
                 },
             })
             .collect();
+        Ok(self.kv_txn(&operations, options).await?.is_none())
+    }
+
+    /// Writes and deletes several keys in one transaction, if none of them has changed. Its limits are those of
+    /// [`Client::kv_put_all`].
+    ///
+    /// The inner error means that nothing was written. It has the position and the reason of each refused change.
+    ///
+    /// # Errors
+    /// If the request fails, or the response is not the expected one.
+    pub async fn kv_cas_all(
+        &self,
+        changes: &[KvCas],
+        options: &WriteOptions,
+    ) -> Result<Result<(), Vec<(usize, String)>>, Error> {
+        let operations = changes.iter().map(|KvCas { key, index, flags, value }| TxnOp {
+            kv: KvTxnOp {
+                verb: if value.is_some() { "cas" } else { "delete-cas" },
+                key,
+                value: base64_simd::STANDARD.encode_to_string(value.as_deref().unwrap_or_default()),
+                flags: *flags,
+                index: Some(*index),
+            },
+        });
+        let Some(body) = self.kv_txn(&Vec::from_iter(operations), options).await? else {
+            return Ok(Ok(()));
+        };
+        let TxnFailure { errors } =
+            serde_json::from_slice(&body).map_err(|error| Error::Decode(error.to_string()))?;
+        Ok(Err(errors.into_iter().map(|error| (error.op_index, error.what)).collect()))
+    }
+
+    /// Sends a transaction, and returns the body of the response if it has failed.
+    async fn kv_txn(
+        &self,
+        operations: &[TxnOp<'_>],
+        options: &WriteOptions,
+    ) -> Result<Option<Bytes>, Error> {
         let body =
-            serde_json::to_vec(&operations).map_err(|error| Error::Decode(error.to_string()))?;
+            serde_json::to_vec(operations).map_err(|error| Error::Decode(error.to_string()))?;
         let request = ApiRequest::new(Method::PUT, "/v1/txn")
             .parameters(options.parameters())
             .token(&options.token)
             .body(body);
         let response = self.send(request).await?;
         match response.status() {
-            StatusCode::OK => self.bytes(response).await.map(|_| true),
-            StatusCode::CONFLICT => self.bytes(response).await.map(|_| false),
+            StatusCode::OK => self.bytes(response).await.map(|_| None),
+            StatusCode::CONFLICT => self.bytes(response).await.map(Some),
             _ => Err(self.unexpected(response).await),
         }
     }

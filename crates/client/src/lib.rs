@@ -84,7 +84,7 @@ pub use coordinate::{Coordinate, CoordinateEntry, DatacenterCoordinates};
 pub use error::Error;
 pub use event::{NewEvent, UserEvent};
 pub use health::{HealthCheck, HealthService, ServiceEntry};
-pub use kv::{DeleteCondition, KvPair, KvPut, PutCondition};
+pub use kv::{DeleteCondition, KvCas, KvPair, KvPut, PutCondition};
 pub use lanes::{LaneUsage, Limits, SourceUsage};
 pub use lock::{Cleanup, HeldLock, LOCK_FLAGS, Lock, LockOptions};
 pub use model::backup::{Change as BackupChange, Rules as BackupRules};

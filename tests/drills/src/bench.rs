@@ -21,6 +21,7 @@ mod history;
 mod identity;
 mod idle;
 mod kv;
+mod kv_sync;
 mod large;
 mod large_kv;
 mod load;
@@ -111,6 +112,7 @@ const BENCHMARKS: &[Benchmark] = &[
         about: "bulk load in transactions of 64 keys",
         measure: kv::transactions,
     },
+    Benchmark { name: "kv-sync", about: "kv sync of 20,000 files", measure: kv_sync::kv_sync },
     Benchmark { name: "renew", about: "renewals of 1,000 sessions", measure: locks::renew },
     Benchmark {
         name: "hand-over",

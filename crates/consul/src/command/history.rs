@@ -1,7 +1,7 @@
 //! `consul history`: list, follow, undo, purge, status, enable, disable.
 
 mod author;
-mod diff;
+pub(super) mod diff;
 mod expiry;
 pub(super) mod explain;
 mod filter;

@@ -1,7 +1,8 @@
-//! `consul kv`: get, put, delete, export, import.
+//! `consul kv`: get, put, delete, export, import, sync.
 
 mod import;
 mod reader;
+pub(super) mod sync;
 
 use std::borrow::Cow;
 use std::io::Read;
@@ -466,14 +467,19 @@ pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
 
 /// Returns the number of keys for the next transaction, at least 1, well below the servers' limits.
 fn batch_len(puts: &[KvPut]) -> usize {
+    fitting(puts.iter().map(|put| put.key.len() + put.value.len()))
+}
+
+/// Like [`batch_len`], for writes with these sizes.
+fn fitting(sizes: impl Iterator<Item = usize>) -> usize {
     const COUNT_MAX: usize = 64;
     const SIZE_MAX: usize = 256 << 10;
     let mut size = 0;
-    let fits = |put: &&KvPut| {
-        size += put.key.len() + put.value.len();
+    let fits = |more: &usize| {
+        size += more;
         size <= SIZE_MAX
     };
-    puts.iter().take(COUNT_MAX).take_while(fits).count().max(1)
+    sizes.take(COUNT_MAX).take_while(fits).count().max(1)
 }
 
 /// Reads a DATA argument: the text itself, or the content of a file or of standard input.

@@ -62,6 +62,39 @@ fn a_deleted_folder_is_found_read_and_brought_back() {
 }
 
 #[test]
+fn a_sync_prints_the_command_that_undoes_it() {
+    let (dir, files) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let agent = Agent::start(dir.path());
+    let line = format!("kv sync -prune {} app", files.path().display());
+    let sync = || {
+        let printed = consul(&agent, 0, &line);
+        printed.lines().last().unwrap().strip_prefix("To undo: consul ").unwrap().to_owned()
+    };
+    let keys = || consul(&agent, 0, "kv get -recurse app");
+    consul(&agent, 0, "kv put app/old 1");
+    consul(&agent, 0, "kv put apple 2");
+    let before = keys();
+    // More files than a transaction has.
+    for number in 0..70 {
+        std::fs::write(files.path().join(number.to_string()), "x").unwrap();
+    }
+    let undo = sync();
+    assert_eq!(keys().lines().count(), 71);
+    consul(&agent, 0, &undo);
+    assert_eq!(keys(), before);
+
+    // The undo of one transaction, here of a deletion, leaves what others write later.
+    sync();
+    std::fs::remove_file(files.path().join("7")).unwrap();
+    let undo = sync();
+    consul(&agent, 0, "kv put app/8 later");
+    consul(&agent, 0, &undo);
+    let page = agent.request_ok("GET", "/v1/kv/app/?keys&page-size=2&page-after=app/69", b"");
+    assert_eq!(page.trim_ascii(), br#"["app/7","app/8"]"#);
+    assert_eq!(consul(&agent, 0, "kv get app/8"), "later\n");
+}
+
+#[test]
 fn purges_exclusions_and_the_switch_take_effect() {
     let dir = tempfile::tempdir().unwrap();
     let agent = Agent::start(dir.path());

@@ -1,4 +1,4 @@
-//! The lines of `consul history list -diff`: what differs between the two images of a change.
+//! The lines of `consul history list -diff` and `consul kv sync -dry-run`: what differs between two versions.
 
 use std::time::{Duration, Instant};
 
@@ -30,6 +30,12 @@ pub(super) fn lines(change: &Change) -> Vec<String> {
     // Against a missing version, every line would look added.
     let known = after.or(before).unwrap_or_default();
     [note.to_owned()].into_iter().chain(known.iter().map(|line| format!("  {line}"))).collect()
+}
+
+/// Like [`lines`], for two values of a key, one of which may be missing.
+pub(in crate::command) fn of_values(before: Option<&[u8]>, after: Option<&[u8]>) -> Vec<String> {
+    let [before, after] = [before, after].map(|value| text_lines(value.unwrap_or_default()));
+    if before.is_empty() && after.is_empty() { Vec::new() } else { difference(&before, &after) }
 }
 
 fn difference(before: &[String], after: &[String]) -> Vec<String> {

@@ -44,7 +44,12 @@ pub(super) fn failure(error: client::Error, needs: &str) -> anyhow::Error {
 
 /// Explains a refusal.
 pub(super) fn refusal(refusal: &Refusal) -> anyhow::Error {
-    let text = match refusal {
+    anyhow!("Error! {}", refusal_text(refusal))
+}
+
+/// Returns the cause of a refusal, and in further lines what to do.
+pub(in crate::command) fn refusal_text(refusal: &Refusal) -> String {
+    match refusal {
         Refusal::Disabled => {
             "History is disabled.\n'consul history enable' records all changes from then on.".into()
         }
@@ -71,8 +76,7 @@ pub(super) fn refusal(refusal: &Refusal) -> anyhow::Error {
              Create new tokens, or use -force if no secret has leaked.",
             lines(accessors.iter().map(|it| ("token", it.as_bytes())), accessors.len() as u64),
         ),
-    };
-    anyhow!("Error! {text}")
+    }
 }
 
 /// Returns a line for each of the first objects, and one that counts the others.

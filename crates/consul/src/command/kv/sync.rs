@@ -1,0 +1,244 @@
+//! `consul kv sync`: makes the keys below a prefix equal to the files of a folder.
+
+mod folder;
+mod plan;
+#[cfg(test)]
+mod tests;
+mod undo;
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use client::{Client, KvCas, KvPut, PutCondition, WriteOptions};
+use serde::Serialize;
+use telemetry::escape;
+
+use self::plan::{Action, Change, Plan, Skipped};
+use self::undo::{Undo, UndoSearch};
+use crate::command::history::diff;
+use crate::command::outcome::{Failure, OK, Status};
+use crate::command::progress::Progress;
+use crate::command::{cause, http, output};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax, flags};
+
+/// The exit status of a dry run if something would change.
+const WOULD_CHANGE: Status = Status(2);
+
+/// Under a small budget, one transaction is paid for over minutes.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
+
+flags! {
+    /// Flags of `kv sync`.
+    struct SyncFlags {
+        /// Print the differences, and write nothing. The exit status is 2 if something would change.
+        dry_run: bool,
+        /// Also delete the keys below PREFIX that have no file. Refused if DIR has no files.
+        prune: bool,
+    }
+}
+
+pub(in crate::command) const SYNC: Syntax = Syntax {
+    name: "kv sync",
+    arguments: "DIR PREFIX",
+    summary: "Write the files of a folder as keys",
+    about: "Write each file below DIR as the key PREFIX/PATH, unless the key has that value already. .git is skipped, \
+            and so are links that lead out of DIR. If another client changes a key between the comparison and its \
+            write, the sync stops with an error. The last line is the command that undoes it. The PREFIX / stands for \
+            all keys.",
+    example: "consul kv sync -dry-run -prune ./config app/\n\
+              consul kv sync -prune ./config app/",
+    flags: &[SyncFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER],
+};
+
+pub(in crate::command) fn sync(
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
+    let SyncFlags { dry_run, prune } = SyncFlags::read(parsed);
+    let (dir, prefix) = match &parsed.arguments[..] {
+        [dir, prefix] => (dir, folder_prefix(prefix).map_err(Failure::usage)?),
+        [] | [_] => return Err(Failure::usage("Error! Missing DIR or PREFIX argument")),
+        more => return Err(Failure::usage(super::too_many("2", more.len()))),
+    };
+    let is_json = output::wants_json(parsed)?;
+    let folder = folder::read(Path::new(dir), &prefix).context("Error! Nothing was written")?;
+    // A checkout that has failed, or a volume that isn't mounted, must not delete everything.
+    if prune && folder.files.is_empty() {
+        return Err(Failure::new(format!(
+            "Error! Refusing to prune: {dir:?} has no files\n\
+             To delete all keys with the prefix, use 'consul kv delete -recurse'."
+        )));
+    }
+    let client = http::client(parsed, console)?.with_retry_timeout(RETRY_TIMEOUT);
+    let status = http::block_on(async {
+        let stored = client.kv_list(&prefix, &http::query_options(parsed)).await;
+        let plan = Plan::new(folder, stored.context(http::QUERY_ERROR)?.value, prune)?;
+        for Skipped { key, reason } in &plan.skipped {
+            console.eprintln(format_args!("Warning: skipped {}: {reason}", escape::field(key)));
+        }
+        if dry_run || plan.changes.is_empty() {
+            Report::new(&plan, plan.changes.len(), dry_run, None).print(is_json, console);
+            return Ok(if plan.changes.is_empty() { OK } else { WOULD_CHANGE });
+        }
+        let mut search = UndoSearch::begin(&client, parsed, &prefix).await;
+        let mut progress = Progress::of_keys("Writing", plan.changes.len(), console);
+        let (options, mut count) = (http::write_options(parsed), Count::default());
+        let written = http::interruptible(async {
+            while count.done < plan.changes.len() {
+                let rest = &plan.changes[count.done..];
+                let batch = &rest[..super::fitting(rest.iter().map(Change::size))];
+                write(&client, batch, &options, &mut count).await?;
+                progress.advance(batch.len());
+                search.note_transaction(&batch[0].write).await;
+            }
+            Ok(())
+        })
+        .await;
+        drop(progress);
+        let undo = search.finish(&plan.changes[0].write, count).await;
+        if let Some(warning) = &undo.warning {
+            console.eprintln(format_args!("Warning: {warning}"));
+        }
+        Report::new(&plan, count.done, false, Some(&undo)).print(is_json, console);
+        written.map(|()| OK).map_err(|error| stopped(error, count, plan.changes.len()))
+    })?;
+    Ok(status)
+}
+
+/// Returns the prefix with one slash at its end, so that `app` never matches the keys of `apple`.
+fn folder_prefix(typed: &str) -> Result<String> {
+    match typed.trim_matches('/') {
+        // An unset variable in a script must not prune everything.
+        "" if typed.is_empty() => bail!("Error! Empty PREFIX argument\nTo sync all keys, pass /."),
+        "" => Ok(String::new()),
+        name if super::is_canonical(name) => Ok(format!("{name}/")),
+        _ => bail!("Error! Invalid PREFIX {typed:?}: it has an empty, . or .. segment"),
+    }
+}
+
+/// How far the writes have come.
+#[derive(Debug, Clone, Copy, Default)]
+struct Count {
+    /// The number of changes that the servers have confirmed.
+    done: usize,
+    /// The number of further changes that were sent without an answer, and may have been applied.
+    unknown: usize,
+}
+
+/// Writes a batch, unless one of its keys has changed since it was read.
+async fn write(
+    client: &Client,
+    batch: &[Change],
+    options: &WriteOptions,
+    count: &mut Count,
+) -> Result<()> {
+    count.unknown = batch.len();
+    let writes: Vec<KvCas> = batch.iter().map(|change| change.write.clone()).collect();
+    let result = if let [KvCas { key, index, flags, value: Some(value) }] = &writes[..] {
+        // The largest values don't fit into the body of a transaction.
+        let condition = PutCondition::Unchanged(*index);
+        let put = KvPut { key: key.clone(), value: value.clone(), flags: *flags, condition };
+        let stale = || vec![(0, "index is stale".to_owned())];
+        let written = client.kv_put(&put, options).await;
+        written.map(|is_written| is_written.then_some(()).ok_or_else(stale))
+    } else {
+        client.kv_cas_all(&writes, options).await
+    };
+    if matches!(result, Ok(_) | Err(client::Error::Unexpected { code: 400..500, .. })) {
+        count.unknown = 0;
+    }
+    let Err(refusals) = result? else {
+        count.done += batch.len();
+        return Ok(());
+    };
+    let lines = refusals.iter().map(|(at, reason)| {
+        let key = writes.get(*at).map_or("", |write| write.key.as_str());
+        format!("\n  {}: {}", escape::field(key), escape::field(reason))
+    });
+    Err(anyhow!(
+        "the servers have refused these keys:{}\n\
+         If an index is stale, another client has changed that key during the sync, and its value was kept.",
+        lines.collect::<String>()
+    ))
+}
+
+/// Returns the error of a sync that has ended before its last change.
+fn stopped(error: anyhow::Error, Count { done, unknown }: Count, total: usize) -> anyhow::Error {
+    let perhaps =
+        if unknown == 0 { String::new() } else { format!(", and perhaps {unknown} more") };
+    let message = format!(
+        "Error! The sync has stopped: {error:#}\n\
+         {done} of {total} changes were written{perhaps}. -dry-run shows what differs now, and another sync writes it."
+    );
+    cause::reword(message, error)
+}
+
+/// The result of a sync: what it has written, or what a dry run would write.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Report<'a> {
+    dry_run: bool,
+    created: usize,
+    changed: usize,
+    deleted: usize,
+    unchanged: usize,
+    changes: Vec<ReportedChange<'a>>,
+    skipped: &'a [Skipped],
+    undo: Option<&'a str>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ReportedChange<'a> {
+    action: &'static str,
+    key: &'a str,
+    /// Only a dry run shows values.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    diff: Vec<String>,
+}
+
+impl<'a> Report<'a> {
+    /// Creates the report of the first `done` changes of a plan.
+    fn new(plan: &'a Plan, done: usize, dry_run: bool, undo: Option<&'a Undo>) -> Self {
+        let changes = &plan.changes[..done];
+        let count = |action| changes.iter().filter(|it| it.action() == action).count();
+        let reported = |change: &'a Change| {
+            let (before, after) = (change.before.as_deref(), change.write.value.as_deref());
+            let diff = if dry_run { diff::of_values(before, after) } else { Vec::new() };
+            ReportedChange { action: change.action().name(), key: &change.write.key, diff }
+        };
+        Self {
+            dry_run,
+            created: count(Action::Create),
+            changed: count(Action::Update),
+            deleted: count(Action::Delete),
+            unchanged: plan.unchanged,
+            changes: changes.iter().map(reported).collect(),
+            skipped: &plan.skipped,
+            undo: undo.and_then(|undo| undo.command.as_deref()),
+        }
+    }
+
+    fn print(&self, is_json: bool, console: &mut Console<'_>) {
+        if is_json {
+            output::print_json(console, self);
+            return;
+        }
+        for ReportedChange { action, key, diff } in &self.changes {
+            console.println(format_args!("{action} {}", escape::field(key)));
+            for line in diff {
+                console.println(format_args!("    {line}"));
+            }
+        }
+        let Self { created, changed, deleted, unchanged, .. } = self;
+        let lead = if self.dry_run { "Dry run: " } else { "" };
+        console.println(format_args!(
+            "{lead}{created} created, {changed} changed, {deleted} deleted, {unchanged} unchanged"
+        ));
+        if let Some(command) = self.undo {
+            console.println(format_args!("To undo: {command}"));
+        }
+    }
+}

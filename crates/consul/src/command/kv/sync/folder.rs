@@ -1,0 +1,135 @@
+//! Reads the files of a folder, all of them before the first write.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, FileType};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use bytes::Bytes;
+use model::VALUE_MAX;
+use rustix::fs::{Mode, OFlags};
+
+/// The most files, folders and links. Links to folders can multiply their number.
+const ENTRIES_MAX: usize = 1_000_000;
+
+/// The most bytes of all keys and values together.
+const BYTES_MAX: usize = 1 << 30;
+
+/// The most folders within each other.
+const DEPTH_MAX: usize = 128;
+
+/// The folder of a Git repository; in a submodule or a worktree it is a file.
+const GIT: &str = ".git";
+
+/// The content of a folder, by key.
+#[derive(Debug, Default)]
+pub(super) struct Folder {
+    pub(super) files: BTreeMap<String, Bytes>,
+    /// The entries that were not read, with the reason.
+    pub(super) skipped: BTreeMap<String, &'static str>,
+}
+
+/// Reads the files below `dir`. The key of each is `prefix` followed by its path.
+pub(super) fn read(dir: &Path, prefix: &str) -> Result<Folder> {
+    let root = fs::canonicalize(dir).map_err(|error| unreadable(dir, &error))?;
+    let mut walk =
+        Walk { root: &root, open: Vec::new(), entries: 0, bytes: 0, found: Folder::default() };
+    walk.folder(&root, prefix)?;
+    Ok(walk.found)
+}
+
+/// The state of a walk. All its paths are free of links.
+struct Walk<'a> {
+    root: &'a Path,
+    /// The folders that are being read, outermost first.
+    open: Vec<PathBuf>,
+    entries: usize,
+    bytes: usize,
+    found: Folder,
+}
+
+impl Walk<'_> {
+    fn folder(&mut self, path: &Path, prefix: &str) -> Result<()> {
+        if self.open.len() == DEPTH_MAX {
+            bail!("{path:?} is more than {DEPTH_MAX} folders deep");
+        }
+        self.open.push(path.to_owned());
+        for entry in fs::read_dir(path).map_err(|error| unreadable(path, &error))? {
+            let entry = entry.map_err(|error| unreadable(path, &error))?;
+            let (name, path) = (entry.file_name(), entry.path());
+            if name == GIT {
+                continue;
+            }
+            let name =
+                name.to_str().with_context(|| format!("the name of {path:?} is not UTF-8"))?;
+            let kind = entry.file_type().map_err(|error| unreadable(&path, &error))?;
+            self.entry(&path, kind, format!("{prefix}{name}"))?;
+        }
+        self.open.pop();
+        Ok(())
+    }
+
+    fn entry(&mut self, path: &Path, kind: FileType, key: String) -> Result<()> {
+        self.entries += 1;
+        self.bytes += key.len();
+        if self.entries > ENTRIES_MAX || self.bytes > BYTES_MAX {
+            let (root, gib) = (self.root, BYTES_MAX >> 30);
+            bail!(
+                "{root:?} has more than {ENTRIES_MAX} files or {gib} GiB; sync its folders one by one"
+            );
+        }
+        if kind.is_symlink() {
+            return self.link(path, key);
+        }
+        if kind.is_dir() && self.open.iter().any(|open| open.starts_with(path)) {
+            self.found.skipped.insert(key, "a link leads to a folder that contains it");
+        } else if kind.is_dir() {
+            self.folder(path, &format!("{key}/"))?;
+        } else if kind.is_file() {
+            let value = read_file(path).map_err(|error| unreadable(path, &error))?;
+            if value.len() > VALUE_MAX {
+                bail!("{path:?} exceeds the limit of a value, {VALUE_MAX} bytes");
+            }
+            self.bytes += value.len();
+            self.found.files.insert(key, value.into());
+        } else {
+            self.found.skipped.insert(key, "it is no regular file");
+        }
+        Ok(())
+    }
+
+    /// Reads the target of a link if that is a part of the folder.
+    fn link(&mut self, path: &Path, key: String) -> Result<()> {
+        let Ok(target) = fs::canonicalize(path) else {
+            self.found.skipped.insert(key, "the link is broken");
+            return Ok(());
+        };
+        let reason = match target.strip_prefix(self.root) {
+            Err(_) => "the link leads out of the folder",
+            Ok(inner) if inner.iter().any(|name| name == GIT) => "the link leads into .git",
+            Ok(_) => {
+                let found =
+                    fs::symlink_metadata(&target).map_err(|error| unreadable(path, &error))?;
+                return self.entry(&target, found.file_type(), key);
+            }
+        };
+        self.found.skipped.insert(key, reason);
+        Ok(())
+    }
+}
+
+/// Reads a file, but at most one byte more than a value may have.
+fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    // The file may have become a link or a pipe since it was listed.
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+    let mut value = Vec::new();
+    file.take(VALUE_MAX as u64 + 1).read_to_end(&mut value)?;
+    value.shrink_to_fit();
+    Ok(value)
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> anyhow::Error {
+    anyhow!("can't read {path:?}: {}", config::reason(error))
+}
