@@ -1,11 +1,14 @@
 //! `consul services`: register, deregister.
 
+pub(super) mod check;
+
 use std::path::PathBuf;
 
 use agent::definition::{CheckFields, ServiceDefinition, ServiceFields, Slot};
 use anyhow::{Context as _, Result, anyhow, bail};
 use serde_json::{Map, Value as Json, json};
 
+use self::check::CheckFlags;
 use super::http;
 use super::outcome::{Failure, Status};
 use crate::console::Console;
@@ -37,10 +40,13 @@ pub(super) const REGISTER: Syntax = Syntax {
     name: "services register",
     arguments: "[FILE...]",
     summary: "Register services with the agent",
-    about: "Register the service that the flags define, or the services of configuration files in HCL or JSON with their \
-            checks. The agent keeps them across restarts. A token in a definition takes precedence over -token.",
-    example: "consul services register -name=web -port=8080 -meta=v=2\nconsul services register web.hcl",
-    flags: &[RegisterFlags::TABLE, http::AGENT],
+    about: "Register the service and the check that the flags define, or the services of configuration files in HCL or \
+            JSON with their checks. The agent keeps them across restarts. A token in a definition takes precedence over \
+            -token.",
+    example: "consul services register -name=web -port=8080 -meta=v=2\n\
+              consul services register -name=web -port=8080 -check-http=http://localhost:8080/health\n\
+              consul services register web.hcl",
+    flags: &[RegisterFlags::TABLE, CheckFlags::TABLE, http::AGENT],
 };
 
 flags! {
@@ -73,9 +79,10 @@ struct Service {
 
 pub(super) fn register(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = RegisterFlags::read(parsed);
-    let has_flags = parsed.has_any(RegisterFlags::TABLE);
+    let has_flags = parsed.has_any(RegisterFlags::TABLE) || parsed.has_any(CheckFlags::TABLE);
+    let check = CheckFlags::read(parsed).definition()?;
     let services = match parsed.arguments.as_slice() {
-        [] if !flags.name.is_empty() => from_flags(flags).map(|service| vec![service]),
+        [] if !flags.name.is_empty() => from_flags(flags, check).map(|service| vec![service]),
         [_, ..] if !has_flags => from_files(&parsed.arguments, console),
         _ => {
             return Err(Failure::usage(
@@ -84,7 +91,11 @@ pub(super) fn register(parsed: &Parsed, console: &mut Console<'_>) -> Result<Sta
         }
     };
     http::with_client(parsed, console, async |client, console| {
-        for Service { name, token, body, .. } in services? {
+        let services = services?;
+        if services.iter().any(|service| check::has_expectations(&service.body)) {
+            check::require_expectations(client).await?;
+        }
+        for Service { name, token, body, .. } in services {
             let result = client.agent_service_register_json(&body, &token).await;
             result.with_context(|| format!("Error registering service {name:?}"))?;
             console.println(format_args!("Registered service: {name}"));
@@ -111,7 +122,7 @@ pub(super) fn deregister(parsed: &Parsed, console: &mut Console<'_>) -> Result<S
     })
 }
 
-fn from_flags(flags: RegisterFlags) -> Result<Service> {
+fn from_flags(flags: RegisterFlags, check: Option<Json>) -> Result<Service> {
     let addresses = flags.tagged_address?.into_iter();
     let addresses: Result<Map<_, _>> =
         addresses.map(|(key, text)| Ok((key, tagged_address(&text)?))).collect();
@@ -127,6 +138,9 @@ fn from_flags(flags: RegisterFlags) -> Result<Service> {
     // Older agents refuse the field.
     if !flags.socket.is_empty() {
         body["SocketPath"] = flags.socket.into();
+    }
+    if let Some(check) = check {
+        body["Check"] = check;
     }
     Ok(Service { name: flags.name, body, ..Service::default() })
 }

@@ -83,7 +83,8 @@ pub use catalog::service_details::{
 pub use catalog::service_ports::ServicePort;
 pub use catalog::service_tags::ServiceTags;
 pub use catalog::stored_definition::{
-    DEFINITION_FIELDS, DefinitionType, DefinitionValue, SESSION_NAME, StoredDefinition,
+    DEFINITION_FIELDS, DefinitionType, DefinitionValue, EXPECTED_STATUSES, EXPECTED_TEXT,
+    SESSION_NAME, StoredDefinition,
 };
 pub use catalog::summary::{
     ChangeTime, CheckSummary, FailingChecks, Health, HealthCounts, KeyMetadata, KeySummaries,

@@ -11,6 +11,7 @@ use model::{Check, CheckType, Text};
 mod check;
 mod field;
 mod service;
+mod statuses;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +21,7 @@ pub use check::{
 };
 pub use field::{Field, Header, MESH_KEYS, Slot};
 pub use service::{ServiceDefinition, ServiceFields};
+pub use statuses::Statuses;
 
 impl CheckDefinition {
     /// Whether the check sends an HTTP request with a body.

@@ -106,6 +106,9 @@ impl Leveled for Check {
             details,
         } = self;
         details.as_ref().filter(|_| !format1::hides_type(self))?;
+        if self.has_expectations() {
+            return FeatureLevel::Six.has("checks with ExpectedStatuses or ExpectedText");
+        }
         if self.session_name().is_some() {
             return FeatureLevel::Five.has("session checks");
         }

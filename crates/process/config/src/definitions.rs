@@ -210,6 +210,7 @@ impl<'a> Definition<'a> {
             }
             Slot::Script(script) => **script = Some(Script::Shell(self.text(name)?.to_owned())),
             Slot::Header(header) => **header = self.header(name)?,
+            Slot::Statuses(statuses) => statuses.0 = self.statuses(name)?,
             // `unknown_keys` reports invalid values of these.
             Slot::Meta(meta) => **meta = self.meta(name).unwrap_or_default(),
             Slot::Weights(weights) => **weights = self.weights(name).unwrap_or_default(),
@@ -292,6 +293,16 @@ impl<'a> Definition<'a> {
         let text = |item: &Value| item.as_str().or(item.is_null().then_some("")).map(str::to_owned);
         let strings: Option<Vec<String>> = self.list(name)?.iter().map(text).collect();
         strings.map(Some).ok_or_else(|| type_error(name, list))
+    }
+
+    /// Decodes a list of HTTP statuses, which may be numbers.
+    fn statuses(self, name: &str) -> Result<Vec<String>, Problem> {
+        let text = |item: &Value| match item {
+            Value::String(text) => Ok(text.clone()),
+            Value::Number(number) => Ok(number.to_string()),
+            other => Err(type_error(name, other)),
+        };
+        self.list(name)?.iter().map(text).collect()
     }
 }
 

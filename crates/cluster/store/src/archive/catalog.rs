@@ -21,6 +21,10 @@ const FIELDS: [&str; 11] = [
     "Locality",
 ];
 
+/// The fields of a check's definition that count only with the [`mark`].
+const MARKED_DEFINITION_FIELDS: [&str; 3] =
+    [SESSION_NAME, model::EXPECTED_STATUSES, model::EXPECTED_TEXT];
+
 /// Encodes a node, alone or with a service or a check.
 ///
 /// Fields of newer releases are only written if they are set, so that the original gets its own data back unchanged.
@@ -33,8 +37,8 @@ pub(super) fn encode(
     encode_in(out, b"", node, service, check.map(std::slice::from_ref).unwrap_or_default());
 }
 
-/// Returns a snapshot's record as the leader writes it to a chunk. One with a locality, a socket path, named ports or a
-/// session's name is encoded into `room`, with the [`mark`].
+/// Returns a snapshot's record as the leader writes it to a chunk. One with a locality, a socket path, named ports, a
+/// session's name or the expectations of a check is encoded into `room`, with the [`mark`].
 pub(super) fn to_chunk<'r>(
     object: &'r [u8],
     room: &'r mut Vec<u8>,
@@ -66,7 +70,8 @@ pub(super) fn strip_unmarked(object: &[u8]) -> Option<Vec<u8>> {
 /// Spares most records a second decoding.
 fn names_marked_field(object: &[u8]) -> bool {
     // A node's `Locality` has the same key as a service's.
-    let mut names = <Service as hashicorp::table::Row>::table().marked_keys().chain([SESSION_NAME]);
+    let mut names =
+        <Service as hashicorp::table::Row>::table().marked_keys().chain(MARKED_DEFINITION_FIELDS);
     names.any(|name| memchr::memmem::find(object, name.as_bytes()).is_some())
 }
 
@@ -131,7 +136,7 @@ fn decode_with(bytes: &[u8], has_level_5: bool) -> Result<Registration, InvalidR
     }
     for check in checks.iter_mut().filter(|_| !has_level_5) {
         let mut definition = check.definition().clone();
-        definition.remove(SESSION_NAME.as_bytes());
+        definition.retain(|key, _| !MARKED_DEFINITION_FIELDS.iter().any(|name| key == name));
         check.set_definition(definition);
     }
     let no_key = |step| InvalidRecord::Row { step, fault: RowError::NoKey };

@@ -1,7 +1,7 @@
 //! The mark of a record in a chunk whose later fields count.
 //!
 //! An older leader copies a snapshot's records to the log with fields that its release ignores: the details of a query
-//! below level 4, and [further fields](super::catalog::to_chunk) of a registration below level 5. All servers must get
+//! below level 4, and [further fields](super::catalog::to_chunk) of a registration below level 5 or 6. All servers must get
 //! the same state from such an entry, also after an upgrade, so those fields count only in a record with the mark.
 
 /// The first entry of a marked map: `"Details": true`.

@@ -78,7 +78,7 @@ pub enum DefinitionType {
 }
 
 /// The fields of a definition. JSON and snapshots use the same names.
-pub const DEFINITION_FIELDS: [(&str, DefinitionType); 26] = [
+pub const DEFINITION_FIELDS: [(&str, DefinitionType); 28] = [
     ("HTTP", DefinitionType::Text),
     ("Header", DefinitionType::Header),
     ("Method", DefinitionType::Text),
@@ -105,12 +105,26 @@ pub const DEFINITION_FIELDS: [(&str, DefinitionType); 26] = [
     ("Interval", DefinitionType::Duration),
     ("Timeout", DefinitionType::Duration),
     ("DeregisterCriticalServiceAfter", DefinitionType::Duration),
+    (EXPECTED_STATUSES, DefinitionType::List),
+    (EXPECTED_TEXT, DefinitionType::Text),
 ];
+
+/// The field of a definition with the statuses that pass an HTTP check.
+pub const EXPECTED_STATUSES: &str = "ExpectedStatuses";
+
+/// The field of a definition with the text that an HTTP check expects in the body.
+pub const EXPECTED_TEXT: &str = "ExpectedText";
 
 /// The field of a definition that names the sessions which its check follows.
 pub const SESSION_NAME: &str = "SessionName";
 
 impl Check {
+    /// Returns whether its definition expects statuses or a text.
+    pub fn has_expectations(&self) -> bool {
+        let definition = self.definition();
+        [EXPECTED_STATUSES, EXPECTED_TEXT].iter().any(|it| definition.contains_key(it.as_bytes()))
+    }
+
     /// Returns the name of the sessions that set its status, if it has the type `session`.
     pub fn session_name(&self) -> Option<&Text> {
         if self.kind().name() != b"session" {

@@ -10,10 +10,14 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use model::Text;
 
 use super::field::{Field, Header, Slot, fields};
-use super::{Alias, Script, Status, Timing};
+use super::statuses::STATUSES_MAX;
+use super::{Alias, Script, Status, Statuses, Timing};
 
 /// The largest number of header values of an HTTP check.
 const HEADER_VALUES_MAX: usize = 128;
+
+/// The longest text that an HTTP check can expect, in bytes.
+const EXPECTED_TEXT_MAX: usize = 1024;
 
 fields! {
     /// The fields that all kinds of checks have. See [`CheckDefinition`] for their meaning.
@@ -94,6 +98,10 @@ fields! {
         alias_node: String = "AliasNode",
         /// See [`Alias::service`].
         alias_service: String = "AliasService",
+        /// See [`HttpRequest::expected_statuses`].
+        expected_statuses: Statuses = "ExpectedStatuses",
+        /// See [`HttpRequest::expected_text`].
+        expected_text: String = "ExpectedText",
     }
 }
 
@@ -127,6 +135,21 @@ pub enum InvalidCheck {
     /// The kind that this field selects needs an interval.
     #[error("a check with {0} needs an Interval")]
     NoInterval(&'static str),
+    /// This entry of the expected statuses is invalid.
+    #[error("ExpectedStatuses has {0:?}, which is no status such as 401 or range such as 200-399")]
+    Status(String),
+    /// There are too many expected statuses.
+    #[error("ExpectedStatuses has more than {STATUSES_MAX} entries; use ranges such as 200-399")]
+    TooManyStatuses,
+    /// The expected text is too long.
+    #[error("ExpectedText has more than {EXPECTED_TEXT_MAX} bytes")]
+    TextTooLong,
+    /// A text is expected in a response that has no body.
+    #[error("a check with Method HEAD cannot have ExpectedText, since its response has no body")]
+    TextWithoutBody,
+    /// A check of another kind expects an HTTP response.
+    #[error("ExpectedStatuses and ExpectedText need a check with HTTP and Interval, and no TTL")]
+    ExpectsWithoutHttp,
 }
 
 /// The definition of a check.
@@ -240,7 +263,7 @@ pub struct TlsOptions {
     pub server_name: String,
 }
 
-/// The request of an HTTP check, without its URL.
+/// The request of an HTTP check without its URL, and the response that it expects.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct HttpRequest {
     /// The method; empty for `GET`.
@@ -251,6 +274,10 @@ pub struct HttpRequest {
     pub body: String,
     /// Whether a redirect is the final response.
     pub disable_redirects: bool,
+    /// The statuses that pass; none for 2xx. A redirect among them is the final response.
+    pub expected_statuses: Statuses,
+    /// A text that the body must contain for the check to pass.
+    pub expected_text: String,
 }
 
 impl HttpRequest {
@@ -279,7 +306,11 @@ impl HttpRequest {
     /// The approximate size in bytes.
     pub(super) fn size(&self) -> usize {
         let texts = self.header.keys().chain(self.header.values().flatten());
-        self.method.len() + self.body.len() + texts.map(|text| text.len() + 8).sum::<usize>()
+        let texts = texts.chain(&self.expected_statuses.0);
+        self.method.len()
+            + self.body.len()
+            + self.expected_text.len()
+            + texts.map(|text| text.len() + 8).sum::<usize>()
     }
 }
 
@@ -352,6 +383,7 @@ impl KindFields {
     /// # Errors
     /// The field that is invalid, incomplete, or combined with another kind of check.
     pub fn validate(&self) -> Result<(), InvalidCheck> {
+        self.validate_expectations()?;
         let kinds = self.clone().selected_kinds();
         for kind in &kinds {
             if let CheckKind::Http { request, .. } = kind {
@@ -367,6 +399,26 @@ impl KindFields {
                 Err(InvalidCheck::NoInterval(only.selected_by()))
             }
             [] | [_] => Ok(()),
+        }
+    }
+
+    /// Validates what an HTTP check expects of the response.
+    ///
+    /// # Errors
+    /// If a value is invalid, or would have no effect.
+    pub fn validate_expectations(&self) -> Result<(), InvalidCheck> {
+        let text = &self.expected_text;
+        self.expected_statuses.validate()?;
+        if self.expected_statuses.0.is_empty() && text.is_empty() {
+            Ok(())
+        } else if !matches!(self.kind(), Some(CheckKind::Http { .. })) {
+            Err(InvalidCheck::ExpectsWithoutHttp)
+        } else if text.len() > EXPECTED_TEXT_MAX {
+            Err(InvalidCheck::TextTooLong)
+        } else if !text.is_empty() && self.method == "HEAD" {
+            Err(InvalidCheck::TextWithoutBody)
+        } else {
+            Ok(())
         }
     }
 
@@ -408,12 +460,21 @@ impl KindFields {
             h2ping_use_tls,
             alias_node,
             alias_service,
+            expected_statuses,
+            expected_text,
         } = self;
         if method == "GET" {
             // Such a check keeps the file and the digest that older releases gave it.
             method.clear();
         }
-        let request = Box::new(HttpRequest { method, header, body, disable_redirects });
+        let request = Box::new(HttpRequest {
+            method,
+            header,
+            body,
+            disable_redirects,
+            expected_statuses,
+            expected_text,
+        });
         let timing = Timing { interval: interval.to_std(), timeout: timeout.to_std() };
         let tls = TlsOptions { skip_verify: tls_skip_verify, server_name: tls_server_name };
         let tls_if = |is_used: bool| is_used.then(|| tls.clone());
@@ -469,8 +530,24 @@ impl From<CheckKind> for KindFields {
                 fields.with_script(script).with_timing(timing)
             }
             CheckKind::Http { url, request, tls, timing } => {
-                let HttpRequest { method, header, body, disable_redirects } = *request;
-                let fields = Self { http: url, method, header, body, disable_redirects, ..unset };
+                let HttpRequest {
+                    method,
+                    header,
+                    body,
+                    disable_redirects,
+                    expected_statuses,
+                    expected_text,
+                } = *request;
+                let fields = Self {
+                    http: url,
+                    method,
+                    header,
+                    body,
+                    disable_redirects,
+                    expected_statuses,
+                    expected_text,
+                    ..unset
+                };
                 fields.with_tls(Some(tls)).with_timing(timing)
             }
             CheckKind::Tcp { address, tls, timing } => {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use gocompat::GoDuration;
 use model::{Locality, ServiceAddresses, ServicePort, TextMap, Weights};
 
-use super::Script;
+use super::{Script, Statuses};
 
 /// The values of HTTP headers by name.
 pub type Header = BTreeMap<String, Vec<String>>;
@@ -84,6 +84,8 @@ slots! {
     Script(Option<Script>),
     /// HTTP headers.
     Header(Header),
+    /// HTTP statuses, each a number or a string.
+    Statuses(Statuses),
     /// The metadata of a service.
     Meta(TextMap),
     /// The weights of a service.

@@ -76,6 +76,30 @@ fn first_complete_check_kind_wins() {
 }
 
 #[test]
+fn expectations_are_valid_and_have_an_effect() {
+    let http = |statuses: &[&str], text: &str| KindFields {
+        http: "http://a".to_owned(),
+        interval: GoDuration(7),
+        expected_statuses: Statuses(statuses.iter().map(|it| (*it).to_owned()).collect()),
+        expected_text: text.to_owned(),
+        ..KindFields::default()
+    };
+    assert_eq!(http(&["200-399", "401"], "up").validate(), Ok(()));
+    for entry in ["", "2xx", "99", "+200", "1000", "300-200", "200-", "200-300-400"] {
+        assert_eq!(http(&[entry], "").validate(), Err(InvalidCheck::Status(entry.to_owned())));
+    }
+    for (fields, error) in [
+        (http(&["200"; 65], ""), InvalidCheck::TooManyStatuses),
+        (http(&[], &"x".repeat(1025)), InvalidCheck::TextTooLong),
+        (KindFields { method: "HEAD".into(), ..http(&[], "up") }, InvalidCheck::TextWithoutBody),
+        (KindFields { ttl: GoDuration(5), ..http(&["200"], "") }, InvalidCheck::ExpectsWithoutHttp),
+        (KindFields { http: String::new(), ..http(&[], "up") }, InvalidCheck::ExpectsWithoutHttp),
+    ] {
+        assert_eq!(fields.validate(), Err(error));
+    }
+}
+
+#[test]
 fn keys_match_with_all_or_none_of_their_underscores() {
     let mut fields = CheckFields::default();
     for (name, expected) in [

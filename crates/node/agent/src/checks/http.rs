@@ -1,5 +1,6 @@
 //! HTTP checks: send a request. A 2xx status is passing, 429 is warning, every other status and
-//! a missing response are critical.
+//! a missing response are critical. Expected statuses replace 2xx, and with an expected text a
+//! check passes only once that has arrived.
 //!
 //! The output has the end of what is read of the body. If the body is incomplete, or the timeout
 //! elapses after the response's head has arrived, then the status code still decides. The timeout
@@ -106,6 +107,25 @@ struct PartialResponse {
     /// Status code and text, once the head of the final response has been received.
     status: Option<(u16, String)>,
     body: Vec<u8>,
+    search: TextSearch,
+}
+
+/// Looks for a text in a body that arrives in pieces.
+#[derive(Debug, Default)]
+struct TextSearch {
+    /// The last bytes, with which a match may begin.
+    window: Vec<u8>,
+    is_found: bool,
+}
+
+impl TextSearch {
+    fn push(&mut self, chunk: &[u8], text: &str) {
+        if !self.is_found && !text.is_empty() {
+            self.window.extend_from_slice(chunk);
+            self.is_found = memchr::memmem::find(&self.window, text.as_bytes()).is_some();
+            self.window.drain(..self.window.len().saturating_sub(text.len()));
+        }
+    }
 }
 
 impl Http {
@@ -124,7 +144,9 @@ impl Http {
             user_agent: HeaderValue::from_str(&config.user_agent)
                 .unwrap_or_else(|_| HeaderValue::from_static("Consul Health Check")),
             output_max: config.output_max,
-            read_max: if config.behavior.has(BehaviorChange::Checks) {
+            read_max: if config.behavior.has(BehaviorChange::Checks)
+                || !request.expected_text.is_empty()
+            {
                 BODY_BYTES_MAX
             } else {
                 config.output_max
@@ -151,14 +173,25 @@ impl Http {
         let Some((code, text)) = page.status else {
             return ProbeResult::critical(format!("{verb} {shown}: {error}"));
         };
-        let status = match code {
-            200..300 => Status::Passing,
-            429 => Status::Warning,
-            _ => Status::Critical,
-        };
-        let mut output = format!("HTTP {method} {shown}: {text} Output: ").into_bytes();
+        let (status, note) = self.judge(code, page.search.is_found);
+        let mut output = format!("HTTP {method} {shown}: {text}{note} Output: ").into_bytes();
         output.extend_from_slice(&page.body);
         ProbeResult { status, output }
+    }
+
+    /// Returns the status for a response, and a note on the expectation that it doesn't meet.
+    fn judge(&self, code: u16, has_text: bool) -> (Status, String) {
+        let HttpRequest { expected_statuses: statuses, expected_text: text, .. } = &self.request;
+        let failed = if code == 429 { Status::Warning } else { Status::Critical };
+        if statuses.0.is_empty() && !(200..300).contains(&code) {
+            (failed, String::new())
+        } else if !statuses.0.is_empty() && !statuses.contains(code) {
+            (failed, format!(" (expected status {})", statuses.0.join(", ")))
+        } else if !text.is_empty() && !has_text {
+            (Status::Critical, format!(" (expected text {text:?} not found)"))
+        } else {
+            (Status::Passing, String::new())
+        }
     }
 
     async fn fetch(&self, page: &mut PartialResponse) -> Result<(), HttpError> {
@@ -220,10 +253,10 @@ impl Http {
         page: &mut PartialResponse,
     ) -> Option<Endpoint> {
         let code = response.status();
+        let is_final = self.request.disable_redirects
+            || self.request.expected_statuses.contains(code.as_u16());
         let location = match code.as_u16() {
-            301 | 302 | 303 | 307 | 308 if !self.request.disable_redirects => {
-                response.headers().get(LOCATION)
-            }
+            301 | 302 | 303 | 307 | 308 if !is_final => response.headers().get(LOCATION),
             _ => None,
         };
         let mut not_followed = None;
@@ -247,11 +280,12 @@ impl Http {
             page.body.truncate(self.output_max);
             return None;
         }
-        let body = &mut page.body;
+        let PartialResponse { body, search, .. } = page;
         let mut remaining = self.read_max;
         let read = exchange::read_body(response.body_mut(), |chunk| {
             let chunk = &chunk[..chunk.len().min(remaining)];
             remaining -= chunk.len();
+            search.push(chunk, &self.request.expected_text);
             body.extend_from_slice(chunk);
             body.drain(..body.len().saturating_sub(self.output_max));
             if remaining > 0 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

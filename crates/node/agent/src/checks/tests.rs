@@ -1,6 +1,7 @@
 //! Tests each kind of check against servers and programs that work, fail, or misbehave.
 
 mod docker;
+mod expectations;
 mod http;
 mod http2;
 mod http_request;

@@ -25,6 +25,7 @@ fn decodes_details_and_checks() {
         "tagged_addresses": {"wan": {"address": "w", "port": 1}},
         "checks": [
             {"id": "c", "http": "u", "method": "PUT", "header": {"A": ["b"]}, "body": "x", "interval": 1,
+             "expected_statuses": [401, "200-299"], "expected_text": "up",
              "disable_redirects": true, "failures_before_warning": 2, "output_max_size": 9},
             {"check_id": "d", "tcp": "a", "tcp_use_tls": true, "tls_server_name": "n", "interval": 1},
             {"grpc": "a", "grpc_use_tls": true, "interval": 1},
@@ -44,7 +45,14 @@ fn decodes_details_and_checks() {
     let timing = Timing { interval: Duration::from_nanos(1), timeout: Duration::ZERO };
     let tls = |name: &str| TlsOptions { skip_verify: false, server_name: name.into() };
     let (method, header) = ("PUT".into(), [("A".into(), vec!["b".into()])].into());
-    let request = HttpRequest { method, header, body: "x".into(), disable_redirects: true };
+    let request = HttpRequest {
+        method,
+        header,
+        body: "x".into(),
+        disable_redirects: true,
+        expected_statuses: specs::definition::Statuses(vec!["401".into(), "200-299".into()]),
+        expected_text: "up".into(),
+    };
     let expected = [
         CheckKind::Http { url: "u".into(), request: request.into(), tls: tls(""), timing },
         CheckKind::Tcp { address: "a".into(), tls: Some(tls("n")), timing },

@@ -10,7 +10,13 @@ fn post(url: String, disable_redirects: bool) -> CheckKind {
     let header = [("Host", "web.test"), ("X-Key", "a b"), ("Content-Length", "99")]
         .map(|(name, values)| (name.to_owned(), values.split(' ').map(str::to_owned).collect()));
     let (method, body) = ("POST".to_owned(), "ping".to_owned());
-    let request = Box::new(HttpRequest { method, header: header.into(), body, disable_redirects });
+    let request = Box::new(HttpRequest {
+        method,
+        header: header.into(),
+        body,
+        disable_redirects,
+        ..HttpRequest::default()
+    });
     CheckKind::Http { url, request, tls: TlsOptions::default(), timing: timing(Duration::ZERO) }
 }
 

@@ -199,6 +199,7 @@ fn write_value<M: SerializeMap>(map: &mut M, name: &str, slot: Slot<'_>) -> Resu
         }
         Slot::List(list) => map.serialize_entry(name, list),
         Slot::Header(header) => map.serialize_entry(name, header),
+        Slot::Statuses(statuses) => map.serialize_entry(name, &statuses.0),
         Slot::Meta(meta) => {
             let pairs = meta.iter().map(|(key, value)| (key.to_string(), value.to_string()));
             map.serialize_entry(name, &BTreeMap::from_iter(pairs))
@@ -279,6 +280,7 @@ fn read_value<'a, 'de, A: MapAccess<'de>>(
             let pairs: BTreeMap<String, Option<Vec<String>>> = nullable(map)?;
             *header = pairs.into_iter().map(|(name, it)| (name, it.unwrap_or_default())).collect();
         }
+        Slot::Statuses(statuses) => statuses.0 = nullable(map)?,
         Slot::Meta(meta) => {
             let pairs: BTreeMap<String, String> = nullable(map)?;
             *meta = pairs.into_iter().map(|(key, it)| (Text::from(key), Text::from(it))).collect();

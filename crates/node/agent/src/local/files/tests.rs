@@ -326,6 +326,8 @@ fn later_fields_round_trip_and_later_kinds_expire_in_older_releases() {
         header: [("A".into(), vec!["b".into()])].into(),
         body: "c".into(),
         disable_redirects: true,
+        expected_statuses: crate::definition::Statuses(vec!["200-299".into(), "401".into()]),
+        expected_text: "up".into(),
     });
     for (ttl, kind) in [
         (0, CheckKind::Http { url: "u".into(), request, tls: tls(), timing }),
@@ -356,8 +358,13 @@ fn later_fields_keep_their_place() {
     let timing = Timing { interval: Duration::from_nanos(2), timeout: Duration::from_nanos(1) };
     let tls = || TlsOptions { skip_verify: false, server_name: "n".into() };
     let (method, header) = ("PUT".into(), [("A".into(), vec!["b".into()])].into());
-    let request =
-        Box::new(HttpRequest { method, header, body: "c".into(), disable_redirects: true });
+    let request = Box::new(HttpRequest {
+        method,
+        header,
+        body: "c".into(),
+        disable_redirects: true,
+        ..HttpRequest::default()
+    });
     let expected = |args: &str, http: &str, ttl: i64, later: &str| {
         format!(
             r#"{{"Script":"",{args}"HTTP":"{http}","TCP":"","Interval":2,"DockerContainerID":"","Shell":"","TLSSkipVerify":false,"Timeout":1,"TTL":{ttl},"DeregisterCriticalServiceAfter":0,"Status":"","Notes":""{later}}}"#

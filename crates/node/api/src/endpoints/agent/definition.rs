@@ -10,8 +10,8 @@ use http_server::Response;
 use model::{Service, ServicePort, Text};
 
 use crate::endpoints::catalog::fields::{
-    read_addresses, read_header, read_meta, read_ports, read_service_locality, read_weights,
-    skip_or_refuse, skip_or_refuse_in_service,
+    read_addresses, read_header, read_meta, read_ports, read_service_locality, read_statuses,
+    read_weights, skip_or_refuse, skip_or_refuse_in_service,
 };
 use crate::error::{bad_request, internal_error};
 use crate::json::{DecodeError, Reader, decode};
@@ -265,6 +265,7 @@ fn read_value(reader: &mut Reader<'_>, slot: Slot<'_>) -> Result<(), DecodeError
             let pairs = read_header(reader)?.into_iter();
             *header = pairs.map(|(name, values)| (name.to_string(), strings(&values))).collect();
         }
+        Slot::Statuses(statuses) => statuses.0 = strings(&read_statuses(reader)?),
         Slot::Meta(meta) => *meta = read_meta(reader)?,
         Slot::Weights(weights) => *weights = read_weights(reader)?,
         Slot::Addresses(addresses) => *addresses = read_addresses(reader)?,

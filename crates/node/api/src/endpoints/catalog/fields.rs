@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use agent::definition::{InvalidCheck, KindFields, Slot};
 use model::{
-    DEFINITION_FIELDS, DefinitionType, DefinitionValue, Locality, ServiceAddress, ServiceAddresses,
-    ServicePort, StoredDefinition, Text, TextMap, Weights, node_meta,
+    DEFINITION_FIELDS, DefinitionType, DefinitionValue, EXPECTED_STATUSES, Locality,
+    ServiceAddress, ServiceAddresses, ServicePort, StoredDefinition, Text, TextMap, Weights,
+    node_meta,
 };
 
 use crate::json::{Decode, DecodeError, Encode, Reader, object, omit_empty, table};
@@ -127,6 +129,21 @@ pub(crate) fn read_header(
     Ok(reader.map(|reader| Ok(reader.texts()?.unwrap_or_default()))?.unwrap_or_default())
 }
 
+/// Decodes a list of HTTP statuses, which may be numbers.
+pub(crate) fn read_statuses(reader: &mut Reader<'_>) -> Result<Vec<Text>, DecodeError> {
+    let mut statuses = Vec::new();
+    reader.list(|reader| {
+        let status = if reader.peek()? == b'"' {
+            reader.text()?
+        } else {
+            reader.i64()?.map(|code| Text::from(code.to_string()))
+        };
+        statuses.push(status.unwrap_or_default());
+        Ok(())
+    })?;
+    Ok(statuses)
+}
+
 /// Decodes the definition of a check in the catalog.
 pub(super) fn read_definition(reader: &mut Reader<'_>) -> Result<StoredDefinition, DecodeError> {
     let mut definition = StoredDefinition::new();
@@ -145,11 +162,31 @@ pub(super) fn read_definition(reader: &mut Reader<'_>) -> Result<StoredDefinitio
             DefinitionType::Duration => {
                 reader.duration()?.map(|it| DefinitionValue::Duration(it.0))
             }
+            DefinitionType::List if name == EXPECTED_STATUSES => {
+                Some(DefinitionValue::List(read_statuses(reader)?))
+            }
             DefinitionType::List => reader.texts()?.map(DefinitionValue::List),
             DefinitionType::Header => Some(DefinitionValue::Header(read_header(reader)?)),
         };
         definition.extend(value.filter(DefinitionValue::is_set).map(|it| (Text::from(name), it)));
         Ok(())
     })?;
+    validate_expectations(&definition).map_err(|error| DecodeError::Value(error.to_string()))?;
     Ok(definition)
+}
+
+/// Applies the rules of an agent's own checks to the expected statuses and text of a definition.
+fn validate_expectations(definition: &StoredDefinition) -> Result<(), InvalidCheck> {
+    let mut fields = KindFields::default();
+    for (field, slot) in fields.slots() {
+        match (slot, definition.get(field.stored_name.as_bytes())) {
+            (Slot::Text(text), Some(DefinitionValue::Text(it))) => *text = it.to_string(),
+            (Slot::Duration(span), Some(DefinitionValue::Duration(it))) => span.0 = *it,
+            (Slot::Statuses(statuses), Some(DefinitionValue::List(it))) => {
+                statuses.0 = it.iter().map(Text::to_string).collect();
+            }
+            _ => {}
+        }
+    }
+    fields.validate_expectations()
 }

@@ -252,13 +252,16 @@ fn services() {
 fn later_fields_in_both_spellings() {
     let body = r#"{"Check_ID":"c","Failures_Before_Warning":2,"Output_Max_Size":9,"Method":"PUT","Body":"b",
         "Header":{"A":["x","y"]},"Disable_Redirects":true,"TLS_Server_Name":"n","TCP_Use_TLS":true,"UDP":"u",
-        "GRPC":"g","GRPC_Use_TLS":true,"H2PING":"h","H2Ping_Use_TLS":false,"Alias_Node":"an","Alias_Service":"as"}"#;
+        "GRPC":"g","GRPC_Use_TLS":true,"H2PING":"h","H2Ping_Use_TLS":false,"Alias_Node":"an","Alias_Service":"as",
+        "ExpectedStatuses":[401,"200-299"],"Expected_Text":"up"}"#;
     let header = [("A".into(), vec!["x".into(), "y".into()])].into();
     let expected = KindFields {
         method: "PUT".into(),
         header,
         body: "b".into(),
         disable_redirects: true,
+        expected_statuses: agent::definition::Statuses(vec!["401".into(), "200-299".into()]),
+        expected_text: "up".into(),
         tls_server_name: "n".into(),
         tcp_use_tls: true,
         udp: "u".into(),
