@@ -1,5 +1,10 @@
 //! Sends one HTTP request over one connection and closes it, so that no memory is used between two
 //! runs of a check.
+//!
+//! Programs are written against Go's client, so the request is spelled like its, and the same flaws of a response are
+//! accepted (`ReadMIMEHeader` in Go's `net/textproto/reader.go`).
+
+mod lenient;
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -16,10 +21,14 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::sleep;
 
+use self::lenient::Lenient;
 use super::dial;
 
 /// The largest head of a response.
-const HEAD_SIZE_MAX: usize = 32 << 10;
+const HEAD_SIZE_MAX: usize = 256 << 10;
+
+/// The largest number of headers of a response.
+const HEADERS_MAX: usize = 1000;
 
 /// The number of bytes after which reading pauses, to leave the thread to other tasks.
 const YIELD_AFTER: u64 = 1 << 20;
@@ -56,13 +65,18 @@ impl From<Infallible> for ExchangeError {
 
 /// Sends `request` and passes the response to `on_response` while the connection is open.
 pub(super) async fn send<T>(
-    connection: impl Connection,
+    connection: Box<dyn Connection>,
     request: Request<String>,
     on_response: impl AsyncFnOnce(Response<Incoming>) -> T,
 ) -> Result<T, ExchangeError> {
     let (mut sender, driver) = http1::Builder::new()
         .max_buf_size(HEAD_SIZE_MAX)
-        .handshake(TokioIo::new(connection))
+        .max_headers(HEADERS_MAX)
+        .title_case_headers(true)
+        .allow_spaces_after_header_name_in_responses(true)
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .ignore_invalid_headers_in_responses(true)
+        .handshake(TokioIo::new(Lenient::new(connection)))
         .await?;
     let mut exchange = pin!(async {
         let response = sender.send_request(request).await?;

@@ -5,6 +5,7 @@ mod expectations;
 mod http;
 mod http2;
 mod http_request;
+mod odd_servers;
 mod script;
 mod tcp;
 mod udp;

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
 
 use locks::Mutex;
-use rustls::ClientConfig;
 use rustls::client::Resumption;
-use rustls::client::danger::ServerCertVerifier;
-use rustls::pki_types::ServerName;
-use tls::{ExpectedName, InsecureServerVerifier, ServerVerifier, Tls};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{AlertDescription, ClientConfig, DigitallySignedStruct, SignatureScheme};
+use tls::{ExpectedName, ServerVerifier, Tls};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -33,8 +33,71 @@ pub(super) enum TlsError {
     Config(#[from] rustls::Error),
     #[error("{0:?} is not a valid server name")]
     ServerName(String),
-    #[error("{}", tls::io_reason(.0).unwrap_or_else(|| dial::error_text(.0)))]
+    #[error("{}", handshake_text(.0))]
     Handshake(io::Error),
+}
+
+/// Describes a failed handshake, and says what checks need if the server may lack it.
+fn handshake_text(error: &io::Error) -> String {
+    use AlertDescription::{HandshakeFailure, InsufficientSecurity, ProtocolVersion};
+    let text = tls::io_reason(error).unwrap_or_else(|| dial::error_text(error));
+    match error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()) {
+        Some(
+            rustls::Error::PeerIncompatible(_)
+            | rustls::Error::AlertReceived(HandshakeFailure | InsufficientSecurity | ProtocolVersion),
+        ) => format!(
+            "{text}; checks need TLS 1.2 or 1.3 with ECDHE on X25519, P-256 or P-384, and AES-GCM or ChaCha20; the server may also want a client certificate"
+        ),
+        _ => text,
+    }
+}
+
+/// Accepts every server without reading its certificate, whatever its version, its extensions and its key.
+///
+/// The signature of the handshake is not verified either: where any certificate is accepted, an attacker can present
+/// one whose key it has. That differs from [`tls::InsecureServerVerifier`], whose callers may look at the certificate later.
+#[derive(Debug)]
+struct AnyServer;
+
+impl ServerCertVerifier for AnyServer {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        let mut schemes = tls::provider().signature_verification_algorithms.supported_schemes();
+        schemes.extend([
+            SignatureScheme::ECDSA_NISTP521_SHA512,
+            SignatureScheme::RSA_PKCS1_SHA1,
+            SignatureScheme::ECDSA_SHA1_Legacy,
+        ]);
+        schemes
+    }
 }
 
 /// How the server's certificate is verified.
@@ -67,7 +130,7 @@ impl TlsConfigs {
         }
         let verifier: Arc<dyn ServerCertVerifier> = match trust {
             Verification::SystemRoots => Arc::new(ServerVerifier::from_system()?),
-            Verification::Disabled => Arc::new(InsecureServerVerifier::new()),
+            Verification::Disabled => Arc::new(AnyServer),
         };
         let config =
             builder()?.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();

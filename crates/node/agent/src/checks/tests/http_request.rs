@@ -35,8 +35,8 @@ async fn redirects_decide_what_is_sent_again() {
         assert_eq!(result, ProbeResult::passing(format!("HTTP POST {url}: 200 OK Output: up")));
         let received = last.requests().pop().unwrap();
         assert_eq!((received.line().as_str(), received.text()), (line, body));
-        assert_eq!(received.head.matches("\nhost:").count(), 1);
-        for header in ["host: web.test", "x-key: a\r\nx-key: b"] {
+        assert_eq!(received.head.matches("\nHost:").count(), 1);
+        for header in ["Host: web.test", "X-Key: a\r\nX-Key: b"] {
             assert_eq!(received.head.contains(header), has_headers, "{}", received.head);
         }
 
