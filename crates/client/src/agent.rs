@@ -289,6 +289,17 @@ impl Client {
         self.send_ok(ApiRequest::new(Method::PUT, "/v1/agent/reload")).await.map(drop)
     }
 
+    /// Like [`Self::agent_reload`], and returns the JSON that lists the definitions which the servers have not accepted.
+    /// An older agent has no such report.
+    ///
+    /// # Errors
+    /// If the request fails, or the configuration is invalid.
+    pub async fn agent_reload_with_report(&self) -> Result<Option<serde_json::Value>, Error> {
+        let request = ApiRequest::new(Method::PUT, "/v1/agent/reload").parameter("report", "");
+        let body = self.bytes(self.send_ok(request).await?).await?;
+        Ok(serde_json::from_slice::<serde_json::Value>(&body).ok().filter(|it| it.is_object()))
+    }
+
     /// Returns the agent's log from a level up: its last lines, and then new ones as they are written.
     ///
     /// # Errors

@@ -688,6 +688,6 @@ mod tests {
         let mock = MockAgent::tcp(|_| MockResponse::ok(""));
         let flag = format!("-http-addr=http://{}/consul/", mock.address);
         assert_eq!(consul(&["reload", &flag], b"", &[]).status, 0);
-        assert_eq!(mock.request_lines(), ["PUT /consul/v1/agent/reload"]);
+        assert_eq!(mock.request_lines(), ["PUT /consul/v1/agent/reload?report="]);
     }
 }

@@ -1,6 +1,7 @@
 //! `consul reload`.
 
 use anyhow::Context as _;
+use serde::Deserialize;
 
 use super::http;
 use super::outcome::{Failure, OK, Status};
@@ -12,16 +13,70 @@ pub(super) const SYNTAX: Syntax = Syntax {
     arguments: "",
     summary: "Trigger the agent to reload its configuration",
     about: "Tell a running agent to reload its configuration files. Settings that need a restart are listed in its log. \
-            If the new configuration is invalid, the agent keeps the old one.",
+            If the new configuration is invalid, the agent keeps the old one.\n\n\
+            Services and checks that the servers have not accepted are listed on standard error, each with the token \
+            setting that it needs. They don't change the exit status, and the agent keeps trying to register them.",
     example: "consul reload",
     flags: &[http::AGENT, http::RPC],
 };
 
+/// The response of `PUT /v1/agent/reload?report`.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Report {
+    complete: bool,
+    unregistered: Vec<Unregistered>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Unregistered {
+    kind: String,
+    #[serde(rename = "ID")]
+    id: String,
+    service_name: String,
+    error: Option<String>,
+    token_setting: Option<String>,
+}
+
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let client = http::client_with_rpc_addr(parsed, console)?;
-    http::block_on(async { client.agent_reload().await.context("Error reloading") })?;
+    let report = http::block_on(async {
+        client.agent_reload_with_report().await.context("Error reloading")
+    })?;
     console.println("Configuration reload triggered");
+    match report.as_ref().and_then(|it| Report::deserialize(it).ok()) {
+        Some(report) => warn(&report, console),
+        None => console.eprintln(
+            "The agent is too old to report which definitions are not registered; see its log",
+        ),
+    }
     Ok(OK)
+}
+
+fn warn(report: &Report, console: &mut Console<'_>) {
+    for Unregistered { kind, id, service_name, error, token_setting } in &report.unregistered {
+        let reason =
+            error.as_deref().unwrap_or("no server has taken it yet; the agent keeps trying");
+        console.eprintln(format_args!("Warning: {kind} {id:?} is not registered: {reason}"));
+        let Some(setting) = token_setting else { continue };
+        let subject = if service_name.is_empty() {
+            "this node".to_owned()
+        } else {
+            format!("service {service_name:?}")
+        };
+        console.eprintln(match setting.strip_prefix("acl.tokens.") {
+            Some(name) => format!(
+                "  Set {setting} to a token that may write {subject}, or run: consul acl set-agent-token {name} TOKEN"
+            ),
+            None => format!("  Set {setting:?} in its definition to a token that may write {subject}"),
+        });
+    }
+    if !report.complete {
+        console.eprintln(
+            "Warning: the servers have not answered yet, so definitions may not be registered; see the agent's log",
+        );
+    }
 }
 
 #[cfg(test)]
@@ -38,7 +93,28 @@ mod tests {
             (printed.status, printed.text()),
             (1, "Error reloading: Unexpected response code: 500 (Config has invalid keys: x)\n")
         );
-        assert_eq!(mock.request_lines(), ["PUT /v1/agent/reload"]);
+        assert_eq!(mock.request_lines(), ["PUT /v1/agent/reload?report="]);
+    }
+
+    #[test]
+    fn names_unregistered_definitions_and_their_token_settings() {
+        let report = r#"{"Complete": false, "Unregistered": [
+            {"Kind": "service", "ID": "web1", "ServiceName": "web", "Error": "Permission denied",
+             "TokenSetting": "acl.tokens.config_file_service_registration"},
+            {"Kind": "check", "ID": "disk", "ServiceName": "", "Error": "ACL not found", "TokenSetting": "token"},
+            {"Kind": "service", "ID": "db", "ServiceName": "db", "Error": null, "TokenSetting": null}]}"#;
+        let mock = MockAgent::tcp(move |_| MockResponse::ok(report));
+        let printed = consul(&["reload", &format!("-http-addr={}", mock.address)], b"", &[]);
+        assert_eq!((printed.status, printed.text()), (0, "Configuration reload triggered\n"));
+        for line in [
+            "service \"web1\" is not registered: Permission denied\n  Set acl.tokens.config_file_service_registration to",
+            "consul acl set-agent-token config_file_service_registration TOKEN",
+            "ACL not found\n  Set \"token\" in its definition to a token that may write this node",
+            "service \"db\" is not registered: no server has taken it yet",
+            "the servers have not answered yet",
+        ] {
+            assert!(printed.stderr.contains(line), "{}", printed.stderr);
+        }
     }
 
     #[test]

@@ -312,7 +312,7 @@ mod tests {
         for (line, variable, warning) in [
             ("kv put -namespace=default -partition= k", team, ""),
             ("kv put k", ("CONSUL_PARTITION", "default"), ""),
-            ("reload", team, ""),
+            ("leave", team, ""),
             ("services deregister -stale=false -id=a", none, ""),
             (
                 "services deregister -stale -id=a",

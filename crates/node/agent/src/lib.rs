@@ -107,6 +107,7 @@ pub use gossip::Versions;
 pub use gossip_pool::{GossipPool, join_through};
 pub use local::{
     ApiScripts, Definitions, LocalConfig, LocalCounts, LocalError, LocalState, LocalStateTask,
+    Registrations, TokenSetting, Unregistered,
 };
 pub use membership::{JoinError, Membership};
 pub use readings::{

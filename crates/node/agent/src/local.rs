@@ -33,11 +33,13 @@ mod state;
 mod superseded;
 mod sync;
 mod task;
+mod unregistered;
 
 pub(crate) use files::fuzz as fuzz_files;
 pub use lookup::ServiceHealth;
 pub use rejections::Rejection;
 pub use task::LocalStateTask;
+pub use unregistered::{Registrations, TokenSetting, Unregistered};
 
 use state::{Requester, State};
 
@@ -218,6 +220,8 @@ enum Change {
     NodeMaintenance(Maintenance),
     ServiceMaintenance { id: Text, maintenance: Maintenance },
     Reload { definitions: Box<Definitions>, node_meta: TextMap },
+    // Changes nothing, and completes when no request to the servers is due or in progress.
+    AwaitSync,
 }
 
 /// Enables or disables maintenance mode.

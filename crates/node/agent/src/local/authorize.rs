@@ -70,7 +70,7 @@ impl State {
             }
             Change::NodeMaintenance(_) => Ok(access.write(Resource::Node)?),
             // Only the agent itself requests this.
-            Change::Reload { .. } => Ok(()),
+            Change::Reload { .. } | Change::AwaitSync => Ok(()),
         }
     }
 

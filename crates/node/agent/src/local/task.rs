@@ -190,6 +190,8 @@ struct Waiter {
     batch: u64,
     /// The queue position that must be synchronised; 0 for none.
     position: u64,
+    /// Whether no request to the servers may be in progress.
+    awaits_idle: bool,
     outcome: Result<(), LocalError>,
 }
 
@@ -405,6 +407,7 @@ impl RunningTask {
         let Request { mut change, authorization, requester, reply } = request;
         self.state().resolve_check_id(&mut change, &authorization);
         let is_reload = matches!(change, Change::Reload { .. });
+        let awaits_idle = matches!(change, Change::AwaitSync);
         let outcome = self.change(|state| {
             state.authorize(&change, &authorization)?;
             state.queue.current_requester = requester;
@@ -423,6 +426,7 @@ impl RunningTask {
             reply,
             batch: if self.batch_is_urgent { self.batch_number } else { 0 },
             position: if is_reload { 0 } else { position },
+            awaits_idle,
             outcome,
         });
     }
@@ -440,8 +444,11 @@ impl RunningTask {
             Some(_) => self.batch_number.saturating_sub(2),
             None => self.batch_number.saturating_sub(1),
         };
+        let is_idle = self.call.is_none();
         let is_done = |waiter: &mut Waiter| {
-            waiter.batch <= on_disk && oldest.is_none_or(|oldest| waiter.position < oldest)
+            waiter.batch <= on_disk
+                && (is_idle || !waiter.awaits_idle)
+                && oldest.is_none_or(|oldest| waiter.position < oldest)
         };
         for waiter in self.waiters.extract_if(.., is_done) {
             // The requester may be gone.
@@ -624,6 +631,7 @@ impl State {
             Change::Reload { definitions, node_meta } => {
                 self.reload(*definitions, node_meta, now).map(|()| 0)
             }
+            Change::AwaitSync => Ok(0),
         }
     }
 }

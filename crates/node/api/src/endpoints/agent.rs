@@ -22,6 +22,7 @@ pub(crate) mod metrics;
 mod origin;
 pub(crate) mod profile;
 pub(crate) mod readiness;
+pub(crate) mod reload;
 pub(crate) mod services;
 
 /// Joins the gossip pool of another member.
@@ -45,15 +46,6 @@ pub(crate) fn leave(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let agent = call.api.agent.clone();
     Ok(call.with_agent_access(Access::Write, async move {
         agent.leave().await.map_err(|error| internal_error(error.to_string()))?;
-        Ok(Response::new(StatusCode::OK))
-    }))
-}
-
-/// Reloads the configuration.
-pub(crate) fn reload(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let agent = call.api.agent.clone();
-    Ok(call.with_agent_access(Access::Write, async move {
-        agent.reload().await.map_err(|error| internal_error(error.to_string()))?;
         Ok(Response::new(StatusCode::OK))
     }))
 }

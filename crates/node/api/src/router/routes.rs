@@ -154,7 +154,7 @@ pub(super) const ROUTES: &[Route] = &[
     route(Any, Prefix("/v1/agent/join/"), Write, agent::join),
     route(Any, Prefix("/v1/agent/force-leave/"), Write, agent::force_leave::force_leave),
     route(Put, Exact("/v1/agent/leave"), Write, agent::leave),
-    route(Put, Exact("/v1/agent/reload"), Write, agent::reload),
+    route(Put, Exact("/v1/agent/reload"), Write, agent::reload::reload),
     route(Get, Exact("/v1/agent/monitor"), Read, agent::monitor),
     route(Get, Exact("/v1/agent/metrics"), Read, agent::metrics::metrics),
     route(Get, Exact("/v1/agent/metrics/stream"), Read, agent::metrics::stream),

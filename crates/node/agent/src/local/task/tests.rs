@@ -15,6 +15,7 @@ use crate::definition::{CheckDefinition, CheckKind, ServiceDefinition, Status, T
 mod alias;
 mod details;
 mod tokens;
+mod unregistered;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -1,0 +1,50 @@
+//! The report of a reload.
+
+use specs::TokenKind;
+
+use super::*;
+use crate::local::TokenSetting;
+
+async fn reload(agent: &Agent, services: Vec<ServiceDefinition>) -> crate::Registrations {
+    let definitions = Definitions { services, ..Definitions::default() };
+    agent.local.reload(definitions, model::TextMap::new()).await.unwrap();
+    agent.local.configured_registrations().await
+}
+
+#[tokio::test(start_paused = true)]
+async fn denied_definitions_are_named_with_their_token_setting() {
+    let servers = MockServers::default();
+    let agent = Agent::start(&servers, LocalConfig { file_token: "weak".into(), ..config() }).await;
+    servers.with(|inner| (inner.refused, inner.delay) = (Some("weak".into()), SECOND / 10));
+    let with_token = |id: &str, token: &str| ServiceDefinition {
+        token: token.into(),
+        checks: Vec::new(),
+        ..service(id, 80)
+    };
+    // An unchanged definition is reported again.
+    for _ in 0..2 {
+        let services = vec![service("a", 80), with_token("b", "weak"), with_token("c", "good")];
+        let report = reload(&agent, services).await;
+        let found = report.unregistered.iter().map(|it| (it.id.to_string(), it.token_setting));
+        let expected = [
+            ("a".to_owned(), Some(TokenSetting::Agent(TokenKind::FileRegistration))),
+            ("b".to_owned(), Some(TokenSetting::Definition)),
+        ];
+        assert_eq!(found.collect::<Vec<_>>(), expected);
+        assert!(report.is_complete);
+    }
+    servers.with(|inner| inner.refused = None);
+    let report = reload(&agent, vec![service("a", 80)]).await;
+    assert!(report.is_complete && report.unregistered.is_empty(), "{report:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn missing_and_silent_servers_are_no_success() {
+    let servers = MockServers::default();
+    let agent = Agent::start(&servers, config()).await;
+    servers.with(|inner| inner.error = Some(Error::NoServers));
+    let report = reload(&agent, vec![service("a", 80)]).await;
+    assert!(matches!(&report.unregistered[..], [it] if it.error.is_none()), "{report:?}");
+    servers.with(|inner| (inner.error, inner.delay) = (None, 50 * SECOND));
+    assert!(!reload(&agent, vec![service("a", 80)]).await.is_complete);
+}
