@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use platform::sockets::{self, Families, canonical};
 use socket2::{Domain, SockAddr, SockRef, Socket, TcpKeepalive, Type};
 
 use crate::LOG_TARGET;
@@ -51,19 +52,29 @@ pub struct UnixSocketOptions {
 impl Listener {
     /// Listens on a TCP address. Port 0 chooses a free port.
     pub fn tcp(address: SocketAddr) -> io::Result<Self> {
-        Ok(Self(Arc::new(Inner::Tcp(Self::bind(address)?))))
+        Self::bind(address, Families::System, None)
     }
 
     /// Listens on a TCP address for HTTPS. `incoming` has the certificates, and limits the duration
     /// and the number of handshakes. A connection counts as open during its handshake.
     pub fn https(address: SocketAddr, incoming: tls::Acceptor) -> io::Result<Self> {
-        Ok(Self(Arc::new(Inner::Tls(Self::bind(address)?, incoming))))
+        Self::bind(address, Families::System, Some(incoming))
     }
 
-    fn bind(address: SocketAddr) -> io::Result<std::net::TcpListener> {
-        let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
-        socket.set_reuse_address(true)?;
-        socket.set_nonblocking(true)?;
+    /// Like [`tcp`](Self::tcp), or with `incoming` like [`https`](Self::https). A wildcard listens on these families.
+    pub fn bind(
+        address: SocketAddr,
+        families: Families,
+        incoming: Option<tls::Acceptor>,
+    ) -> io::Result<Self> {
+        let socket = sockets::tcp(address, families, BACKLOG, Self::configure)?;
+        Ok(Self(Arc::new(match incoming {
+            None => Inner::Tcp(socket),
+            Some(incoming) => Inner::Tls(socket, incoming),
+        })))
+    }
+
+    fn configure(socket: &Socket) -> io::Result<()> {
         // Accepted sockets inherit these options, which saves three system calls for each. macOS resets the idle time.
         socket.set_tcp_nodelay(true)?;
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
@@ -72,9 +83,7 @@ impl Listener {
         if let Err(error) = socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
             tracing::debug!(target: LOG_TARGET, "failed to set TCP_NOTSENT_LOWAT: {error}");
         }
-        socket.bind(&address.into())?;
-        socket.listen(BACKLOG)?;
-        Ok(socket.into())
+        Ok(())
     }
 
     /// Listens on a unix socket. An existing socket file is replaced, since a killed process leaves
@@ -158,8 +167,8 @@ impl Accepted {
     pub(crate) fn is_local(&self) -> bool {
         match self {
             Self::Tcp(stream, peer) | Self::Tls(stream, peer, _) => {
-                peer.ip().to_canonical().is_loopback()
-                    || stream.local_addr().is_ok_and(|local| local.ip() == peer.ip())
+                peer.ip().is_loopback()
+                    || stream.local_addr().is_ok_and(|local| local.ip().to_canonical() == peer.ip())
             }
             Self::Unix(_) => true,
         }
@@ -169,12 +178,12 @@ impl Accepted {
 impl Acceptor {
     pub(crate) fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<Accepted>> {
         match self {
-            Self::Tcp(listener) => {
-                listener.poll_accept(cx).map_ok(|(stream, peer)| Accepted::Tcp(stream, peer))
-            }
+            Self::Tcp(listener) => listener
+                .poll_accept(cx)
+                .map_ok(|(stream, peer)| Accepted::Tcp(stream, canonical(peer))),
             Self::Tls(listener, incoming) => listener
                 .poll_accept(cx)
-                .map_ok(|(stream, peer)| Accepted::Tls(stream, peer, incoming.clone())),
+                .map_ok(|(stream, peer)| Accepted::Tls(stream, canonical(peer), incoming.clone())),
             Self::Unix(listener) => {
                 listener.poll_accept(cx).map_ok(|(stream, _)| Accepted::Unix(stream))
             }

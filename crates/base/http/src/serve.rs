@@ -147,7 +147,7 @@ impl<S: Service> Server<S> {
         if let Some(limit) = self.config.client_connections_max
             && let Accepted::Tcp(_, peer) | Accepted::Tls(_, peer, _) = &accepted
         {
-            permit = self.clients.acquire(peer.ip().to_canonical(), limit);
+            permit = self.clients.acquire(peer.ip(), limit);
             if permit.is_none() {
                 return admission::close_with(
                     accepted,

@@ -1,4 +1,4 @@
-//! Facts and services of the operating system: what Linux and macOS provide in different ways, and atomic writes of files.
+//! Facts and services of the operating system: what Linux and macOS provide in different ways, listening sockets, and atomic writes of files.
 //!
 //! The modules of both systems have the same functions. `docs/start/install.md` lists what macOS lacks.
 
@@ -10,6 +10,7 @@ mod linux;
 mod macos;
 #[cfg(any(target_os = "macos", test))]
 mod programs;
+pub mod sockets;
 
 #[cfg(target_os = "linux")]
 pub use linux::*;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use locks::Mutex;
+use platform::sockets::{Families, canonical, tcp_and_udp};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Mutex as AsyncMutex, mpsc, oneshot};
@@ -36,8 +37,8 @@ const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Size by which read buffers grow.
 const READ_SIZE: usize = 64 << 10;
 
-/// Maximum number of attempts to find a port that is free for both UDP and TCP.
-const BIND_ATTEMPTS: usize = 16;
+/// The length of the kernel's queue of connections to accept.
+const BACKLOG: i32 = 1024;
 
 /// The UDP and TCP sockets of a member.
 #[derive(Debug)]
@@ -53,22 +54,14 @@ pub struct Sockets {
 impl Sockets {
     /// Binds both sockets of a LAN pool to an address. Port 0 picks a port that is free for both.
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
-        Self::bind_for(PoolKind::Lan, address).await
+        Self::bind_for(PoolKind::Lan, address, Families::System)
     }
 
-    /// Like [`bind`](Self::bind), with the metrics of this kind of pool.
-    pub async fn bind_for(kind: PoolKind, address: SocketAddr) -> io::Result<Self> {
+    /// Like [`bind`](Self::bind), with the metrics of this kind of pool. A wildcard listens on these families.
+    pub fn bind_for(kind: PoolKind, address: SocketAddr, families: Families) -> io::Result<Self> {
         let metrics = Metrics::of(kind);
-        let mut attempts = if address.port() == 0 { BIND_ATTEMPTS } else { 1 };
-        let (tcp, udp) = loop {
-            attempts -= 1;
-            let tcp = TcpListener::bind(address).await?;
-            match UdpSocket::bind(tcp.local_addr()?).await {
-                Ok(udp) => break (tcp, udp),
-                Err(error) if attempts == 0 => return Err(error),
-                Err(_) => {}
-            }
-        };
+        let (tcp, udp) = tcp_and_udp(address, families, BACKLOG, |_| Ok(()))?;
+        let (tcp, udp) = (TcpListener::from_std(tcp)?, UdpSocket::from_std(udp)?);
         let (sender, requests) = mpsc::channel(REQUESTS_WAITING_MAX);
         let mut tasks = JoinSet::new();
         let local = tcp.local_addr()?;
@@ -91,7 +84,10 @@ impl Sockets {
 
     fn datagram(&self, buffer: &[u8], (length, from): (usize, SocketAddr)) -> Incoming {
         self.metrics.udp_received.increment(length as u64);
-        Incoming::Datagram { from, bytes: Bytes::copy_from_slice(&buffer[..length]) }
+        Incoming::Datagram {
+            from: canonical(from),
+            bytes: Bytes::copy_from_slice(&buffer[..length]),
+        }
     }
 }
 
@@ -101,6 +97,13 @@ impl Network for Sockets {
     }
 
     fn send(&self, to: SocketAddr, datagram: Bytes) {
+        // On macOS, a socket of both families takes only IPv6 addresses.
+        let to = match to {
+            SocketAddr::V4(to) if self.local.is_ipv6() => {
+                (to.ip().to_ipv6_mapped(), to.port()).into()
+            }
+            SocketAddr::V4(_) | SocketAddr::V6(_) => to,
+        };
         // A full buffer or a missing route loses the datagram, as any network may.
         match self.udp.try_send_to(&datagram, to) {
             Ok(length) => self.metrics.udp_sent.increment(length as u64),
@@ -208,7 +211,7 @@ async fn accept(
     loop {
         while tasks.try_join_next().is_some() {}
         let (stream, from) = match listener.accept().await {
-            Ok(accepted) => accepted,
+            Ok((stream, from)) => (stream, canonical(from)),
             Err(error) => {
                 tracing::warn!(%error, "failed to accept a gossip connection");
                 // Likely out of file descriptors, which are released as connections end.

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use locks::Mutex;
+use platform::sockets::{self, Families, canonical};
 use tls::{Accepted, PeerIdentity, Tls};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout};
@@ -85,7 +86,7 @@ impl Default for ListenerConfig {
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The length of the accept queue; Linux's default maximum. Thousands of agents connect at once when another server fails.
-const BACKLOG: u32 = 4096;
+const BACKLOG: i32 = 4096;
 
 /// Listens for connections of other members.
 pub struct Listener {
@@ -107,10 +108,20 @@ impl Listener {
     /// # Errors
     /// The operating system's error.
     pub async fn bind(address: SocketAddr, config: ListenerConfig) -> io::Result<Self> {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        socket.set_reuseaddr(true)?;
-        socket.bind(address)?;
-        Ok(Self { socket: socket.listen(BACKLOG)?, config, raft_runtime: None, hashicorp: None })
+        Self::bind_on(address, Families::System, config)
+    }
+
+    /// Like [`bind`](Self::bind), within the runtime that will serve it. A wildcard listens on these families.
+    ///
+    /// # Errors
+    /// The operating system's error.
+    pub fn bind_on(
+        address: SocketAddr,
+        families: Families,
+        config: ListenerConfig,
+    ) -> io::Result<Self> {
+        let socket = TcpListener::from_std(sockets::tcp(address, families, BACKLOG, |_| Ok(()))?)?;
+        Ok(Self { socket, config, raft_runtime: None, hashicorp: None })
     }
 
     /// Moves the connections for Raft messages to this runtime after their handshake.
@@ -182,7 +193,7 @@ impl Listener {
                     log_panic(ended);
                     continue;
                 }
-                accepted = socket.accept() => accepted,
+                accepted = socket.accept() => accepted.map(|(stream, peer)| (stream, canonical(peer))),
             };
             match accepted {
                 Ok((stream, peer)) if config.admits(&stream, connections.len(), 4) => {

@@ -15,8 +15,9 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use locks::watch;
+use platform::sockets::{Families, canonical, tcp_and_udp};
 use rpc::Cluster;
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
@@ -28,9 +29,6 @@ use crate::resolver::{Resolver, Response, TokenSource};
 
 /// The length of the kernel's queue of connections to accept.
 const BACKLOG: i32 = 128;
-
-/// How often a random port is tried until one is free for both UDP and TCP.
-const PORT_ATTEMPTS: usize = 16;
 
 /// The size of the kernel's receive buffer for bursts of datagrams, in bytes. The system may limit it further.
 const RECEIVE_BUFFER: usize = 1 << 20;
@@ -105,32 +103,18 @@ impl Listener {
     /// # Errors
     /// If one of the sockets can't be bound.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
-        let mut attempt = 1;
-        loop {
-            match Self::bind_both(address) {
-                // The port that the kernel chose for TCP may be taken for UDP.
-                Err(_) if address.port() == 0 && attempt < PORT_ATTEMPTS => attempt += 1,
-                result => return result,
-            }
-        }
+        Self::bind_on(address, Families::System)
     }
 
-    fn bind_both(address: SocketAddr) -> io::Result<Self> {
-        let domain = Domain::for_address(address);
-        let tcp = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
-        tcp.set_reuse_address(true)?;
-        tcp.set_nonblocking(true)?;
-        // Accepted sockets inherit this option.
-        tcp.set_tcp_nodelay(true)?;
-        tcp.bind(&address.into())?;
-        tcp.listen(BACKLOG)?;
-        let tcp = TcpListener::from_std(tcp.into())?;
-        let udp = Socket::new(domain, Type::DGRAM, Some(Protocol::UDP))?;
-        udp.set_nonblocking(true)?;
-        udp.set_recv_buffer_size(RECEIVE_BUFFER)?;
-        udp.bind(&tcp.local_addr()?.into())?;
-        let udp = Datagrams::new(UdpSocket::from_std(udp.into())?)?;
-        Ok(Self { udp, tcp })
+    /// Like [`bind`](Self::bind). A wildcard listens on these families.
+    ///
+    /// # Errors
+    /// If one of the sockets can't be bound.
+    pub fn bind_on(address: SocketAddr, families: Families) -> io::Result<Self> {
+        let (tcp, udp) = tcp_and_udp(address, families, BACKLOG, |it| it.set_tcp_nodelay(true))?;
+        SockRef::from(&udp).set_recv_buffer_size(RECEIVE_BUFFER)?;
+        let udp = Datagrams::new(UdpSocket::from_std(udp)?)?;
+        Ok(Self { udp, tcp: TcpListener::from_std(tcp)? })
     }
 
     /// The address that the sockets are bound to.
@@ -248,7 +232,7 @@ async fn serve_udp(socket: &Datagrams, resolver: &CurrentResolver) {
                 let mut remaining = BURST;
                 while let Some((length, client)) = next {
                     let request = &buffer[..length];
-                    let response = resolver.borrow().respond(request, Transport::Udp, client.address);
+                    let response = resolver.borrow().respond(request, Transport::Udp, canonical(client.address));
                     answer_datagram(socket, response, client, &mut pending).await;
                     remaining -= 1;
                     if remaining == 0 {
@@ -325,7 +309,7 @@ async fn serve_tcp(listener: &TcpListener, resolver: &CurrentResolver) {
             }
             accepted = listener.accept() => {
                 let (stream, peer) = match accepted {
-                    Ok(accepted) => accepted,
+                    Ok((stream, peer)) => (stream, canonical(peer)),
                     Err(error) => {
                         tracing::warn!("cannot accept a connection: {error}");
                         // The usual cause is too many open files; wait until some are closed.

@@ -41,6 +41,7 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("leave_on_terminate", json!(true)),
         alone("skip_leave_on_interrupt", json!(false)),
         alone("bind_addr", json!("10.0.0.9")),
+        alone("dual_stack", json!(true)),
         alone("serf_lan_bind", json!("10.0.0.9")),
         alone("advertise_addr", json!("10.0.0.9")),
         alone("advertise_addr_wan", json!("10.0.0.9")),

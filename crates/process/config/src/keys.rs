@@ -137,6 +137,9 @@ declare! {
     "Addresses and ports" {
         /// address of servers and gossip; with `-dev` the default is 127.0.0.1
         bind_addr: Text = "0.0.0.0" => restart!(network.bind_addr);
+        /// `0.0.0.0` and `::` listen on [IPv4 and IPv6](#ipv6), on every port; `false` keeps `0.0.0.0` to IPv4
+        dual_stack: Bool = "false"
+            => restart!(network.dual_stack; unless "behavior_version"), replaces, since_1_22(Defaults, "true");
         /// address of gossip in the datacenter; default `bind_addr`
         serf_lan_bind: Text => restart!(gossip.lan.bind; unless "bind_addr", "ports.serf_lan");
         /// address of a server's gossip between datacenters; default `bind_addr`

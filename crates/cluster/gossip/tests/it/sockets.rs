@@ -113,3 +113,27 @@ async fn unfinished_requests_share_a_memory_budget() {
     two.shutdown().await;
     one.shutdown().await;
 }
+
+#[tokio::test]
+async fn a_wildcard_exchanges_datagrams_with_both_families() {
+    use gossip::{Incoming, Network as _, PoolKind};
+    use platform::sockets::Families;
+
+    let any = SocketAddr::from(([0, 0, 0, 0], 0));
+    let sockets = Sockets::bind_for(PoolKind::Lan, any, Families::Both).unwrap();
+    for peer in ["127.0.0.1:0", "[::1]:0"] {
+        let Ok(peer) = tokio::net::UdpSocket::bind(peer).await else {
+            println!("skipped: {peer} can't be had here");
+            continue;
+        };
+        let address = peer.local_addr().unwrap();
+        peer.send_to(b"ping", (address.ip(), sockets.local_addr().port())).await.unwrap();
+        let Incoming::Datagram { from, bytes } = sockets.receive().await else {
+            panic!("not a datagram");
+        };
+        assert_eq!(from, address);
+        sockets.send(from, bytes);
+        let echo = timeout(Duration::from_secs(30), peer.recv(&mut [0; 8])).await;
+        assert_eq!(echo.unwrap().unwrap(), 4);
+    }
+}

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use model::BehaviorVersion;
+use platform::sockets::Families;
 
 use super::client_addresses::{self, ClientAddr, Listener};
 use super::tls;
@@ -17,6 +18,8 @@ use crate::{Host, host, keys};
 pub struct NetworkConfig {
     /// The bind address for server RPC, and the default one for gossip. Default: 0.0.0.0.
     pub bind_addr: IpAddr,
+    /// Whether a wildcard listens on IPv4 and IPv6. Default: with behaviour 1.22.
+    pub dual_stack: bool,
     /// The address advertised to other agents. Default: `bind_addr`, or the host's only private address.
     pub advertise_addr: IpAddr,
     /// The address advertised to other datacenters. Default: `advertise_addr`.
@@ -37,6 +40,24 @@ pub struct NetworkConfig {
     pub ports: Ports,
     /// Owner and mode of unix sockets.
     pub unix_sockets: UnixSockets,
+}
+
+impl NetworkConfig {
+    /// Returns the families of a listener at this address. A wildcard leaves the other family to listeners that name it.
+    pub fn families(&self, address: SocketAddr) -> Families {
+        let http = self.http.iter().chain(&self.https).filter_map(|listener| match listener {
+            Listener::Tcp(address) => Some(address),
+            Listener::Unix(_) => None,
+        });
+        let mut all = http.chain(&self.dns);
+        if all.any(|it| it.port() == address.port() && it.is_ipv4() != address.is_ipv4()) {
+            Families::Own
+        } else if self.dual_stack {
+            Families::Both
+        } else {
+            Families::System
+        }
+    }
 }
 
 /// The port numbers.
@@ -76,6 +97,12 @@ pub(super) fn read(
 ) -> Result<NetworkConfig, Problem> {
     let mut ports = ports(values)?;
     let (bind_addr, advertise_addr, advertise_addr_wan) = addresses(values, dev, host, behavior)?;
+    let dual_stack = values.dual_stack.get();
+    if !dual_stack && bind_addr == Ipv4Addr::UNSPECIFIED && advertise_addr.is_ipv6() {
+        warnings.push(format!(
+            "bind_addr 0.0.0.0 listens only on IPv4, but other agents will use {advertise_addr}; set dual_stack = true"
+        ));
+    }
     let client_addr = client_addresses::parse_list(values.client_addr.get())
         .map_err(|error| values.client_addr.problem(format!("Invalid client address: {error}")))?;
     let listeners = |field, port| client_addresses::listeners(field, &client_addr, port);
@@ -112,6 +139,7 @@ pub(super) fn read(
         tagged_addresses: tagged_addresses(values)?,
         dns: client_addresses::dns_listeners(values, &client_addr, ports.dns)?,
         bind_addr,
+        dual_stack,
         advertise_addr,
         advertise_addr_wan,
         rpc_advertise: host_port(values.advertise_addrs_rpc)?

@@ -86,8 +86,8 @@ mod tests {
         settings.gossip.wan.retry.interval = Duration::from_millis(5);
         let tags = [("role", "consul"), ("dc", datacenter)]
             .map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let lan = BoundPool::lan(&settings, tags.into()).await.unwrap();
-        let wan = BoundPool::wan(&settings, &lan).await.unwrap().unwrap();
+        let lan = BoundPool::lan(&settings, tags.into()).unwrap();
+        let wan = BoundPool::wan(&settings, &lan).unwrap().unwrap();
         (settings, wan.start(None).await.unwrap())
     }
 

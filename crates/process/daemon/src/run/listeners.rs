@@ -43,7 +43,7 @@ impl Listeners {
     ) -> anyhow::Result<Self> {
         let http = bind_http(network, tls)?;
         let entered = dns_runtime.enter();
-        let dns = network.dns.iter().copied().map(bind_dns).collect::<Result<_, _>>()?;
+        let dns = network.dns.iter().map(|it| bind_dns(*it, network)).collect::<Result<_, _>>()?;
         drop(entered);
         Ok(Self { http, dns, dns_runtime })
     }
@@ -95,8 +95,10 @@ fn bind_http(network: &NetworkConfig, tls: &Tls) -> anyhow::Result<Vec<Listener>
     let mut listeners = Vec::new();
     for listener in &network.http {
         listeners.push(match listener {
-            config::Listener::Tcp(address) => Listener::tcp(*address)
-                .with_context(|| format!("listening for HTTP on {address}"))?,
+            config::Listener::Tcp(address) => {
+                Listener::bind(*address, network.families(*address), None)
+                    .with_context(|| format!("listening for HTTP on {address}"))?
+            }
             config::Listener::Unix(path) => unix(path)?,
         });
     }
@@ -105,7 +107,7 @@ fn bind_http(network: &NetworkConfig, tls: &Tls) -> anyhow::Result<Vec<Listener>
             config::Listener::Tcp(address) => {
                 let acceptor =
                     tls.https_acceptor().context("HTTPS needs cert_file and key_file")?;
-                Listener::https(*address, acceptor)
+                Listener::bind(*address, network.families(*address), Some(acceptor))
                     .with_context(|| format!("listening for HTTPS on {address}"))?
             }
             config::Listener::Unix(path) => anyhow::bail!(
@@ -117,6 +119,7 @@ fn bind_http(network: &NetworkConfig, tls: &Tls) -> anyhow::Result<Vec<Listener>
     Ok(listeners)
 }
 
-fn bind_dns(address: SocketAddr) -> anyhow::Result<dns::Listener> {
-    dns::Listener::bind(address).with_context(|| format!("listening for DNS on {address}"))
+fn bind_dns(address: SocketAddr, network: &NetworkConfig) -> anyhow::Result<dns::Listener> {
+    dns::Listener::bind_on(address, network.families(address))
+        .with_context(|| format!("listening for DNS on {address}"))
 }

@@ -116,11 +116,11 @@ impl Node {
         }
         revocations::enforce(tls, enrolled.as_ref(), &server::TrustTable::default());
         // Bind first: a port in use is the most likely failure.
-        let listener = bind_rpc(settings, rpc_config, &workers).await?;
+        let listener = bind_rpc(settings, rpc_config, &workers)?;
         let mut tags = lan_tags(settings, identity, reported);
         tags.extend(revocations::holder_tag(settings, enrolled.as_ref())?);
-        let lan = BoundPool::lan(settings, tags).await?;
-        let wan = BoundPool::wan(settings, &lan).await?;
+        let lan = BoundPool::lan(settings, tags)?;
+        let wan = BoundPool::wan(settings, &lan)?;
         let guards = Guards::new(settings, tls);
         let guarded = settings.server.enabled.then_some(&guards);
         let gossip = lan.start(guarded).await?;
@@ -299,7 +299,7 @@ impl Node {
 }
 
 /// Binds the RPC port on a server; clients have none.
-async fn bind_rpc(
+fn bind_rpc(
     settings: &Settings,
     rpc_config: ListenerConfig,
     workers: &Handle,
@@ -308,7 +308,9 @@ async fn bind_rpc(
         return Ok(None);
     }
     let address = (settings.network.bind_addr, settings.network.ports.server).into();
-    let listener = workers.spawn(rpc::Listener::bind(address, rpc_config)).await?;
+    let entered = workers.enter();
+    let listener = rpc::Listener::bind_on(address, settings.network.families(address), rpc_config);
+    drop(entered);
     let listener = listener.map(|listener| Some(listener.with_raft_on(Handle::current())));
     listener.with_context(|| format!("listening for RPC on {address}"))
 }

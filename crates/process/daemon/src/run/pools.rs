@@ -34,7 +34,7 @@ pub(super) struct BoundPool {
 }
 
 impl BoundPool {
-    pub(super) async fn lan(
+    pub(super) fn lan(
         settings: &Settings,
         mut tags: BTreeMap<String, String>,
     ) -> anyhow::Result<Self> {
@@ -47,8 +47,8 @@ impl BoundPool {
             );
         }
         let pool = &settings.gossip.lan;
-        let sockets = Sockets::bind(pool.bind)
-            .await
+        let families = settings.network.families(pool.bind);
+        let sockets = Sockets::bind_for(gossip::PoolKind::Lan, pool.bind, families)
             .with_context(|| format!("listening for gossip on {}", pool.bind))?;
         let datacenter = settings.node.datacenter.clone();
         let admit = move |member: &Member| match MemberTags::parse(&member.tags).datacenter {
@@ -78,12 +78,13 @@ impl BoundPool {
     }
 
     /// Returns `None` on a client agent, and if the port is disabled or can't be opened.
-    pub(super) async fn wan(settings: &Settings, lan: &Self) -> anyhow::Result<Option<Self>> {
+    pub(super) fn wan(settings: &Settings, lan: &Self) -> anyhow::Result<Option<Self>> {
         if !settings.server.enabled || settings.network.ports.serf_wan == 0 {
             return Ok(None);
         }
         let pool = &settings.gossip.wan;
-        let sockets = match Sockets::bind_for(gossip::PoolKind::Wan, pool.bind).await {
+        let families = settings.network.families(pool.bind);
+        let sockets = match Sockets::bind_for(gossip::PoolKind::Wan, pool.bind, families) {
             Ok(sockets) => sockets,
             Err(error) => {
                 say(&format!(
@@ -201,9 +202,9 @@ mod tests {
             let host = Host { name: "host".to_owned(), ..Host::default() };
             let mut settings = validate(&decode(text.as_bytes()).unwrap(), true, &host).unwrap();
             settings.gossip.lan.bind.set_port(0);
-            let lan = BoundPool::lan(&settings, BTreeMap::new()).await.unwrap();
+            let lan = BoundPool::lan(&settings, BTreeMap::new()).unwrap();
             settings.gossip.wan.bind = lan.sockets.local_addr();
-            assert!(BoundPool::wan(&settings, &lan).await.unwrap().is_none(), "{text}");
+            assert!(BoundPool::wan(&settings, &lan).unwrap().is_none(), "{text}");
         }
     }
 }
