@@ -32,6 +32,17 @@ pub(crate) enum Class {
     Rejected,
 }
 
+impl Class {
+    /// Returns whether a connection of this class may make a request.
+    pub(crate) fn allows(self, is_blocking: impl FnOnce() -> bool) -> bool {
+        match self {
+            Self::Regular => true,
+            Self::Short | Self::Local => !is_blocking(),
+            Self::Rejected => false,
+        }
+    }
+}
+
 /// The number of open connections of each class.
 #[derive(Debug, Default)]
 pub(crate) struct Admission([AtomicUsize; 4]);
@@ -83,7 +94,7 @@ pub(crate) fn unavailable() -> Response {
     retry_later(StatusCode::SERVICE_UNAVAILABLE, REASON)
 }
 
-fn retry_later(status: StatusCode, reason: &'static str) -> Response {
+pub(crate) fn retry_later(status: StatusCode, reason: &'static str) -> Response {
     Response::text(status, reason).with_header("Retry-After", RETRY_AFTER_SECONDS)
 }
 

@@ -8,6 +8,8 @@ use std::task::{Context, Poll, Waker};
 use bytes::{Bytes, BytesMut};
 use locks::{Mutex, MutexGuard};
 
+use crate::http2::request::Upload;
+
 /// The body of a request.
 ///
 /// The connection reads it from the socket on demand, and only until the response is complete.
@@ -21,6 +23,7 @@ enum Source {
     /// A body that was received together with the head. `None` once it was read.
     Buffered(Option<Bytes>),
     Streaming(Arc<BodyChannel>),
+    Http2(Box<Upload>),
 }
 
 /// Why a body could not be read.
@@ -56,7 +59,11 @@ impl Body {
         Self { kind: Source::Streaming(feed), length }
     }
 
-    /// The value of `Content-Length`; `None` for a chunked body. The client may send less, so don't
+    pub(crate) fn http2(upload: Upload, length: Option<u64>) -> Self {
+        Self { kind: Source::Http2(Box::new(upload)), length }
+    }
+
+    /// The value of `Content-Length`; `None` for a body without one. The client may send less, so don't
     /// allocate memory by it.
     pub fn length(&self) -> Option<u64> {
         self.length
@@ -83,6 +90,7 @@ impl Body {
         match &mut self.kind {
             Source::Buffered(bytes) => bytes.take().map(Ok),
             Source::Streaming(feed) => poll_fn(|cx| feed.poll_next(cx)).await,
+            Source::Http2(upload) => Box::pin(upload.next()).await,
         }
     }
 }

@@ -14,6 +14,10 @@ pub struct Config {
     pub descriptors_max: usize,
     /// Number of connections in each of the [reserves](Self::RESERVES). Default: 32.
     pub reserve_size: usize,
+    /// Maximum memory of all HTTP/2 streams, in bytes. Each counts 4 KiB, its head, and up to 256 KiB of its body.
+    /// Further ones get `503 Service Unavailable`. With [`client_connections_max`](Self::client_connections_max), those
+    /// beyond a quarter from one IP address get `429 Too Many Requests`. Default: 512 MiB.
+    pub stream_bytes_max: usize,
     /// Maximum size of the request line and the headers, in bytes. Larger requests get `431 Request
     /// Header Fields Too Large`, and the connection is closed. Default: 64 KiB.
     pub head_bytes_max: usize,
@@ -46,6 +50,7 @@ impl Default for Config {
             client_connections_max: None,
             descriptors_max: usize::MAX,
             reserve_size: 32,
+            stream_bytes_max: 512 << 20,
             head_bytes_max: 64 << 10,
             head_timeout: Duration::from_secs(10),
             body_timeout: Duration::from_secs(60),

@@ -1,4 +1,4 @@
-//! The task of a connection: read a request, call the service, write the response, repeat.
+//! The task of an HTTP/1 connection: read a request, call the service, write the response, repeat.
 //!
 //! The task waits in four places: [`Connection::poll_request`], [`Connection::poll_long_poll`],
 //! [`Connection::poll_upload`] and the writes. None of them keeps an empty buffer.
@@ -28,6 +28,7 @@ use crate::admission::{self, Class};
 use crate::body::{Body, BodyError, BodySender};
 use crate::framing::{Decoder, Framing};
 use crate::head::{self, RequestError};
+use crate::http2;
 use crate::request::Request;
 use crate::response::{Response, ResponseBody, ResponseHead, ResponseOptions, StreamError};
 use crate::scratch;
@@ -43,7 +44,7 @@ const DISCARD_BYTES_MAX: u64 = 256 << 10;
 
 /// How long a connection is still read after its last response. Closing it earlier could reset it
 /// before the client has received the response.
-const LINGER: Duration = Duration::from_secs(2);
+pub(crate) const LINGER: Duration = Duration::from_secs(2);
 
 /// Maximum number of bytes that are read ahead during a long poll. Reading detects a disconnect, so
 /// one behind more pipelined bytes than these is noticed only after the response.
@@ -79,7 +80,7 @@ const STREAM_PAUSE_MAX: Duration = Duration::from_secs(10);
 const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 
 /// Time limit for the first byte on a connection of a reserve, so that idle clients don't occupy it.
-const RESERVE_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const RESERVE_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The number of streamed bytes after which other tasks run. tokio's budget counts writes regardless of their size.
 const STREAM_YIELD_AFTER: usize = 256 << 10;
@@ -135,7 +136,10 @@ pub(crate) fn run_tls<S: Service>(
 ) -> impl Future<Output = ()> {
     let handshaking = Box::pin(handshake(Arc::clone(&shutdown), stream, peer, incoming));
     async move {
-        if let Some(stream) = handshaking.await {
+        let Some(stream) = handshaking.await else { return };
+        if stream.get_ref().1.alpn_protocol() == Some(b"h2") {
+            http2::run(server, shutdown, stream, peer).await;
+        } else {
             run(server, shutdown, stream, Some(peer), |it| reset_tcp(it.get_ref().0)).await;
         }
     }
@@ -154,10 +158,9 @@ async fn handshake(
     peer: SocketAddr,
     incoming: tls::Acceptor,
 ) -> Option<Box<tls::Stream<TcpStream>>> {
-    let notified = Arc::clone(&shutdown.notify).notified_owned();
     let outcome = tokio::select! {
         biased;
-        () = shutdown.wait(notified) => return None,
+        () = shutdown.begun() => return None,
         outcome = incoming.accept(stream) => outcome,
     };
     match outcome {
@@ -359,11 +362,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     fn call(&self, exchange: Exchange) -> (ServiceResponse, ResponseOptions, Option<Box<Upload>>) {
         let Exchange { request, options, upload } = exchange;
         let service = &self.server.service;
-        let is_allowed = match self.server.class {
-            Class::Regular => true,
-            Class::Short | Class::Local => !service.is_blocking(&request),
-            Class::Rejected => false,
-        };
+        let is_allowed = self.server.class.allows(|| service.is_blocking(&request));
         let response =
             if is_allowed { service.call(request) } else { admission::unavailable().into() };
         (response, options, upload)

@@ -1,4 +1,4 @@
-//! An HTTP/1.1 server. It parses requests, passes them to a [`Service`] and writes the responses.
+//! A server of HTTP/1.1, and within TLS also of HTTP/2. It parses requests, passes them to a [`Service`] and writes the responses.
 //!
 //! An agent has thousands of connections that wait for minutes: idle ones, and those whose
 //! blocking query (a long poll) waits for a change.
@@ -14,7 +14,7 @@
 //! The same holds for connections with TLS, but rustls adds its session, its keys and a buffer of
 //! 4 kB: a connection that waits takes 9.4 kB with TLS and 1.6 kB without it (measured).
 //!
-//! Start at [`Server::serve`], then read `connection.rs`.
+//! Start at [`Server::serve`], then read `connection.rs`, and for HTTP/2 `http2.rs`.
 
 mod admission;
 mod body;
@@ -23,11 +23,13 @@ mod config;
 mod connection;
 mod framing;
 mod head;
+mod http2;
 mod listener;
 mod request;
 mod response;
 mod scratch;
 mod serve;
+mod stream_limit;
 
 pub use body::{Body, BodyError};
 pub use config::Config;

@@ -13,7 +13,6 @@ use futures::FutureExt as _;
 use locks::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
-use tokio::sync::futures::OwnedNotified;
 use tokio::task::{JoinError, JoinSet, yield_now};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
@@ -23,6 +22,7 @@ use crate::client_limit::{self, ClientCounts, ClientPermit};
 use crate::config::Config;
 use crate::connection;
 use crate::listener::{Accepted, Acceptor, Listener};
+use crate::stream_limit::StreamBudget;
 use crate::{Service, StatusCode};
 
 /// Delay after an error of `accept`. The usual cause is a lack of file descriptors, so an immediate
@@ -35,13 +35,14 @@ const ACCEPT_BATCH: usize = 32;
 /// Minimum time between warnings about the limit. A full server reaches it again with every connection that ends.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// An HTTP/1.1 server for a [`Service`].
+/// An HTTP server for a [`Service`].
 #[derive(Debug)]
 pub struct Server<S> {
     pub(crate) service: S,
     pub(crate) config: Config,
     admission: Admission,
     clients: Arc<ClientCounts>,
+    pub(crate) streams: Arc<StreamBudget>,
     /// The time of the last warning about the limit.
     warned_at: Mutex<Option<Instant>>,
 }
@@ -54,6 +55,7 @@ impl<S: Service> Server<S> {
             config,
             admission: Admission::default(),
             clients: Arc::default(),
+            streams: Arc::default(),
             warned_at: Mutex::default(),
         })
     }
@@ -176,7 +178,7 @@ impl<S: Service> Server<S> {
 }
 
 /// The label of connections in the profile. Unlike a string, it takes no room in their tasks.
-struct Http;
+pub(crate) struct Http;
 
 impl std::fmt::Display for Http {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -197,13 +199,13 @@ fn spawn(
     };
 }
 
-async fn join_all(connections: &mut JoinSet<()>) {
+pub(crate) async fn join_all(connections: &mut JoinSet<()>) {
     while let Some(ended) = connections.join_next().await {
         log_panic(ended);
     }
 }
 
-fn log_panic(ended: Result<(), JoinError>) {
+pub(crate) fn log_panic(ended: Result<(), JoinError>) {
     if let Err(error) = ended
         && error.is_panic()
     {
@@ -216,6 +218,13 @@ fn log_panic(ended: Result<(), JoinError>) {
 pub(crate) struct ConnectionGuard<S> {
     server: Arc<Server<S>>,
     pub(crate) class: Class,
+}
+
+impl<S> ConnectionGuard<S> {
+    /// The server, for the tasks of streams.
+    pub(crate) fn shared(&self) -> Arc<Server<S>> {
+        Arc::clone(&self.server)
+    }
 }
 
 impl<S> std::ops::Deref for ConnectionGuard<S> {
@@ -245,9 +254,9 @@ impl Shutdown {
         self.begun.load(Ordering::Relaxed)
     }
 
-    /// Waits for the signal. `notified` comes from [`notify`](Self::notify).
-    pub(crate) async fn wait(&self, notified: OwnedNotified) {
-        let mut notified = pin!(notified);
+    /// Waits for the signal.
+    pub(crate) async fn begun(&self) {
+        let mut notified = pin!(self.notify.notified());
         // Registers before checking the flag, so that no signal is missed in between.
         let registered = poll_fn(|cx| Poll::Ready(notified.as_mut().poll(cx).is_ready())).await;
         if !registered && !self.is_begun() {

@@ -321,7 +321,8 @@ impl TlsConfigs {
                     )
                 })
                 .transpose()?
-                .flatten(),
+                .flatten()
+                .map(with_http_protocols),
             client: (config.verifies_outgoing())
                 .then(|| client_config(&material, config, &provider, versions))
                 .transpose()?
@@ -397,6 +398,13 @@ fn server_config(
         server.send_tls13_tickets = 0;
     }
     Ok(Some(Arc::new(server)))
+}
+
+/// Offers the versions of HTTP (RFC 7301). A client that names only other protocols fails its handshake.
+fn with_http_protocols(mut server: Arc<ServerConfig>) -> Arc<ServerConfig> {
+    Arc::make_mut(&mut server).alpn_protocols =
+        ["h2", "http/1.1", "http/1.0"].map(|it| it.as_bytes().to_vec()).into();
+    server
 }
 
 fn client_config(

@@ -7,14 +7,14 @@ use tokio::net::TcpStream;
 use super::*;
 
 /// The TLS configurations of the server, and of clients with and without a certificate.
-struct TlsConfigs {
+pub(crate) struct TlsConfigs {
     _authority: Authority,
     server: Tls,
     trusted: Tls,
     anonymous: Tls,
 }
 
-fn tls_configs(verify_incoming: bool) -> TlsConfigs {
+pub(crate) fn tls_configs(verify_incoming: bool) -> TlsConfigs {
     let authority = Authority::new();
     let config = |pair: Option<&CertificateFiles>| tls::Config {
         ca_file: Some(authority.ca_file()),
@@ -36,7 +36,7 @@ fn tls_configs(verify_incoming: bool) -> TlsConfigs {
 }
 
 impl TlsConfigs {
-    fn listener(&self) -> Listener {
+    pub(crate) fn listener(&self) -> Listener {
         let address = "127.0.0.1:0".parse().unwrap();
         Listener::https(address, self.server.https_acceptor().unwrap()).unwrap()
     }
