@@ -21,6 +21,7 @@ pub struct Response {
     pub status: StatusCode,
     headers: Vec<(Cow<'static, str>, HeaderValue)>,
     pub(crate) is_download: bool,
+    is_live: bool,
     /// The body.
     pub body: ResponseBody,
 }
@@ -54,6 +55,7 @@ impl Response {
             status,
             headers: Vec::new(),
             is_download: false,
+            is_live: false,
             body: ResponseBody::Full(Bytes::new()),
         }
     }
@@ -88,6 +90,17 @@ impl Response {
     #[must_use]
     pub fn into_download(self) -> Self {
         Self { is_download: true, ..self }
+    }
+
+    /// Marks the body as a stream of events, which goes on for as long as the client listens.
+    #[must_use]
+    pub fn into_live(self) -> Self {
+        Self { is_live: true, ..self }
+    }
+
+    /// Whether the body is a [stream of events](Self::into_live).
+    pub fn is_live(&self) -> bool {
+        self.is_live
     }
 
     /// Sets a body that is streamed from a channel. It is complete when all senders are dropped.
@@ -168,7 +181,7 @@ pub(crate) struct ResponseHead {
 
 impl Response {
     pub(crate) fn into_parts(self) -> (ResponseHead, ResponseBody) {
-        let Self { status, headers, body, is_download: _ } = self;
+        let Self { status, headers, body, is_download: _, is_live: _ } = self;
         let length = match &body {
             ResponseBody::Full(bytes) => Some(bytes.len()),
             ResponseBody::Stream(_) => None,

@@ -15,6 +15,7 @@ use crate::call::query_string::QueryString;
 use crate::call::{Call, ResponseFuture, blocking, unsupported};
 use crate::config::Config;
 use crate::endpoints::{history, ui};
+use crate::gzip::Compressor;
 use crate::path::{clean_path, is_literal, redirect};
 use crate::percent::{self, Part};
 use crate::state::Api;
@@ -46,6 +47,7 @@ pub struct Router {
     latencies: Arc<Latencies>,
     /// Limits the total size of large request bodies in memory. One permit is one byte.
     body_permits: Arc<Semaphore>,
+    compressor: Compressor,
 }
 
 impl Service for Router {
@@ -54,12 +56,15 @@ impl Service for Router {
     }
 
     fn call(&self, request: Request) -> ServiceResponse {
-        bearer::without_foreign_jwt(self, request, |router, request| {
-            match &router.api.config.tracer {
-                None => router.dispatch(request),
-                Some(tracer) => trace::dispatch(router, tracer, request),
-            }
-        })
+        let compresses = Compressor::is_wanted(&request);
+        let response =
+            bearer::without_foreign_jwt(self, request, |router, request| {
+                match &router.api.config.tracer {
+                    None => router.dispatch(request),
+                    Some(tracer) => trace::dispatch(router, tracer, request),
+                }
+            });
+        if compresses { self.compressor.clone().wrap(response) } else { response }
     }
 }
 
@@ -75,6 +80,7 @@ impl Router {
             ))),
             latencies: Arc::new(Latencies::new(agent.node())),
             body_permits: Arc::new(Semaphore::new(config.bodies_bytes_max as usize)),
+            compressor: Compressor::new(),
             api: Arc::new(api),
         }
     }

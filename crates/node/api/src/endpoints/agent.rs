@@ -72,7 +72,8 @@ pub(crate) fn monitor(call: Call<'_>) -> Result<ResponseFuture, Response> {
         });
         let response = Response::new(StatusCode::OK)
             .with_header("Content-Type", "text/plain; charset=utf-8")
-            .with_stream(chunks.take_until(lost).boxed());
+            .with_stream(chunks.take_until(lost).boxed())
+            .into_live();
         Ok(response)
     }))
 }

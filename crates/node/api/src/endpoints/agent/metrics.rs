@@ -58,7 +58,8 @@ pub(crate) fn stream(call: Call<'_>) -> Result<ResponseFuture, Response> {
         });
         Ok(Response::new(StatusCode::OK)
             .with_header("Content-Type", "application/json")
-            .with_stream(documents.take_until(lost).boxed()))
+            .with_stream(documents.take_until(lost).boxed())
+            .into_live())
     }))
 }
 
