@@ -7,14 +7,12 @@ use model::{
 };
 use rpc::{Cluster, Meta, ReadOptions, WriteOptions};
 
-use crate::call::{
-    Call, ResponseFuture, collect_json, json_rows, mark_filtered, set_contact_headers,
-};
+use crate::call::{Call, ResponseFuture, json_rows, mark_filtered, set_contact_headers};
 use crate::config::Config;
 use crate::endpoints::catalog::{EncodeRow, RowFormat};
 use crate::endpoints::kv::encode_entry;
 use crate::endpoints::query::write_meta;
-use crate::error::{bad_request, cluster_error, too_large};
+use crate::error::{bad_request, body_error, cluster_error, too_large};
 use crate::json::{Encode, Envelope, Object, decode, object, table};
 
 mod body;
@@ -35,12 +33,7 @@ pub(crate) fn txn(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let output = Output { format, pretty: call.pretty() };
     let (api, cluster) = (call.api.clone(), call.read_cluster());
     Ok(ResponseFuture::new(async move {
-        let body = collect_json(&api, call.body).await?;
-        if let Some(limit) = body_limit(&api.config).filter(|limit| body.len() > *limit) {
-            return Err(too_large(format!(
-                "Request body exceeds limits.txn_max_req_len, {limit} bytes"
-            )));
-        }
+        let body = collect(call.body, &api.config).await?;
         let operations = decode(&body, TxnBody::read);
         drop(body);
         let mut operations =
@@ -67,6 +60,19 @@ pub(crate) fn txn(call: Call<'_>) -> Result<ResponseFuture, Response> {
             }),
         }
     }))
+}
+
+/// Reads the body. Vault recognizes an oversized entry by "is too large" (`Transaction` in its `physical/consul/consul.go`).
+async fn collect(body: http_server::Body, config: &Config) -> Result<bytes::Bytes, Response> {
+    let exceeds = |limit| format!("Request body exceeds {limit}: the transaction is too large");
+    let limit = config.json_bytes_max;
+    let body = body.collect(limit).await;
+    let body =
+        body.map_err(|error| body_error(error, || exceeds(format!("{limit} byte limit"))))?;
+    match body_limit(config).filter(|limit| body.len() > *limit) {
+        Some(limit) => Err(too_large(exceeds(format!("limits.txn_max_req_len, {limit} bytes")))),
+        None => Ok(body),
+    }
 }
 
 /// Returns the maximum size of a body. That of a current Consul is never below the limit of a value.
