@@ -86,6 +86,79 @@ fn login_hint(why: &Error) -> &'static str {
     }
 }
 
+/// A common cause of a request without a response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ConnectionFault {
+    /// Nothing listens at the address.
+    NoListener,
+    /// The response is no HTTP, as from a port with TLS.
+    NotHttp,
+    /// The address has `https://`, but the port has no TLS.
+    NotTls,
+    /// None of the trusted authorities has signed the agent's certificate.
+    UnknownAuthority,
+    /// The agent's certificate is for other names.
+    WrongName,
+    /// The agent demands a client certificate.
+    NoCertificate,
+    /// The other side has closed a connection with TLS abruptly.
+    CutOff,
+}
+
+impl ConnectionFault {
+    fn of(why: &reqwest::Error) -> Option<Self> {
+        let mut causes = std::iter::successors(why.source(), |&cause| cause.source());
+        causes.find_map(|cause| {
+            let Some(system) = cause.downcast_ref::<io::Error>() else {
+                // reqwest doesn't expose the kinds of hyper's errors.
+                return cause
+                    .to_string()
+                    .starts_with("invalid HTTP version")
+                    .then_some(Self::NotHttp);
+            };
+            let Some(error) = tls_error(system) else {
+                // These are the words of rustls, whose kind of error every early end has.
+                if system.to_string().contains("close_notify") {
+                    return Some(Self::CutOff);
+                }
+                let is_absent = matches!(
+                    system.kind(),
+                    io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound
+                );
+                return is_absent.then_some(Self::NoListener);
+            };
+            match error {
+                rustls::Error::InvalidMessage(_) => Some(Self::NotTls),
+                rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRequired) => {
+                    Some(Self::NoCertificate)
+                }
+                _ => tls::Mismatch::of(error).map(|mismatch| match mismatch {
+                    tls::Mismatch::Authority => Self::UnknownAuthority,
+                    tls::Mismatch::Name => Self::WrongName,
+                }),
+            }
+        })
+    }
+
+    /// Returns the fault in an error of [`unanswered`].
+    pub(crate) fn within(error: &io::Error) -> Option<Self> {
+        error.get_ref()?.downcast_ref::<Unanswered>()?.fault
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}")]
+struct Unanswered {
+    reason: String,
+    fault: Option<ConnectionFault>,
+}
+
+/// Returns the error of the transport for a request without a response.
+pub(crate) fn unanswered(why: &reqwest::Error, dialled: &str) -> io::Error {
+    io::Error::other(Unanswered { reason: reason(why, dialled), fault: ConnectionFault::of(why) })
+}
+
 /// Returns a short reason for a failed request: the innermost error that says something.
 pub(crate) fn reason(why: &reqwest::Error, dialled: &str) -> String {
     let mut innermost = why.source();
@@ -117,16 +190,18 @@ pub(crate) fn reason(why: &reqwest::Error, dialled: &str) -> String {
     if why.is_connect() { format!("dial {dialled}: connect: {text}") } else { text }
 }
 
+/// Returns the error of TLS within an I/O error.
+fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
+    // `io::Error` may contain another one, which `source` would skip.
+    let inner = error.get_ref()?;
+    inner.downcast_ref::<io::Error>().map_or_else(|| inner.downcast_ref(), tls_error)
+}
+
 /// Returns the reason of a TLS error; `None` for other errors.
 fn tls_reason(error: &io::Error) -> Option<String> {
     use rustls::{AlertDescription, Error};
 
-    // `io::Error` may contain another one, which `source` would skip.
-    let inner = error.get_ref()?;
-    if let Some(next) = inner.downcast_ref::<io::Error>() {
-        return tls_reason(next);
-    }
-    let reason = inner.downcast_ref::<Error>()?;
+    let reason = tls_error(error)?;
     Some(match reason {
         Error::InvalidMessage(_) => "TLS: the server doesn't speak TLS on this port".to_owned(),
         Error::AlertReceived(AlertDescription::CertificateRequired) => {

@@ -81,7 +81,7 @@ pub use catalog::{CatalogNode, CatalogServices};
 pub use catalog_filter::{CatalogFilter, NodeDetails};
 pub use comparison::{ComparedServer, StateComparison};
 pub use coordinate::{Coordinate, CoordinateEntry, DatacenterCoordinates};
-pub use error::Error;
+pub use error::{ConnectionFault, Error};
 pub use event::{NewEvent, UserEvent};
 pub use health::{HealthCheck, HealthService, ServiceEntry};
 pub use kv::{DeleteCondition, KvCas, KvPair, KvPut, PutCondition};

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::clock::BootInstant;
-use crate::error::Error;
+use crate::error::{ConnectionFault, Error};
 use crate::retry::{RETRY_TIMEOUT, retry_delay};
 use crate::token_source::{TokenSource, Tokens};
 use crate::transport::{Body, HttpTransport, Pieces, Request, Response, Transport};
@@ -82,6 +82,8 @@ pub struct Client {
     transport: Arc<dyn Transport>,
     config: Config,
     retry_timeout: Duration,
+    /// Why the last request got no response.
+    fault: Arc<Mutex<Option<ConnectionFault>>>,
     /// The version in the agent's last response.
     behavior: Arc<Mutex<BehaviorVersion>>,
     /// Whether ACLs have denied or filtered a request without a token.
@@ -174,6 +176,7 @@ impl Client {
             transport,
             config,
             retry_timeout: RETRY_TIMEOUT,
+            fault: Arc::default(),
             behavior: Arc::default(),
             has_lacked_token: Arc::default(),
             tokens: None,
@@ -199,6 +202,11 @@ impl Client {
         let tokens = Some(Arc::new(Tokens::new(source)));
         // The source may log in through a clone, whose requests have no token on purpose.
         Self { tokens, has_lacked_token: Arc::default(), ..self }
+    }
+
+    /// Returns why the last request of this client or a clone got no response, if the cause is a common one.
+    pub fn connection_fault(&self) -> Option<ConnectionFault> {
+        *self.fault.lock()
     }
 
     pub(crate) fn tokens(&self) -> Option<&Tokens> {
@@ -270,7 +278,10 @@ impl Client {
             (url.as_str().parse()).map_err(|_| Error::Address(url.to_string()))?;
         let failed = |why| Error::Request { verb, url: url.to_string(), why };
         let response = self.transport.send(http_request);
-        let response = match self.unless_idle(&request.sent, response).await {
+        let response = self.unless_idle(&request.sent, response).await;
+        let error = response.as_ref().and_then(|it| it.as_ref().err());
+        *self.fault.lock() = error.and_then(ConnectionFault::within);
+        let response = match response {
             Some(response) => response.map_err(|why| failed(why.to_string()))?,
             None => return Err(failed("i/o timeout".to_owned())),
         };

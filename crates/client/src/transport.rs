@@ -100,7 +100,7 @@ impl HttpTransport {
 
 impl Transport for HttpTransport {
     fn send(&self, request: Request) -> BoxFuture<'_, io::Result<Response>> {
-        let failed = |error| io::Error::other(error::reason(&error, &self.dialled));
+        let failed = |error| error::unanswered(&error, &self.dialled);
         async move {
             let request = reqwest::Request::try_from(request).map_err(failed)?;
             let mut response = self.http.execute(request).await.map_err(failed)?;

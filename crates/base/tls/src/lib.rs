@@ -25,7 +25,7 @@ pub use connections::{
     MinVersion, PeerIdentity, Prepared, Stream, Tls, TlsError, UnknownVersion, Warning,
     WarningKind, connect_unverified,
 };
-pub use rejection::{explain, io_reason, reason};
+pub use rejection::{Mismatch, explain, io_reason, reason};
 pub use verifier::{ClientVerifier, ExpectedName, InsecureServerVerifier, ServerVerifier};
 
 /// Returns the cryptography provider that all TLS configurations of this program use.

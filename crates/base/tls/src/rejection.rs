@@ -21,8 +21,17 @@ pub(crate) struct RejectedCertificate<'a> {
     pub(crate) now: UnixTime,
 }
 
+/// A cause of a rejected certificate that the settings of the verifying side can mend.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mismatch {
+    /// None of the trusted authorities has signed the certificate.
+    Authority,
+    /// The certificate is for other names.
+    Name,
+}
+
 /// Error with a message for users, within an error of rustls.
-struct ErrorText(String);
+struct ErrorText(String, Option<Mismatch>);
 
 /// Prints the plain message, since rustls formats errors of this kind with `Debug`.
 impl fmt::Debug for ErrorText {
@@ -39,17 +48,41 @@ impl fmt::Display for ErrorText {
 
 impl StdError for ErrorText {}
 
-pub(crate) fn invalid_certificate(text: String) -> Error {
-    let inner = OtherError(Arc::new(ErrorText(text)));
+fn invalid_certificate(text: String, mismatch: Option<Mismatch>) -> Error {
+    let inner = OtherError(Arc::new(ErrorText(text, mismatch)));
     Error::InvalidCertificate(CertificateError::Other(inner))
+}
+
+impl Mismatch {
+    /// Returns the mismatch behind an error of a handshake, if there is one.
+    pub fn of(error: &Error) -> Option<Self> {
+        let Error::InvalidCertificate(CertificateError::Other(OtherError(inner))) = error else {
+            return None;
+        };
+        inner.downcast_ref::<ErrorText>()?.1
+    }
 }
 
 impl RejectedCertificate<'_> {
     /// Adds a message for users to an error about the certificate. Returns other errors unchanged.
     pub(crate) fn explain(&self, reason: Error) -> Error {
         match reason {
-            Error::InvalidCertificate(reason) => invalid_certificate(self.text(&reason)),
+            Error::InvalidCertificate(reason) => {
+                let mismatch = self.is_untrusted(&reason).then_some(Mismatch::Authority);
+                invalid_certificate(self.text(&reason), mismatch)
+            }
             other => other,
+        }
+    }
+
+    fn is_untrusted(&self, reason: &CertificateError) -> bool {
+        match reason {
+            CertificateError::UnknownIssuer | CertificateError::BadSignature => true,
+            // An authority's own certificate is accepted only if it is itself trusted.
+            CertificateError::Other(_) => {
+                Certificate::read(self.certificate).is_some_and(|read| read.is_authority)
+            }
+            _ => false,
         }
     }
 
@@ -137,11 +170,11 @@ pub fn explain(certificate: &CertificateDer<'_>, reason: Error) -> Error {
 pub(crate) fn wrong_name(certificate: &CertificateDer<'_>, expected: &ServerName<'_>) -> Error {
     let expected = expected.to_str();
     let Some(read) = Certificate::read(certificate) else {
-        return invalid_certificate(format!("the certificate is not valid for {expected}"));
+        return invalid_certificate(format!("the certificate is not valid for {expected}"), None);
     };
     let subject = quoted_subject(&read);
     let kind = if expected.parse::<std::net::IpAddr>().is_ok() { "IP" } else { "DNS" };
-    invalid_certificate(if read.names.is_empty() {
+    let text = if read.names.is_empty() {
         format!(
             "{subject} has no subject alternative names, and the common name is not checked: create one with subjectAltName={kind}:{expected}"
         )
@@ -150,7 +183,8 @@ pub(crate) fn wrong_name(certificate: &CertificateDer<'_>, expected: &ServerName
             "{subject} is valid for {}, but not for {expected}: use one of these names, or create a certificate with subjectAltName={kind}:{expected}",
             read.names.join(", ")
         )
-    })
+    };
+    invalid_certificate(text, (!read.names.is_empty()).then_some(Mismatch::Name))
 }
 
 fn quoted_subject(read: &Certificate) -> String {

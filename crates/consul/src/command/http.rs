@@ -311,6 +311,7 @@ mod tests {
     use testkit::{Authority, CertificateFiles};
     use tokio::sync::oneshot;
 
+    use crate::command::hints::NO_AGENT;
     use crate::command::mock_agent::{MockAgent, MockResponse};
     use crate::console::tests::consul;
 
@@ -394,11 +395,15 @@ mod tests {
         let cases = [
             (
                 format!("-http-addr={address}"),
-                format!("Error querying Consul agent: Get http://{address}/v1/kv/k: dial tcp {address}: connect: connection refused\n"),
+                format!(
+                    "Error querying Consul agent: Get http://{address}/v1/kv/k: dial tcp {address}: connect: connection refused\n{NO_AGENT}\n"
+                ),
             ),
             (
                 "-http-addr=unix:///nonexistent/c.sock".to_owned(),
-                "Error querying Consul agent: Get http://unix.sock/v1/kv/k: dial unix /nonexistent/c.sock: connect: no such file or directory\n".to_owned(),
+                format!(
+                    "Error querying Consul agent: Get http://unix.sock/v1/kv/k: dial unix /nonexistent/c.sock: connect: no such file or directory\n{NO_AGENT}\n"
+                ),
             ),
             (
                 "-http-addr=a b".to_owned(),
@@ -406,7 +411,8 @@ mod tests {
             ),
             (
                 "-token=a\nb".to_owned(),
-                "Error connecting to Consul agent: the token can't be sent in an HTTP header\n".to_owned(),
+                "Error connecting to Consul agent: the token can't be sent in an HTTP header\n"
+                    .to_owned(),
             ),
         ];
         for (flag, output) in cases {
@@ -494,6 +500,8 @@ mod tests {
         );
         let printed = get(&agent, &["-ca-file", &foreign], &[]);
         assert!(printed.error().contains("TLS: invalid peer certificate: "), "{}", printed.stderr);
+        // That authority has the same name as the agent's, so only the signature tells them apart.
+        assert!(printed.error().ends_with("-ca-file or CONSUL_CACERT\n"), "{printed:?}");
         check(get(&agent, &["-tls-skip-verify"], &[]), found());
         check(get(&agent, &[], &[("CONSUL_HTTP_SSL_VERIFY", "false")]), found());
         check(
@@ -520,7 +528,7 @@ mod tests {
             check(consul(&["kv", "get", &flag, "k"], b"", &environment), expected);
         }
         let printed = consul(&["kv", "get", &flag, "k"], b"", &[("CONSUL_HTTP_SSL", "0")]);
-        assert_eq!(printed.status, 1);
+        assert!(printed.error().ends_with("with https://\n"), "{printed:?}");
 
         // Server name.
         let trusted = ["-ca-file", &foreign];
@@ -532,6 +540,7 @@ mod tests {
             "{}",
             printed.stderr
         );
+        assert!(printed.error().ends_with("or CONSUL_TLS_SERVER_NAME\n"), "{printed:?}");
         let name = "agent.example";
         check(get(&elsewhere, &[&trusted[..], &["-tls-server-name", name]].concat(), &[]), found());
         check(get(&elsewhere, &trusted, &[("CONSUL_TLS_SERVER_NAME", name)]), found());
@@ -542,7 +551,10 @@ mod tests {
             (path(demanding.pair.certificate.clone()), path(demanding.pair.key.clone()));
         check(
             get(&demanding, &trusted, &[]),
-            failed(&demanding, "the agent demands a client certificate"),
+            failed(
+                &demanding,
+                "the agent demands a client certificate\nShow a certificate with -client-cert and -client-key",
+            ),
         );
         check(
             get(

@@ -381,7 +381,8 @@ mod tests {
             (
                 1,
                 format!(
-                    "Error querying Consul agent: Get http://{address}/v1/agent/self: dial tcp {address}: connect: connection refused\n"
+                    "Error querying Consul agent: Get http://{address}/v1/agent/self: dial tcp {address}: connect: connection refused\n{}\n",
+                    crate::command::hints::NO_AGENT
                 )
             )
         );

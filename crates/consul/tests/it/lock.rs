@@ -384,7 +384,9 @@ fn exit_statuses() {
     assert_eq!(
         String::from_utf8_lossy(&output.stderr),
         format!(
-            "Error querying Consul agent: Get http://{address}/v1/agent/self: dial tcp {address}: connect: connection refused\n"
+            "Error querying Consul agent: Get http://{address}/v1/agent/self: dial tcp {address}: connect: connection refused\n\
+             No agent listens there. Start one, for a trial with 'consul agent -dev', or name a running one with \
+             -http-addr or CONSUL_HTTP_ADDR\n"
         )
     );
 }
