@@ -32,6 +32,7 @@ mod keygen;
 mod keyring;
 mod kv;
 mod lanes;
+mod late_flags;
 mod leave;
 mod lock;
 mod login;
@@ -262,8 +263,17 @@ impl Command {
         self.syntax
     }
 
+    /// Parses the flags before the first argument, and those after the first `mixed` arguments.
+    fn parse_mixed(self, arguments: &[String], mixed: usize) -> Result<Parsed, ParseError> {
+        self.syntax.parse_with(arguments, &unsupported::flags_of(self.syntax.name), mixed)
+    }
+
     fn parse(self, arguments: &[String]) -> Result<Parsed, ParseError> {
-        self.syntax.parse_with(arguments, &unsupported::flags_of(self.syntax.name))
+        let parsed = self.parse_mixed(arguments, 0)?;
+        match late_flags::arguments_before_flags(self.syntax, &parsed) {
+            0 => Ok(parsed),
+            mixed => self.parse_mixed(arguments, mixed),
+        }
     }
 
     fn run(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
@@ -492,7 +502,7 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
 /// The original accepts one at any position. As in a current Consul, the `-v` of `consul lock p grep -v x` is none.
 fn wants_version(flags: &[String], words: &[String], chosen: Option<(Command, &[String])>) -> bool {
     let has_arguments = |(command, rest): (Command, &[String])| {
-        !command.syntax.arguments.is_empty() && command.parse(rest).is_ok()
+        !command.syntax.arguments.is_empty() && command.parse_mixed(rest, 0).is_ok()
     };
     let words = if chosen.is_some_and(has_arguments) { &[] } else { words };
     let mut before_dashes = flags.iter().chain(words).take_while(|word| *word != "--");
@@ -523,7 +533,7 @@ fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> Sta
     }
     let status = command.run(&parsed, console).unwrap_or_else(|it| it.report(syntax, console));
     hints::about_token(syntax, console);
-    if status == FAILED
+    if (status == FAILED || !parsed.has_dashes)
         && let Some(hint) = typos::flag_among_arguments(syntax, &parsed)
     {
         console.eprintln(hint);

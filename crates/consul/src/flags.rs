@@ -1,7 +1,7 @@
 //! Command-line flags with the semantics of Go's `flag` package, which scripts for the original rely on.
 //!
 //! `-name=value`, `-name value` and `--name` are accepted; a switch takes a value only after `=`;
-//! parsing stops at the first argument that isn't a flag, or after `--`.
+//! parsing stops after `--`, and at the first argument that isn't a flag unless the caller allows more.
 //! Common argument parsers don't accept `-http-addr=x` and `-stale=false`, hence this one.
 //!
 //! Each command has one table, a [`Syntax`], for both the parser and the text of `-h`.
@@ -152,6 +152,8 @@ pub struct Parsed {
     given: Vec<(&'static str, String)>,
     /// Positional arguments.
     pub arguments: Vec<String>,
+    /// Whether `--` has ended the flags.
+    pub(crate) has_dashes: bool,
 }
 
 impl Syntax {
@@ -160,34 +162,37 @@ impl Syntax {
     /// # Errors
     /// [`ParseError::Help`] if help is requested, [`ParseError::Invalid`] for unknown flags and invalid values.
     pub fn parse(&self, arguments: &[String]) -> Result<Parsed, ParseError> {
-        self.parse_with(arguments, &[])
+        self.parse_with(arguments, &[], 0)
     }
 
-    /// Parses the flags that follow the first argument too.
-    pub(crate) fn parse_trailing(&self, parsed: &Parsed) -> Result<Parsed, ParseError> {
-        let (first, rest) = parsed.arguments.split_at(parsed.arguments.len().min(1));
-        let Parsed { given, arguments } = self.parse(rest)?;
-        Ok(Parsed {
-            given: [&parsed.given[..], &given].concat(),
-            arguments: [first, &arguments].concat(),
-        })
-    }
-
-    /// Like [`Self::parse`], with further flags that the help doesn't show.
+    /// Like [`Self::parse`], with further flags that the help doesn't show, and with flags after the first `mixed` arguments.
     pub(crate) fn parse_with(
         &self,
         arguments: &[String],
         more: &[Flag],
+        mixed: usize,
     ) -> Result<Parsed, ParseError> {
-        let mut given = Vec::new();
+        let (mut given, mut words, mut has_dashes) = (Vec::new(), Vec::<String>::new(), false);
         let mut rest = arguments.iter();
         while let Some(argument) = rest.as_slice().first() {
-            let Some(body) = argument.strip_prefix('-').filter(|body| !body.is_empty()) else {
-                break;
+            // A negative number after an argument is a value, since no flag begins with a digit.
+            let body = argument.strip_prefix('-').filter(|body| {
+                !body.is_empty()
+                    && (words.is_empty() || !body.starts_with(|c: char| c.is_ascii_digit()))
+            });
+            let Some(body) = body else {
+                if words.len() == mixed {
+                    break;
+                }
+                words.extend(rest.next().cloned());
+                continue;
             };
             rest.next();
             let body = match body.strip_prefix('-') {
-                Some("") => break,
+                Some("") => {
+                    has_dashes = true;
+                    break;
+                }
                 Some(body) => body,
                 None => body,
             };
@@ -226,7 +231,8 @@ impl Syntax {
             flag.check(&value)?;
             given.push((flag.name, value));
         }
-        Ok(Parsed { given, arguments: rest.cloned().collect() })
+        words.extend(rest.cloned());
+        Ok(Parsed { given, arguments: words, has_dashes })
     }
 
     /// Returns the first line of the help: how the command is called.
@@ -273,7 +279,8 @@ impl Syntax {
         all(self.flags).filter(|flag| !flag.hidden)
     }
 
-    fn find(&self, name: &str) -> Option<&'static Flag> {
+    /// Returns the flag with this name, also a hidden one.
+    pub(crate) fn find(&self, name: &str) -> Option<&'static Flag> {
         all(self.flags).find(|flag| flag.name == name)
     }
 

@@ -15,6 +15,7 @@ use client::AclKind::{self, Policy, Role, Token};
 use client::{AclObject, Client};
 use daemon::token_file;
 
+pub(super) use self::explain::is_action;
 use self::lookup::Lookup;
 use self::print::{Format, Outcome};
 use super::outcome::{Failure, OK, Status};
@@ -108,14 +109,10 @@ impl AclCommand {
         console: &mut Console<'_>,
     ) -> Result<Outcome> {
         let arguments_max = self.syntax().arguments.split_whitespace().count();
-        let rule = if arguments_max == 0 {
-            "this command takes only flags"
-        } else {
-            "flags must come first"
-        };
+        let rule = if arguments_max == 0 { "; this command takes only flags" } else { "" };
         ensure!(
             parsed.arguments.len() <= arguments_max,
-            "too many arguments; {rule}\n{}",
+            "too many arguments{rule}\n{}",
             self.syntax().hint()
         );
         let lookup = Lookup { client, options: http::query_options(parsed) };

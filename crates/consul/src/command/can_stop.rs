@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::http;
 use super::outcome::{Failure, OK, Status};
 use crate::console::Console;
-use crate::flags::{GoTime, ParseError, Parsed, Syntax, flags};
+use crate::flags::{GoTime, Parsed, Syntax, flags};
 
 flags! {
     /// Flags of `operator can-stop`.
@@ -47,20 +47,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
-    let parsed = SYNTAX.parse_trailing(parsed).map_err(|error| match error {
-        ParseError::Invalid(reason) => Failure::usage(reason),
-        ParseError::Help => Failure::usage("Put -h before NODE."),
-    })?;
     let [node] = &parsed.arguments[..] else {
         return Err(Failure::usage("Expected the name of one node."));
     };
-    let Some(wait) =
-        CanStopFlags::read(&parsed).wait.map_or(Some(Duration::ZERO), |it| it.to_std())
+    let Some(wait) = CanStopFlags::read(parsed).wait.map_or(Some(Duration::ZERO), |it| it.to_std())
     else {
         return Err(Failure::usage("-wait must not be negative."));
     };
-    let client = http::client(&parsed, console)?;
-    let datacenter = http::write_options(&parsed).datacenter;
+    let client = http::client(parsed, console)?;
+    let datacenter = http::write_options(parsed).datacenter;
     let options = QueryOptions { datacenter, ..QueryOptions::default() };
     let tally = http::block_on(decide(&client, &options, node, wait));
     let tally = tally.with_context(|| format!("Do not stop {node}"))?;

@@ -4,11 +4,11 @@ use anyhow::{Context as _, Result, bail};
 use client::{Client, RaftServer};
 use serde::{Deserialize, Serialize};
 
-use super::outcome::{FAILED, Failure, OK, Status};
+use super::outcome::{Failure, OK, Status};
 use super::table::Table;
 use super::{http, output};
 use crate::console::Console;
-use crate::flags::{ParseError, Parsed, Syntax, flags};
+use crate::flags::{Parsed, Syntax, flags};
 
 flags! {
     /// Flags of `operator raft`.
@@ -25,6 +25,9 @@ flags! {
         id: String as "id",
     }
 }
+
+/// The words that select an action.
+pub(super) const ACTIONS: [&str; 3] = ["list-peers", "remove-peer", "transfer-leader"];
 
 pub(super) const RAFT: Syntax = Syntax {
     name: "operator raft",
@@ -47,28 +50,7 @@ enum Action {
 }
 
 pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
-    // Flag parsing stops at a subcommand, so the flags on both sides of it are parsed again.
-    let (word, rest) = match &parsed.arguments[..] {
-        [] => (None, &[][..]),
-        [word, rest @ ..] => (Some(word.as_str()), rest),
-    };
-    let again;
-    let parsed = if rest.is_empty() {
-        parsed
-    } else {
-        let before = parsed.given_flags().map(|(name, value)| format!("-{name}={value}"));
-        match RAFT.parse(&before.chain(rest.iter().cloned()).collect::<Vec<_>>()) {
-            Ok(read) => {
-                again = read;
-                &again
-            }
-            Err(ParseError::Help) => {
-                console.println(RAFT.help());
-                return Ok(FAILED);
-            }
-            Err(ParseError::Invalid(message)) => return Err(failure(&message)),
-        }
-    };
+    let word = parsed.arguments.first().map(String::as_str);
     let flags = RaftFlags::read(parsed);
     if flags.remove_peer && (flags.list_peers || word.is_some_and(|word| word != "remove-peer")) {
         return Err(failure("-remove-peer cannot be combined with another action"));
@@ -101,8 +83,7 @@ pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
 }
 
 fn unknown_subcommand(word: &str) -> Failure {
-    let names = ["list-peers", "remove-peer", "transfer-leader"];
-    let near = crate::flags::suggest(word, names.into_iter());
+    let near = crate::flags::suggest(word, ACTIONS.into_iter());
     let hint = near.map(|near| format!("\ndid you mean 'consul operator raft {near}'?"));
     failure(&format!("unknown subcommand {word:?}{}", hint.unwrap_or_default()))
 }

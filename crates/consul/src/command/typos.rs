@@ -1,6 +1,6 @@
 //! Hints for mistyped command lines. They follow the usual output, so that they stay on the screen.
 
-use super::{exec, lock, operator, watch};
+use super::{exec, lock, watch};
 use crate::flags::{self, Parsed, Syntax};
 
 /// Describes an unknown command, with the most similar known one. `parent` is empty or ends in a blank.
@@ -30,16 +30,8 @@ pub(super) fn without_values(flags: &[String]) -> String {
 
 /// Describes the first argument that looks like one of the command's flags.
 pub(super) fn flag_among_arguments(syntax: &Syntax, parsed: &Parsed) -> Option<String> {
-    // These pass their arguments to another program, or parse them again.
-    if [
-        exec::SYNTAX.name,
-        lock::SYNTAX.name,
-        watch::SYNTAX.name,
-        operator::RAFT.name,
-        super::can_stop::SYNTAX.name,
-    ]
-    .contains(&syntax.name)
-    {
+    // These pass their arguments to another program.
+    if [exec::SYNTAX.name, lock::SYNTAX.name, watch::SYNTAX.name].contains(&syntax.name) {
         return None;
     }
     parsed.arguments.iter().find_map(|argument| {
@@ -79,7 +71,7 @@ mod tests {
             ("-token=secret members", "put -token after 'members'"),
             ("members -addr=x", "did you mean -http-addr?"),
             ("agent -data", "did you mean -data-dir?"),
-            ("kv get a -recurse", "put flags before the arguments"),
+            ("kv get a -recures", "did you mean -recurse?"),
             ("kv get –recurse a", "replace its typographic dash with '-'"),
         ] {
             let printed = consul(&Vec::from_iter(line.split(' ')), b"", &[]);

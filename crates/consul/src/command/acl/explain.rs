@@ -115,6 +115,11 @@ pub(super) async fn warn_of_older_agent(client: &Client, console: &mut Console<'
     }
 }
 
+/// Returns whether these arguments name an action.
+pub(in crate::command) fn is_action(arguments: &[String]) -> bool {
+    action::parse(arguments).is_ok()
+}
+
 /// Parses the arguments. The name of a key means what it means to `consul kv`.
 async fn action(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<Action> {
     let mut action = action::parse(&parsed.arguments)?;

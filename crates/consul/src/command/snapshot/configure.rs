@@ -62,7 +62,7 @@ fn change(parsed: &Parsed) -> Result<BackupChange> {
     let flags = ConfigureFlags::read(parsed);
     ensure!(!flags.unencrypted || flags.encrypt_to.is_empty(), "-unencrypted excludes -encrypt-to");
     if let Some(word) = parsed.arguments.iter().find(|it| it.is_empty() || it.starts_with('-')) {
-        anyhow::bail!("{word:?} is no store; write flags before the stores");
+        anyhow::bail!("{word:?} is no store");
     }
     // A secret key that is given by mistake must not leave this machine.
     for recipient in &flags.encrypt_to {
