@@ -22,6 +22,7 @@ mod entrypoint;
 mod event;
 mod exec;
 mod force_leave;
+mod help;
 mod hints;
 mod history;
 mod http;
@@ -72,7 +73,7 @@ use self::acl::AclCommand;
 use self::acl::logins::{LoginCommand, Subject};
 use self::outcome::{FAILED, Failure, OK, Status};
 use crate::console::{CheckedOutput, Console};
-use crate::flags::{self, ParseError, Parsed, Syntax};
+use crate::flags::{ParseError, Parsed, Syntax};
 use client::AclKind;
 use telemetry::escape::Terminal;
 
@@ -150,6 +151,7 @@ impl Command {
         Self::new(&event::SYNTAX, event::run),
         Self::new(&exec::SYNTAX, exec::run),
         Self::new(&force_leave::SYNTAX, force_leave::run),
+        Self::new(&help::SYNTAX, help::run),
         Self::new(&history::settings::DISABLE, |parsed, console| {
             http::flags_only(parsed, console, history::settings::disable)
         }),
@@ -282,6 +284,14 @@ impl Command {
             Action::Acl(command) => command.run(parsed, console),
             Action::Login(command) => command.run(parsed, console),
         }
+    }
+}
+
+impl Group {
+    /// Returns the innermost group with whose name the words begin, and the words after it.
+    fn named(words: &[String]) -> Option<(&'static Self, &[String])> {
+        let groups = GROUPS.iter().filter_map(|it| Some((it, strip_name(words, it.name)?)));
+        groups.min_by_key(|(_, rest)| rest.len())
     }
 }
 
@@ -457,13 +467,22 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
         return FAILED.0;
     }
 
-    let groups = GROUPS.iter().filter_map(|group| Some((group, strip_name(words, group.name)?)));
-    let group = groups.min_by_key(|(_, rest)| rest.len());
     let is_help = |flag: &str| matches!(flag, "-h" | "-help" | "--help");
     let wants_help = flags_before.iter().any(|flag| is_help(flag));
+    let group = Group::named(words);
+    let asked_for = match (chosen, group) {
+        (Some((command, _)), _) => wants_help.then(|| command.syntax().help()),
+        (None, Some((group, rest))) => {
+            let is_asked = rest.first().map_or(wants_help, |word| is_help(word) || word == "help");
+            is_asked.then(|| help::of_group(group))
+        }
+        (None, None) => (wants_help && words.is_empty()).then(help::usage),
+    };
+    if let Some(text) = asked_for {
+        console.println(text);
+        return OK.0;
+    }
     match (chosen, group) {
-        // Scripts use `consul --help WORD` to find out whether WORD is a command.
-        (Some((command, _)), _) if wants_help => console.eprintln(command.syntax().help()),
         (Some((command, _)), _) if !flags_before.is_empty() => {
             let (flags, syntax) = (typos::without_values(flags_before), command.syntax());
             console.eprintln(format_args!(
@@ -474,23 +493,20 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
         }
         (Some((command, rest)), _) => return run(command, rest, console).0,
         (None, Some((group, rest))) => {
-            console.eprintln(group_help(group));
+            console.eprintln(help::of_group(group));
             if let Some(word) = rest.first().filter(|word| !word.starts_with('-')) {
-                let names = subcommands(group.name).into_iter().map(|(name, _)| name);
-                console.eprintln(typos::unknown_command(&format!("{} ", group.name), word, names));
-            } else if let Some(flag) = rest.first().filter(|flag| !is_help(flag)) {
+                console.eprintln(typos::unknown_in(group, word));
+            } else if let Some(flag) = rest.first() {
                 console.eprintln(typos::flag_without_command(flag));
             }
         }
         (None, None) => {
-            console.eprintln(usage());
+            console.eprintln(help::usage());
             // The word after a flag may be its value, and a secret.
             if let Some(flag) = flags_before.first().filter(|_| !wants_help) {
                 console.eprintln(typos::flag_without_command(flag));
             } else if let Some(word) = words.first() {
-                let names = Command::ALL.iter().map(|command| command.syntax().name);
-                let names = names.chain(GROUPS.iter().map(|group| group.name));
-                console.eprintln(typos::unknown_command("", word, names));
+                console.eprintln(typos::unknown_first(word));
             }
         }
     }
@@ -522,7 +538,7 @@ fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> Sta
         Ok(parsed) => parsed,
         Err(ParseError::Help) => {
             console.println(syntax.help());
-            return FAILED;
+            return OK;
         }
         Err(ParseError::Invalid(message)) => {
             return Failure::usage(message).report(syntax, console);
@@ -541,24 +557,6 @@ fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> Sta
     status
 }
 
-/// Returns the list of commands; a group is one entry.
-fn usage() -> String {
-    format!(
-        "usage: consul [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n{}",
-        listing(&subcommands(""))
-    )
-}
-
-fn group_help(group: &Group) -> String {
-    let members = subcommands(group.name);
-    format!(
-        "Usage: consul {} <subcommand> [options] [args]\n\n{}\nSubcommands:\n\n{}",
-        group.name,
-        flags::paragraph("  ", group.about),
-        listing(&members)
-    )
-}
-
 /// Returns the sorted names and synopses of the commands and groups directly below `parent`, which may be empty.
 fn subcommands(parent: &str) -> Vec<(&'static str, &'static str)> {
     let commands = Command::ALL.iter().map(|it| (it.syntax().name, it.syntax().summary));
@@ -570,11 +568,6 @@ fn subcommands(parent: &str) -> Vec<(&'static str, &'static str)> {
     let mut below: Vec<_> = below.collect();
     below.sort_unstable();
     below
-}
-
-fn listing(lines: &[(&str, &str)]) -> String {
-    let width = lines.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-    lines.iter().map(|(name, summary)| format!("    {name:width$}    {summary}\n")).collect()
 }
 
 #[cfg(test)]
@@ -603,7 +596,7 @@ mod tests {
                 b"",
                 &[],
             );
-            assert_eq!((printed.status, printed.stderr.as_str()), (1, ""), "{}", syntax.name);
+            assert_eq!((printed.status, printed.stderr.as_str()), (0, ""), "{}", syntax.name);
             assert!(printed.stdout.starts_with(&format!("Usage: consul {} ", syntax.name)));
             let example = syntax.example.lines().map(|line| format!("      $ {line}\n"));
             let example = format!("\nExamples:\n\n{}", example.collect::<String>());
@@ -631,6 +624,7 @@ mod tests {
             ("event", &[&flag, "-name=e"]),
             ("exec", &[&flag, "true"]),
             ("force-leave", &[&flag, "n"]),
+            ("help", &["nonsense"]),
             ("history disable", &[&flag]),
             ("history enable", &[&flag]),
             ("history follow", &[&flag]),
@@ -739,7 +733,6 @@ mod tests {
     fn a_group_lists_its_subcommands() {
         for (line, hint) in [
             (&["kv"][..], ""),
-            (&["kv", "-h"], ""),
             (&["kv", "nonsense"], "unknown command 'consul kv nonsense'\n"),
             (
                 &["kv", "gte", "k"],
@@ -756,52 +749,6 @@ mod tests {
             assert!(errors.contains("\nSubcommands:\n\n    delete    "), "{errors}");
             assert!(errors.ends_with(&format!("\n{hint}")), "{errors}");
         }
-    }
-
-    /// The original prints the help of the command that follows, to standard error, and ends with 1.
-    #[test]
-    fn a_help_flag_before_a_command_prints_its_help() {
-        for (line, usage) in [
-            (&["--help", "members"][..], "consul members [options]"),
-            (&["-h", "members"], "consul members [options]"),
-            (&["-help", "members", "-wan"], "consul members [options]"),
-            (&["--help", "kv"], "consul kv <subcommand>"),
-            (&["--help", "kv", "put"], "consul kv put [options]"),
-            (&["-h", "kv", "nonsense"], "consul kv <subcommand>"),
-            (&["-x", "--help", "snapshot", "save"], "consul snapshot save"),
-            (&["--help", "agent", "--help"], "consul agent [options]"),
-        ] {
-            let printed = consul(line, b"", &[]);
-            assert_eq!((printed.status, printed.stdout.as_str()), (1, ""), "{line:?}");
-            assert!(
-                printed.stderr.starts_with(&format!("Usage: {usage}")),
-                "{line:?}: {}",
-                printed.stderr
-            );
-        }
-    }
-
-    #[test]
-    fn usage_goes_to_standard_error() {
-        for line in [
-            &[][..],
-            &["-h"],
-            &["--help"],
-            &["nonsense"],
-            &["--help", "nonsense"],
-            &["help", "members"],
-        ] {
-            let printed = consul(line, b"", &[]);
-            assert_eq!((printed.status, printed.stdout.as_str()), (1, ""), "{line:?}");
-            assert!(
-                printed.stderr.starts_with(
-                    "usage: consul [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n    acl"
-                ),
-                "{}",
-                printed.stderr
-            );
-        }
-        assert!(consul(&["agnet"], b"", &[]).stderr.ends_with("did you mean 'consul agent'?\n"));
     }
 
     #[test]

@@ -34,9 +34,8 @@ pub(super) fn pages(binary: &Path, version: &str) -> Result<Vec<Page>> {
     let mut pages = Vec::new();
     while let Some((command, summary)) = pending.pop() {
         ensure!(command.split(' ').count() <= WORDS_MAX, "`{command}` is nested too deeply");
-        // Help exits with 1, and that of a group goes to standard error.
         let printed = Command::new(binary).args(command.split(' ').skip(1)).arg("-h").output()?;
-        let help = String::from_utf8([printed.stdout, printed.stderr].concat())?;
+        let help = String::from_utf8(printed.stdout)?;
         let mut page = convert(&command, &summary, &help, version)
             .with_context(|| format!("the help of `{command}` has an unknown layout:\n{help}"))?;
         pending.append(&mut page.subcommands);

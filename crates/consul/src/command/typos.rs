@@ -1,15 +1,23 @@
 //! Hints for mistyped command lines. They follow the usual output, so that they stay on the screen.
 
-use super::{exec, lock, watch};
+use super::{Command, GROUPS, Group, exec, lock, subcommands, watch};
 use crate::flags::{self, Parsed, Syntax};
 
+/// Describes an unknown first word of a command line.
+pub(super) fn unknown_first(word: &str) -> String {
+    let names = Command::ALL.iter().map(|command| command.syntax().name);
+    unknown_command("", word, names.chain(GROUPS.iter().map(|group| group.name)))
+}
+
+/// Describes an unknown subcommand.
+pub(super) fn unknown_in(group: &Group, word: &str) -> String {
+    let names = subcommands(group.name).into_iter().map(|(name, _)| name);
+    unknown_command(&format!("{} ", group.name), word, names)
+}
+
 /// Describes an unknown command, with the most similar known one. `parent` is empty or ends in a blank.
-pub(super) fn unknown_command<'a>(
-    parent: &str,
-    word: &str,
-    names: impl Iterator<Item = &'a str>,
-) -> String {
-    let near = if word == "help" { Some("--help") } else { flags::suggest(word, names) };
+fn unknown_command<'a>(parent: &str, word: &str, names: impl Iterator<Item = &'a str>) -> String {
+    let near = flags::suggest(word, names);
     let hint = near.map(|near| format!(", did you mean 'consul {parent}{near}'?"));
     format!("unknown command 'consul {parent}{word}'{}", hint.unwrap_or_default())
 }
@@ -62,7 +70,6 @@ mod tests {
             ("KV get", "did you mean 'consul kv'?"),
             ("kv del", "did you mean 'consul kv delete'?"),
             ("restore", "did you mean 'consul snapshot restore'?"),
-            ("help", "did you mean 'consul --help'?"),
             ("operator raft list-peer", "did you mean 'consul operator raft list-peers'?"),
             ("--verison", "unknown flag -verison, did you mean --version?"),
             ("-token=secret", "a command must come before the flag -token"),

@@ -1,0 +1,158 @@
+//! `consul help`, and the lists of commands that `-h` prints.
+
+use std::fmt::Write as _;
+
+use super::outcome::{Failure, OK, Status};
+use super::{Command, Group, strip_name, subcommands, typos, unsupported};
+use crate::console::Console;
+use crate::flags::{self, Parsed, Syntax};
+
+pub(super) const SYNTAX: Syntax = Syntax {
+    name: "help",
+    arguments: "[COMMAND...]",
+    summary: "List the commands by task, or describe one",
+    about: "List the commands by task. With the name of a command, print its help, as -h does.",
+    example: "consul help\nconsul help kv put",
+    flags: &[],
+};
+
+/// The tasks, each with its commands in the order in which a user meets them.
+const TASKS: &[(&str, &[&str])] = &[
+    ("See how things are", &["status", "health", "ui", "members", "catalog"]),
+    ("Run applications", &["services", "kv", "maint", "watch", "lock", "event", "exec"]),
+    (
+        "Run agents and the cluster",
+        &[
+            "agent",
+            "validate",
+            "configtest",
+            "reload",
+            "join-token",
+            "join",
+            "leave",
+            "force-leave",
+            "operator",
+        ],
+    ),
+    ("Control access", &["acl", "login", "logout", "tls", "keygen", "keyring"]),
+    ("Back up, undo and migrate", &["snapshot", "history", "migrate"]),
+    ("Find a fault", &["doctor", "monitor", "info", "rtt", "troubleshoot", "debug"]),
+    ("About this program", &["help", "completion", "version"]),
+];
+
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    let words = &parsed.arguments;
+    if let Some(error) = unsupported::refuse_command(words) {
+        return Err(Failure::new(error));
+    }
+    let mut syntaxes = Command::ALL.iter().map(|command| command.syntax());
+    let syntax = syntaxes.find(|syntax| strip_name(words, syntax.name).is_some());
+    console.println(match (syntax, Group::named(words), words.first()) {
+        (Some(syntax), ..) => syntax.help(),
+        (None, Some((group, [])), _) => of_group(group),
+        (None, Some((group, [word, ..])), _) => {
+            return Err(Failure::new(typos::unknown_in(group, word)));
+        }
+        (None, None, Some(word)) => return Err(Failure::new(typos::unknown_first(word))),
+        (None, None, None) => by_task(),
+    });
+    Ok(OK)
+}
+
+fn by_task() -> String {
+    let all = subcommands("");
+    let mut text = "Usage: consul <command> [options] [args]\n".to_owned();
+    for (task, names) in TASKS {
+        let known = names.iter().filter_map(|name| all.iter().find(|(known, _)| known == name));
+        let lines: Vec<_> = known.copied().collect();
+        let _ = write!(text, "\n{task}:\n{}", listing(&lines, width(&all)));
+    }
+    text + "\nTo try it out, run 'consul agent -dev'. 'consul help COMMAND' describes a command."
+}
+
+/// Returns the alphabetical list of commands; a group is one entry.
+pub(super) fn usage() -> String {
+    let all = subcommands("");
+    format!(
+        "usage: consul [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n{}",
+        listing(&all, width(&all))
+    )
+}
+
+pub(super) fn of_group(group: &Group) -> String {
+    let members = subcommands(group.name);
+    format!(
+        "Usage: consul {} <subcommand> [options] [args]\n\n{}\nSubcommands:\n\n{}",
+        group.name,
+        flags::paragraph("  ", group.about),
+        listing(&members, width(&members))
+    )
+}
+
+fn width(lines: &[(&str, &str)]) -> usize {
+    lines.iter().map(|(name, _)| name.len()).max().unwrap_or(0)
+}
+
+fn listing(lines: &[(&str, &str)], width: usize) -> String {
+    lines.iter().map(|(name, summary)| format!("    {name:width$}    {summary}\n")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::console::tests::{Output, consul};
+
+    fn run(line: &str) -> Output {
+        consul(&Vec::from_iter(line.split_whitespace()), b"", &[])
+    }
+
+    #[test]
+    fn every_command_belongs_to_one_task() {
+        let mut listed = Vec::from_iter(TASKS.iter().flat_map(|(_, names)| *names).copied());
+        listed.sort_unstable();
+        assert_eq!(listed, Vec::from_iter(subcommands("").into_iter().map(|(name, _)| name)));
+        assert!(run("help").stdout.contains("\n\nRun applications:\n    services  "));
+    }
+
+    #[test]
+    fn help_that_is_asked_for_is_a_result() {
+        let list = "usage: consul [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n    acl";
+        for (line, beginning) in [
+            ("-h", list),
+            ("--help", list),
+            ("help", "Usage: consul <command>"),
+            ("help members", "Usage: consul members [options]"),
+            ("help acl token", "Usage: consul acl token <subcommand>"),
+            ("help operator raft list-peers", "Usage: consul operator raft [options]"),
+            ("-help members -wan", "Usage: consul members [options]"),
+            ("-x --help snapshot save", "Usage: consul snapshot save"),
+            ("--help kv", "Usage: consul kv <subcommand>"),
+            ("kv -h", "Usage: consul kv <subcommand>"),
+            ("kv help", "Usage: consul kv <subcommand>"),
+            ("kv get a -h", "Usage: consul kv get [options]"),
+            ("operator raft list-peers -h", "Usage: consul operator raft [options]"),
+        ] {
+            let printed = run(line);
+            assert_eq!((printed.status, printed.stderr.as_str()), (0, ""), "{line}");
+            assert!(printed.stdout.starts_with(beginning), "{line}: {}", printed.stdout);
+        }
+    }
+
+    /// Scripts use `consul --help WORD` to find out whether WORD is a command.
+    #[test]
+    fn a_missing_or_unknown_command_is_an_error() {
+        for (line, part) in [
+            ("", "Available commands are:"),
+            ("agnet", "did you mean 'consul agent'?"),
+            ("--help nonsense", "Available commands are:"),
+            ("-h kv nonsense", "Usage: consul kv <subcommand>"),
+            ("help kv gte", "did you mean 'consul kv get'?"),
+            ("help agnet", "did you mean 'consul agent'?"),
+            ("help connect", "there is no service mesh"),
+        ] {
+            let printed = run(line);
+            assert_eq!((printed.status, printed.stdout.as_str()), (1, ""), "{line}");
+            assert!(printed.stderr.contains(part), "{line}: {}", printed.stderr);
+        }
+    }
+}
