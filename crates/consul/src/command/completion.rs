@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use anyhow::Context as _;
 
 use super::outcome::{Failure, OK, Status};
-use super::{Command, GROUPS, subcommands};
+use super::{Command, GROUPS, help, operator, subcommands};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
 
@@ -43,7 +43,9 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
 /// Completion candidates after a command.
 struct Candidates {
     /// The command, without `consul`; empty for the top level.
-    words: &'static str,
+    words: String,
+    /// Whether they also apply after further words.
+    is_prefix: bool,
     /// Possible next words, each with its description.
     next: Vec<(&'static str, &'static str)>,
     flags: Vec<&'static Flag>,
@@ -51,28 +53,31 @@ struct Candidates {
 
 /// Returns the candidates for the top level, each group and each command.
 fn all_candidates() -> Vec<Candidates> {
-    let syntaxes = || Command::ALL.iter().map(|command| command.syntax());
-    let mut places = vec![Candidates { words: "", next: subcommands(""), flags: Vec::new() }];
-    for group in GROUPS {
-        places.push(Candidates {
-            words: group.name,
-            next: subcommands(group.name),
-            flags: Vec::new(),
-        });
+    let mut places = Vec::new();
+    for parent in [""].into_iter().chain(GROUPS.iter().map(|group| group.name)) {
+        for words in [parent, format!("{} {parent}", help::SYNTAX.name).trim_end()] {
+            let (words, next) = (words.to_owned(), subcommands(parent));
+            places.push(Candidates { words, is_prefix: false, next, flags: Vec::new() });
+        }
     }
-    for syntax in syntaxes() {
-        let next = if syntax.name == SYNTAX.name {
-            SHELLS.map(|shell| (shell, "")).to_vec()
-        } else {
-            Vec::new()
-        };
-        places.push(Candidates {
-            words: syntax.name,
-            next,
-            flags: syntax.visible_flags().collect(),
-        });
-    }
+    let syntaxes = Command::ALL.iter().map(|command| command.syntax());
+    places.extend(syntaxes.map(|syntax| Candidates {
+        words: syntax.name.to_owned(),
+        is_prefix: true,
+        next: actions(syntax).into_iter().map(|word| (word, "")).collect(),
+        flags: syntax.visible_flags().collect(),
+    }));
     places
+}
+
+/// Returns the words from which a command's first argument is chosen.
+fn actions(syntax: &Syntax) -> Vec<&'static str> {
+    match syntax.name {
+        "acl replace-token" => vec!["admin", "replication"],
+        "completion" => SHELLS.to_vec(),
+        "operator raft" => operator::ACTIONS.to_vec(),
+        _ => Vec::new(),
+    }
 }
 
 /// Returns the flag as it is completed: with `=` if it takes a value.
@@ -109,7 +114,7 @@ _consul() {
         let _ = writeln!(
             script,
             "        {}) next='{}' flags='{}' ;;",
-            pattern(place.words, "'*"),
+            pattern(&place),
             next.join(" "),
             flags.join(" ")
         );
@@ -130,12 +135,8 @@ complete -o default -F _consul consul
 }
 
 /// Returns a shell pattern for the words after `consul`. Arguments may follow the name of a command.
-fn pattern(words: &str, rest: &str) -> String {
-    if words.is_empty() || GROUPS.iter().any(|group| group.name == words) {
-        format!("'{words}'")
-    } else {
-        format!("'{words}'|'{words} {rest}")
-    }
+fn pattern(Candidates { words, is_prefix, .. }: &Candidates) -> String {
+    if *is_prefix { format!("'{words}'|'{words} '*") } else { format!("'{words}'") }
 }
 
 fn zsh() -> String {
@@ -164,7 +165,7 @@ _consul() {
         let _ = writeln!(
             script,
             "        ({})\n            next=({})\n            flags=({})\n            ;;",
-            pattern(place.words, "'*"),
+            pattern(&place),
             next.trim_start(),
             flags.trim_start()
         );
@@ -294,6 +295,11 @@ mod tests {
             // Hidden flags.
             (&["agent", "-atlas"], &[]),
             (&["completion", ""], &["bash", "zsh", "fish"]),
+            (&["operator", "raft", ""], &["list-peers", "remove-peer", "transfer-leader"]),
+            (&["operator", "raft", "list-peers", "-det"], &["-detailed"]),
+            (&["acl", "replace-token", "a"], &["admin"]),
+            (&["help", "sn"], &["snapshot"]),
+            (&["help", "acl", "token", "c"], &["clone", "create"]),
             (&["nonsense", "x"], &[]),
             (&["-"], &[]),
         ];
