@@ -1,14 +1,14 @@
 //! Calls for the replica of ACL tokens: `/v1/acl/replication`.
 
 use reqwest::Method;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::operator::datacenter_parameter;
 use crate::request::ApiRequest;
 use crate::{Client, Error, WriteOptions};
 
 /// The status of ACL replication in a datacenter.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AclReplication {
     /// Whether replication is configured.

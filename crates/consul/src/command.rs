@@ -547,6 +547,9 @@ fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> Sta
     if let Err(refused) = unsupported::check(syntax.name, &parsed, console) {
         return refused.report(syntax, console);
     }
+    if let Err(unknown) = output::check(syntax, &parsed) {
+        return Failure::from(unknown).report(syntax, console);
+    }
     let status = command.run(&parsed, console).unwrap_or_else(|it| it.report(syntax, console));
     hints::about_token(syntax, console);
     if (status == FAILED || !parsed.has_dashes)

@@ -98,7 +98,7 @@ pub struct KeyCount {
 }
 
 /// What an undo or a revert has changed, or would change.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 #[non_exhaustive]
 pub struct Reverted {
@@ -122,7 +122,7 @@ pub struct Reverted {
 }
 
 /// An object that an undo or a revert has skipped.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[non_exhaustive]
 pub struct LeftObject {
@@ -135,7 +135,7 @@ pub struct LeftObject {
 }
 
 /// An object that an undo or a revert would write.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[non_exhaustive]
 pub struct RevertedObject {

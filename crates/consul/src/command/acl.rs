@@ -14,6 +14,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use client::AclKind::{self, Policy, Role, Token};
 use client::{AclObject, Client};
 use daemon::token_file;
+use serde_json::json;
 
 pub(super) use self::explain::is_action;
 use self::lookup::Lookup;
@@ -75,7 +76,6 @@ impl AclCommand {
     }
 
     pub(super) fn run(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
-        // The format is checked first, so that a typo doesn't lose a new secret.
         let format = Format::from_flags(parsed)?;
         let client =
             http::client_from(http::AgentFlags::read(parsed), console).context(self.failure())?;
@@ -149,7 +149,7 @@ impl AclCommand {
             Self::Delete(kind) => {
                 let id = lookup.selected_id(kind, parsed).await?;
                 client.acl_delete(kind, &id, &options).await?;
-                Outcome::Message(format!("{kind:?} {id:?} deleted successfully"))
+                Outcome::Done(format!("{kind:?} {id:?} deleted successfully"), json!({"ID": id}))
             }
             Self::CloneToken => {
                 let id = lookup.selected_id(Token, parsed).await?;
@@ -200,7 +200,7 @@ async fn set_agent_token(
         None => token.trim().to_owned(),
     };
     client.agent_set_token(kind.as_str(), &secret).await?;
-    Ok(Outcome::Message(format!("ACL token {name:?} set successfully")))
+    Ok(Outcome::Done(format!("ACL token {name:?} set successfully"), json!({"Type": name})))
 }
 
 #[cfg(test)]

@@ -2,9 +2,10 @@
 
 use anyhow::{Context as _, bail};
 use client::Method;
+use serde_json::json;
 
-use super::http;
 use super::outcome::{Failure, Status};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 
@@ -18,7 +19,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             admin token is printed, and servers that have admin.env write it there. A new replication token is sent to \
             its datacenter. To replace the token of a node, delete it: the agent fetches another.",
     example: "consul acl replace-token admin\nconsul acl replace-token replication dc2",
-    flags: &[http::DATACENTER, http::AGENT],
+    flags: &[output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
@@ -29,15 +30,14 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
                 let sent = client.send_json(Method::PUT, (PATH, "admin"), None, &options).await;
                 let replaced = sent.context("Error replacing the admin token")?;
                 let secret = replaced["SecretID"].as_str().context("The response has no token")?;
-                console.println(secret);
+                output::report(parsed, console, secret, &replaced);
             }
             [kind, datacenter] if kind == "replication" && !datacenter.is_empty() => {
                 let path = ("/v1/operator/authority/token/replication/", datacenter.as_str());
                 let sent = client.send_json(Method::PUT, path, None, &options).await;
                 sent.context("Error replacing the replication token")?;
-                console.println(format_args!(
-                    "Replaced the replication token of datacenter {datacenter:?}"
-                ));
+                let text = format!("Replaced the replication token of datacenter {datacenter:?}");
+                output::report(parsed, console, text, &json!({"Datacenter": datacenter}));
             }
             _ => bail!("Expected 'admin', or 'replication' and a datacenter\n{}", SYNTAX.hint()),
         }

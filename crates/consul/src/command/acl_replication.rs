@@ -2,9 +2,10 @@
 
 use anyhow::Context as _;
 use client::AclReplication;
+use serde_json::json;
 
-use super::http;
 use super::outcome::{Failure, Status};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -23,7 +24,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
     about: "Show the status of a datacenter's replica of the ACL tokens. If the ACL datacenter is rebuilt or restored \
             without its tokens, the replica retains them until they are restored there or you accept their loss.",
     example: "consul acl replication -datacenter=dc2\nconsul acl replication -accept-loss -datacenter=dc2",
-    flags: &[ReplicationFlags::TABLE, http::DATACENTER, http::AGENT],
+    flags: &[ReplicationFlags::TABLE, output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
@@ -42,9 +43,11 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
                 .acl_replication_accept_loss(&options)
                 .await
                 .context("Error accepting the loss")?;
-            console.println(format_args!("Deleted {} retained token(s)", status.retained_tokens));
+            let text = format!("Deleted {} retained token(s)", status.retained_tokens);
+            output::report(parsed, console, text, &json!({"Deleted": status.retained_tokens}));
         } else {
-            describe(status).iter().for_each(|line| console.println(line));
+            let json = json!(status);
+            output::report(parsed, console, describe(status).join("\n"), &json);
         }
         Ok(())
     })

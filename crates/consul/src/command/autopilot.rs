@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, bail};
 use client::{AutopilotConfiguration, AutopilotState, Client};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::table::Table;
 use super::{http, output};
@@ -41,7 +41,7 @@ pub(super) const SET_CONFIG: Syntax = Syntax {
     about: "Change the rules that the flags name, and keep the others. From then on the servers ignore the autopilot \
             settings of their configuration files.",
     example: "consul operator autopilot set-config -cleanup-dead-servers -min-quorum=3",
-    flags: &[ConfigFlags::TABLE, http::DATACENTER, http::AGENT],
+    flags: &[ConfigFlags::TABLE, output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
 pub(super) const STATE: Syntax = Syntax {
@@ -105,7 +105,12 @@ pub(super) async fn set_config(
     if !is_written.context("Error setting Autopilot configuration")? {
         bail!("Configuration could not be atomically updated, please try again");
     }
-    console.println("Configuration updated!");
+    let mut stored = json!(rules);
+    // These are the indexes from before the write.
+    if let Some(fields) = stored.as_object_mut() {
+        fields.retain(|name, _| !matches!(name.as_str(), "CreateIndex" | "ModifyIndex"));
+    }
+    output::report(parsed, console, "Configuration updated!", &stored);
     if rules.modify_index == 0 && flags.cleanup_dead_servers.is_none() {
         let effect = if rules.cleanup_dead_servers {
             "true, so a server loses its vote seconds after it stops, while more than MinQuorum vote"

@@ -8,11 +8,11 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use client::{AutopilotState, Client, QueryOptions};
 use gocompat::GoDuration;
 use model::member_tags::MemberTags;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::http;
 use super::outcome::{Failure, OK, Status};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{GoTime, Parsed, Syntax, flags};
 
@@ -32,7 +32,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             leader since the command began. That takes about two seconds. The command stops and reserves nothing, so \
             stop one server at a time.",
     example: "consul operator can-stop -wait=5m s2",
-    flags: &[CanStopFlags::TABLE, http::DATACENTER, http::AGENT],
+    flags: &[CanStopFlags::TABLE, output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
 /// The longest silence that `LastContact` omits: two heartbeat intervals at the highest `raft_multiplier`.
@@ -59,7 +59,8 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     let options = QueryOptions { datacenter, ..QueryOptions::default() };
     let tally = http::block_on(decide(&client, &options, node, wait));
     let tally = tally.with_context(|| format!("Do not stop {node}"))?;
-    console.println(format_args!("{node} can be stopped: {tally}"));
+    let json = json!({"Node": node, "Voters": tally.voters, "Healthy": tally.healthy, "Quorum": tally.quorum(), "Unhealthy": tally.unhealthy});
+    output::report(parsed, console, format!("{node} can be stopped: {tally}"), &json);
     Ok(OK)
 }
 

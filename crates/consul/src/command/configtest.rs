@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use serde_json::json;
 
 use super::agent;
 use super::outcome::{Failure, OK, Status};
+use super::output;
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 use config::Host;
@@ -44,6 +46,7 @@ pub(super) const VALIDATE: Syntax = Syntax {
         agent::ROLE,
         agent::DataDirFlag::TABLE,
         agent::SETTINGS,
+        output::FORMAT,
     ],
 };
 
@@ -60,11 +63,13 @@ pub(super) fn test(parsed: &Parsed, _: &mut Console<'_>) -> Result<Status, Failu
 }
 
 pub(super) fn validate(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
-    for warning in validate_settings(parsed).context(INVALID)? {
+    let warnings = validate_settings(parsed).context(INVALID)?;
+    for warning in &warnings {
         console.eprintln(format_args!("WARNING: {warning}"));
     }
     if !ValidateFlags::read(parsed).quiet {
-        console.println("Configuration is valid!");
+        let json = json!({"Valid": true, "Warnings": warnings});
+        output::report(parsed, console, "Configuration is valid!", &json);
     }
     Ok(OK)
 }

@@ -11,11 +11,12 @@ mod tests;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use serde_json::json;
 
 use self::archive::Archive;
 use self::scrub::Scrubber;
-use super::http;
 use super::outcome::{Failure, OK, Status};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{GoTime, Parsed, Syntax, flags};
 
@@ -44,7 +45,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             time by endpoint, RPC, command and background duty. Secrets are removed; names and addresses remain. An \
             interrupt ends the recording early. If a part fails, the others are still saved, and the exit status is 2.",
     example: "consul debug\nconsul debug -duration=5m -capture=metrics -capture=logs -output=ticket",
-    flags: &[DebugFlags::TABLE, http::AGENT],
+    flags: &[DebugFlags::TABLE, output::FORMAT, http::AGENT],
 };
 
 const PARTS: [&str; 9] =
@@ -123,6 +124,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     }
     let status = if archive.failures.is_empty() { OK } else { INCOMPLETE };
     archive.finish().map_err(writing)?;
-    console.println(format_args!("Saved debug archive: {}", plan.path));
+    let json = json!({"Path": plan.path, "Complete": status == OK});
+    output::report(parsed, console, format!("Saved debug archive: {}", plan.path), &json);
     Ok(status)
 }

@@ -4,9 +4,10 @@ use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use client::{Client, NewEvent};
 use gocompat::re2;
+use serde_json::json;
 
-use super::http;
 use super::outcome::{Failure, Status};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, flags};
 
@@ -40,7 +41,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             Events spread by gossip within about a second; their order and their delivery aren't guaranteed. Name, \
             payload and filters can have about 430 bytes in total. To react to events, use a watch of type event.",
     example: "consul event -name=deploy -service=web v2",
-    flags: &[EventFlags::TABLE, FILTERS, http::DATACENTER, http::AGENT],
+    flags: &[EventFlags::TABLE, FILTERS, output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
@@ -59,7 +60,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     http::with_client(parsed, console, async |client, console| {
         locate_agent(client).await?;
         let id = client.event_fire(&event, &options).await.context("Error firing event")?;
-        console.println(format_args!("Event ID: {id}"));
+        output::report(parsed, console, format!("Event ID: {id}"), &json!({"ID": id}));
         Ok(())
     })
 }

@@ -14,12 +14,13 @@ use client::{
     WriteOptions,
 };
 use serde::Serialize;
+use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::event::{self, check_filters, filters, locate_agent};
-use super::http;
 use super::outcome::{FAILED, Failure, OK, Status};
 use super::remote_session::bind_to_server;
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{GoTime, Parsed, Syntax, flags};
 
@@ -48,9 +49,10 @@ pub(super) const SYNTAX: Syntax = Syntax {
             standard input instead.\n\n\
             Only nodes with \"disable_remote_exec\": false in their configuration execute commands. Their number isn't \
             known in advance, so this command ends when no result has arrived for the time of -wait. The exit status is \
-            2 if the command failed on a node or didn't finish in time.",
+            2 if the command failed on a node or didn't finish in time. With -format=json, each result of a node is \
+            a line of JSON.",
     example: "consul exec -service=web uptime",
-    flags: &[event::FILTERS, ExecFlags::TABLE, http::DATACENTER, http::AGENT],
+    flags: &[event::FILTERS, ExecFlags::TABLE, output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
 /// Name of the event that notifies agents of a job.
@@ -79,6 +81,7 @@ struct Job {
     wait: Duration,
     replication_wait: Duration,
     is_verbose: bool,
+    is_json: bool,
 }
 
 /// The job in the format that agents read.
@@ -147,6 +150,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
         wait,
         replication_wait: flags.wait_repl.to_std().unwrap_or_default(),
         is_verbose: flags.verbose,
+        is_json: output::json_is_chosen(parsed),
     };
     Ok(http::block_on(job.run(console))?)
 }
@@ -246,9 +250,9 @@ impl Job {
             let Ok(result) = timeout(quiet, results.next()).await else {
                 break;
             };
-            let (node, event) = result.context("Failed to read results")?;
+            let (name, event) = result.context("Failed to read results")?;
             // The name comes from a key, which anyone with write access can choose.
-            let node = console.escape(&node).into_owned();
+            let node = console.escape(&name).into_owned();
             match event {
                 NodeEvent::Acknowledged => {
                     acknowledged += 1;
@@ -256,6 +260,9 @@ impl Job {
                 }
                 NodeEvent::Heartbeat => {
                     self.log_verbose(console, prefix_lines("==>", &node, "heartbeat received"));
+                }
+                NodeEvent::Output(text) if self.is_json => {
+                    console.println(json!({"Node": name, "Output": text}))
                 }
                 NodeEvent::Output(text) => {
                     // A pipe gets the program's bytes. A failed write shows in the exit status.
@@ -265,13 +272,14 @@ impl Job {
                     completed += 1;
                     failed |= code != 0;
                     let text = format!("finished with exit code {code}");
-                    console.println(prefix_lines("==>", &node, &text));
+                    let json = json!({"Node": name, "ExitCode": code});
+                    self.print(console, prefix_lines("==>", &node, &text), &json);
                 }
                 NodeEvent::Unexpected(error) => console.eprintln(error),
             }
         }
-        console
-            .println(format_args!("{completed} / {acknowledged} node(s) completed / acknowledged"));
+        let text = format!("{completed} / {acknowledged} node(s) completed / acknowledged");
+        self.print(console, text, &json!({"Completed": completed, "Acknowledged": acknowledged}));
         self.log_verbose(
             console,
             format_args!("Completed in {:.2} seconds", started.elapsed().as_secs_f64()),
@@ -313,8 +321,14 @@ impl Job {
         WriteOptions { datacenter: self.datacenter.clone(), ..WriteOptions::default() }
     }
 
+    fn print(&self, console: &mut Console<'_>, text: String, json: &serde_json::Value) {
+        console.println(if self.is_json { json.to_string() } else { text });
+    }
+
     fn log_verbose(&self, console: &mut Console<'_>, line: impl std::fmt::Display) {
-        if self.is_verbose {
+        if self.is_verbose && self.is_json {
+            console.eprintln(line);
+        } else if self.is_verbose {
             console.println(line);
         }
     }

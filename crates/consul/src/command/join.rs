@@ -1,9 +1,10 @@
 //! `consul join`.
 
 use anyhow::anyhow;
+use serde_json::json;
 
 use super::outcome::{Failure, OK, Status};
-use super::{cause, http};
+use super::{cause, http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -22,7 +23,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
     about: "Tell a running agent to join a cluster through one or more of its members. One reachable member is enough. \
             An address is host, host:port or [ip]:port, with the port for gossip.",
     example: "consul join 10.0.0.1 10.0.0.2:8301",
-    flags: &[JoinFlags::TABLE, http::AGENT, http::RPC],
+    flags: &[JoinFlags::TABLE, output::FORMAT, http::AGENT, http::RPC],
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
@@ -32,23 +33,28 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     }
     let client = http::client_with_rpc_addr(parsed, console)?;
     let wan = JoinFlags::read(parsed).wan;
-    let failures = http::block_on(async {
-        let mut failures = Vec::new();
+    let (mut joined, mut failed, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+    http::block_on(async {
         for address in &parsed.arguments {
-            if let Err(cause) = client.agent_join(address, wan).await {
-                failures.push(reason(cause));
+            match client.agent_join(address, wan).await {
+                Ok(()) => joined.push(address),
+                Err(cause) => {
+                    failed.push(address);
+                    failures.push(reason(cause));
+                }
             }
         }
-        Ok(failures)
+        Ok(())
     })?;
-    let reached = parsed.arguments.len() - failures.len();
+    let reached = joined.len();
     if reached == 0 {
         return Err(cause::join(failures).context("Error joining the cluster").into());
     }
     for failure in &failures {
         console.eprintln(failure);
     }
-    console.println(format_args!("Successfully joined cluster by contacting {reached} nodes."));
+    let text = format!("Successfully joined cluster by contacting {reached} nodes.");
+    output::report(parsed, console, text, &json!({"Joined": joined, "Failed": failed}));
     Ok(OK)
 }
 

@@ -37,7 +37,7 @@ pub(super) const CREATE: Syntax = Syntax {
             cluster's settings and its own ACL token. The cluster must come from 'consul agent -server -init'.",
     example: "consul join-token create -server -uses=2\n\
               consul join-token create -ttl=24h -address=consul.example.com",
-    flags: &[CreateFlags::TABLE, http::DATACENTER, http::AGENT],
+    flags: &[CreateFlags::TABLE, output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
 pub(super) const LIST: Syntax = Syntax {
@@ -56,7 +56,7 @@ pub(super) const REVOKE: Syntax = Syntax {
     about: "Revoke a join token, so that it admits no further agent. Those that have joined stay; 'consul tls revoke' \
             bars one.",
     example: "consul join-token revoke 5f0c2a1e-7b39-4c1d-9a55-0d6e3b8f4c27",
-    flags: &[http::DATACENTER, http::AGENT],
+    flags: &[output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
 pub(super) async fn create(
@@ -76,7 +76,7 @@ pub(super) async fn create(
         )
         .await;
     let created = created.context("Error creating the join token")?;
-    console.println(created["Token"].as_str().unwrap_or_default());
+    output::report(parsed, console, created["Token"].as_str().unwrap_or_default(), &created);
     Ok(())
 }
 
@@ -131,7 +131,12 @@ pub(super) fn revoke(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
             )
             .await;
         revoked.context("Error revoking the join token")?;
-        console.println(format_args!("Revoked join token {id}"));
+        output::report(
+            parsed,
+            console,
+            format!("Revoked join token {id}"),
+            &json!({"ID": id.to_string()}),
+        );
         Ok(())
     })
 }

@@ -2,8 +2,10 @@
 
 use backup::seal::{ExposeSecret, Identities};
 use jiff::Timestamp;
+use serde_json::json;
 
 use super::outcome::{Failure, OK, Status};
+use super::output;
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -23,7 +25,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             With -snapshot, generate a key pair for encrypted snapshots instead. The output is an identity file, which \
             -identity reads; the public key in it is the recipient for -encrypt-to. Don't store it with the snapshots.",
     example: "consul keygen\nconsul keygen -snapshot > backup.key",
-    flags: &[KeygenFlags::TABLE],
+    flags: &[KeygenFlags::TABLE, output::FORMAT],
 };
 
 /// Size of a key in bytes, for AES-128 as in the original.
@@ -31,12 +33,21 @@ const KEY_SIZE: usize = 16;
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     if KeygenFlags::read(parsed).snapshot {
-        let file = Identities::generate().to_file(Timestamp::now());
-        console.println(file.expose_secret().trim_end());
+        let identities = Identities::generate();
+        let recipient = String::from_iter(identities.recipients().iter().map(ToString::to_string));
+        let file = identities.to_file(Timestamp::now());
+        let identity = file.expose_secret().trim_end();
+        output::report(
+            parsed,
+            console,
+            identity,
+            &json!({"Identity": identity, "Recipient": recipient}),
+        );
         return Ok(OK);
     }
     let key: [u8; KEY_SIZE] = rand::random();
-    console.println(base64_simd::STANDARD.encode_to_string(key));
+    let key = base64_simd::STANDARD.encode_to_string(key);
+    output::report(parsed, console, &key, &json!({"Key": key}));
     Ok(OK)
 }
 

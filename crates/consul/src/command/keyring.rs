@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::anyhow;
 use client::{Client, KeyChange, Keyring};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use telemetry::escape;
 
 use super::outcome::{FAILED, Failure, OK, Status};
@@ -71,21 +72,19 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
         return Err(Failure::usage(message));
     }
     let is_json = output::wants_json(parsed).map_err(Failure::usage)?;
-    if is_json && !changes.is_empty() {
-        return Err(Failure::usage("-format=json applies only to the list"));
-    }
     let client = http::client_with_rpc_addr(parsed, console)?;
     let Some((change, key)) = changes.first() else {
         return list(&client, parsed, is_json, console);
     };
     http::block_on(async { client.change_key(*change, key).await.map_err(agent_error) })?;
-    console.println(match change {
-        KeyChange::Install => "==> Installing new gossip encryption key...",
-        KeyChange::Use => "==> Changing primary gossip encryption key...",
-        KeyChange::Remove => "==> Removing gossip encryption key...",
-    });
+    let (action, text) = match change {
+        KeyChange::Install => ("install", "==> Installing new gossip encryption key..."),
+        KeyChange::Use => ("use", "==> Changing primary gossip encryption key..."),
+        KeyChange::Remove => ("remove", "==> Removing gossip encryption key..."),
+    };
+    output::report(parsed, console, text, &json!({"Action": action}));
     if !output::is_current(&client) {
-        console.println("==> Done!");
+        output::say(parsed, console, "==> Done!");
     }
     Ok(OK)
 }

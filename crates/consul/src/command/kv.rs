@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::Bytes;
 use client::{Client, DeleteCondition, KvPair, KvPut, PutCondition};
 use serde::Serialize;
+use serde_json::json;
 
 use self::reader::Reader;
 use super::http::{self, with_client};
@@ -42,7 +43,7 @@ pub(super) const DELETE: Syntax = Syntax {
     example: "consul kv delete config/db\n\
               consul kv delete -recurse config/\n\
               consul kv delete -cas -modify-index=42 config/db",
-    flags: &[DeleteFlags::TABLE, http::AGENT, http::DATACENTER, http::STALE],
+    flags: &[DeleteFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER, http::STALE],
 };
 
 pub(super) const EXPORT: Syntax = Syntax {
@@ -52,7 +53,7 @@ pub(super) const EXPORT: Syntax = Syntax {
     about: "Print all keys that start with PREFIX, with their values and flags, as a JSON array for kv import. Without \
             PREFIX, print all keys. Locks aren't exported.",
     example: "consul kv export config/ > config.json",
-    flags: &[http::AGENT, http::DATACENTER, http::STALE],
+    flags: &[output::ONLY_JSON, http::AGENT, http::DATACENTER, http::STALE],
 };
 
 flags! {
@@ -106,7 +107,7 @@ pub(super) const IMPORT: Syntax = Syntax {
             order; the first error ends the import.",
     example: "consul kv import @config.json\n\
               consul kv export config/ | consul kv import -http-addr=other:8500 -",
-    flags: &[ImportFlags::TABLE, http::AGENT, http::DATACENTER, http::STALE],
+    flags: &[ImportFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER, http::STALE],
 };
 
 flags! {
@@ -139,7 +140,7 @@ pub(super) const PUT: Syntax = Syntax {
               consul kv put config/motd @/etc/motd\n\
               consul kv put -cas -modify-index=42 config/db 10.0.0.6\n\
               consul kv put -acquire -session=5dbf0f0c-0b4c-4d0f-9a5e-3b7a3f7a8f2c leader me",
-    flags: &[PutFlags::TABLE, http::AGENT, http::DATACENTER, http::STALE],
+    flags: &[PutFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER, http::STALE],
 };
 
 /// Maximum size of a value to read from a file or standard input. Servers accept 512 KiB.
@@ -298,7 +299,7 @@ pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
             (PutCondition::Release(_), false) => bail!("Error! Did not release lock"),
             (PutCondition::Always, false) => bail!("Error! Did not write to {key}"),
         };
-        console.println(line);
+        output::report(parsed, console, line, &json!({"Key": key}));
         Ok(())
     })
 }
@@ -336,7 +337,8 @@ pub(super) fn delete(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
         if recurse {
             let deleted = client.kv_delete_tree(key, &options).await;
             deleted.with_context(|| format!("Error! Did not delete prefix {key}"))?;
-            console.println(format_args!("Success! Deleted keys with prefix: {key}"));
+            let text = format!("Success! Deleted keys with prefix: {key}");
+            output::report(parsed, console, text, &json!({"Prefix": key}));
             return Ok(());
         }
         let condition =
@@ -345,7 +347,12 @@ pub(super) fn delete(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
         if !deleted.with_context(|| format!("Error! Did not delete key {key}"))? {
             bail!("Error! Did not delete key {key}: CAS failed");
         }
-        console.println(format_args!("Success! Deleted key: {key}"));
+        output::report(
+            parsed,
+            console,
+            format!("Success! Deleted key: {key}"),
+            &json!({"Key": key}),
+        );
         Ok(())
     })
 }
@@ -426,6 +433,7 @@ pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
         let client = client.clone().with_retry_timeout(std::time::Duration::from_secs(600));
         let mut rest = &puts[..];
         let mut count = 0;
+        let is_json = output::json_is_chosen(parsed);
         let mut progress = Progress::of_keys("Importing", puts.len(), console);
         while !rest.is_empty() {
             let (batch, after) = rest.split_at(batch_len(rest));
@@ -456,10 +464,17 @@ pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
                     }
                 }
                 count += 1;
-                let line = format!("Imported: {}", console.escape(key));
-                progress.println(console, &line);
+                if !is_json {
+                    let line = format!("Imported: {}", console.escape(key));
+                    progress.println(console, &line);
+                }
                 progress.advance(1);
             }
+        }
+        drop(progress);
+        if is_json {
+            let keys = Vec::from_iter(puts.iter().map(|put| &put.key));
+            output::print_json(console, &json!({"Imported": keys}));
         }
         Ok(())
     })

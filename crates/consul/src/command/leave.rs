@@ -1,9 +1,10 @@
 //! `consul leave`.
 
 use anyhow::Context as _;
+use serde_json::json;
 
-use super::http;
 use super::outcome::{Failure, OK, Status};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 
@@ -14,7 +15,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
     about: "Tell a running agent to leave the cluster gracefully and shut down. Its node and services are removed from \
             the catalog immediately, and a server is removed from the Raft peers.",
     example: "consul leave",
-    flags: &[http::AGENT, http::RPC],
+    flags: &[output::FORMAT, http::AGENT, http::RPC],
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
@@ -24,7 +25,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     }
     let client = http::client_with_rpc_addr(parsed, console)?;
     http::block_on(async { client.agent_leave().await.context("Error leaving") })?;
-    console.println("Graceful leave complete");
+    output::report(parsed, console, "Graceful leave complete", &json!({"Left": true}));
     Ok(OK)
 }
 

@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result};
 use client::{Client, HealthCheck, Maintenance};
+use serde_json::json;
 
 use super::outcome::{Failure, Status};
 use super::{http, output};
@@ -53,12 +54,13 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
         (false, false) => None,
     };
     let is_json = output::wants_json(parsed).map_err(Failure::usage)?;
-    if is_json && change.is_some() {
-        return Err(Failure::usage("-format=json applies only to the list"));
-    }
     http::with_client(parsed, console, async |client, console| {
         let lines = match change {
-            Some(change) => set_maintenance(client, service, change).await?,
+            Some(change) => {
+                let lines = set_maintenance(client, service, change).await?;
+                let json = json!({"Enabled": enable, "ServiceID": service, "Reason": reason});
+                if is_json { vec![output::to_json(&json)] } else { lines }
+            }
             None => list_maintenance(client, is_json, console).await?,
         };
         lines.iter().for_each(|line| console.println(line));

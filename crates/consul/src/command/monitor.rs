@@ -7,9 +7,9 @@ use anyhow::{Context as _, Result, anyhow};
 use client::{Client, LogStream};
 use tokio::time::sleep;
 
-use super::http;
 use super::long_running::{self, TokenWait};
 use super::outcome::{Failure, OK, Status};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -39,7 +39,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
     about: "Print the most recent log lines of a running agent, then new lines as they are written, until interrupted. \
             The log level is independent of the agent's own, so this can show more than the agent prints.",
     example: "consul monitor -log-level=debug",
-    flags: &[MonitorFlags::TABLE, http::AGENT, long_running::LOGIN, http::RPC],
+    flags: &[MonitorFlags::TABLE, output::FORMAT, http::AGENT, long_running::LOGIN, http::RPC],
 };
 
 /// Reasons for the end of the stream.
@@ -51,7 +51,8 @@ enum StreamEnd {
 }
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
-    let flags = MonitorFlags::read(parsed);
+    let mut flags = MonitorFlags::read(parsed);
+    flags.log_json |= output::json_is_chosen(parsed);
     let agent = http::flags_with_rpc_addr(parsed, console);
     let client = long_running::client_from(agent, parsed, String::new(), console)?;
     let ended = long_running::block_on(&client, console, async |console| {

@@ -3,6 +3,7 @@
 use anyhow::{Context as _, Result, bail};
 use client::{Client, RaftServer};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::outcome::{Failure, OK, Status};
 use super::table::Table;
@@ -160,7 +161,12 @@ async fn remove(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> 
     }
     client.raft_remove_peer(&peer, &http::write_options(parsed)).await?;
     let kind = if address.is_empty() && output::is_current(client) { "id" } else { "address" };
-    console.println(format_args!("Removed peer with {kind} {peer:?}"));
+    output::report(
+        parsed,
+        console,
+        format!("Removed peer with {kind} {peer:?}"),
+        &json!({"Removed": peer}),
+    );
     Ok(())
 }
 
@@ -170,7 +176,7 @@ async fn transfer(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -
     }
     let id = peer(parsed).unwrap_or_default();
     client.raft_transfer_leader(&id, &http::write_options(parsed)).await?;
-    console.println("Success");
+    output::report(parsed, console, "Success", &json!({"Success": true}));
     Ok(())
 }
 

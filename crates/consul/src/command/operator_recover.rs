@@ -8,8 +8,10 @@ use std::path::Path;
 use anyhow::{Context as _, bail, ensure};
 use doctor::facts::{DataDir, Peer};
 use platform::file::{Readers, replace};
+use serde_json::{Value, json};
 
 use super::outcome::{Failure, OK, Status};
+use super::output;
 use super::table::Table;
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
@@ -31,7 +33,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             the next start. Writes that only the other servers have are lost.",
     example: "consul operator recover -data-dir=/var/lib/consul\n\
               consul operator recover -data-dir=/var/lib/consul server-1",
-    flags: &[RecoverFlags::TABLE],
+    flags: &[RecoverFlags::TABLE, output::FORMAT],
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
@@ -40,12 +42,19 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     if dir.is_empty() {
         return Err(Failure::usage("The flag -data-dir is required."));
     }
-    recover(Path::new(dir), &parsed.arguments, console)
-        .with_context(|| format!("Error recovering {dir}"))?;
+    let recovered = output::with_instructions(parsed, console, |console| {
+        recover(Path::new(dir), &parsed.arguments, console)
+    });
+    output::conclude(
+        parsed,
+        console,
+        &recovered.with_context(|| format!("Error recovering {dir}"))?,
+    );
     Ok(OK)
 }
 
-fn recover(dir: &Path, servers: &[String], console: &mut Console<'_>) -> anyhow::Result<()> {
+/// Prints the log's members and the next steps, and returns the result as JSON.
+fn recover(dir: &Path, servers: &[String], console: &mut Console<'_>) -> anyhow::Result<Value> {
     let log = daemon::doctor::read_log(dir)?;
     let own = log.members.iter().find(|peer| peer.id == log.id);
     let (term, index) = log.last_entry;
@@ -75,6 +84,10 @@ fn recover(dir: &Path, servers: &[String], console: &mut Console<'_>) -> anyhow:
     let own =
         own.context("this server was removed from the cluster; recover one of the members")?;
     let path = dir.join("raft/peers.json");
+    let result = |written: &[&str]| {
+        let members = log.members.iter().map(|it| json!({"Node": it.name, "Address": it.address}));
+        json!({"Node": own.name, "Term": term, "Index": index, "Members": Vec::from_iter(members), "Written": written})
+    };
     if servers.is_empty() {
         if log.has_peers_file {
             console.eprintln(format_args!(
@@ -90,7 +103,7 @@ fn recover(dir: &Path, servers: &[String], console: &mut Console<'_>) -> anyhow:
             dir.display(),
             own.name
         ));
-        return Ok(());
+        return Ok(result(&[]));
     }
     let addresses = addresses(&log, own, servers)?;
     write(&path, &addresses).with_context(|| format!("writing {}", path.display()))?;
@@ -104,7 +117,7 @@ fn recover(dir: &Path, servers: &[String], console: &mut Console<'_>) -> anyhow:
         "When it leads, move raft/ away on all other servers and start them; they join by themselves.\n\
          If the lost servers return before that, remove the file, or it undoes their writes.",
     );
-    Ok(())
+    Ok(result(&addresses))
 }
 
 /// Returns the addresses of the named members, which must include `own`.

@@ -2,9 +2,10 @@
 
 use anyhow::Context as _;
 use serde::Deserialize;
+use serde_json::json;
 
-use super::http;
 use super::outcome::{Failure, OK, Status};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 
@@ -17,7 +18,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             Services and checks that the servers have not accepted are listed on standard error, each with the token \
             setting that it needs. They don't change the exit status, and the agent keeps trying to register them.",
     example: "consul reload",
-    flags: &[http::AGENT, http::RPC],
+    flags: &[output::FORMAT, http::AGENT, http::RPC],
 };
 
 /// The response of `PUT /v1/agent/reload?report`.
@@ -44,7 +45,8 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     let report = http::block_on(async {
         client.agent_reload_with_report().await.context("Error reloading")
     })?;
-    console.println("Configuration reload triggered");
+    let json = json!({"Reloaded": true, "Registration": report});
+    output::report(parsed, console, "Configuration reload triggered", &json);
     match report.as_ref().and_then(|it| Report::deserialize(it).ok()) {
         Some(report) => warn(&report, console),
         None => console.eprintln(

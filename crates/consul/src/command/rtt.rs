@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use client::{Client, Coordinate};
+use serde_json::json;
 
-use super::http;
 use super::outcome::{Failure, OK, Status};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -25,7 +26,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
     about: "Estimate the network round-trip time between two nodes from their network coordinates. The second node \
             defaults to the agent's own. With -wan, nodes are servers of any datacenter, in the form <node>.<datacenter>.",
     example: "consul rtt db-1 web-3\nconsul rtt db-1",
-    flags: &[RttFlags::TABLE, http::AGENT, http::DATACENTER],
+    flags: &[RttFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER],
 };
 
 const READ_ERROR: &str = "Error getting coordinates";
@@ -52,9 +53,13 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
         }
     })?;
     let millis = rtt.as_secs_f64() * 1000.0;
-    console.println(format_args!(
-        "Estimated {from} <-> {to} rtt: {millis:.3} ms (using {pool} coordinates)"
-    ));
+    let text = format!("Estimated {from} <-> {to} rtt: {millis:.3} ms (using {pool} coordinates)");
+    output::report(
+        parsed,
+        console,
+        text,
+        &json!({"From": from, "To": to, "Pool": pool, "Milliseconds": millis}),
+    );
     Ok(OK)
 }
 

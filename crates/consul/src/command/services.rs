@@ -9,8 +9,9 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use serde_json::{Map, Value as Json, json};
 
 use self::check::CheckFlags;
-use super::http;
+use self::external::ExternalFlags;
 use super::outcome::{Failure, Status};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Pairs, Parsed, Syntax, flags};
 
@@ -46,7 +47,13 @@ pub(super) const REGISTER: Syntax = Syntax {
     example: "consul services register -name=web -port=8080 -meta=v=2\n\
               consul services register -name=web -port=8080 -check-http=http://localhost:8080/health\n\
               consul services register web.hcl",
-    flags: &[RegisterFlags::TABLE, CheckFlags::TABLE, http::AGENT],
+    flags: &[
+        RegisterFlags::TABLE,
+        CheckFlags::TABLE,
+        ExternalFlags::TABLE,
+        output::FORMAT,
+        http::AGENT,
+    ],
 };
 
 flags! {
@@ -63,8 +70,8 @@ pub(super) const DEREGISTER: Syntax = Syntax {
     summary: "Deregister services from the agent",
     about: "Deregister the service with -id, or the services of configuration files, with their checks. A service of the \
             agent's own configuration returns at its next reload.",
-    example: "consul services deregister -id=web\nconsul services deregister web.hcl",
-    flags: &[DeregisterFlags::TABLE, http::AGENT],
+    example: "consul services deregister -id=web\nconsul services deregister -external -id=db\nconsul services deregister web.hcl",
+    flags: &[DeregisterFlags::TABLE, ExternalFlags::TABLE, output::FORMAT, http::AGENT],
 };
 
 /// A service from a file or from flags.
@@ -95,11 +102,14 @@ pub(super) fn register(parsed: &Parsed, console: &mut Console<'_>) -> Result<Sta
         if services.iter().any(|service| check::has_expectations(&service.body)) {
             check::require_expectations(client).await?;
         }
+        let names = Vec::from_iter(services.iter().map(|service| &service.name));
+        let registered = json!({"Registered": names});
         for Service { name, token, body, .. } in services {
             let result = client.agent_service_register_json(&body, &token).await;
             result.with_context(|| format!("Error registering service {name:?}"))?;
-            console.println(format_args!("Registered service: {name}"));
+            output::say(parsed, console, format!("Registered service: {name}"));
         }
+        output::conclude(parsed, console, &registered);
         Ok(())
     })
 }
@@ -113,11 +123,14 @@ pub(super) fn deregister(parsed: &Parsed, console: &mut Console<'_>) -> Result<S
         }
     };
     http::with_client(parsed, console, async |client, console| {
+        let mut ids = Vec::new();
         for Service { id, token, .. } in services? {
             let result = client.agent_service_deregister_as(&id, &token).await;
             result.with_context(|| format!("Error deregistering service {id:?}"))?;
-            console.println(format_args!("Deregistered service: {id}"));
+            output::say(parsed, console, format!("Deregistered service: {id}"));
+            ids.push(id);
         }
+        output::conclude(parsed, console, &json!({"Deregistered": ids}));
         Ok(())
     })
 }

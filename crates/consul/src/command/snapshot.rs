@@ -40,7 +40,8 @@ pub(super) use sync::{SYNC, sync};
 
 use anyhow::{Result, anyhow};
 
-use super::output::{FORMAT, wants_json};
+use super::output::{FORMAT, json_is_chosen, to_json, wants_json};
+use crate::console::Console;
 use crate::flags::Parsed;
 
 /// Appends the possible values of FILE to the description of a command.
@@ -68,6 +69,19 @@ fn file_argument(parsed: &Parsed) -> Result<&str> {
         more => Err(anyhow!("Too many arguments (expected 1, got {})", more.len())),
     }
 }
+
+/// Prints the summary of a written snapshot; to standard error if the snapshot has gone to standard output.
+fn summarize(parsed: &Parsed, console: &mut Console<'_>, is_piped: bool, (text, json): Summary) {
+    let summary = if json_is_chosen(parsed) { to_json(&json) } else { text };
+    if is_piped {
+        console.eprintln(summary);
+    } else {
+        console.println(summary);
+    }
+}
+
+/// What was written, as text and as JSON.
+type Summary = (String, serde_json::Value);
 
 /// Escapes control characters: names in a file could contain control sequences for the terminal.
 pub(super) fn printable(name: &str) -> String {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, Method};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::outcome::{Failure, Status};
 use super::table::Table;
@@ -52,7 +52,7 @@ pub(super) const ROTATE: Syntax = Syntax {
             all voters and all running agents have a new certificate; the others get one when they return. The command waits for that \
             for a minute, and the rotation continues without it.",
     example: "consul tls rotate",
-    flags: &[RotateFlags::TABLE, http::DATACENTER, http::AGENT],
+    flags: &[RotateFlags::TABLE, output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
 pub(super) const REVOKE: Syntax = Syntax {
@@ -63,7 +63,7 @@ pub(super) const REVOKE: Syntax = Syntax {
             other agents get a new gossip key. The old one goes when they and the backup have that; until then the \
             command names who lacks it. A server also knows the authority's key, so rotate that too.",
     example: "consul tls revoke web-7",
-    flags: &[RevokeFlags::TABLE, http::DATACENTER, http::AGENT],
+    flags: &[RevokeFlags::TABLE, output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
 fn texts(list: &Value) -> Vec<&str> {
@@ -129,8 +129,9 @@ pub(super) async fn rotate(
     let started =
         client.send_json(Method::PUT, (PATH, "/rotate"), None, &http::write_options(parsed)).await;
     let mut status = started.context("Error rotating the authority")?;
-    console.println("Added a new root");
+    output::say(parsed, console, "Added a new root");
     if RotateFlags::read(parsed).detach {
+        output::conclude(parsed, console, &status);
         return Ok(());
     }
     for _ in 0..POLLS {
@@ -138,9 +139,8 @@ pub(super) async fn rotate(
         // An election doesn't end the rotation.
         status = http::read_json(client, parsed, PATH, None).await.unwrap_or(status);
         if status["Rotating"] == false {
-            console.println(
-                "All running agents have new certificates, and the previous root is retired",
-            );
+            let text = "All running agents have new certificates, and the previous root is retired";
+            output::report(parsed, console, text, &status);
             return Ok(());
         }
     }
@@ -163,7 +163,10 @@ pub(super) fn revoke(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
             )
             .await;
         revoked.context("Error revoking the node")?;
-        console.println(format_args!("Revoked node {node:?}"));
-        gossip_keys::report(client, parsed, wait, console).await
+        output::say(parsed, console, format!("Revoked node {node:?}"));
+        let is_replaced = gossip_keys::report(client, parsed, wait, console).await;
+        let json = json!({"Node": node, "GossipKeyReplaced": matches!(is_replaced, Ok(true))});
+        output::conclude(parsed, console, &json);
+        is_replaced.map(drop)
     })
 }

@@ -5,11 +5,12 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, bail};
 use client::Address;
 use futures::StreamExt as _;
+use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::http;
 use super::outcome::{Failure, OK, Status};
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -30,7 +31,7 @@ pub(super) const PORTS: Syntax = Syntax {
     about: "Connect to TCP ports of a host, and print which are open. The exit status is 0 even if some are closed. To \
             test UDP too, and the ports between agents, use consul doctor.",
     example: "consul troubleshoot ports -host=10.0.0.1 -ports=8300,8301",
-    flags: &[PortsFlags::TABLE],
+    flags: &[PortsFlags::TABLE, output::FORMAT],
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,6 +42,7 @@ const ATTEMPTS_MAX: usize = 16;
 pub(super) fn ports(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let (host, ports) = targets(parsed, console).map_err(Failure::usage)?;
     let host = host.as_str();
+    let mut states = Vec::new();
     http::block_on(async {
         let attempts = futures::stream::iter(ports).map(|port| async move {
             let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect((host, port))).await;
@@ -51,10 +53,12 @@ pub(super) fn ports(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status
             // Scripts match these texts of Consul.
             let state =
                 if is_open { "open" } else { "closed, unreachable, or the connection timed out" };
-            console.println(format_args!("TCP: Port {port} on {host} is {state}."));
+            output::say(parsed, console, format!("TCP: Port {port} on {host} is {state}."));
+            states.push(json!({"Host": host, "Port": port, "Open": is_open}));
         }
         Ok(())
     })?;
+    output::conclude(parsed, console, &states.into());
     Ok(OK)
 }
 

@@ -61,7 +61,14 @@ pub(super) const SYNTAX: Syntax = Syntax {
     example: "consul watch -type=key -key=config/db cat\n\
               consul watch -type=service -service=web -passingonly=true /usr/local/bin/reload\n\
               consul watch -type=nodes",
-    flags: &[WatchFlags::TABLE, &[STALE], http::DATACENTER, http::AGENT, long_running::LOGIN],
+    flags: &[
+        WatchFlags::TABLE,
+        &[STALE],
+        super::output::ONLY_JSON,
+        http::DATACENTER,
+        http::AGENT,
+        long_running::LOGIN,
+    ],
 };
 
 /// Time for a child to exit after SIGTERM.

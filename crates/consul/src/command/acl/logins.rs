@@ -139,8 +139,13 @@ impl LoginCommand {
             Self::Delete(subject) => {
                 let key = session.key(subject).await?;
                 session.object(Method::DELETE, subject, &key, None).await?;
-                let kind =
-                    if subject == Subject::AuthMethod { "Auth method" } else { "Binding rule" };
+                let (kind, field) = match subject {
+                    Subject::AuthMethod => ("Auth method", "Name"),
+                    Subject::BindingRule => ("Binding rule", "ID"),
+                };
+                if output::json_is_chosen(parsed) {
+                    return Ok(json!({field: key}));
+                }
                 Ok(format!("{kind} {key:?} deleted successfully").into())
             }
             Self::ListTemplates => {

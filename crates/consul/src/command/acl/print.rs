@@ -18,6 +18,8 @@ pub(super) enum Outcome {
     /// A token with the objects that it links.
     Expanded(AclObject),
     Message(String),
+    /// A change, as a sentence and as JSON.
+    Done(String, Value),
 }
 
 /// Labels of lines. Without its blanks, each is the name of a field.
@@ -65,7 +67,8 @@ impl Format {
             self.describe(kind, &object, has_heading, console)
         };
         match outcome {
-            Outcome::Message(text) => format!("{text}\n"),
+            Outcome::Done(_, json) if self.is_json => to_json(json) + "\n",
+            Outcome::Message(text) | Outcome::Done(text, _) => format!("{text}\n"),
             Outcome::One(_, object) | Outcome::Expanded(object) if self.is_json => {
                 to_json(object) + "\n"
             }

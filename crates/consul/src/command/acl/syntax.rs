@@ -151,7 +151,7 @@ pub(super) const POLICY_DELETE: Syntax = Syntax {
     summary: "Delete a policy",
     about: "Delete a policy by ID or name. Tokens and roles lose its rules.",
     example: "consul acl policy delete -name=web",
-    flags: &[Id::TABLE, Name::TABLE, DATACENTER, STALE, AGENT],
+    flags: &[Id::TABLE, Name::TABLE, FORMAT, DATACENTER, STALE, AGENT],
 };
 
 pub(super) const POLICY_LIST: Syntax = Syntax {
@@ -202,7 +202,7 @@ pub(super) const ROLE_DELETE: Syntax = Syntax {
     summary: "Delete a role",
     about: "Delete a role by ID or name. Tokens lose what it grants.",
     example: "consul acl role delete -name=shop",
-    flags: &[Id::TABLE, Name::TABLE, DATACENTER, STALE, AGENT],
+    flags: &[Id::TABLE, Name::TABLE, FORMAT, DATACENTER, STALE, AGENT],
 };
 
 pub(super) const ROLE_LIST: Syntax = Syntax {
@@ -248,7 +248,7 @@ pub(super) const SET_AGENT_TOKEN: Syntax = Syntax {
             config_file_service_registration. TOKEN is the secret, @FILE, or - for standard input. The change \
             survives a restart only with acl.enable_token_persistence.",
     example: "consul acl set-agent-token agent @agent.token",
-    flags: &[DATACENTER, STALE, AGENT],
+    flags: &[FORMAT, DATACENTER, STALE, AGENT],
 };
 
 pub(super) const TOKEN_CLONE: Syntax = Syntax {
@@ -296,7 +296,7 @@ pub(super) const TOKEN_DELETE: Syntax = Syntax {
     summary: "Delete a token",
     about: "Delete a token. Requests with its secret are rejected from then on.",
     example: "consul acl token delete -accessor-id=6a12",
-    flags: &[Accessor::TABLE, DATACENTER, STALE, AGENT],
+    flags: &[Accessor::TABLE, FORMAT, DATACENTER, STALE, AGENT],
 };
 
 pub(super) const TOKEN_LIST: Syntax = Syntax {

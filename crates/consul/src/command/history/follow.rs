@@ -60,6 +60,7 @@ pub(in crate::command) const SYNTAX: Syntax = Syntax {
     flags: &[
         FollowFlags::TABLE,
         filter::FILTER,
+        crate::command::output::ONLY_JSON,
         http::AGENT,
         long_running::LOGIN,
         http::DATACENTER,

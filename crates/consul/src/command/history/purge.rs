@@ -6,12 +6,13 @@ use client::history::{ChangeFilter, HistoryChanges, Kind};
 use client::{BackupDestination, BackupSettings, Client};
 use gocompat::GoDuration;
 use jiff::Timestamp;
+use serde_json::json;
 use telemetry::escape;
 
 use super::expiry::Rules;
 use super::explain::{self, NEEDS_MANAGEMENT};
 use crate::command::outcome::{Failure, Status};
-use crate::command::{http, kv};
+use crate::command::{http, kv, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -42,7 +43,7 @@ pub(in crate::command) const SYNTAX: Syntax = Syntax {
             says until when backups keep them.",
     example: "consul history purge db/password\n\
               consul history purge -recurse secrets/",
-    flags: &[PurgeFlags::TABLE, http::AGENT, http::DATACENTER],
+    flags: &[PurgeFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER],
 };
 
 pub(in crate::command) fn run(
@@ -65,7 +66,8 @@ pub(in crate::command) fn run(
         explain::outcome(result, NEEDS_MANAGEMENT)?;
         let subject = if recurse { "names with the prefix " } else { "" };
         let subject = format!("{} {subject}{}", kind.name(), escape::field(&name));
-        console.println(format_args!("Purged the earlier versions of {subject}"));
+        let json = json!({"Kind": kind.name(), "Name": name, "Recurse": recurse});
+        output::report(parsed, console, format!("Purged the earlier versions of {subject}"), &json);
         let (name, prefix) =
             if recurse { (None, name.into()) } else { (Some(name.into()), "".into()) };
         let filter = ChangeFilter { kinds: vec![kind], name, prefix, ..ChangeFilter::default() };

@@ -4,6 +4,7 @@ use anyhow::{Context as _, Result};
 use client::Client;
 use client::history::{Archive, Configure, RecordId, Status, Timeline};
 use model::Text;
+use serde_json::json;
 use telemetry::escape;
 
 use super::explain::{self, NEEDS_MANAGEMENT};
@@ -40,7 +41,7 @@ pub(in crate::command) const ENABLE: Syntax = Syntax {
             or read with -at.",
     example: "consul history enable\n\
               consul history enable -exclude-prefix=vault/ -exclude-prefix=locks/",
-    flags: &[EnableFlags::TABLE, http::AGENT, http::DATACENTER],
+    flags: &[EnableFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER],
 };
 
 pub(in crate::command) const DISABLE: Syntax = Syntax {
@@ -50,7 +51,7 @@ pub(in crate::command) const DISABLE: Syntax = Syntax {
     about: "Stop recording changes, and erase the history of all servers for good. Continuous backup stops; what it has \
             stored stays.",
     example: "consul history disable",
-    flags: &[http::AGENT, http::DATACENTER],
+    flags: &[output::FORMAT, http::AGENT, http::DATACENTER],
 };
 
 pub(in crate::command) async fn status(
@@ -127,19 +128,33 @@ pub(in crate::command) async fn enable(
     let (before, after) = configure(client, parsed, &change).await?;
     let timeline = after.timeline.context("Error! Another client has disabled history again")?;
     let (index, excluded) = (timeline.first_index, prefixes(&timeline.exclude_prefixes));
+    let exclusions = Vec::from_iter(timeline.exclude_prefixes.iter().map(ToString::to_string));
+    let json = json!({"Enabled": true, "TimelineIndex": index, "ExcludePrefixes": exclusions});
+    output::conclude(parsed, console, &json);
     match before.timeline {
         None => {
-            console.println(format_args!("Enabled history at index {index}; excluded: {excluded}"));
+            output::say(
+                parsed,
+                console,
+                format_args!("Enabled history at index {index}; excluded: {excluded}"),
+            );
             console.eprintln(
                 "Warning: these servers can't be downgraded to a release before 0.4.0 any more.",
             );
         }
         Some(before) if before.id == timeline.id => {
-            console.println(format_args!("History is already enabled; excluded: {excluded}"));
+            output::say(
+                parsed,
+                console,
+                format_args!("History is already enabled; excluded: {excluded}"),
+            );
         }
         Some(before) => {
-            console
-                .println(format_args!("Started a timeline at index {index}; excluded: {excluded}"));
+            output::say(
+                parsed,
+                console,
+                format_args!("Started a timeline at index {index}; excluded: {excluded}"),
+            );
             console.eprintln(
                 "Earlier changes stay listed, but can't be undone. 'consul history purge -recurse PREFIX' removes the \
                  recorded values of excluded keys.",
@@ -164,10 +179,15 @@ pub(in crate::command) async fn disable(
 ) -> Result<()> {
     let change = Configure { enabled: Some(false), ..Configure::default() };
     let (before, _) = configure(client, parsed, &change).await?;
-    console.println(match before.timeline {
-        Some(_) => "Disabled history; the servers erase what they have recorded",
-        None => "History is already disabled",
-    });
+    output::say(
+        parsed,
+        console,
+        match before.timeline {
+            Some(_) => "Disabled history; the servers erase what they have recorded",
+            None => "History is already disabled",
+        },
+    );
+    output::conclude(parsed, console, &json!({"Enabled": false}));
     if !before.archives.is_empty() {
         console.eprintln("Warning: continuous backup stops until history is enabled again.");
     }

@@ -7,7 +7,7 @@ use telemetry::escape;
 
 use super::{author, explain, point, settings};
 use crate::command::outcome::{Failure, OK, Status};
-use crate::command::{http, kv};
+use crate::command::{http, kv, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -58,7 +58,7 @@ pub(in crate::command) const UNDO: Syntax = Syntax {
     example: "consul history undo -dry-run 4711\n\
               consul history undo 4711\n\
               consul history undo -author=6f1c20aa -since=-10m -skip-changed",
-    flags: &[DryRunFlag::TABLE, UndoFlags::TABLE, http::AGENT, http::DATACENTER],
+    flags: &[DryRunFlag::TABLE, UndoFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER],
 };
 
 pub(in crate::command) const REVERT: Syntax = Syntax {
@@ -71,7 +71,7 @@ pub(in crate::command) const REVERT: Syntax = Syntax {
             again.",
     example: "consul kv revert -at=4710 config/db\n\
               consul kv revert -at=-10m -recurse -dry-run config/",
-    flags: &[RevertFlags::TABLE, DryRunFlag::TABLE, http::AGENT, http::DATACENTER],
+    flags: &[RevertFlags::TABLE, DryRunFlag::TABLE, output::FORMAT, http::AGENT, http::DATACENTER],
 };
 
 pub(in crate::command) fn undo(
@@ -155,8 +155,10 @@ fn reverse(
             bail!("Error! -author needs release 0.5.0 or later on the agent and on all servers.");
         }
         let reverted = explain::outcome(result, needs)?;
-        print(&request, &reverted, console);
-        print_left(&reverted, console);
+        output::print(parsed, console, &reverted, |console| {
+            print(&request, &reverted, console);
+            print_left(&reverted, console);
+        })?;
         if !matches!(request.scope, UndoScope::Keys { .. }) {
             warn_of_exclusions(client, parsed, console).await;
         }

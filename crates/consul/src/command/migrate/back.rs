@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use backup::Release;
 use client::Client;
 use jiff::Timestamp;
+use serde_json::json;
 use wire::archive::{Configuration, Meta};
 
 use super::freeze::{Server, Servers, check_rights, names, refusal, running_beside};
@@ -15,7 +16,7 @@ use super::journal::{DIR, Journal, Plan, Stage};
 use super::raft_directory;
 use crate::command::outcome::{Failure, Status};
 use crate::command::snapshot::{convert, printable};
-use crate::command::{cause, http};
+use crate::command::{cause, http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -40,7 +41,7 @@ pub(in crate::command) const BACK: Syntax = Syntax {
             'raft' below -dir. HashiCorp's servers start from copies of it, so that their agents never see an empty state.",
     example: "consul migrate back\n\
               consul migrate back -snapshot=backup.snap -server=$(cat /opt/consul/node-id)@10.0.0.1:8300",
-    flags: &[BackFlags::TABLE, DIR, http::DATACENTER, http::AGENT],
+    flags: &[BackFlags::TABLE, DIR, output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
 const WAIT_FOR_FAILURE: &str = "Wait until no client lists one of our servers as alive: 0.7.1 would make them voters, and lose its quorum. ";
@@ -49,6 +50,13 @@ pub(in crate::command) fn back(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
+    let status = output::with_instructions(parsed, console, |console| prepare(parsed, console))?;
+    let raft = Journal::of(parsed).way_back();
+    output::conclude(parsed, console, &json!({"RaftDirectory": raft.to_string_lossy()}));
+    Ok(status)
+}
+
+fn prepare(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let BackFlags { server, for_, snapshot } = BackFlags::read(parsed);
     let named =
         server.iter().map(|it| parse_server(it, !for_.is_empty())).collect::<Result<Vec<_>, _>>();

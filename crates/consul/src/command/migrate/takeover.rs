@@ -8,15 +8,16 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use backup::{Change, ItemKind};
 use bytes::Bytes;
 use client::{Client, QueryOptions, RestoreOptions};
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::freeze::{self, names};
 use super::journal::{DIR, Journal, Plan, Stage};
 use super::preflight;
 use super::{INCOMPLETE, print};
-use crate::command::outcome::{Failure, OK, Status};
+use crate::command::outcome::{FAILED, Failure, OK, Status};
 use crate::command::snapshot::printable;
-use crate::command::{cause, http};
+use crate::command::{cause, http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -56,7 +57,7 @@ pub(in crate::command) const TAKEOVER: Syntax = Syntax {
             repeat it with the same -dir.\n\nThe exit status is 0 on success, 2 if the checks or the comparison have findings, and 1 on errors.",
     example: "consul migrate takeover -from=10.0.0.1:8500 -dry-run\n\
               consul migrate takeover -from=10.0.0.1:8500 -from-token-file=old.token -stop-leader='ssh 10.0.0.1 pkill -9 consul'",
-    flags: &[TakeoverFlags::TABLE, DIR, http::AGENT],
+    flags: &[TakeoverFlags::TABLE, DIR, output::FORMAT, http::AGENT],
 };
 
 /// The connections of a takeover.
@@ -82,16 +83,26 @@ pub(in crate::command) fn takeover(
     let takeover =
         Takeover { old: old?, restored: restored?, new: new?, journal: Journal::of(parsed) };
     let mut is_foreign = false;
-    let outcome = http::block_on(http::interruptible(async {
-        takeover.check_journal(&flags.from).await.inspect_err(|_| is_foreign = true)?;
-        takeover.run(&flags, console).await
-    }));
+    let mut checks = Value::Null;
+    let outcome = output::with_instructions(parsed, console, |console| {
+        http::block_on(http::interruptible(async {
+            takeover.check_journal(&flags.from).await.inspect_err(|_| is_foreign = true)?;
+            takeover.run(&flags, &mut checks, console).await
+        }))
+    });
     // The error is printed here, since the advice below must follow it.
     let status = outcome.unwrap_or_else(|why| Failure::from(why).report(&TAKEOVER, console));
     // Another command may be waiting for the old servers to stop.
     let is_valid = |plan: &Plan| plan.stage > Stage::Checked || takeover.journal.lock().is_ok();
-    if !is_foreign && let Some(plan) = takeover.journal.load().ok().flatten().filter(is_valid) {
-        console.println(plan.standing());
+    let plan = takeover.journal.load().ok().flatten().filter(|it| !is_foreign && is_valid(it));
+    let standing = plan.as_ref().map(Plan::standing);
+    if let Some(standing) = &standing {
+        output::say(parsed, console, standing);
+    }
+    // After an error there is a result only if the takeover has begun.
+    if status != FAILED || plan.is_some() {
+        let json = json!({"Checks": checks, "Stage": plan.map(|it| it.stage), "Advice": standing});
+        output::conclude(parsed, console, &json);
     }
     Ok(status)
 }
@@ -122,7 +133,13 @@ impl Takeover {
             .is_for_another(&plan, format_args!("it began with -from={}", printable(&plan.from))))
     }
 
-    async fn run(&self, flags: &TakeoverFlags, console: &mut Console<'_>) -> Result<Status> {
+    /// Takes the remaining steps. `checks` gets the findings of the first one.
+    async fn run(
+        &self,
+        flags: &TakeoverFlags,
+        checks: &mut Value,
+        console: &mut Console<'_>,
+    ) -> Result<Status> {
         // Resuming records what it finds, also in a dry run. Only a first dry run leaves the directory alone.
         let uses_journal = !flags.dry_run || self.journal.load()?.is_some();
         let _lock = uses_journal.then(|| self.journal.lock()).transpose()?;
@@ -144,6 +161,7 @@ impl Takeover {
                 let (mut plan, sections) =
                     preflight::check(&flags.from, &self.old, &self.new).await?;
                 print(&sections, console);
+                *checks = json!(sections);
                 let [state, servers] = sections.map(|it| it.missing.is_empty());
                 if !servers || !(state || flags.accept_losses) {
                     console.eprintln(if servers { "This cluster can't be taken over whole; -accept-losses goes on without what is missing" } else { "Correct what is missing first" });

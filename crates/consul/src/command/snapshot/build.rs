@@ -4,10 +4,11 @@ use anyhow::{Context as _, Result, bail};
 use backup::history::At;
 use backup::seal::Recipient;
 use backup::{Location, Release};
+use serde_json::json;
 
 use super::agent::{FILES, STORAGE_FLAGS, has_storage_settings};
 use super::download::read_chunks;
-use super::{convert, describe_with_file, point, save, source};
+use super::{FORMAT, Summary, convert, describe_with_file, point, save, source, summarize};
 use crate::command::http;
 use crate::command::outcome::{Failure, OK, Status};
 use crate::console::Console;
@@ -45,6 +46,7 @@ pub(in crate::command) const BUILD: Syntax = Syntax {
         BuildFlags::TABLE,
         FILES,
         STORAGE_FLAGS,
+        FORMAT,
     ],
 };
 
@@ -54,12 +56,7 @@ pub(in crate::command) fn build(
 ) -> Result<Status, Failure> {
     let request = BuildRequest::read(parsed, console).map_err(Failure::usage)?;
     let summary = request.run(parsed, console)?;
-    // If the snapshot goes to standard output, the summary goes to standard error.
-    if request.output == Location::Standard {
-        console.eprintln(summary);
-    } else {
-        console.println(summary);
-    }
+    summarize(parsed, console, request.output == Location::Standard, summary);
     Ok(OK)
 }
 
@@ -89,16 +86,18 @@ impl<'a> BuildRequest<'a> {
         })
     }
 
-    fn run(&self, parsed: &Parsed, console: &mut Console<'_>) -> Result<String> {
+    fn run(&self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Summary> {
         let built = point::build(self.store, self.at, parsed, console)?;
         let mut lines = vec![format!("Built {}", point::describe(&built))];
         let mut snapshot = point::to_file(|file| built.write(file))?;
+        let mut json = json!({"Timeline": built.timeline.to_string(), "Index": built.point.index, "File": self.output.to_string(), "Losses": []});
         drop(built);
         if let Some(release) = self.release {
             let datacenter = BuildFlags::read(parsed).datacenter;
             let (converted, losses) = convert::convert(snapshot, release, &datacenter)?;
             snapshot = converted;
             lines.push(format!("Converted it as a snapshot of datacenter {datacenter}"));
+            json["Losses"] = json!(losses);
             lines.extend(losses);
         }
         if let Location::File(path) = &self.output
@@ -112,6 +111,6 @@ impl<'a> BuildRequest<'a> {
             &self.output,
             console,
         ))?;
-        Ok(lines.join("\n"))
+        Ok((lines.join("\n"), json))
     }
 }

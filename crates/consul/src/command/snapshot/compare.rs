@@ -14,10 +14,10 @@ use serde_json::json;
 use super::source::{self, SnapshotCopy, Source};
 use super::stores::{self, Found, Wanted};
 use super::{FORMAT, agent, describe_with_file, point, printable, wants_json};
+use crate::command::http;
 use crate::command::kv::pretty_json;
 use crate::command::outcome::{Failure, OK, Status};
 use crate::command::progress::Progress;
-use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -96,8 +96,6 @@ flags! {
         dry_run: bool,
         /// Maximum number of names to list for each kind of change, with -dry-run.
         names: u64 as "number" = 20,
-        /// Output format with -dry-run: pretty or json.
-        format: String as "format" = "pretty",
     }
 }
 
@@ -159,7 +157,7 @@ pub(super) fn dry_run(
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
     let flags = DryRunFlags::read(parsed);
-    let as_json = output::is_json(&flags.format)?;
+    let as_json = wants_json(parsed)?;
     let identities = source::identities(parsed)?;
     let identities = identities.as_ref();
     let wanted = match file.find(false, parsed, console)? {

@@ -8,8 +8,8 @@ use client::{BackupChange, BackupRules};
 use daemon::run::normalize_store;
 
 use super::status;
-use crate::command::http;
 use crate::command::outcome::{Failure, Status};
+use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::fields::GoTime;
 use crate::flags::{Parsed, Syntax, flags};
@@ -51,7 +51,7 @@ pub(in crate::command) const CONFIGURE: Syntax = Syntax {
             or backup.allow names it.",
     example: "consul snapshot configure -encrypt-to=age1... s3://bucket/prod\n\
               consul snapshot configure -retain-daily=30",
-    flags: &[ConfigureFlags::TABLE, http::DATACENTER, http::AGENT],
+    flags: &[ConfigureFlags::TABLE, output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
 fn duration(flag: &str, time: Option<GoTime>) -> Result<Option<Duration>> {
@@ -108,13 +108,14 @@ pub(in crate::command) fn configure(
         }
         let after = client.backup_configure(&change, &options).await;
         let after = after.context("Error configuring the backup")?;
-        for wanted in &change.remove {
-            console.println(format_args!("Removed {wanted}"));
-        }
-        status::print_settings(&after.settings, console);
-        if !change.add.is_empty() {
-            console.println("'consul snapshot status' shows when the first snapshot is saved.");
-        }
-        Ok(())
+        output::print(parsed, console, &after.settings, |console| {
+            for wanted in &change.remove {
+                console.println(format_args!("Removed {wanted}"));
+            }
+            status::print_settings(&after.settings, console);
+            if !change.add.is_empty() {
+                console.println("'consul snapshot status' shows when the first snapshot is saved.");
+            }
+        })
     })
 }

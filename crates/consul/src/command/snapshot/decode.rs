@@ -21,7 +21,7 @@ pub(in crate::command) const DECODE: Syntax = Syntax {
          Values of keys are base64-encoded. The output contains every secret of the cluster. No agent is needed."
     ),
     example: "consul snapshot decode backup.snap | jq -r 'select(.Type == \"KVS\").Data.Key'",
-    flags: &[source::IDENTITY],
+    flags: &[source::IDENTITY, crate::command::output::ONLY_JSON],
 };
 
 pub(in crate::command) fn decode(

@@ -4,10 +4,11 @@ use std::io::{self, BufWriter, Seek};
 
 use anyhow::{Result, anyhow};
 use backup::{Redacted, TypeName};
+use serde_json::json;
 
 use super::download::read_chunks;
 use super::source::{self, Source};
-use super::{describe_with_file, save};
+use super::{FORMAT, Summary, describe_with_file, save, summarize};
 use crate::command::http;
 use crate::command::outcome::{Failure, OK, Status};
 use crate::console::Console;
@@ -26,25 +27,19 @@ pub(in crate::command) const REDACT: Syntax = Syntax {
     ),
     example: "consul snapshot redact backup.snap redacted.snap\n\
               consul snapshot redact -identity=key.txt -encrypt-to=age1… backup.snap.age ticket.snap.age",
-    flags: &[source::IDENTITY, save::ENCRYPT_TO],
+    flags: &[source::IDENTITY, save::ENCRYPT_TO, FORMAT],
 };
 
 pub(in crate::command) fn redact(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
-    // If the snapshot goes to standard output, the summary goes to standard error.
-    let to_output = parsed.arguments.get(1).is_some_and(|to| to == "-");
     let [from, to] = &parsed.arguments[..] else {
         let message = "Two FILE arguments are required: the input and the output";
         return Err(Failure::usage(message));
     };
     let summary = summary(&write_redacted(from, to, parsed, console)?);
-    if to_output {
-        console.eprintln(summary);
-    } else {
-        console.println(summary);
-    }
+    summarize(parsed, console, to == "-", summary);
     Ok(OK)
 }
 
@@ -74,11 +69,13 @@ fn write_redacted(
 }
 
 /// Formats the result, with the number of omitted records.
-fn summary(redacted: &Redacted) -> String {
+fn summary(redacted: &Redacted) -> Summary {
+    let mut omitted = Vec::new();
     let mut text = format!("Redacted snapshot to index {}", redacted.meta.index);
     for (kind, count) in &redacted.omitted {
         let kind = TypeName(*kind);
         text.push_str(&format!("\nOmitted {count} records of type {kind}"));
+        omitted.push(json!({"Type": kind.to_string(), "Count": count}));
     }
-    text
+    (text, json!({"Index": redacted.meta.index, "Omitted": omitted}))
 }

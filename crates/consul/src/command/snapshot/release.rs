@@ -3,11 +3,12 @@
 use anyhow::{Context as _, Result, anyhow};
 use backup::{Branch, Hold, find_holds};
 use jiff::Timestamp;
+use serde_json::{Value, json};
 
 use super::agent::{FILES, STORAGE_FLAGS};
 use super::stores::{self, Listing};
-use crate::command::http;
 use crate::command::outcome::{Failure, OK, Status};
+use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -30,7 +31,7 @@ pub(in crate::command) const RELEASE: Syntax = Syntax {
             STORE is given as for 'consul snapshot list', which shows what is held.",
     example: "consul snapshot release /var/backups/consul\n\
               consul snapshot release -config-dir=/etc/consul-snapshot.d",
-    flags: &[OwnerFlag::TABLE, FILES, STORAGE_FLAGS],
+    flags: &[OwnerFlag::TABLE, FILES, STORAGE_FLAGS, output::FORMAT],
 };
 
 pub(in crate::command) fn release(
@@ -45,29 +46,40 @@ pub(in crate::command) fn release(
     let owner = OwnerFlag::read(parsed).owner.map(parse).transpose().map_err(Failure::usage)?;
     let listings = stores::list(store, parsed, console)?;
     if let Some(owner) = owner {
-        listings.iter().try_for_each(|it| choose_owner(it, owner, console))?;
+        listings.iter().try_for_each(|it| choose_owner(it, owner, parsed, console))?;
+        output::conclude(parsed, console, &json!({"Owner": owner.to_string()}));
         return Ok(OK);
     }
-    let released = listings.iter().map(|it| release_in(it, console)).sum::<Result<usize>>()?;
-    if released == 0 {
-        console.println("No snapshots are held");
+    let mut released = Vec::new();
+    for listing in &listings {
+        released.extend(release_in(listing, parsed, console)?);
     }
+    if released.is_empty() {
+        output::say(parsed, console, "No snapshots are held");
+    }
+    output::conclude(parsed, console, &json!({"Released": released}));
     Ok(OK)
 }
 
-fn choose_owner(listing: &Listing, owner: Branch, console: &mut Console<'_>) -> Result<()> {
+fn choose_owner(
+    listing: &Listing,
+    owner: Branch,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<()> {
     let store = stores::open(&listing.settings, console)?;
     let chosen = listing.survey.choose_owner(&*store, owner, rand::random());
     http::block_on(async { chosen.await.map_err(|why| anyhow!("Error: {why}")) })?;
-    console.println(format_args!("Generation {owner} now owns {}", store.describe()));
+    output::say(parsed, console, format_args!("Generation {owner} now owns {}", store.describe()));
     Ok(())
 }
 
-/// Records the release in the note of each held snapshot, and returns their number.
-fn release_in(listing: &Listing, console: &mut Console<'_>) -> Result<usize> {
+/// Records the release in the note of each held snapshot, and returns them as JSON.
+fn release_in(listing: &Listing, parsed: &Parsed, console: &mut Console<'_>) -> Result<Vec<Value>> {
     let holds = find_holds(&listing.survey.snapshots);
     let store = stores::open(&listing.settings, console)?;
     http::block_on(async {
+        let mut released = Vec::new();
         for snapshot in &listing.survey.snapshots {
             let name = snapshot.stored.name;
             let Some(reason) = holds.get(&name) else { continue };
@@ -75,8 +87,9 @@ fn release_in(listing: &Listing, console: &mut Console<'_>) -> Result<usize> {
             let note = note.with_context(|| format!("Error: the note of {name} can't be read"))?;
             let written = store.write_note(name, note.encode().into()).await;
             written.map_err(|why| anyhow!("Error releasing {name}: {why}"))?;
-            console.println(format_args!("Released {name}, which is {reason}"));
+            output::say(parsed, console, format_args!("Released {name}, which is {reason}"));
+            released.push(json!({"Store": store.describe(), "Name": name.to_string(), "Reason": reason.to_string()}));
         }
-        Ok(holds.len())
+        Ok(released)
     })
 }

@@ -7,14 +7,15 @@ use anyhow::{Context as _, Result, anyhow};
 use bytes::{Bytes, BytesMut};
 use client::{Client, RestoreOptions, RestoreReport, Skipped, WriteOptions};
 use model::{PartError, PartParams, RestorePart};
+use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::source::{self, Source};
 use super::stores::{self, Wanted};
 use super::{agent, compare, describe_with_file, point, printable};
-use crate::command::http;
 use crate::command::outcome::{Failure, OK, Status};
 use crate::command::progress::Progress;
+use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 use config::reason;
@@ -117,6 +118,7 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
         PartFlags::TABLE,
         RestoreFlags::TABLE,
         source::IDENTITY,
+        output::FORMAT,
         http::AGENT,
         http::DATACENTER,
         agent::FILES,
@@ -141,6 +143,9 @@ pub(in crate::command) fn restore(
     let identities = source::identities(parsed)?;
     let found = file.find(part.is_none(), parsed, console)?;
     let done = summary(part.as_ref(), found.point().as_deref());
+    let parts =
+        part.as_ref().map(|part| Vec::from_iter(part.sections().iter().map(|it| it.name())));
+    let mut json = json!({"Parts": parts, "Point": found.point()});
     let (client, datacenter) = stores::connect(parsed, console)?;
     let options = RestoreOptions {
         write: WriteOptions { datacenter, ..WriteOptions::default() },
@@ -153,9 +158,16 @@ pub(in crate::command) fn restore(
     let restored = restore_from(reader, &client, &options, keeps_deleted_tokens(parsed), progress);
     stores::disconnect(&client, console);
     let RestoreReport { skipped, warnings } = restored?;
-    console.println(done);
+    json["Skipped"] =
+        skipped.iter().map(|it| json!({"Type": it.r#type, "Count": it.count})).collect();
+    json["Warnings"] = json!(warnings);
+    output::report(parsed, console, done, &json);
     for Skipped { r#type, count } in skipped {
-        console.println(format_args!("Skipped {count} records of type {type}", type = r#type));
+        output::say(
+            parsed,
+            console,
+            format_args!("Skipped {count} records of type {type}", type = r#type),
+        );
     }
     for warning in warnings {
         console.eprintln(format_args!("Warning: {}", printable(&warning)));

@@ -13,11 +13,12 @@ use backup::{Location, Release};
 use bytes::Bytes;
 use client::Client;
 use futures::TryStreamExt;
+use serde_json::json;
 use tempfile::NamedTempFile;
 use tokio::sync::oneshot;
 
 use super::download::{self, read_chunks, verified_content};
-use super::{convert, describe_with_file, file_argument, source};
+use super::{Summary, convert, describe_with_file, file_argument, source, summarize};
 use crate::command::outcome::{Failure, OK, Status};
 use crate::command::progress::Progress;
 use crate::command::{http, output};
@@ -62,6 +63,7 @@ pub(in crate::command) const SAVE: Syntax = Syntax {
         ENCRYPT_TO,
         convert::FOR,
         SaveFlags::TABLE,
+        output::FORMAT,
         http::AGENT,
         http::DATACENTER,
         http::STALE,
@@ -72,16 +74,10 @@ pub(in crate::command) fn save(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
-    // If the snapshot goes to standard output, the summary goes to standard error.
-    let to_output = parsed.arguments == ["-"];
     let request = SaveRequest::read(parsed, console).map_err(Failure::usage)?;
     let client = http::client(parsed, console)?;
     let saved = http::block_on(save_to(request, &client, parsed, console))?;
-    if to_output {
-        console.eprintln(saved);
-    } else {
-        console.println(saved);
-    }
+    summarize(parsed, console, parsed.arguments == ["-"], saved);
     Ok(OK)
 }
 
@@ -202,7 +198,7 @@ async fn save_to(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<String> {
+) -> Result<Summary> {
     const SAVE_ERROR: &str = "Error saving snapshot";
 
     let SaveRequest { mut location, recipients, mut name_parts, release } = request;
@@ -239,7 +235,8 @@ async fn save_to(
             console.eprintln(notice);
         }
     }
-    Ok(lines.join("\n"))
+    let json = json!({"Index": index, "File": location.to_string(), "Losses": lines[1..]});
+    Ok((lines.join("\n"), json))
 }
 
 fn create_error(file: &Path, cause: &io::Error) -> anyhow::Error {

@@ -3,8 +3,9 @@
 use anyhow::{Context as _, Result};
 use client::Client;
 use model::backup::Request;
+use serde_json::json;
 
-use crate::command::http;
+use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::fields::GoTime;
 use crate::flags::{Parsed, Syntax, flags};
@@ -24,7 +25,7 @@ pub(in crate::command) const SYNC: Syntax = Syntax {
     about: "Have the changes uploaded now, and wait until every destination of a continuous backup has all writes that \
             were complete before. It fails if there is no such backup, and needs a management token.",
     example: "consul kv import @release.json && consul snapshot sync",
-    flags: &[SyncFlags::TABLE, http::DATACENTER, http::AGENT],
+    flags: &[SyncFlags::TABLE, output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
 pub(in crate::command) async fn sync(
@@ -41,6 +42,7 @@ pub(in crate::command) async fn sync(
         let warning = console.escape(warning);
         console.eprintln(format_args!("Warning: {warning}"));
     }
-    console.println(format_args!("All writes up to index {} are in the backup", synced.index));
+    let text = format!("All writes up to index {} are in the backup", synced.index);
+    output::report(parsed, console, text, &json!(synced));
     Ok(())
 }

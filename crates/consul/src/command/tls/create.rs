@@ -9,8 +9,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use authority::PrivateKey;
 use authority::certificates::{Profile, Usage, role_name};
+use serde_json::json;
 
 use crate::command::outcome::{Failure, OK, Status};
+use crate::command::output;
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -64,7 +66,7 @@ pub(in crate::command) const AUTHORITY: Syntax = Syntax {
     summary: "Create a certificate authority in files",
     about: "Write a certificate authority and its key into the current directory. A cluster that -init has made needs none.",
     example: "consul tls ca create",
-    flags: &[AuthorityFlags::TABLE],
+    flags: &[AuthorityFlags::TABLE, output::FORMAT],
 };
 
 pub(in crate::command) const CERTIFICATE: Syntax = Syntax {
@@ -73,7 +75,7 @@ pub(in crate::command) const CERTIFICATE: Syntax = Syntax {
     summary: "Create a certificate in files",
     about: "Write a certificate and its key into the current directory, signed by the authority of 'consul tls ca create'.",
     example: "consul tls cert create -server -dc=dc1",
-    flags: &[CertificateFlags::TABLE],
+    flags: &[CertificateFlags::TABLE, output::FORMAT],
 };
 
 /// Returns the current time and the lifetime, after checking what both commands have.
@@ -113,7 +115,7 @@ pub(in crate::command) fn authority(
         profile.names.push(format!("spiffe://{}.{domain}", flags.cluster_id));
     }
     let key = PrivateKey::generate();
-    save(&format!("{domain}-agent-ca"), &profile.self_sign(&key)?, &key, console)?;
+    save(&format!("{domain}-agent-ca"), &profile.self_sign(&key)?, &key, parsed, console)?;
     Ok(OK)
 }
 
@@ -164,9 +166,13 @@ fn create_certificate(parsed: &Parsed, console: &mut Console<'_>) -> Result<()> 
         .and_then(|it| Ok(PrivateKey::from_pem(&it)?))
         .with_context(|| format!("Error reading CA key {key_file}"))?;
     if flags.server {
-        console.println("==> WARNING: A server's certificate gives access to all data and tokens of the cluster.");
+        output::say(
+            parsed,
+            console,
+            "==> WARNING: A server's certificate gives access to all data and tokens of the cluster.",
+        );
     }
-    console.println(format_args!("==> Using {ca_file} and {key_file}"));
+    output::say(parsed, console, format_args!("==> Using {ca_file} and {key_file}"));
     let (key, profile) =
         (PrivateKey::generate(), Profile { usage, common_name, names, now_ms, lifetime });
     let certificate = profile.sign(
@@ -178,7 +184,7 @@ fn create_certificate(parsed: &Parsed, console: &mut Console<'_>) -> Result<()> 
     let stem = stems
         .find(|stem| files(stem).iter().all(|it| !Path::new(it).exists()))
         .context("Could not find a free file name")?;
-    save(&stem, &certificate, &key, console)
+    save(&stem, &certificate, &key, parsed, console)
 }
 
 fn read(path: &str) -> Result<Vec<u8>> {
@@ -192,7 +198,13 @@ fn files(stem: &str) -> [String; 2] {
 }
 
 /// Writes both files or none, and replaces none.
-fn save(stem: &str, certificate: &[u8], key: &PrivateKey, console: &mut Console<'_>) -> Result<()> {
+fn save(
+    stem: &str,
+    certificate: &[u8],
+    key: &PrivateKey,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<()> {
     let names = files(stem);
     if let Some(name) = names.iter().find(|it| Path::new(it).exists()) {
         bail!("{name} already exists.");
@@ -214,6 +226,7 @@ fn save(stem: &str, certificate: &[u8], key: &PrivateKey, console: &mut Console<
             bail!("Error writing {name}: {error}");
         }
     }
-    names.iter().for_each(|name| console.println(format_args!("==> Saved {name}")));
+    names.iter().for_each(|name| output::say(parsed, console, format_args!("==> Saved {name}")));
+    output::conclude(parsed, console, &json!({"CertificateFile": names[0], "KeyFile": names[1]}));
     Ok(())
 }

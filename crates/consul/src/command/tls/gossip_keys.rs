@@ -8,7 +8,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{PATH, texts};
-use crate::command::http;
+use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::Parsed;
 
@@ -55,13 +55,13 @@ pub(super) fn waiting(status: &Value) -> String {
     }
 }
 
-/// Watches the replacement that a revocation has begun. Only with `wait` is it an error if that doesn't end.
+/// Watches the replacement that a revocation has begun, and returns whether it has ended. Only with `wait` must it.
 pub(super) async fn report(
     client: &Client,
     parsed: &Parsed,
     wait: Option<Duration>,
     console: &mut Console<'_>,
-) -> Result<()> {
+) -> Result<bool> {
     let began = Instant::now();
     let mut outcome = "The state of the gossip key is unknown; see 'consul tls status'".to_owned();
     loop {
@@ -70,8 +70,8 @@ pub(super) async fn report(
         if let Ok(Ok(status)) = read.await {
             match status["GossipKey"]["Replacing"].as_bool() {
                 Some(false) => {
-                    console.println("Replaced the gossip key");
-                    return Ok(());
+                    output::say(parsed, console, "Replaced the gossip key");
+                    return Ok(true);
                 }
                 Some(true) => {
                     outcome =
@@ -91,8 +91,8 @@ pub(super) async fn report(
     if wait.is_some() {
         bail!(outcome);
     }
-    console.println(outcome);
-    Ok(())
+    output::with_instructions(parsed, console, |console| console.println(outcome));
+    Ok(false)
 }
 
 #[cfg(test)]
