@@ -54,6 +54,7 @@ mod progress;
 mod reload;
 mod remote_session;
 mod rtt;
+mod secret_file;
 mod services;
 mod snapshot;
 mod supervisor;

@@ -20,6 +20,7 @@ pub(super) use self::explain::is_action;
 use self::lookup::Lookup;
 use self::print::{Format, Outcome};
 use super::outcome::{Failure, OK, Status};
+use super::secret_file::{self, SecretFile};
 use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
@@ -77,14 +78,23 @@ impl AclCommand {
 
     pub(super) fn run(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
         let format = Format::from_flags(parsed)?;
+        let file = SecretFile::from_flags(parsed)?;
         let client =
             http::client_from(http::AgentFlags::read(parsed), console).context(self.failure())?;
-        let outcome = http::block_on(async {
+        let mut outcome = http::block_on(async {
             self.execute(&client, parsed, console).await.context(self.failure())
         })?;
+        let mut saved = Ok(());
+        if let (Some(file), Outcome::One(_, token)) = (file, &mut outcome) {
+            saved = file.write(token.get("SecretID").and_then(|it| it.as_str()));
+            if saved.is_ok() {
+                token.remove("SecretID");
+            }
+        }
         let text = format.render(&outcome, output::is_current(&client), console);
         let text = telemetry::escape::text(&text);
         console.write(text.as_bytes()).context("Error writing output")?;
+        saved.map_err(secret_file::printed_instead)?;
         Ok(OK)
     }
 

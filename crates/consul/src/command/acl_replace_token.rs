@@ -1,10 +1,11 @@
 //! `consul acl replace-token`.
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use client::Method;
 use serde_json::json;
 
 use super::outcome::{Failure, Status};
+use super::secret_file::{self, SAVE_SECRET, SecretFile};
 use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
@@ -19,20 +20,22 @@ pub(super) const SYNTAX: Syntax = Syntax {
             admin token is printed, and servers that have admin.env write it there. A new replication token is sent to \
             its datacenter. To replace the token of a node, delete it: the agent fetches another.",
     example: "consul acl replace-token admin\nconsul acl replace-token replication dc2",
-    flags: &[output::FORMAT, http::DATACENTER, http::AGENT],
+    flags: &[output::FORMAT, SAVE_SECRET, http::DATACENTER, http::AGENT],
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     http::with_client(parsed, console, async |client, console| {
+        let file = SecretFile::from_flags(parsed)?;
         let options = http::write_options(parsed);
         match &parsed.arguments[..] {
             [kind] if kind == "admin" => {
                 let sent = client.send_json(Method::PUT, (PATH, "admin"), None, &options).await;
                 let replaced = sent.context("Error replacing the admin token")?;
-                let secret = replaced["SecretID"].as_str().context("The response has no token")?;
-                output::report(parsed, console, secret, &replaced);
+                ensure!(replaced["SecretID"].is_string(), "The response has no token");
+                secret_file::deliver(file, replaced, "SecretID", parsed, console)?;
             }
             [kind, datacenter] if kind == "replication" && !datacenter.is_empty() => {
+                ensure!(file.is_none(), "-save-secret applies only to the admin token");
                 let path = ("/v1/operator/authority/token/replication/", datacenter.as_str());
                 let sent = client.send_json(Method::PUT, path, None, &options).await;
                 sent.context("Error replacing the replication token")?;

@@ -6,6 +6,7 @@ use client::{Client, Method};
 use serde_json::json;
 
 use super::outcome::{Failure, Status};
+use super::secret_file::{self, SAVE_SECRET, SecretFile};
 use super::table::Table;
 use super::{http, output};
 use crate::console::Console;
@@ -37,7 +38,7 @@ pub(super) const CREATE: Syntax = Syntax {
             cluster's settings and its own ACL token. The cluster must come from 'consul agent -server -init'.",
     example: "consul join-token create -server -uses=2\n\
               consul join-token create -ttl=24h -address=consul.example.com",
-    flags: &[CreateFlags::TABLE, output::FORMAT, http::DATACENTER, http::AGENT],
+    flags: &[CreateFlags::TABLE, output::FORMAT, SAVE_SECRET, http::DATACENTER, http::AGENT],
 };
 
 pub(super) const LIST: Syntax = Syntax {
@@ -66,6 +67,7 @@ pub(super) async fn create(
 ) -> Result<()> {
     let CreateFlags { server, ttl, uses, node, address, new_datacenter } =
         CreateFlags::read(parsed);
+    let file = SecretFile::from_flags(parsed)?;
     let body = json!({"Server": server, "TTL": ttl, "Uses": uses, "Node": node, "Addresses": address, "NewDatacenter": new_datacenter});
     let created = client
         .send_json(
@@ -76,8 +78,7 @@ pub(super) async fn create(
         )
         .await;
     let created = created.context("Error creating the join token")?;
-    output::report(parsed, console, created["Token"].as_str().unwrap_or_default(), &created);
-    Ok(())
+    secret_file::deliver(file, created, "Token", parsed, console)
 }
 
 pub(super) async fn list(

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::outcome::{Failure, OK, Status};
 use super::output;
+use super::secret_file::{self, SAVE_SECRET, SecretFile};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -24,30 +25,30 @@ pub(super) const SYNTAX: Syntax = Syntax {
     about: "Generate a random key for gossip encryption and print it. Pass it to all members of a cluster with -encrypt.\n\n\
             With -snapshot, generate a key pair for encrypted snapshots instead. The output is an identity file, which \
             -identity reads; the public key in it is the recipient for -encrypt-to. Don't store it with the snapshots.",
-    example: "consul keygen\nconsul keygen -snapshot > backup.key",
-    flags: &[KeygenFlags::TABLE, output::FORMAT],
+    example: "consul keygen\nconsul keygen -snapshot -save-secret=backup.key",
+    flags: &[KeygenFlags::TABLE, output::FORMAT, SAVE_SECRET],
 };
 
 /// Size of a key in bytes, for AES-128 as in the original.
 const KEY_SIZE: usize = 16;
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    let file = SecretFile::from_flags(parsed)?;
     if KeygenFlags::read(parsed).snapshot {
-        let identities = Identities::generate();
+        let (identities, is_saved) = (Identities::generate(), file.is_some());
         let recipient = String::from_iter(identities.recipients().iter().map(ToString::to_string));
-        let file = identities.to_file(Timestamp::now());
-        let identity = file.expose_secret().trim_end();
-        output::report(
-            parsed,
-            console,
-            identity,
-            &json!({"Identity": identity, "Recipient": recipient}),
-        );
+        let identity = identities.to_file(Timestamp::now());
+        let result =
+            json!({"Identity": identity.expose_secret().trim_end(), "Recipient": recipient});
+        secret_file::deliver(file, result, "Identity", parsed, console)?;
+        if is_saved {
+            output::say(parsed, console, format!("Public key: {recipient}"));
+        }
         return Ok(OK);
     }
     let key: [u8; KEY_SIZE] = rand::random();
-    let key = base64_simd::STANDARD.encode_to_string(key);
-    output::report(parsed, console, &key, &json!({"Key": key}));
+    let result = json!({"Key": base64_simd::STANDARD.encode_to_string(key)});
+    secret_file::deliver(file, result, "Key", parsed, console)?;
     Ok(OK)
 }
 

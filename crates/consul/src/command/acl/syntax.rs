@@ -2,6 +2,7 @@
 
 use crate::command::http::{AGENT, DATACENTER, STALE};
 use crate::command::output::FORMAT;
+use crate::command::secret_file::SAVE_SECRET;
 use crate::flags::{GoTime, Ordered, Syntax, flags};
 
 flags! {
@@ -133,7 +134,7 @@ pub(super) const BOOTSTRAP: Syntax = Syntax {
     summary: "Create the first management token",
     about: "Create the first management token. Its secret is generated, or is the UUID in FILE; - reads standard input. This is refused while a management token exists.",
     example: "consul acl bootstrap -format=json",
-    flags: printing![],
+    flags: printing![SAVE_SECRET],
 };
 
 pub(super) const POLICY_CREATE: Syntax = Syntax {
@@ -257,7 +258,7 @@ pub(super) const TOKEN_CLONE: Syntax = Syntax {
     summary: "Copy a token",
     about: "Create a token with the privileges and the expiration time of another one.",
     example: "consul acl token clone -accessor-id=6a12 -description=staging",
-    flags: printing![Accessor::TABLE, Description::TABLE],
+    flags: printing![Accessor::TABLE, Description::TABLE, SAVE_SECRET],
 };
 
 flags! {
@@ -286,7 +287,8 @@ pub(super) const TOKEN_CREATE: Syntax = Syntax {
         Roles::TABLE,
         Templates::TABLE,
         Variables::TABLE,
-        NewToken::TABLE
+        NewToken::TABLE,
+        SAVE_SECRET
     ],
 };
 
