@@ -12,12 +12,21 @@ const SHARED: usize = 10;
 
 const HEAD: &str = "# Commands
 
-`consul COMMAND -h` prints the help of one command. `consul completion` prints a shell completion script.
+`consul help` lists the commands by task, and `consul COMMAND -h` prints the help of one. `consul completion` prints a shell completion script.
 A flag may be written `-name=value`, `-name value` or `--name=value`; a switch is turned off with `-name=false`.
 The exit status is 0 when the command succeeded, 1 when it failed, and 2 in the cases that a command's description lists.
 Standard output has only results; errors and warnings go to standard error.
 The agent's [`behavior_version`](behavior.md) decides the layout of some results.
 The other commands and flags of HashiCorp's Consul 1.21 are [not supported](#not-supported), and say so.
+
+Flags may follow the arguments, as in `consul kv get app/ -recurse`, and `--` ends them.
+A word that is valid as an argument stays one: `consul kv put k -cas` stores the value `-cas`, and the words after the program of `exec`, `lock` and `watch` are that program's.
+
+With `-format=json`, standard output has one JSON document; `exec`, `monitor`, `history follow` and `snapshot decode` print one on each line.
+Errors stay text on standard error, as do the instructions of `migrate` and `operator recover`.
+
+Commands that create a secret take `-save-secret=FILE`, as in `consul acl token create -policy-name=web -save-secret=web.token`.
+They never replace a file, and check it before they create the secret. If it can't be written after all, they print the secret and exit with 1.
 
 This page is generated. After changing a command, run `UPDATE_DOCS=1 cargo test -p consul --test it cli_page`.
 ";
